@@ -72,6 +72,7 @@ PROCESS_FLOORS = (
     "shortcuts",
     "supervisor",
     "faults compose_runtime",
+    "nodes",
     "lifecycle",
     "inspection",
     "world",

@@ -31,7 +31,7 @@ from demi.authoring.assertions import (
 from demi.authoring.builder import TargetBuilder
 from demi.authoring.inputs import Input, InputCall, bind, place_of
 from demi.authoring.nodes import names_of
-from demi.authoring.options import TargetOptions
+from demi.authoring.options import TargetOptions, require_flags
 from demi.authoring.scripts import ClientScript, ReadyMadeServer, Roles
 from demi.authoring.thread_checks import tried_checks
 from demi.core.errors import TargetError, nearest, user_frame, user_line
@@ -380,6 +380,7 @@ def processes_in(
     against `folder`. `sources` lists further files that may contain Antithesis SDK assertions.
     """
     check_formats(framing)
+    require_flags(one_machine=one_machine, black_box=black_box)
     adapter = _Processes(nodes, folder, framing or {}, str(timers), black_box, one_machine, sources)
     if steady_clients is not None:
         adapter.replicas = [node for node in nodes if node != WORKLOAD_CLIENT]

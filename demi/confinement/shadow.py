@@ -19,6 +19,7 @@ from collections.abc import Callable
 from itertools import islice
 
 from demi.confinement.policy import is_inside
+from demi.confinement.scratch import remove_tree
 from demi.core.errors import EnvironmentFailure
 from demi.linux.paths import LINKS_MAX, link_target
 from demi.linux.traits import Access
@@ -47,10 +48,13 @@ class Shadow:
     Attributes:
         on_copy: Is told each path that has been made to mirror the real files, and whether its content
             does so too or only its name. These are no writes of a program, so no power loss undoes them.
+        fresh_copies: The virtual paths that have been copied since the caller last cleared this, each
+            with whether its content was. None selects the behaviour of `Rules.shows_private_copies`.
     """
 
     def __init__(self, root: str, run: str, alias: str = "", *, is_crude: bool = False) -> None:
         self.on_copy: Callable[[str, bool], None] | None = None
+        self.fresh_copies: dict[str, bool] | None = None
         self._is_crude = is_crude
         self._root = root
         self._lower = ""  # the folder that stands for `/`, if that is not the host's
@@ -82,6 +86,38 @@ class Shadow:
             (os.rmdir if _is_folder(self._root + path) else os.unlink)(self._root + path)
         os.makedirs(self._root + above, exist_ok=True)
         os.symlink(target, self._root + path)
+
+    def virtual(self, physical: str) -> str:
+        """Return what programs call a path that the kernel reports."""
+        if is_inside(physical, self._root):
+            return physical.removeprefix(self._root) or "/"
+        return physical
+
+    def locate_original(self, virtual: str) -> str:
+        """Return where a resolved path lay before it was copied."""
+        return os.path.normpath(self._lower + virtual)
+
+    def locate_copy(self, virtual: str) -> str:
+        """Return where a resolved path lies once it has been copied."""
+        return os.path.normpath(self._root + virtual)
+
+    def copy_open_file(self, physical: str) -> None:
+        """Copy the real file behind a descriptor, unless another file has taken its name."""
+        if not self.is_real_file(physical) or is_device(physical):
+            return
+        path = self.virtual(physical)
+        if path.strip("/") and os.path.lexists(physical) and not self._is_shared(path):
+            self._prepare(path, Access.CHANGE)
+
+    def discard(self, folder: str) -> None:
+        """Forget all changes inside a folder, so that it shows the real entries again."""
+        if not (os.path.isdir(self._root + folder) and os.path.isdir(self._lower + folder)):
+            return
+        remove_tree(self._root + folder)
+        for paths in (self._merged, self._placeholders, self._single_entries):
+            paths.difference_update([path for path in paths if is_inside(path, folder)])
+        if os.path.dirname(folder) in self._merged:
+            self._make_placeholder(folder)
 
     def is_placeholder(self, physical: str) -> bool:
         """Return whether an entry below the shadow's root only stands for a real one."""
@@ -186,7 +222,7 @@ class Shadow:
                 current, passed_shadow = "", True
                 continue
             target = link_target(physical) if (follow or any(pending)) and links < LINKS_MAX else ""
-            if not target or (candidate.startswith("/proc/") and not target.startswith("/")):
+            if not target or (candidate.startswith("/proc/") and self._is_nameless(target)):
                 current = candidate
                 continue
             links += 1
@@ -194,6 +230,11 @@ class Shadow:
             pending += target.split("/")[::-1]
             current = "" if target.startswith("/") else current
         return current or "/", passed_shadow
+
+    def _is_nameless(self, target: str) -> bool:
+        """Return whether a link in `/proc` leads to something that only the kernel can find."""
+        is_deleted = target.endswith(" (deleted)") and self._is_exempt(target)
+        return not target.startswith("/") or (is_deleted and self.fresh_copies is not None)
 
     def _prepare(self, path: str, access: Access) -> None:
         """Give the shadow its own version of a file that is about to be changed."""
@@ -248,6 +289,8 @@ class Shadow:
         )
         self._placeholders.discard(folder)
         self._merged.add(folder)
+        if self.fresh_copies is not None:
+            self.fresh_copies[folder] = True
         self._note_copy(folder)
 
     def _make_folder(self, folder: str) -> None:
@@ -277,12 +320,13 @@ class Shadow:
     def _copy_up(self, path: str, *, with_content: bool) -> None:
         """Replace a placeholder by a copy of the real entry."""
         real, copy = self._lower + path, self._root + path
-        status = os.lstat(real)
+        status, links = os.lstat(real), list[str]()
         if stat.S_ISDIR(status.st_mode):
             self._merge(path, always=True)
             return
         if stat.S_ISREG(status.st_mode):
             with_content |= self.on_copy is not None and status.st_size <= _KEPT_BYTES_MAX
+            with_content |= bool(links := self._find_hard_links(path, status))
             if with_content and status.st_size > COPY_BYTES_MAX:
                 raise EnvironmentFailure(
                     f"the application changes a file of {status.st_size >> 20:,} MB outside its"
@@ -298,6 +342,24 @@ class Shadow:
         self._note_copy(
             path, with_content=stat.S_ISREG(status.st_mode) and os.access(copy, os.R_OK)
         )
+        for link in links:
+            os.unlink(self._root + link)
+            os.link(copy, self._root + link)
+            self._placeholders.discard(link)
+            self._note_copy(link, with_content=False)
+        if self.fresh_copies is not None and stat.S_ISREG(status.st_mode):
+            self.fresh_copies.update(dict.fromkeys([path, *links], with_content))
+
+    def _find_hard_links(self, path: str, status: os.stat_result) -> list[str]:
+        """Return the other names that a real file has in its folder. Those elsewhere cannot be found."""
+        folder = os.path.dirname(path)
+        if status.st_nlink < 2 or self.fresh_copies is None or folder not in self._merged:
+            return []
+        with os.scandir(self._lower + folder) as entries:
+            found = {
+                os.path.join(folder, one.name) for one in entries if one.inode() == status.st_ino
+            }
+        return sorted((found & self._placeholders) - {path})
 
     def _copy_tree(self, folder: str) -> None:
         """Replace all placeholders below a folder by copies of the real entries, so that the folder can
@@ -308,7 +370,8 @@ class Shadow:
             return
         while paths := sorted(path for path in self._placeholders if path.startswith(below)):
             for path in paths:
-                self._copy_up(path, with_content=True)
+                if path in self._placeholders:  # A hard link is copied with its other name.
+                    self._copy_up(path, with_content=True)
                 self._placeholders.discard(path)
 
 

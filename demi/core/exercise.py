@@ -75,7 +75,7 @@ START_SECONDS = 30  # The wait that is suggested for a server that is slow to st
 STEPS_FACTOR = 4  # If the step limit was too low, so many times the steps are suggested.
 BAD_STATUS, ERROR_STATUS = 400, 500
 
-NOTICED, UNNOTICED = "noticed", "unnoticed"
+NOTICED, UNNOTICED, UNREADABLE = "noticed", "unnoticed", "unreadable"
 STEP_LIMIT_CAME = "the step limit came before"
 REFUSED = "no request succeeded"
 NONDETERMINISTIC_RESPONSES = "the same requests in the same order get other answers"

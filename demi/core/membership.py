@@ -8,6 +8,8 @@ from __future__ import annotations
 
 from enum import Enum
 
+SERVER_DISKS = "/dev/demi-disks/"
+"""An action asks for the name of its server in this folder, after which it sees that server's disk."""
 RESTART_SECONDS = 1.0
 """A joining server that has exited is started again after so long."""
 

@@ -157,6 +157,13 @@ def secret_variables(
     return tuple(filter(is_distinctive, values))
 
 
+def is_secret_variable(name: str, value: str) -> bool:
+    """Return whether a variable is named like a secret or holds one, however short that is."""
+    return bool(
+        _SECRET_VARIABLE.search(name) or _PASSWORD_IN_URL.search(value) or MARKERS.search(value)
+    )
+
+
 def is_distinctive(secret: str) -> bool:
     """Return whether a secret can be told from the ordinary words of a text."""
     return len(secret) >= MIN_VARIABLE_LENGTH and secret.lower() not in _NO_SECRETS

@@ -160,6 +160,7 @@ class SteadyClients:
         spares: The servers that begin without a program.
         background: The names of the unchecked operations that a run may start.
         least_fault_seconds: How long a fault must last for the target's promises to be tested.
+        set_up_again: Makes the clients repeat their `setup`, if they have one.
     """
 
     rests: tuple[tuple[External, External], ...]
@@ -173,6 +174,7 @@ class SteadyClients:
     least_fault_seconds: float = 0.0
     endpoints: tuple[str, ...] = ()
     background: tuple[str, ...] = ()
+    set_up_again: External | None = None
 
 
 @dataclass(frozen=True, slots=True)

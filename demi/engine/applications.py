@@ -13,6 +13,7 @@ import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -46,13 +47,27 @@ def load_server_command(command: str, folder: Path) -> Target:
 
 def load_compose_file(path: Path) -> tuple[Target, str]:
     """Build the target of a Compose file, and describe the parts of the file that demi ignores."""
+    from demi.machine.rules import NEWEST, rules_of
+    from demi.servers.compose_variables import SETTING, ShellVariables, parse_recorded
     from demi.webapp.multiprocess.compose import read_compose, read_stack
 
-    application = read_stack(path)
+    shell, legacy, setting = ShellVariables(os.environ), NEWEST, ""
+    if (header := _recorded.get()) is not None:
+        setting = str(header.config.get(SETTING, ""))
+        shell, legacy = parse_recorded(setting), rules_of(header.machine)
+    application = read_stack(path, shell, legacy)
     if application is not None:
         return application[0], application[1]
-    builder, ignored = read_compose(path)
-    return builder.target, ignored
+    builder, ignored = read_compose(path, shell, legacy)
+    target = builder.target
+    if setting := setting or shell.format_used():
+        defaults, allowed = (
+            {**target.defaults, SETTING: setting},
+            {**target.allowed, SETTING: [setting]},
+        )
+        target = replace(target, defaults=defaults, allowed=allowed)
+        ignored = "; ".join(filter(None, [ignored, f"the shell sets {setting}"]))
+    return target, ignored
 
 
 _recorded: ContextVar[RunHeader | None] = ContextVar("recorded", default=None)

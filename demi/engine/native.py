@@ -16,7 +16,7 @@ from demi.core.errors import DivergenceError, UsageError
 from demi.core.invariant import CRASH, Violation
 from demi.core.world import now_of
 from demi.export.native.faults import TimedFault, require_native_faults, timetable
-from demi.export.native.folder import write_nodes, write_plan
+from demi.export.native.folder import SHARED_DISK, write_nodes, write_plan
 from demi.export.native.likeness import describe_crash
 from demi.interpose.processes.programs.program import STARTED
 from demi.interpose.processes.world import ProcessWorld
@@ -63,6 +63,7 @@ def export_native(
     if (divergence := replay(subject, trace, after=note_time).divergence) is not None:
         remedy = "export it with the code and the servers that have recorded it"
         raise DivergenceError(f"the trace does not replay: {divergence.title}", remedy=remedy)
+    folders = _require_own_disks(world)
     ledger, violation = check.make_ledger(), mask_trace(trace).violation
     assert isinstance(ledger, Checker) and violation is not None
     limits = (
@@ -75,6 +76,7 @@ def export_native(
         "text": violation.detail.text,
         "seconds": round(max(times, default=0.0), 3),
         "recovery": max(limits),
+        "folders": folders,
     }
     faults = timetable(trace, times)
     try:
@@ -84,12 +86,32 @@ def export_native(
             draft = Path(scratch, "native")
             draft.mkdir()
             nodes = write_nodes(draft, world.servers, world.beside, world.addresses(0))
+            for node in nodes.values() if world.rules.shares_outside_files else ():
+                node["disk"] = SHARED_DISK
             write_plan(draft, nodes, faults, ledger.promises, finding)
             draft.rename(folder)
     except (OSError, shutil.Error) as error:
         remedy = "name another folder with -o"
         raise UsageError(f"cannot write it: {error}", where=str(folder), remedy=remedy) from None
     return faults
+
+
+def _require_own_disks(world: ProcessWorld) -> list[str]:
+    """Return the folders of which each node needs its own. Raises UsageError if that is not enough."""
+    folders = world.list_private_folders()
+    shared = [
+        path for server in world.servers.values() for path in server.shared_folders if path != "/"
+    ]
+    if shared:
+        what = f"the servers share the folder {shared[0]}"
+    elif world.has_action_changed_disk():
+        what = "an action changes the files of its server"
+    else:
+        return folders
+    raise UsageError(
+        f"{what}, but in a native export no node sees the disk of another",
+        remedy="share the output of demi report",
+    )
 
 
 def _key_in_ledger(violation: Violation) -> str:

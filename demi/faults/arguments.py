@@ -88,8 +88,10 @@ def damage_of(fault: External) -> tuple[str, int]:
     return str(how), choice
 
 
-def grace_of(terminate: External) -> float:
-    """Return the seconds that a program has to shut down."""
+def grace_of(terminate: External, own_seconds: float | None = None) -> float:
+    """Return the seconds that a program has to shut down: the fault's, its server's own, or the default."""
+    if own_seconds is not None and kinds.GRACE not in arguments_of(terminate):
+        return own_seconds
     given = arguments_of(terminate).get(kinds.GRACE, kinds.GRACE_SECONDS)
     if type(given) not in (int, float) or not 0 < given <= 1e9:
         raise TargetError("the grace period must be a positive number", where=terminate.id)

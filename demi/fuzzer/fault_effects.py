@@ -13,9 +13,9 @@ from demi.core.world import Step, SupportsFunctions, World, supports
 from demi.faults import kinds
 from demi.faults.in_force import ends
 from demi.faults.recognize import kind_of
-from demi.machine.damage import NO_FILE, NO_SECOND_DISK
+from demi.machine.damage import NO_DATA_REACHED, NO_FILE, NO_SECOND_DISK
 
-_HIT_NOTHING = frozenset((NO_FILE, NO_SECOND_DISK))
+_HIT_NOTHING = frozenset((NO_DATA_REACHED, NO_FILE, NO_SECOND_DISK))
 """The lines with which the step of a fault says that it has had no effect."""
 _DELIVER = int(Kind.DELIVER)
 

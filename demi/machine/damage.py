@@ -9,6 +9,7 @@ from demi.machine.synced import read
 
 TRUNCATE, FLIP, REMOVE = "truncate", "flip", "remove"
 NO_FILE = "it has written no file that could be damaged"
+NO_DATA_REACHED = "all that it has written lies where no power loss reaches"
 NO_SECOND_DISK = "no file is damaged, since one of another node has been"
 
 

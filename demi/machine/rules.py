@@ -33,6 +33,29 @@ class Rules:
     tunes_only_packaged_runtimes: bool = False
     """Only the JVM or Erlang of a packaged server gets demi's options, and a JVM varies its number of
     compiler threads."""
+    actions_see_own_files: bool = False
+    """An action sees the files of the client, and `in-image` gives it a second container."""
+    shows_private_copies: bool = False
+    """Programs can see where their private copies lie. Descriptors, locks, hard links and inode numbers
+    stay with the real file when it is copied."""
+    syncs_whole_files: bool = False
+    """One descriptor with `O_DSYNC` makes all writes to its file durable, `msync` and `RWF_DSYNC` save the
+    whole file, and `fsync` of a pipe succeeds."""
+    tmpfs_lies_on_disk: bool = False
+    """A tmpfs, `/dev/shm` and `/run` survive whatever the disk does."""
+    spares_shared_volumes: bool = False
+    """No power loss hits a volume of several services, and none says that it could reach no data."""
+    ignores_mount_points: bool = False
+    """A container may write to a read-only mount, rename across mounts, and replace a mount point."""
+    ignores_stop_settings: bool = False
+    """`terminate` always sends SIGTERM and waits ten seconds, and a container's shell passes it on."""
+    restarts_hide_panics: bool = False
+    """Under `restart`, an exit after a panic or a failed assertion is no finding."""
+    misreads_compose: bool = False
+    """A Compose file is read without the shell's variables, `COMPOSE_FILE` and the options of `include`.
+    Merges are one level deep, and `replicas` needs images."""
+    misreads_amqp_flags: bool = False
+    """The flag `requeue` of AMQP's `basic.nack` is shown as `several`, and `basic.reject` lacks it."""
 
     # ---- the behaviour of versions 1 to 5
 
@@ -229,6 +252,16 @@ _VERSION_6 = Rules(
     exchanges_starve_timers=True,
     loops_never_yield=True,
     tunes_only_packaged_runtimes=True,
+    actions_see_own_files=True,
+    shows_private_copies=True,
+    syncs_whole_files=True,
+    tmpfs_lies_on_disk=True,
+    spares_shared_volumes=True,
+    ignores_mount_points=True,
+    ignores_stop_settings=True,
+    restarts_hide_panics=True,
+    misreads_compose=True,
+    misreads_amqp_flags=True,
 )
 _VERSION_5 = replace(
     _VERSION_6,

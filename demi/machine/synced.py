@@ -25,6 +25,7 @@ from weakref import finalize
 from demi.linux.constants import O_PATH
 
 SECTOR = 512  # bytes that reach a disk together
+PAGE_BYTES = 4096  # Linux writes whole pages back.
 LOSSES_MAX = 4
 WRITE_BACK_SECONDS = 30
 """Linux's default `vm.dirty_expire_centisecs`."""
@@ -38,7 +39,10 @@ Draw = Callable[[int], int]
 
 
 class Content(NamedTuple):
-    """A saved copy of a sparse file: its size, its (offset, data) parts and its permissions."""
+    """A saved copy of a sparse file: its size, its (offset, data) parts and its permissions.
+
+    Where parts overlap, the later one holds.
+    """
 
     size: int
     parts: tuple[tuple[int, bytes], ...]
@@ -243,6 +247,40 @@ class SyncedFiles:
         self._failed.pop(inode, None)
         self._sync(path, inode)
 
+    def sync_range(self, inode: int, start: int, end: int, *, with_size: bool = False) -> None:
+        """Save the pages of a file that hold a range of bytes, and its name.
+
+        The file keeps a size beyond them only `with_size`, or if that was reserved and not written.
+        """
+        if (path := self._path_of(inode)) is None:
+            return
+        self._notice_reuse(path, inode)
+        self._pin(path, inode)
+        start, before = start - start % PAGE_BYTES, self._content[inode]
+        with open(_open_as_owner(path), "rb", 0) as file:
+            status = os.fstat(file.fileno())
+            size = status.st_size
+            end = max(start, min(end + -end % PAGE_BYTES, size))
+            if not start and end == size:  # This skips the holes of a large mapping.
+                self._sync(path, inode)
+                return
+            data = os.pread(file.fileno(), end - start, start)
+            if not with_size and any(os.pread(file.fileno(), SECTOR, max(0, size - SECTOR))):
+                size = min(size, max(before.size, end))
+        kept = [
+            (offset, part[: size - offset])
+            for offset, part in before.parts
+            if offset < size and not start <= offset <= end - len(part)
+        ]
+        self._content[inode] = Content(size, (*kept, (start, data)), status.st_mode)
+        self._sync_names(path, inode)
+
+    def sync_where(self, is_wanted: Callable[[str], bool]) -> None:
+        """Save the files and directories at some paths."""
+        for path, inode in self._walk():
+            if is_wanted(path):
+                self._sync(path, inode)
+
     def sync_copy_of(self, directory: str) -> bool:
         """Save the private copy of a directory outside the run, and return whether there is one."""
         copies = [
@@ -444,9 +482,11 @@ class SyncedFiles:
             del self._names[directory][name]
         return bool(names)
 
-    def lose_power(self, draw: Draw | None) -> list[str]:
+    def lose_power(self, draw: Draw | None, *, in_place: bool = False) -> list[str]:
         """Restore the disk to its synced state; with `draw`, keep a random part of the unsynced writes.
         Return what happens to the first files that change.
+
+        With `in_place`, the files that stay keep their inodes, since running programs have them open.
         """
         for path, inode in self._walk() if self._generations else ():
             self._notice_reuse(path, inode)
@@ -462,6 +502,9 @@ class SyncedFiles:
         losses = [*islice(self._find_losses(), LOSSES_MAX)]
         restored: dict[int, str] = {}
         for folder in self.folders:
+            if in_place:
+                self._repair(folder, os.stat(folder).st_ino, restored)
+                continue
             old = f"{folder}.old"
             os.rename(folder, old)
             was = os.stat(old)
@@ -491,6 +534,25 @@ class SyncedFiles:
                 yield f"the {'new name' if inode in self._content else 'file'} {shown}"
             elif not _is_same(read(path), self._content.get(inode, _EMPTY)):
                 yield f"the last writes to {shown}"
+
+    def _repair(self, folder: str, inode: int, restored: dict[int, str]) -> None:
+        """Bring an existing directory back to its synced entries."""
+        names = self._names[inode]
+        for name in sorted({*os.listdir(folder), *names}):
+            path, inner = os.path.join(folder, name), names.get(name, 0)
+            is_link = os.path.islink(path)
+            if not _is_at(path, inner):
+                with suppress(FileNotFoundError):
+                    (shutil.rmtree if os.path.isdir(path) and not is_link else os.unlink)(path)
+                if inner:
+                    self._restore(path, inner, restored)
+            elif inner in self._names:
+                self._repair(path, inner, restored)
+            elif os.path.isfile(path) and not (
+                is_link or _is_same(read(path), self._content[inner])
+            ):
+                os.chmod(path, stat.S_IWUSR)
+                self._content[inner].write(path)
 
     def _restore(self, path: str, inode: int, restored: dict[int, str]) -> None:
         """Recreate the synced file or tree of `inode` at `path`. `restored` has the files so far."""

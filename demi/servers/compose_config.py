@@ -4,14 +4,15 @@ Override files, `extends` and `include` differ only in what is merged into what,
 services, keeping each field's location. `USED` has the fields that define a process, and
 `compose_services.py` says which of the others count.
 
-Variables come only from `.env`. A variable without a value is an error, whereas Compose warns and uses
+Variables come from the shell and from `.env`. One without a value is an error, whereas Compose warns and uses
 an empty string.
 """
 
 from __future__ import annotations
 
 import os
-from collections.abc import Collection, Iterator, Mapping
+import re
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import date, datetime
 from pathlib import Path
@@ -21,8 +22,11 @@ from demi.core.errors import TargetError, nearest
 from demi.core.secrets import SECRETS_FOLDER
 from demi.core.text_files import read_text
 from demi.core.yaml_files import TaggedValue, read_yaml
+from demi.interpose.processes.programs.health_checks import TRUE_WORDS
 from demi.interpose.processes.programs.program import split_command
-from demi.servers.dotenv import VariableError, filled, read_variables
+from demi.machine.rules import NEWEST, Rules
+from demi.servers.compose_merge import RESET, merge_fields, merge_values
+from demi.servers.dotenv import VariableError, filled, layered, read_variables
 
 Table = Mapping[str, Any]
 MAIN = split_command("compose.yaml compose.yml docker-compose.yml docker-compose.yaml")
@@ -30,6 +34,8 @@ OVERRIDES = split_command("""
     compose.override.yml compose.override.yaml docker-compose.override.yml docker-compose.override.yaml
 """)
 """The override files that Compose reads besides a main file; the first that exists is used."""
+_QUOTED = re.compile(r"""\\.|'[^']*'|"(?:\\.|[^"\\])*\"""", re.S)
+_ESCAPE = re.compile(r"""(\\["\\])|\\(.)""", re.S)
 _TOP = split_command("name version services include networks volumes configs secrets models")
 USED = split_command(
     "build command entrypoint env_file environment extends image profiles working_dir"
@@ -52,6 +58,17 @@ class Mount(NamedTuple):
 
     source: Path | str
     is_read_only: bool
+    is_tmpfs: bool = False
+
+
+class VariableFile(NamedTuple):
+    """An entry of `env_file`, with its place in the Compose file."""
+
+    path: Path
+    is_needed: bool
+    where: str
+    is_raw: bool
+    prefers_own: bool
 
 
 class Definition(NamedTuple):
@@ -94,7 +111,7 @@ class Config:
         services: The services that would run.
         content: The parsed main file.
         tree: Its YAML nodes, for line numbers.
-        variables: The variables of `.env`.
+        variables: The variables of the shell and of `.env`.
         left_out: The fields that demi ignores.
         notes: Remarks on which other files and services were used or skipped.
     """
@@ -114,7 +131,8 @@ class Config:
 def read_config(
     path: Path,
     ours: str = "",
-    around: Mapping[str, str] | None = None,
+    shell: Mapping[str, str] = os.environ,
+    legacy: Rules = NEWEST,
     without: Collection[str] = (),
 ) -> Config:
     """Read a Compose file with its includes, override file and `.env`; raise TargetError with file and
@@ -123,59 +141,114 @@ def read_config(
     Args:
         ours: The extension field with demi's settings; the services it names run whatever their
             profiles.
-        around: The variables of the file that includes this one.
-        without: The services that this file leaves out, which are not read.
+        shell: The variables of the environment.
+        without: Further services that are left out, and so not read.
     """
-    file = path.parent / ".env"
-    variables = dict(around or {})
-    if file.is_file():
-        own = read_variables(
-            read_text(file, TargetError), os.path.relpath(file), TargetError, variables
-        )
-        variables = {**own, **variables}
-    variables.setdefault("PWD", str(path.parent.resolve()))  # The shell would have set it.
-    reader = _Reader(variables)
-    content, tree = reader.document(path)
+    defaults = {"PWD": str(path.parent.resolve())}
+    variables = layered(_with_files(shell, [path.parent / ".env"], legacy), defaults)
+    reader = _Reader(variables, legacy)
+    content = reader.document(path)[0]
+    if not legacy.misreads_compose:
+        name = filled(str(content.get("name") or ""), variables) or path.resolve().parent.name
+        defaults["COMPOSE_PROJECT_NAME"] = re.sub(r"[^a-z0-9_-]", "", name.lower())
     named = (content.get(ours) or {}).get("without") or []
-    reader.without = {*without, *map(str, named if isinstance(named, list) else [named])}
-    found = Config({}, content, tree, variables, reader.left_out, [], reader.definitions)
-    _include(found, path, variables, reader.without)
-    for name, service in reader.services(path).items():
-        if name in found.services:
-            raise service.wrong(
-                f"the service {name} is also defined in an included file", "rename one", ""
-            )
-        found.services[name] = service
-    beside = [path.parent / name for name in OVERRIDES if path.name in MAIN]
-    override = next((candidate for candidate in beside if candidate.is_file()), None)
-    if override is not None:
-        found.notes.append(f"{override.name} is merged into it, as Compose does")
-        for name, service in reader.services(override).items():
-            found.services[name] = merged(found.services.get(name, ComposeService()), service)
-    found.files |= {file, *reader.documents}
+    reader.without = {*without, *map(str, _as_list(named))}
+    found = _read_project(reader, _files_of(path, variables, legacy), ())
+    found.content, found.tree = reader.document(path)
+    found.files.add(path.parent / ".env")
     _choose(found, (content.get(ours) or {}).get("servers") or {})
     return found
 
 
+def _with_files(
+    known: Mapping[str, str], files: Sequence[Path], legacy: Rules
+) -> Mapping[str, str]:
+    """Return some variables, and behind them those of the files that exist."""
+    own: dict[str, str] = {}
+    for file in filter(Path.is_file, files):
+        text, where = read_text(file, TargetError), os.path.relpath(file)
+        own |= read_variables(
+            text, where, TargetError, layered(known, own), legacy.misreads_compose
+        )
+    return layered(known, own)
+
+
+def _files_of(path: Path, variables: Mapping[str, str], legacy: Rules) -> list[Path]:
+    """Return the files that Compose merges when it is started without `--file` beside a main file."""
+    if path.name not in MAIN:
+        return [path]
+    if not legacy.misreads_compose and (names := variables.get("COMPOSE_FILE")):
+        listed = [
+            path.parent / one for one in names.split(variables.get("COMPOSE_PATH_SEPARATOR") or ":")
+        ]
+        if path.resolve() in map(Path.resolve, listed):
+            return listed
+    overrides = [path.parent / name for name in OVERRIDES if (path.parent / name).is_file()]
+    return [path, *overrides[:1]]
+
+
+def _read_project(reader: _Reader, paths: Sequence[Path], above: tuple[Path, ...]) -> Config:
+    """Merge some files in their order, each with what it includes. `above` have included these."""
+    found = Config({}, {}, None, reader.variables, reader.left_out, [], reader.definitions)
+    found.notes += [f"{path.name} is merged into it, as Compose does" for path in paths[1:]]
+    for path in paths:
+        if path.resolve() in above:
+            raise TargetError("the file includes itself", where=os.path.relpath(path))
+        reader.folders.setdefault(path, reader.folders.get(paths[0], path.parent))
+        content = reader.document(path, may_be_empty=path != paths[0])[0]
+        for entry in _as_list(content.get("include")):
+            _include(found, reader, path, entry, (*above, path.resolve()))
+        for name, given in (content.get("services") or {}).items():
+            if isinstance(given, TaggedValue):
+                found.services.pop(name, None)
+                if given.tag == RESET:
+                    continue
+            service = ComposeService() if name in reader.without else reader.service(path, name)
+            found.services[name] = merged(
+                found.services.get(name, ComposeService()), service, reader.legacy
+            )
+    found.files |= reader.documents.keys()
+    return found
+
+
 def _include(
-    found: Config, path: Path, variables: Mapping[str, str], without: Collection[str]
+    found: Config, outer: _Reader, path: Path, entry: Any, above: tuple[Path, ...]
 ) -> None:
-    """Add the services of the files that a Compose file includes."""
-    given = found.content.get("include") or []
-    for entry in given if isinstance(given, list) else [given]:
-        paths = entry.get("path", []) if isinstance(entry, dict) else entry
-        for name in [paths] if isinstance(paths, str) else paths:
-            place = path.parent / filled(name, variables)
-            if place == path:
-                raise TargetError("the file includes itself", where=os.path.relpath(path))
-            inner = read_config(place, around=variables, without=without)
-            for service in inner.services.values():
-                service.variables = service.variables or inner.variables
-            found.services.update(inner.services)
-            found.left_out |= inner.left_out
-            found.notes += inner.notes
-            found.files |= inner.files
-            found.definitions.update(inner.definitions)
+    """Add the services of one entry of `include`, which is a project of its own."""
+    options, legacy = entry if isinstance(entry, dict) else {"path": entry}, outer.legacy
+
+    def read_paths(key: str) -> list[Path]:
+        names = _as_list(options.get(key))
+        return [outer.folders[path] / filled(str(name), outer.variables) for name in names]
+
+    if legacy.misreads_compose:
+        projects = [
+            read_config(one, "", outer.variables, legacy, outer.without)
+            for one in read_paths("path")
+        ]
+    elif paths := read_paths("path"):
+        folder = next(iter(read_paths("project_directory")), paths[0].parent)
+        for file in read_paths("env_file"):
+            read_text(file, TargetError)  # This reports a missing file.
+        files = read_paths("env_file") or [folder / ".env"]
+        reader = _Reader(_with_files(outer.variables, files, legacy), legacy)
+        reader.without, reader.folders[paths[0]] = outer.without, folder
+        found.files.update(files)
+        projects = [_read_project(reader, paths, above)]
+    else:
+        raise TargetError("an entry of include has no path", where=os.path.relpath(path))
+    for inner in projects:
+        for service in inner.services.values():
+            service.variables = service.variables or inner.variables
+        found.services.update(inner.services)
+        found.left_out |= inner.left_out
+        found.notes += inner.notes
+        found.files |= inner.files
+        found.definitions.update(inner.definitions)
+
+
+def _as_list(given: Any) -> list[Any]:
+    return given if isinstance(given, list) else [*filter(None, [given])]
 
 
 def _choose(found: Config, wanted: Table) -> None:
@@ -200,14 +273,16 @@ def _choose(found: Config, wanted: Table) -> None:
 class _Reader:
     """Parses Compose files and their services, substituting variables and resolving `extends`."""
 
-    def __init__(self, variables: Mapping[str, str]) -> None:
-        self._variables = variables
+    def __init__(self, variables: Mapping[str, str], legacy: Rules) -> None:
+        self.variables, self.legacy = variables, legacy
+        self.folders: dict[Path, Path] = {}
+        """For each file of the project, the folder from which its relative paths start."""
         self.documents: dict[Path, tuple[Table, object]] = {}
         self.left_out: set[str] = set()
         self.without: set[str] = set()
         self.definitions: dict[tuple[str, str], Definition] = {}
 
-    def document(self, path: Path) -> tuple[Table, Any]:
+    def document(self, path: Path, may_be_empty: bool = False) -> tuple[Table, Any]:
         """Return the parsed content of a Compose file and its YAML node tree, reading it only once."""
         found = self.documents.get(path)
         if found is None:
@@ -222,7 +297,7 @@ class _Reader:
                     where=where,
                     remedy="check that it is a Docker Compose file",
                 )
-            if services is None and "include" not in content:
+            if services is None and "include" not in content and not may_be_empty:
                 raise TargetError(
                     "the file defines no services",
                     where=where,
@@ -232,12 +307,7 @@ class _Reader:
             self.left_out |= {name for name in _TOP[4:] if name in content}
             for section in ("configs", "secrets", "networks"):
                 if isinstance(entries := content.get(section), dict):
-                    self.definitions.update(
-                        {
-                            (section, key): Definition(path.parent, self._variables, one)
-                            for key, one in entries.items()
-                        }
-                    )
+                    self._define(section, entries, self.folders.get(path, path.parent))
             found = self.documents[path] = content, tree
         return found
 
@@ -250,12 +320,11 @@ class _Reader:
                     f"unknown field {name!r}", where=where, remedy=nearest(name, known)
                 )
 
-    def services(self, path: Path) -> dict[str, ComposeService]:
-        """Return the services of one file, each merged with what it extends."""
-        return {
-            name: ComposeService() if name in self.without else self.service(path, name)
-            for name in self.document(path)[0].get("services") or {}
-        }
+    def _define(self, section: str, entries: Table, folder: Path) -> None:
+        for key, given in entries.items():
+            known = None if self.legacy.misreads_compose else self.definitions.get((section, key))
+            fields = merge_values(known.fields if known else None, given)
+            self.definitions[section, key] = Definition(folder, self.variables, fields)
 
     def service(
         self, path: Path, name: str, below: tuple[tuple[Path, str], ...] = ()
@@ -263,6 +332,8 @@ class _Reader:
         """Return one service merged with what it extends; `below` lists its extenders, to detect cycles."""
         content, tree = self.document(path)
         given = (content.get("services") or {}).get(name)
+        given = given.value if isinstance(given, TaggedValue) else given
+        folder = self.folders.get(path, path.parent)
         line = found_at(tree, ("services", name))[1]
         where = f"{os.path.relpath(path)}:{line}"
         if not isinstance(given, dict):
@@ -277,7 +348,7 @@ class _Reader:
                     f"{os.path.relpath(path)}:{found_at(tree, ('services', name, entry))[1]}"
                 )
                 try:
-                    own.fields[entry] = self._read(own, entry, given[entry], path.parent)
+                    own.fields[entry] = self._read(own, entry, given[entry], folder)
                 except TargetError as error:
                     if entry in USED:
                         raise
@@ -286,10 +357,12 @@ class _Reader:
         if extends is None:
             return own
         other = {"service": extends} if isinstance(extends, str) else extends
-        base = path.parent / other["file"] if other.get("file") else path
+        base = folder / other["file"] if other.get("file") else path
         if (base, other.get("service")) in (*below, (path, name)):
             raise own.wrong(f"the service {name} extends itself", "", "extends")
-        return merged(self.service(base, str(other.get("service")), (*below, (path, name))), own)
+        return merged(
+            self.service(base, str(other.get("service")), (*below, (path, name))), own, self.legacy
+        )
 
     def _read(self, own: ComposeService, name: str, value: Any, folder: Path) -> Any:
         """Normalize the value of a service's field, substituting variables and resolving paths."""
@@ -298,27 +371,35 @@ class _Reader:
         try:
             if name == "deploy" and isinstance(value, dict):  # Its other variables need no value.
                 return {
-                    key: _in_texts(part, self._variables) if key == "replicas" else part
+                    key: _in_texts(part, self.variables) if key == "replicas" else part
                     for key, part in value.items()
                 }
-            value = _in_texts(value, self._variables)
+            value = _in_texts(value, self.variables)
         except VariableError as error:
-            remedy = "set it in .env beside the file, or give a default: ${NAME:-VALUE}"
+            remedy = (
+                "set it in the shell or in .env beside the file, or give a default: ${NAME:-VALUE}"
+            )
             raise own.wrong(str(error), remedy, name) from None
         if name in ("command", "entrypoint"):
-            return None if value is None else split_command(value)
+            return None if value is None else _split_words(value, self.legacy)
         if name == "environment":
             return dict(_pairs(value))
+        if name == "healthcheck" and self.legacy.misreads_compose and isinstance(value, dict):
+            return {key: bool(part) if key == "disable" else part for key, part in value.items()}
         if name == "env_file":
-            files = value if isinstance(value, list) else [value]
+            files = [
+                {"path": one} if isinstance(one, str) else one for one in _as_list(value) if one
+            ]
+            is_old = self.legacy.misreads_compose
             return [
-                (
-                    folder / (entry if isinstance(entry, str) else entry["path"]),
-                    _is_needed(entry),
+                VariableFile(
+                    folder / one["path"],
+                    is_true(one.get("required", True)),
                     own.places[name],
+                    is_raw=one.get("format") == "raw" and not is_old,
+                    prefers_own=is_old,
                 )
-                for entry in files
-                if entry
+                for one in files
             ]
         if name == "build":
             build = value if isinstance(value, dict) else {"context": value}
@@ -338,7 +419,12 @@ def _long_form(name: str, value: Any, folder: Path) -> Any:
     """Return a field that has several forms as a dictionary, so that it merges by its keys."""
     if name in ("depends_on", "networks"):
         entries = dict.fromkeys(value) if isinstance(value, list) else value or {}
-        return {str(key): {**(options or {})} for key, options in entries.items()}
+        return {
+            str(key): options if isinstance(options, TaggedValue) else {**(options or {})}
+            for key, options in entries.items()
+        }
+    if name == "tmpfs":
+        return _as_list(value)
     if name == "volumes":
         return dict(_mount(entry, folder) for entry in value or ())
     if name in ("configs", "secrets"):
@@ -356,24 +442,31 @@ def _mount(entry: Any, folder: Path) -> tuple[str, Mount]:
         is_bind, is_read_only = source.startswith((".", "/", "~")), "ro" in "".join(mode).split(",")
     else:
         source, target = entry.get("source", ""), entry["target"]
-        is_bind, is_read_only = entry.get("type") == "bind", bool(entry.get("read_only"))
+        is_bind, is_read_only = entry.get("type") == "bind", is_true(entry.get("read_only"))
     place = (folder / os.path.expanduser(source)).absolute() if is_bind else str(source)
-    return os.path.normpath(target), Mount(place, is_read_only)
+    is_tmpfs = not isinstance(entry, str) and entry.get("type") == "tmpfs"
+    return os.path.normpath(target), Mount(place, is_read_only, is_tmpfs)
 
 
-def merged(base: ComposeService, over: ComposeService) -> ComposeService:
-    """Merge `over` into `base`: mappings and `env_file` lists are combined, and other fields replaced."""
-    fields = dict(base.fields)
-    for name, value in over.fields.items():
-        old = fields.get(name)
-        if isinstance(value, TaggedValue):
-            fields[name] = None if value.tag == "!reset" else value.value
-        elif isinstance(old, dict) and isinstance(value, dict):
-            fields[name] = {**old, **value}
-        elif name == "env_file" and old:
-            fields[name] = [*old, *value]
-        else:
-            fields[name] = value
+def is_true(value: object) -> bool:
+    """Return whether Compose takes a value for true. One that a variable supplies is a text."""
+    return str(value).lower() in TRUE_WORDS
+
+
+def _split_words(command: Any, legacy: Rules) -> list[str]:
+    """Split a command as Compose does, for which a backslash in double quotes escapes any character."""
+    if legacy.misreads_compose or not isinstance(command, str):
+        return split_command(command)
+
+    def unescape(part: re.Match[str]) -> str:
+        return _ESCAPE.sub(r"\1\2", part[0]) if part[0].startswith('"') else part[0]
+
+    return split_command(_QUOTED.sub(unescape, command))
+
+
+def merged(base: ComposeService, over: ComposeService, legacy: Rules) -> ComposeService:
+    """Return a service with the fields of another merged into it."""
+    fields = merge_fields(base.fields, over.fields, legacy)
     unresolved = base.unresolved | over.unresolved
     return ComposeService(fields, base.places | over.places, unresolved, base.variables)
 
@@ -385,15 +478,21 @@ def environment_of(service: ComposeService, variables: Mapping[str, str]) -> dic
     """
     found: dict[str, str] = {}
     variables = service.variables or variables
-    for path, needed, where in service.fields.get("env_file") or ():
-        if path.is_file():
-            text = read_text(path, TargetError)
-            found |= read_variables(
-                text, os.path.relpath(path), TargetError, {**variables, **found}
+    for file in service.fields.get("env_file") or ():
+        where = os.path.relpath(file.path)
+        if not file.path.is_file():
+            if file.is_needed:
+                remedy = "write the file, or say { path: FILE, required: false }"
+                raise TargetError(f"{where} does not exist", where=file.where, remedy=remedy)
+        elif file.is_raw:
+            found.update(
+                re.findall(r"^[ \t]*([^\s#=]+)=(.*)$", read_text(file.path, TargetError), re.M)
             )
-        elif needed:
-            remedy = "write the file, or say { path: FILE, required: false }"
-            raise TargetError(f"{os.path.relpath(path)} does not exist", where=where, remedy=remedy)
+        else:
+            known = layered(found, variables) if file.prefers_own else layered(variables, found)
+            found |= read_variables(
+                read_text(file.path, TargetError), where, TargetError, known, file.prefers_own
+            )
     for name, value in (service.fields.get("environment") or {}).items():
         said = variables.get(name) if value is None else value
         if said is None:
@@ -403,12 +502,7 @@ def environment_of(service: ComposeService, variables: Mapping[str, str]) -> dic
     return found
 
 
-def _is_needed(file: Any) -> bool:
-    """Return whether an `env_file` entry is required."""
-    return isinstance(file, str) or file.get("required", True) is not False
-
-
-def _pairs(given: Any) -> Iterator[tuple[str, str | None]]:
+def _pairs(given: Any) -> Iterator[tuple[str, object]]:
     """Yield the (name, value) pairs of an environment given as a mapping or as a list of NAME=VALUE."""
     if isinstance(given, dict):
         yield from ((str(name), _said(value)) for name, value in given.items())
@@ -418,10 +512,12 @@ def _pairs(given: Any) -> Iterator[tuple[str, str | None]]:
         yield name, value if equals else None
 
 
-def _said(value: object) -> str | None:
+def _said(value: object) -> str | TaggedValue | None:
     """Format a YAML value as Compose writes it into an environment variable."""
     if value is None or isinstance(value, str):
         return value
+    if isinstance(value, TaggedValue):
+        return value._replace(value=_said(value.value))
     if isinstance(value, bool):
         return str(value).lower()
     if isinstance(value, date):
@@ -438,6 +534,8 @@ def _said(value: object) -> str | None:
 
 def _in_texts(value: object, variables: Mapping[str, str]) -> object:
     """Substitute variables in every string of a value; raise VariableError for one without a value."""
+    if isinstance(value, TaggedValue):
+        return value._replace(value=_in_texts(value.value, variables))
     if isinstance(value, dict):
         return {name: _in_texts(child, variables) for name, child in value.items()}
     if isinstance(value, list):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 from collections import Counter
 from contextlib import suppress
@@ -14,12 +15,39 @@ from typing import Any
 from demi.core.errors import TargetError
 from demi.interpose.processes.programs.containers import check_source
 from demi.interpose.processes.programs.program import SHARED_VOLUME, STARTED, escape_braces
-from demi.servers.compose_config import LEFT_OUT, ComposeService, Config, Definition, environment_of
+from demi.servers.compose_config import (
+    LEFT_OUT,
+    ComposeService,
+    Config,
+    Definition,
+    environment_of,
+    is_true,
+)
 from demi.servers.dotenv import VariableError, filled
 
-FOR_ALL = frozenset({"container_name", "depends_on", "healthcheck", "hostname", "links"})
+FOR_ALL = frozenset(
+    {
+        "container_name",
+        "depends_on",
+        "healthcheck",
+        "hostname",
+        "links",
+        "scale",
+        "stop_grace_period",
+        "stop_signal",
+    }
+)
 """The keys that also count for a service that runs an installed program. So do the aliases in `networks`."""
-_FOR_IMAGES = FOR_ALL | {"configs", "restart", "scale", "secrets", "user", "volumes"}
+_FOR_IMAGES = FOR_ALL | {
+    "configs",
+    "init",
+    "read_only",
+    "restart",
+    "tmpfs",
+    "secrets",
+    "user",
+    "volumes",
+}
 _REFUSED = {
     "devices": "devices of the host",
     "device_cgroup_rules": "devices of the host",
@@ -34,7 +62,7 @@ _LEAVE_OUT = "remove that key, or leave the service out with x-demi: { without: 
 
 
 def service_fields(config: Config, name: str) -> dict[str, Any]:
-    """Return the names of a service, what it waits for, and its health check."""
+    """Return the names of a service, what it waits for, its health check, and how it stops."""
     service = config.services[name]
     fields = service.fields
     networks = (fields.get("networks") or {}).values()
@@ -60,6 +88,11 @@ def service_fields(config: Config, name: str) -> dict[str, Any]:
             for node in nodes_of(config, other)
         },
         "healthcheck": fields.get("healthcheck") or {},
+        **{
+            key: str(fields[key])
+            for key in ("stop_signal", "stop_grace_period")
+            if fields.get(key) is not None
+        },
     }
 
 
@@ -169,17 +202,19 @@ def container_fields(config: Config, name: str, folder: Path) -> dict[str, Any]:
         for key in ("command", "entrypoint")
         if fields.get(key) is not None
     }
-    temporary = fields.get("tmpfs") or []
-    volumes = {
-        str(one).partition(":")[0]: ""
-        for one in (temporary if isinstance(temporary, list) else [temporary])
-    }
-    volumes |= _volumes_of(config, name)
+    mounts = fields.get("volumes") or {}
+    tmpfs = [os.path.normpath(str(one).partition(":")[0]) for one in fields.get("tmpfs") or ()]
+    tmpfs += [path for path, mount in mounts.items() if mount.is_tmpfs]
+    read_only = [path for path, mount in mounts.items() if mount.is_read_only]
+    if is_true(fields.get("read_only")):
+        read_only.append("/")
+    volumes = _volumes_of(config, name)
     files = {}
     for section in ("configs", "secrets"):
         for path, source in (fields.get(section) or {}).items():
             if isinstance(content := _definition_of(config, service, section, source), Path):
                 volumes[path] = str(content)
+                read_only.append(path)
             else:
                 files[path] = content
     return made | {
@@ -191,6 +226,9 @@ def container_fields(config: Config, name: str, folder: Path) -> dict[str, Any]:
         "working_dir": fields.get("working_dir") or "",
         "restart": fields.get("restart") or "no",
         "volumes": volumes,
+        "read_only": read_only,
+        "tmpfs": tmpfs,
+        "init": is_true(fields.get("init")),
         "sources": str(Path((fields.get("build") or {}).get("context", folder)).absolute()),
         "files": files,
     }
@@ -232,7 +270,7 @@ def _count_mounts(config: Config, *, only_writable: bool = False) -> Counter[Pat
 
 def _volumes_of(config: Config, name: str) -> dict[str, str]:
     service, users, found = config.services[name], _count_mounts(config), {}
-    for path, (source, _) in (service.fields.get("volumes") or {}).items():
+    for path, (source, *_) in (service.fields.get("volumes") or {}).items():
         if isinstance(source, Path):
             try:
                 check_source(name, source)
@@ -252,7 +290,7 @@ def _definition_of(config: Config, service: ComposeService, section: str, name: 
     try:
         if "content" in given:
             return filled(str(given["content"]), variables, missing=None)
-        if given.get("environment") in variables:
+        if str(given.get("environment")) in variables:
             return variables[given["environment"]]
         file = folder / filled(str(given.get("file", "")), variables, missing=None)
     except VariableError as error:
@@ -269,7 +307,7 @@ def paths_of(config: Config) -> set[Path]:
     """Return the files and folders of the host that the services need."""
     found = {*config.files, *(one for one in _count_mounts(config) if isinstance(one, Path))}
     for service in config.services.values():
-        found |= {path for path, _, _ in service.fields.get("env_file") or ()}
+        found |= {file.path for file in service.fields.get("env_file") or ()}
         for section in ("configs", "secrets"):
             sources = (service.fields.get(section) or {}).values()
             given = (_definition_of(config, service, section, source) for source in sources)
@@ -294,5 +332,13 @@ def describe_ignored(config: Config) -> list[str]:
                 f"{source.name}: each service has its own copy, unlike that of a named volume"
             )
         elif isinstance(source, str) and source and count > 1:
-            notes.append(f"{source}: no fault of a disk hits a shared volume")
+            notes.append(
+                f"{source}: of the faults of a disk, only power losses hit a shared volume"
+            )
+    for name, service in config.services.items():
+        for variable, text in environment_of(service, config.variables).items():
+            if named := [other for other in config.services if f"{{{other}}}" in text]:
+                notes.append(
+                    f"{variable} of {name}: {{{named[0]}}} becomes the address of that service"
+                )
     return notes

@@ -7,7 +7,9 @@ The rules differ from those of shells and other `.env` readers: a comment begins
 from __future__ import annotations
 
 import re
+from collections import ChainMap
 from collections.abc import Mapping
+from typing import Any
 
 from demi.core.errors import DemiError
 
@@ -25,13 +27,19 @@ class VariableError(ValueError):
 
 
 def read_variables(
-    text: str, where: str, kind: type[DemiError], known: Mapping[str, str]
+    text: str,
+    where: str,
+    kind: type[DemiError],
+    known: Mapping[str, str],
+    prefers_own: bool = False,
 ) -> dict[str, str]:
     """Parse the text of a `.env` file, whose values may refer to the `known` variables.
 
+    Those win over the file's own, unless it `prefers_own`.
     Raises the error class `kind` with the line of a mistake.
     """
     found: dict[str, str] = {}
+    visible = layered(found, known) if prefers_own else layered(known, found)
     position = _end(_BLANK, text, 0)
     while position < len(text):
         line = text.count("\n", 0, position) + 1
@@ -46,11 +54,16 @@ def read_variables(
                 found[name[1]] = known[name[1]]
         else:
             try:
-                found[name[1]], position = _value(text, position, {**known, **found})
+                found[name[1]], position = _value(text, position, visible)
             except VariableError as error:
                 raise kind(f"{name[1]}: {error}", where=place) from None
         position = _end(_BLANK, text, position)
     return found
+
+
+def layered(*layers: Any) -> Mapping[str, str]:
+    """Return a view of several sets of variables, of which the first wins. None of them is read yet."""
+    return ChainMap(*layers)
 
 
 def _end(pattern: re.Pattern[str], text: str, position: int) -> int:
@@ -99,11 +112,12 @@ def filled(text: str, known: Mapping[str, str], missing: str | None = "") -> str
 
 def _closing(text: str, position: int) -> int:
     """Return the offset of the brace that closes the `${` just before `position`."""
-    depth = 1
-    for match in re.compile(r"\$\{|\}").finditer(text, position):
-        depth += 1 if match[0] == "${" else -1
-        if not depth:
-            return match.start()
+    for opening in (r"\{", r"\$\{"):  # A default may hold JSON, or a single brace.
+        depth = 1
+        for match in re.compile(opening + r"|\}").finditer(text, position):
+            depth += -1 if match[0] == "}" else 1
+            if not depth:
+                return match.start()
     raise VariableError(
         f"{text[position - 2 :][:40]!r} is not closed; write $$ for a literal dollar sign"
     )

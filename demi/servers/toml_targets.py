@@ -74,6 +74,12 @@ _TOP = (
     "scenarios",
     *_OPTIONS,
 )
+_TYPES: Table = {
+    **dict.fromkeys(("name", "timers", "linearizable"), str),
+    "lines": list[int],
+    "images": str | list[str],
+    "settings": dict[str, Any],
+}
 _FUNCTIONS: Table = {
     builtin.__name__: builtin
     for builtin in (abs, all, any, bool, float, int, len, max, min, set, sorted, str, sum)
@@ -127,6 +133,14 @@ class TargetFile:
         """Build the target with its servers, inputs, faults and invariants. `finish` may add more."""
         every = self._all
         self.know(every, _TOP)
+        for key, kind in _TYPES.items():
+            try:
+                convert(every.get(key), kind | None)
+            except ValidationError as error:
+                what = (
+                    f"{key}: {error}".partition(" - at")[0].replace("`", "").replace(" | null", "")
+                )
+                raise self.wrong(what, "", key) from None
         servers = {name: self._server(name) for name in self._table("servers")}
         options: Any = {name: every[name] for name in _OPTIONS if name in every}
         for name in ("items", "spacing"):
@@ -285,7 +299,9 @@ class TargetFile:
                 "holds",
             ) from None
         nodes = [*nodes]
-        names = [name for name in code.co_names if name in nodes]
+        names = [
+            name for name in dict.fromkeys([*code.co_names, *_free_names(text)]) if name in nodes
+        ]
         for name in _free_names(text):
             if name not in (*nodes, *_FUNCTIONS):
                 raise self.wrong(
@@ -297,7 +313,7 @@ class TargetFile:
             seen = {name: view[name] for name in names}
             if not all(seen.values()):
                 return None
-            holds = eval(code, {"__builtins__": _FUNCTIONS}, seen)
+            holds = eval(code, {"__builtins__": _FUNCTIONS, **seen})  # A generator sees no locals.
             return None if holds else f"{', '.join(names)}: not {text}"
 
         function.__name__, function.__doc__ = label, str(given.get("doc", text))

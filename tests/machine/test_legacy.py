@@ -20,7 +20,9 @@ def test_every_switch_is_off_in_a_new_run():
 @pytest.mark.needs("ptrace")
 @pytest.mark.slow
 @pytest.mark.parametrize("switch", SWITCHES)
-def test_an_old_trace_needs_its_switch(switch, monkeypatch):
+def test_an_old_trace_needs_its_switch(switch, monkeypatch, tmp_path):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
     target = runpy.run_path(str(FOLDER / "cases.py"))["CASES"][switch]()
     trace = FOLDER / f"{switch}.jsonl.gz"
     assert not demi.replay(trace, target).divergence

@@ -12,6 +12,7 @@ line `n1 admin compact` on the client's standard input begins an action, which i
 from __future__ import annotations
 
 import itertools
+import os
 import threading
 import time
 from collections.abc import Iterable
@@ -19,9 +20,9 @@ from typing import TYPE_CHECKING
 
 if TYPE_CHECKING or __package__:
     from demi.authoring.workloads import client
-    from demi.core.membership import Standing
+    from demi.core.membership import SERVER_DISKS, Standing
 else:
-    from demi_membership import Standing
+    from demi_membership import SERVER_DISKS, Standing
 
     import __main__ as client
 
@@ -111,6 +112,7 @@ class Operator:
         outcomes = [(client.UNKNOWN, f"no response within {timeout:g} s")]
 
         def perform() -> None:
+            os.access(SERVER_DISKS + server, os.F_OK)
             session = client.Client(self._workload, server)
             try:
                 session.call(name, {"server": server}, name in self._workload.take_client)

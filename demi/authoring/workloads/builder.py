@@ -15,13 +15,14 @@ from typing import Any, Unpack
 from demi.authoring.builder import TargetBuilder
 from demi.authoring.faults import SCENARIOS, make_action, make_assumed_power_loss
 from demi.authoring.inputs import bind, with_parameters
-from demi.authoring.options import TargetOptions, faults_of
+from demi.authoring.options import TargetOptions, faults_of, require_flags
 from demi.authoring.programs import DEFAULT_TIMERS, Command, processes_in
 from demi.authoring.workloads import administration, client, side_clients
 from demi.authoring.workloads.actions import Action, actions_of, plan_actions, servers_among
 from demi.authoring.workloads.checks import CHECKERS, READ_THEN_LOST, Promises
 from demi.authoring.workloads.invariants import Failover, add_checks
 from demi.authoring.workloads.ledger import LedgerReader
+from demi.authoring.workloads.legacy import NEWEST_VERSION
 from demi.authoring.workloads.replicas import REPLICAS_AGREE
 from demi.core import membership
 from demi.core.errors import TargetError, nearest, user_frame, user_line
@@ -240,7 +241,7 @@ def replicated_in(
     nodes = {**servers, WORKLOAD_CLIENT: make_client}
     options = {
         **options,
-        "settings": {**options.get("settings", {}), VERSION: 4},
+        "settings": {**options.get("settings", {}), VERSION: NEWEST_VERSION},
         "since": {**options.get("since", {}), VERSION: 1},
     }
     checker = CHECKERS[kind]
@@ -262,6 +263,7 @@ def replicated_in(
         options,
         assumed_limits=assumed,
         data_checks=guards,
+        set_up_again=_tell(client.SET_UP_AGAIN) if "setup" in given else None,
         actions=tuple(actions),
         spares=tuple(spares),
         background=tuple(unchecked),
@@ -406,7 +408,8 @@ def _validate(servers: Sequence[str], promises: Promises, seconds: Mapping[str, 
             where=user_line(),
             remedy='as in {"n1": "./server {n2}", "n2": "./server {n1}"}; demi adds the client',
         )
-    if promises.level not in LEVELS:
+    require_flags(fresh_reads=promises.fresh_reads, exactly_once=promises.exactly_once)
+    if str(promises.level) not in LEVELS:
         what = f"unknown isolation level {promises.level!r}"
         raise TargetError(what, where=user_line(), remedy=nearest(str(promises.level), LEVELS))
     for name, value in seconds.items():
@@ -439,12 +442,13 @@ def demi_rest(order: str) -> str:
     return order
 
 
-def _rests_of(servers: Sequence[str]) -> SteadyClients:
-    def tell(order: str) -> External:
-        return External(Kind.INJECT, (WORKLOAD_CLIENT,), REST, {"order": order})
+def _tell(order: str) -> External:
+    return External(Kind.INJECT, (WORKLOAD_CLIENT,), REST, {"order": order})
 
-    rests = [(tell(f"{name} {client.RESTS}"), tell(f"{name} {client.WORKS}")) for name in servers]
-    return SteadyClients(tuple(rests), tell(client.FEWER_WRITES))
+
+def _rests_of(servers: Sequence[str]) -> SteadyClients:
+    rests = [(_tell(f"{name} {client.RESTS}"), _tell(f"{name} {client.WORKS}")) for name in servers]
+    return SteadyClients(tuple(rests), _tell(client.FEWER_WRITES))
 
 
 def _describe(

@@ -148,7 +148,7 @@ class SetChecker(_Values):
         self._reads[call.server] = call, set(values)
         self._missing[call.server] = self.find_missing(values, due)
         self._due[call.server] = due
-        if self.version >= 4 and call.began > self.last_fault:
+        if not self.legacy.ignores_relapses and call.began > self.last_fault:
             self._watch_for_relapse(call, {*values})
         return (
             self.note_read(call, values)
@@ -197,12 +197,37 @@ class SetChecker(_Values):
     def find_loss(self) -> Detail | None:
         """Return the loss of the smallest value, or of its removal, so that the text stays the same."""
         removed = (self._find_removed(*self._reads[one], self._due[one]) for one in self._reads)
-        return self._find_relapse() or self._find_lost_value() or next(filter(None, removed), None)
+        return (
+            self._find_relapse()
+            or self._find_lost_value()
+            or next(filter(None, removed), None)
+            or self._find_half_removed()
+        )
+
+    def _find_half_removed(self) -> Detail | None:
+        """Return a value whose removal had an unknown outcome, and that only some servers have."""
+        if self.legacy.ignores_unknown_removals:
+            return None
+        for value, removal in sorted(self._removals.items()):
+            if removal.status != UNKNOWN:
+                continue
+            later = [one for one in sorted(self._reads) if removal.ended <= self._due[one]]
+            having = [one for one in later if value in self._reads[one][1]]
+            if 0 < len(having) < len(later):
+                text = f"{value}, whose removal had an unknown outcome, is on {having[0]}, but others lack it"
+                found = self.describe(
+                    value, self._reads[having[0]][0], text, "servers disagree", f"has {value}"
+                )
+                *earlier, last = found.rows
+                return replace(
+                    found, rows=(*earlier, ("removed", str(removal), removal.outcome), last)
+                )
+        return None
 
     def _find_lost_value(self) -> Detail | None:
         lacking = [(missing[0], server) for server, missing in self._missing.items() if missing]
         if not lacking:
-            return self._find_disagreement() if self.version >= 2 else None
+            return None if self.legacy.ignores_disagreement else self._find_disagreement()
         value, server = min(lacking)
         if any(value in values for _, values in self._reads.values()):
             key, text = "missing on a server", f"{server} lacks it, although other servers have it"
@@ -291,7 +316,7 @@ class QueueChecker(_Values):
         if len(missing) <= excused:
             return None
         # Most queues hand out their oldest value, so that is the likeliest to have been taken.
-        taken = self._unknown_dequeues if self.version >= 3 else 0
+        taken = 0 if self.legacy.blames_oldest_value else self._unknown_dequeues
         text = f"{missing[taken]} was acknowledged but never dequeued, and the queue is empty"
         loss = self.describe(missing[taken], self._emptied, text, "never read", "is empty")
         doubt = "missing", f"{len(missing)} values", f"failed dequeues may have taken any {taken}"
@@ -322,11 +347,11 @@ class RegisterChecker(Checker):
     def begin(self, call: Call) -> None:
         if call.name == "write":
             self._writes[str(call.arguments[1])] = call
-        if call.name in self.operations and self.version < 3:
+        if call.name in self.operations and self.legacy.searches_registers:
             self._check(call, history.INVOKE, call.arguments[1] if call.name == "write" else None)
 
     def end(self, call: Call) -> Detail | None:
-        if self.version < 3:
+        if self.legacy.searches_registers:
             anomaly = self._check(call, _EVENT_TYPES[call.status], call.result)
         else:
             anomaly = self._check_zones(call)

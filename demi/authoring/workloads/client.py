@@ -12,7 +12,7 @@ contain its timers and lines. A change to either needs a new setting that old tr
     n1 read() malformed: REASON        the user's operation returned something of the wrong shape
     n1 rests                           it leaves out its operations, until the line `n1 works`
     n1+ add(700002) begins             the second client of n1, which works only now and then
-    workload version 3                 the first line; it tells the checker which rules apply
+    workload version 4                 the first line; it tells the checker which rules apply
 
 The minimizer shortens a run with the lines `n1 rests`, `n1 works` and `fewer writes` on the standard input.
 `administration.py` performs the actions of an operator, and `side_clients.py` the background operations.
@@ -42,6 +42,8 @@ from typing import Any
 PLAN_FILE = "demi_workload.json"
 BEGINS, OK, FAILS, UNKNOWN, MALFORMED = "begins", "ok", "fails", "unknown", "malformed"
 RESTS, WORKS, FEWER_WRITES = "rests", "works", "fewer writes"
+SET_UP_AGAIN = "set up again"
+"""The line that follows an erasure of all disks by the control of a search."""
 SECOND, VERSION_LINE = "+", "workload version"
 ADMIN, OPERATOR, ADMIN_MODULE = "admin", "!", "demi_administration"
 STATE, BACKGROUND, IN_BACKGROUND, SIDE_MODULE = "state", "background", "~", "demi_side_clients"
@@ -267,9 +269,20 @@ class Workload:
             self.next_writes = {}
         elif name == BACKGROUND and verb not in (RESTS, WORKS):
             self.side_clients.start_background(verb)
+        elif order == SET_UP_AGAIN:
+            threading.Thread(target=self._set_up_again, daemon=True).start()
         else:
             (self._resting.add if verb == RESTS else self._resting.discard)(name)
             log(name, verb)
+
+    def _set_up_again(self) -> None:
+        session = Client(self, next(iter(self.plan["hosts"])))
+        while True:
+            with contextlib.suppress(Exception):
+                session.call("setup", {})
+                return
+            session.disconnect()
+            time.sleep(self.plan["period"])
 
     def run(self) -> None:
         """Start the clients, and replace each one whose operation has timed out."""
@@ -568,21 +581,26 @@ class AdvancingClock:
     """
 
     STEP_NS = 100
+    MAX_LEAD_NS = 1_000_000
+    """A loop that has got so far ahead of the real clock sleeps, so that other threads and nodes run."""
 
-    def __init__(self, read_ns: Callable[[], int]) -> None:
-        self._read_ns, self._last = read_ns, 0
+    def __init__(self, read_ns: Callable[[], int], may_sleep: bool) -> None:
+        self._read_ns, self._may_sleep, self._last = read_ns, may_sleep, 0
 
     def nanoseconds(self) -> int:
-        self._last = max(self._read_ns(), self._last + self.STEP_NS)
+        now = self._read_ns()
+        self._last = max(now, self._last + self.STEP_NS)
+        if self._may_sleep and self._last - now > self.MAX_LEAD_NS:
+            time.sleep(10 * self.MAX_LEAD_NS / 1e9)
         return self._last
 
     def seconds(self) -> float:
         return self.nanoseconds() / 1e9
 
 
-def advance_clocks() -> None:
+def advance_clocks(may_sleep: bool) -> None:
     for name in "time", "monotonic", "perf_counter":
-        clock = AdvancingClock(getattr(time, f"{name}_ns"))
+        clock = AdvancingClock(getattr(time, f"{name}_ns"), may_sleep)
         vars(time).update({name: clock.seconds, f"{name}_ns": clock.nanoseconds})
 
 
@@ -605,7 +623,7 @@ def main() -> None:
     plan["hosts"] = {name: plan["addresses"][name] for name in plan["endpoints"]}
     is_current = plan.get("version", 1) >= 3
     if is_current:
-        advance_clocks()
+        advance_clocks(may_sleep=plan["version"] >= 4)
     workload = Workload(plan)
     if is_current:
         shorten_tracebacks()

@@ -39,6 +39,13 @@ class Consistency:
     def why_stopped(self, memory: Memory) -> str:
         return str(memory)
 
+    def sees_loss(self, view: View) -> bool | None:
+        """Return whether the reads since the last fault show a loss, or None if they have all failed."""
+        ledger = self.read(view)
+        if ledger.anomaly or (ledger.has_read_since_fault() and ledger.find_loss()):
+            return True
+        return False if ledger.has_read_since_fault() or not ledger.find_outage() else None
+
     def remarks(self, view: View) -> Sequence[str]:
         """Return what the checks of this run have taken for granted, for the summary of a search."""
         return [
@@ -74,7 +81,9 @@ class Failover:
         return None
 
     def premise(self, view: View) -> bool:
-        return self.read(view).owes_failover(find_sole_victim(view.faults, self.servers))
+        """Return whether a fault has outlasted the promise. A shorter one cannot show that it is broken."""
+        ledger, victim = self.read(view), find_sole_victim(view.faults, self.servers)
+        return ledger.owes_failover(victim) and ledger.fault_seconds > self.seconds
 
     def check(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:
         victim = find_sole_victim(faults, self.servers) if (faults := view.faults) else ""

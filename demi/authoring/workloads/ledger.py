@@ -20,6 +20,7 @@ from demi.authoring.workloads.client import (
     VERSION_LINE,
     WORKS,
 )
+from demi.authoring.workloads.legacy import legacy_of
 from demi.authoring.workloads.replicas import ReplicaStates
 from demi.core.invariant import Detail, View
 from demi.core.locations import WORKLOAD_CLIENT
@@ -95,8 +96,8 @@ class Ledger:
         self.malformed: Call | None = None
         self.pending: dict[str, Call] = {}
         """The call in progress, by client."""
-        self.version = 1
-        """The version of the workloads by which the history is judged, which its first line states."""
+        self.legacy = legacy_of(1)
+        """The switches of the version of the workloads that the first line of the history states."""
         self.latest: dict[tuple[str, str], Call] = {}
         """The call that has ended last, by server and operation."""
         self.resting: set[str] = set()
@@ -111,6 +112,7 @@ class Ledger:
         self._failing: dict[tuple[str, str], list[Call]] = {}
         """The calls that have begun since the last fault, and have failed in a row."""
         self.replicas = ReplicaStates()
+        self._call_times: list[float] = []
         self._was_well = True
         """Whether every server served when the last fault began."""
 
@@ -127,13 +129,14 @@ class Ledger:
         self.last_fault = self.position
         self._failing.clear()
         self.replicas.note_fault()
+        self._call_times.clear()
 
     def add_line(self, line: str) -> None:
         server, _, verb = line.partition(" ")
         if verb in (RESTS, WORKS) and server in self.servers:
             (self.resting.add if verb == RESTS else self.resting.discard)(server)
         elif stated := _VERSION.fullmatch(line):
-            self.version = int(stated[1])
+            self.legacy = legacy_of(int(stated[1]))
         elif (standing := parse_standing(line)[1]) is not None:
             self._note_standing(server, standing)
         elif (found := _LINE.fullmatch(line)) is None:
@@ -172,6 +175,7 @@ class Ledger:
             values = json.loads(f"[{arguments}]")
             call = self.pending[client] = Call(server, name, values, self.position, client=client)
             call.seconds = float(detail or 0)
+            self._call_times.append(call.seconds)
             self.begin(call)
             return
         call = self.pending.pop(client)
@@ -204,7 +208,7 @@ class Ledger:
             self._failing.setdefault((call.server, call.name), []).append(call)
 
     def _note_failure(self, call: Call) -> None:
-        refusal = _NOT_THE_LEADER if self.version >= 3 else _MENTIONS_A_ROLE
+        refusal = _MENTIONS_A_ROLE if self.legacy.guesses_followers else _NOT_THE_LEADER
         call.is_declined = refusal.search(call.reason) is not None
         if not call.is_declined:
             return
@@ -275,7 +279,34 @@ class Ledger:
                     # The text must stay the same while the errors vary, since a new one is progress.
                     text = f"{server} does not serve {name}, although all faults are repaired"
                     return Detail((server,), text, rows=(("last", str(last), last.outcome),))
+        return self._find_stuck_change()
+
+    def _find_stuck_change(self) -> Detail | None:
+        if self.legacy.ignores_stuck_changes:
+            return None
+        for server, standing in self._standings.items():
+            if standing.is_changing:
+                retries = [
+                    one
+                    for one in self.optional_calls
+                    if one.client.endswith(OPERATOR) and one.arguments
+                ]
+                rows = tuple(("last", str(call), call.outcome) for call in retries[-1:])
+                text = (
+                    f"{server} {standing.value} without success, although all faults are repaired"
+                )
+                return Detail((server,), text, "change of members", rows=rows)
         return None
+
+    def has_read_since_fault(self) -> bool:
+        """Return whether a server has returned data since the last fault."""
+        reads = (call for call in self.latest.values() if call.name == self.operations[-1])
+        return any(call.status == OK and call.began > self.last_fault for call in reads)
+
+    @property
+    def fault_seconds(self) -> float:
+        """The time between the first and the latest call that have begun since the last fault."""
+        return self._call_times[-1] - self._call_times[0] if self._call_times else 0.0
 
     def owes_failover(self, victim: str) -> bool:
         """Return whether the others must serve while this server, and no other, has a fault."""

@@ -33,7 +33,7 @@ from demi.core.invariant import Detail
 from demi.core.locations import WORKLOAD_CLIENT
 from demi.core.membership import RESTART_SECONDS, Standing, parse_standing
 from demi.export.native.disks import Disk
-from demi.export.native.files import protect_files
+from demi.export.native.files import SCRATCH_FOLDERS, enter_own_disk, protect_files
 from demi.export.native.likeness import is_same_crash
 from demi.export.native.namespaces import PATH, NamespaceError, Network, tool
 from demi.linux.calls import IS_SUPPORTED
@@ -156,10 +156,11 @@ class Attempt:
         # Servers write to these folders unasked, so they get empty ones unless that would hide something.
         scratch = [
             path
-            for path in ("/tmp", "/var/tmp", "/dev/shm")
+            for path in SCRATCH_FOLDERS
             if not any(one.startswith(f"{path}/") for one in needed)
         ]
-        protect_files(self._work, scratch, needed)
+        self._own_folders = [*scratch, *self._plan.get("folders", ())]
+        protect_files(self._work, scratch, needed, self._own_folders)
         if IS_SUPPORTED:  # Some kinds of socket, such as those to a hypervisor, know no namespaces.
             rules = seccomp.private_network_rules(sees_no_sockets=True)
             seccomp.install([*rules], supervised=False)
@@ -167,9 +168,8 @@ class Attempt:
         self._log = (self._work / "log").open("w", encoding="utf-8", buffering=1)
         addresses = {name: node["address"] for name, node in self._nodes.items()}
         self._network = Network(addresses)
-        hosts = [f"{address} {name}\n" for name, address in addresses.items()]
-        (self._work / "hosts").write_text("".join(["127.0.0.1 localhost\n", *hosts]))
-        subprocess.run([tool("mount"), "--bind", self._work / "hosts", "/etc/hosts"], check=True)
+        for name in self._nodes:
+            (self._work / f"{name}.hosts").write_text(_list_hosts(self._nodes, name))
         settings = self._work / "nodes" / WORKLOAD_CLIENT / PLAN_FILE
         self._workload = workload = json.loads(settings.read_text(encoding="utf-8"))
         settings.write_text(json.dumps({**workload, "period": self._pace * workload["period"]}))
@@ -206,7 +206,7 @@ class Attempt:
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
             process_group=0,
-            preexec_fn=partial(_prepare_child, name, disk),  # noqa: PLW1509 - this process has one thread
+            preexec_fn=partial(self._prepare_child, name, disk),  # noqa: PLW1509 - this process has one thread
         )
         for stream in filter(None, (process.stdout, process.stderr)):
             self._selector.register(stream, selectors.EVENT_READ, (name, bytearray()))
@@ -214,6 +214,16 @@ class Attempt:
             disk.listen()
             self._disks[name] = disk
             self._selector.register(disk, selectors.EVENT_READ, disk)
+
+    def _prepare_child(self, name: str, disk: Disk | None) -> None:
+        node = self._nodes[name]
+        own = self._work / f"{node.get('disk', name)}.disk"
+        enter_own_disk(own, self._own_folders, self._work / f"{name}.hosts")
+        os.chdir(os.getcwd())  # The folder may now be reached through another mount.
+        if disk is not None:
+            disk.trap_syncs()
+        if not ctypes.CDLL(None).unshare(_NEW_HOST_NAME):
+            socket.sethostname(node.get("hostname", name))
 
     # ---- the parts of a run
 
@@ -283,8 +293,9 @@ class Attempt:
         elif word == "terminate":
             self._down.add(name)
             if name in self._running:
-                self._kill_times[name] = time.monotonic() + fault["grace"]
-                terminate(self._running[name].pid)
+                node = self._nodes[name]
+                self._kill_times[name] = time.monotonic() + (node.get("grace") or fault["grace"])
+                terminate(self._running[name].pid, node.get("stop_signal", signal.SIGTERM))
         elif word == "restart":
             self._wait_until(inf, lambda: name not in self._kill_times)
             self._down.discard(name)
@@ -326,6 +337,7 @@ class Attempt:
 
     def _replace_disk(self, name: str) -> None:
         shutil.rmtree(self._work / f"{name}.tmp", ignore_errors=True)
+        shutil.rmtree(self._work / f"{name}.disk", ignore_errors=True)
         shutil.rmtree(self._work / "nodes" / name)
         shutil.copytree(self._folder / "nodes" / name, self._work / "nodes" / name, symlinks=True)
 
@@ -445,22 +457,22 @@ class Attempt:
             traffic.popleft()
 
 
-def terminate(pid: int) -> None:
-    """Send SIGTERM to a process, or to those that it merely waits for, as a script without a trap does."""
+def terminate(pid: int, number: int = signal.SIGTERM) -> None:
+    """Signal a process, or to those that it merely waits for, as a script without a trap does."""
     children: list[str] = []
     with suppress(OSError):
         status = Path(f"/proc/{pid}/status").read_text(encoding="utf-8", errors="replace")
         masks = re.findall(r"Sig(?:Cgt|Ign):\s*(\w+)", status)
-        is_handled = any(int(mask, 16) >> signal.SIGTERM - 1 & 1 for mask in masks)
+        is_handled = any(int(mask, 16) >> number - 1 & 1 for mask in masks)
         if not is_handled and Path(f"/proc/{pid}/wchan").read_bytes() == b"do_wait":
             children = [
                 one for one in os.listdir("/proc") if one.isdigit() and _parent_of(one) == pid
             ]
     for child in children:
-        terminate(int(child))
+        terminate(int(child), number)
     if not children:
         with suppress(ProcessLookupError):
-            os.kill(pid, signal.SIGTERM)
+            os.kill(pid, number)
 
 
 def _parent_of(pid: str) -> int:
@@ -469,8 +481,13 @@ def _parent_of(pid: str) -> int:
     return 0
 
 
-def _prepare_child(name: str, disk: Disk | None) -> None:
-    if disk is not None:
-        disk.trap_syncs()
-    if not ctypes.CDLL(None).unshare(_NEW_HOST_NAME):
-        socket.sethostname(name)
+def _list_hosts(nodes: Mapping[str, Any], own: str) -> str:
+    """Return the `/etc/hosts` of a node. Its own host name and the names of nodes stand for one node."""
+    single = {name: node["address"] for name, node in nodes.items()}
+    single[nodes[own].get("hostname", own)] = single[own]
+    lines = (
+        f"{single.get(alias, node['address'])} {alias}\n"
+        for name, node in nodes.items()
+        for alias in (node.get("hostname", name), name, *node.get("aliases", ()))
+    )
+    return "".join(["127.0.0.1 localhost\n", *dict.fromkeys(lines)])

@@ -13,6 +13,7 @@ from __future__ import annotations
 import ctypes
 import os
 import re
+import shutil
 import stat
 import struct
 from collections.abc import Sequence
@@ -21,17 +22,29 @@ from pathlib import Path
 
 from demi.confinement.landlock import DEVICES
 from demi.export.native.namespaces import NamespaceError, require_isolation
-from demi.linux.constants import AT_FDCWD, AT_RECURSIVE, MOUNT_ATTR_RDONLY, MS_BIND, MS_REC, O_PATH
+from demi.linux.constants import (
+    AT_FDCWD,
+    AT_RECURSIVE,
+    CLONE_NEWNS,
+    MOUNT_ATTR_RDONLY,
+    MS_BIND,
+    MS_REC,
+    O_PATH,
+)
 
+SCRATCH_FOLDERS = "/tmp", "/var/tmp", "/dev/shm"
 _MOUNT_SETATTR = 442  # It is the same on all architectures.
 _MS_MOVE = 0x2000
 _KERNEL_FOLDERS = "/proc", "/sys"
 """These hold no sockets, and cannot be overlaid."""
 
 
-def protect_files(writable: Path, emptied: Sequence[str], needed: Sequence[str]) -> None:
+def protect_files(
+    writable: Path, emptied: Sequence[str], needed: Sequence[str], added: Sequence[str] = ()
+) -> None:
     """Move this process to a root in which only one folder and the `emptied` ones can be written.
 
+    The new root has the first folder of each of the `added` paths, even if the machine lacks it.
     Raises NamespaceError if one of the `needed` paths cannot be shown there.
     """
     require_isolation()
@@ -42,6 +55,9 @@ def protect_files(writable: Path, emptied: Sequence[str], needed: Sequence[str])
     _mount("tmpfs", str(stage))
     root = _Root(str(stage), [*mounts, *DEVICES], [*map(os.path.realpath, present)])
     root.show("/")
+    for top in (Path(root.path, path.split("/")[1]) for path in added):
+        if not os.path.lexists(top):
+            top.mkdir()
     try:
         _mount("", root.path + str(writable), str(writable), MS_BIND)
     except OSError as error:
@@ -57,6 +73,39 @@ def protect_files(writable: Path, emptied: Sequence[str], needed: Sequence[str])
     for path in present:
         if not os.path.exists(path):
             raise NamespaceError(_describe_hidden(path))
+
+
+def enter_own_disk(disk: Path, folders: Sequence[str], hosts: Path) -> None:
+    """Give this process its own writable version of some folders, which lies in `disk`, and its own names.
+
+    A folder that does not exist stands for the nearest one above it. Call this between `fork` and `exec`.
+    """
+    if ctypes.CDLL(None).unshare(CLONE_NEWNS):
+        raise NamespaceError("cannot make a mount namespace")
+    ways = ((Path(folder), *Path(folder).parents) for folder in folders)
+    existing = {str(next(filter(os.path.isdir, way))) for way in ways} - {"/"}
+    for index, folder in enumerate(sorted(existing)):
+        own = disk / str(index)
+        is_new = not own.exists()
+        own.mkdir(parents=True, exist_ok=True)
+        for entry in [*os.scandir(folder)]:
+            with suppress(OSError):  # What this user cannot read stays absent.
+                _show_entry(entry, own / entry.name, is_new, is_scratch=folder in SCRATCH_FOLDERS)
+        _mount("", folder, str(own), MS_BIND | MS_REC)
+    _mount("", "/etc/hosts", str(hosts), MS_BIND)
+
+
+def _show_entry(entry: os.DirEntry[str], copy: Path, is_new: bool, is_scratch: bool) -> None:
+    """Copy a file to a new disk. Folders, and the files of other programs, are shown as they are."""
+    if entry.is_dir(follow_symlinks=False):
+        copy.mkdir(exist_ok=True)
+    elif is_scratch and entry.is_file(follow_symlinks=False):
+        copy.touch()
+    else:
+        if is_new and (entry.is_symlink() or entry.is_file()):
+            shutil.copy(entry.path, copy, follow_symlinks=False)
+        return
+    _mount("", str(copy), entry.path, MS_BIND | MS_REC)
 
 
 def _describe_hidden(path: str) -> str:

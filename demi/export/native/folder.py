@@ -21,7 +21,9 @@ from demi.interpose.processes.programs.project_files import (
     link_node_modules,
     write_files,
 )
+from demi.interpose.processes.programs.stop_settings import read_grace_seconds, read_stop_signal
 
+SHARED_DISK = ".shared"
 _SOURCES = Path(run.__file__).parents[3]
 _SCRIPT = '''#!/usr/bin/env python3
 """Repeat the finding in this folder on the real kernel; see README.md."""
@@ -73,7 +75,8 @@ util-linux 2.35, unprivileged user namespaces, and these programs:
 
 It needs no root. Each attempt has network namespaces of its own, which no packet can leave. It can write
 only to a scratch folder in this one, and cannot reach the machine's Unix sockets, named pipes or devices.
-`plan.json` has the commands, and `lib/` the script and the checker.
+Each node has its own copy of the `folders` in `plan.json`, in which the simulated servers have written.
+`plan.json` also has the commands, and `lib/` the script and the checker.
 """
 
 
@@ -93,6 +96,11 @@ def write_nodes(
         names = "|".join(rf"\b{re.escape(node)}\b" for node in servers)
         nodes[name] = {
             "address": addresses[name],
+            "hostname": server.hostname or name,
+            "aliases": [*server.aliases],
+            "disk": SHARED_DISK if "/" in server.shared_folders else name,
+            "stop_signal": int(read_stop_signal(server.stop_signal)),
+            "grace": read_grace_seconds(server.stop_grace_period),
             "command": [words[0], *command.argv[1:]],
             "found_at": command.argv[0],
             "environment": {k: v for k, v in command.environment.items() if k not in simulated},

@@ -1,7 +1,8 @@
 """Show that the checks of a workload can see a loss, before a search says that it has found none.
 
 There are many ways to test nothing: a read may come from a cache, or the data may lie where no fault reaches
-it. So one more run, the *control*, erases all that the servers have stored, and restarts them. It is never a
+it. So one more run, the *control*, erases all that the servers have stored, restarts them, and repeats
+the workload's `setup`. An outage is no loss: a read must show that data is missing. The control is never a
 finding.
 """
 
@@ -12,7 +13,7 @@ from dataclasses import replace
 from demi.core.branching import share_start
 from demi.core.errors import DemiError
 from demi.core.events import Wait
-from demi.core.exercise import NOTICED, UNNOTICED, Exercise
+from demi.core.exercise import NOTICED, UNNOTICED, UNREADABLE, Exercise
 from demi.core.phase import CONTROL, in_phase
 from demi.faults import kinds
 from demi.fuzzer.clusters.episodes import Episodes
@@ -55,9 +56,25 @@ def with_control(subject: Subject, plan: FuzzPlan, record: Exercise) -> Exercise
         why = error.what
     else:
         if strategy.has_erased:
-            is_noticed = violation is not None or has_open_obligation(session)
-            return replace(record, control=NOTICED if is_noticed else UNNOTICED)
+            return _with_result(record, session)
     return replace(record, unchecked={**record.unchecked, "the control": why})
+
+
+def _sees_loss(session: Session) -> bool | None:
+    """Return whether the checker has seen a loss, or None if no read has succeeded since the erasure."""
+    for check in session.invariants:
+        if hasattr(check, "sees_loss"):
+            seen: bool | None = check.sees_loss(session.view)
+            return seen
+    return session.violation is not None or has_open_obligation(session)
+
+
+def _with_result(record: Exercise, session: Session) -> Exercise:
+    if (seen := _sees_loss(session)) is not None:
+        return replace(record, control=NOTICED if seen else UNNOTICED)
+    why = "no read succeeded after one more run had erased all stored data; a `setup` can restore service"
+    left_out = {**record.left_out, "whether the checks notice a loss": why}
+    return replace(record, control=UNREADABLE, left_out=left_out)
 
 
 class _Erasures(Episodes):
@@ -74,6 +91,8 @@ class _Erasures(Episodes):
                 for server in clients.servers:
                     yield Inject(kind.at(server))
                 self.has_erased = True
+            if clients.set_up_again is not None:
+                yield Inject(clients.set_up_again)
             yield from self._run.recover()
             if has_open_obligation(self._session):
                 return

@@ -95,6 +95,8 @@ class Watchdog:
         self.seconds = seconds
         self.running = False
         self.ticks = 0
+        self.raised: Stuck | None = None
+        """What has interrupted the running step. That is its failure, whatever the program makes of it."""
         self._run_seconds = run_seconds
         self._late = late
         self._seen = -1  # the step that the last alarm found running
@@ -174,12 +176,13 @@ class Watchdog:
         self._stops += 1
         if self._stops > MAX_INTERRUPTIONS:
             self._end(site)
-        raise Stuck(
+        self.raised = Stuck(
             "Blocks",
             f"did not finish its step within {self.seconds:g} s: a blocking call or an endless loop;"
             " await, or run it in an executor",
             site,
         )
+        raise self.raised
 
     def _end_tracing(self) -> str:
         """Stop tracing a blocked step, and return the first line of its loop, or "" without one."""

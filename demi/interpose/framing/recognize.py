@@ -53,6 +53,14 @@ def as_version_2(framing: _Framing) -> _Framing:
     return framing
 
 
+def as_version_6(framing: _Framing) -> _Framing:
+    """Do the same for an AMQP framing and the versions up to 6."""
+    if isinstance(framing, Amqp):
+        framing = copy.copy(framing)
+        framing._as_version_6 = True
+    return framing
+
+
 @dataclass(frozen=True, slots=True)
 class Framing:
     """How the streams of a port are split into messages and decoded.

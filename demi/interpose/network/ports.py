@@ -28,6 +28,7 @@ from demi.interpose.framing.recognize import (
     SECOND,
     RecognizedStream,
     as_version_2,
+    as_version_6,
     streams,
 )
 from demi.interpose.network.datagrams import DATAGRAM, UNREACHABLE
@@ -109,9 +110,12 @@ class Ports:
         self.net, self.rules = net, rules
         self._host, self._framing = host, framing
         self._known = FIRST if rules.few_protocols else SECOND if rules.json_chunks else KNOWN
+        if rules.misreads_amqp_flags:
+            self._known = tuple(map(as_version_6, self._known))
+            self._framing = lambda port: as_version_6(framing(port))
         if rules.naive_database_labels:
             self._known = tuple(map(as_version_2, self._known))
-            self._framing = lambda port: as_version_2(framing(port))
+            self._framing = lambda port: as_version_2(as_version_6(framing(port)))
         self._nowhere: set[str] = set()  # to which addresses datagrams went
         self._off: dict[int, dict[Lane, WirePacket]] = {}
         self._kept: dict[int, dict[int, dict[TcpSocket, None]]] = {}  # of nodes that are down

@@ -127,6 +127,9 @@ class ComposeRuntime:
             self._listeners.add(host.name)
             self._world.keep_set_up((host.name, port), host)
 
+    def has_listened(self, host: ProcessNode) -> bool:
+        return host.name in self._listeners
+
     def takes_exit(self, host: ProcessNode, code: int) -> bool:
         """Return whether a program's exit with a code is no crash, so that `begin` is to be called again."""
         name, server = host.name, self._servers[host.name]

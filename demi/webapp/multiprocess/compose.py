@@ -31,6 +31,7 @@ from demi.core.target import Target
 from demi.interpose.processes.assertions import OUTPUT_FILE, OUTPUT_VARIABLE
 from demi.interpose.processes.programs.containers import with_images
 from demi.interpose.processes.programs.program import Server
+from demi.machine.rules import NEWEST, Rules
 from demi.racing.rules import COMMON_RULES
 from demi.servers.compose_config import (
     ComposeService,
@@ -70,18 +71,25 @@ _ONCE = '"$0" "$@"; while :; do sleep 10000; done'
 _BRACES = re.compile(r"(?<!\$)\{([\w.\-]+)\}")  # a service, or something that the program is to see
 
 
-def read_compose(path: Path) -> tuple[TargetBuilder, str]:
+def read_compose(
+    path: Path, shell: Mapping[str, str] = os.environ, legacy: Rules = NEWEST
+) -> tuple[TargetBuilder, str]:
     """Return the target of a Compose file and a note on what was ignored; raises TargetError."""
-    return _Compose(path).read()
+    return _Compose(path, shell, legacy).read()
 
 
-def read_stack(path: Path) -> tuple[Target, str] | None:
+def read_stack(
+    path: Path, shell: Mapping[str, str] = os.environ, legacy: Rules = NEWEST
+) -> tuple[Target, str] | None:
     """Return the web test of a Compose file's service and database, and a note on what was ignored.
 
     The service is checked against its own sequential runs, so it needs no inputs or invariants. Returns
     None if the file has an `x-demi` section or no such service.
     """
-    return _Compose(path).stack()
+    if read_config(path, OURS, shell, legacy).content.get(OURS):
+        return None
+    # The shell's variables often name a developer's own database.
+    return _Compose(path, {}, legacy).stack()
 
 
 def paths_named_by(path: Path) -> set[Path]:
@@ -97,9 +105,10 @@ def paths_named_by(path: Path) -> set[Path]:
 class _Compose:
     """Builds targets from one Compose file."""
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, path: Path, shell: Mapping[str, str], legacy: Rules) -> None:
         self._path, self._folder = path, path.parent
-        self._config: Config = read_config(path, OURS)
+        self._legacy = legacy
+        self._config: Config = read_config(path, OURS, shell, legacy)
         self._ours = dict(self._config.content.get(OURS) or {})
         self._services = self._config.services
 
@@ -114,7 +123,7 @@ class _Compose:
                     f"there is no service {name}", where=where, remedy=nearest(name, self._services)
                 )
         archives = ours["images"] = self._take_list("images")
-        if archives:
+        if archives or not self._legacy.misreads_compose:
             more = self._expand_replicas(more)
         contained = [
             name for name in self._services if archives and image_of(config, name, self._folder)
@@ -132,6 +141,10 @@ class _Compose:
             }
             for name, service in self._services.items()
         }
+        for name, service in self._services.items():
+            added = (more.get(name) or {}).get("environment")
+            if isinstance(added, dict) and not self._legacy.misreads_compose:
+                servers[name]["environment"] = environment_of(service, config.variables) | added
         ours["servers"] = {**{name: entry or {} for name, entry in more.items()}, **servers}
         ours.setdefault("name", config.content.get("name", self._path.stem))
         commands = self._add_test_commands(contained)
@@ -141,6 +154,10 @@ class _Compose:
         if archives:
             return made, "; ".join([*describe_ignored(config), *config.notes])
         given = config.left_out - FOR_ALL
+        if all(
+            {*(one.fields.get("deploy") or ())} <= {"replicas"} for one in self._services.values()
+        ):
+            given.discard("deploy")
         given |= {"image" for service in self._services.values() if service.fields.get("image")}
         left_out = [f"{', '.join(sorted(given))}: no container runs"] if given else []
         return made, "; ".join([*left_out, *config.notes])
@@ -156,6 +173,13 @@ class _Compose:
         if isinstance(workload, dict) and isinstance(given := workload.get("endpoints"), list):
             endpoints = [node for name in given for node in nodes(str(name))]
             self._ours["workload"] = {**workload, "endpoints": endpoints}
+        if isinstance(faults := self._ours.get("faults"), dict):
+            self._ours["faults"] = {
+                kind: [node for name in how for node in nodes(str(name))]
+                if isinstance(how, list)
+                else how
+                for kind, how in faults.items()
+            }
         return {node: entry for name, entry in more.items() for node in nodes(name)}
 
     def _add_test_commands(self, contained: Sequence[str]) -> dict[str, list[str]]:
@@ -381,11 +405,17 @@ class _Compose:
 
     def _server(self, service: ComposeService, more: Table) -> Table:
         """Return a service's `Server` fields, overridden by its `x-demi` entry `more`."""
+        # The name of a service with several replicas is an alias, which has no single address.
+        replicated = {f"{{{one.replica_of}}}" for one in self._services.values()}
+        words = [
+            _BRACES.sub(lambda found: found[1] if found[0] in replicated else found[0], word)
+            for word in _words_of(service)
+        ]
         words = [
             _BRACES.sub(
                 lambda found: found[0] if found[1] in self._services else f"{{{found[0]}}}", word
             )
-            for word in _words_of(service)
+            for word in words
         ]
         environment = environment_of(service, self._config.variables)
         made = {"command": words, "environment": environment, "folder": self._source(service)}

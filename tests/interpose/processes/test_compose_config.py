@@ -144,7 +144,7 @@ def project(tmp_path: Path) -> Path:
 
 
 def test_services_are_those_of_compose(project: Path) -> None:
-    config = read_config(project / "compose.yaml")
+    config = read_config(project / "compose.yaml", shell={})
     found = {
         name: (
             [*(one.fields.get("entrypoint") or ()), *(one.fields.get("command") or ())],
@@ -217,7 +217,7 @@ def test_each_error_names_its_own_file(
 ) -> None:
     (project / file).write_text(FILES[file].replace(old, new, 1), "utf-8")
     with pytest.raises(demi.TargetError, match=said) as raised:
-        config = read_config(project / "compose.yaml")
+        config = read_config(project / "compose.yaml", shell={})
         for service in config.services.values():
             environment_of(service, config.variables)
     assert raised.value.where.endswith(where)

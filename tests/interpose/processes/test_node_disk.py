@@ -98,7 +98,7 @@ def test_a_declared_folder_is_shared_and_survives_a_power_loss(start, real, exis
         assert found == ("of a", "real" if exists else None)
 
 
-@pytest.mark.parametrize("folder", ["'.'", "os.environ['TMPDIR']", repr(DATA), "'/dev/shm'"])
+@pytest.mark.parametrize("folder", ["'.'", "os.environ['TMPDIR']", repr(DATA)])
 def test_a_power_loss_keeps_what_was_synced_wherever_it_lies(start, folder):
     nodes = start()
     nodes.do(f"os.makedirs({folder}, exist_ok=True), sync({folder} + '/..'), os.chdir({folder})")
@@ -107,6 +107,17 @@ def test_a_power_loss_keeps_what_was_synced_wherever_it_lies(start, folder):
     nodes.reboot()
     found = nodes.do(f"[read({folder} + name) for name in ('/kept', '/lost', '/direct')]")
     assert found == ["a", None, "d"]
+
+
+def test_a_synchronous_write_saves_its_own_pages_through_any_descriptor(start):
+    nodes, synchronous = start(), "os.open('log', os.O_WRONLY | os.O_DSYNC)"
+    nodes.do(
+        "write('log', 'a' * 4 * 4096, True), write('log', 'b' * 4 * 4096, flags=0), write('e', 'e')"
+    )
+    nodes.do(f"os.write(os.dup({synchronous}), b'c'), os.pwrite({synchronous}, b'd', 2 * 4096)")
+    nodes.do(f"os.copy_file_range(os.open('e', 0), {synchronous}, 1, 0, 3 * 4096)")
+    nodes.reboot()
+    assert nodes.do("read('log')[::2048]") == "cbaadbeb"
 
 
 def test_an_unsynced_change_of_a_real_file_is_undone(start, real):
@@ -242,7 +253,7 @@ def test_the_power_can_fail_during_a_sync_while_other_threads_go_on(start, how):
     step = nodes.take(demi.slow_disk("a"), demi.input("a", "do", IN_THE_BACKGROUND.format(how)))
     assert SYNC_WAITS in step.log and "synced" not in step.log and nodes.do("1 + 1") == 2
     nodes.reboot()
-    assert nodes.do("read('log'), sync('.')") == ("" if "O_DSYNC" in how else None, None)
+    assert nodes.do("read('log'), sync('.')") == (None, None)
 
 
 def test_a_sync_outlasts_a_signal_and_a_pause_and_returns_when_the_disk_is_fast(start):

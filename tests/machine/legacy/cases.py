@@ -1,14 +1,23 @@
 """A small system for each switch of version 6, whose run shows the old behaviour.
 
-`PYTHON cases.py SWITCH` records its trace, where PYTHON has release 0.6.0.
+`PYTHON cases.py SWITCH` records its trace, where PYTHON has release 0.6.0. Some cases write their
+files into the current folder.
 """
 
+import json
+import os
+import runpy
+import struct
 import sys
+import tempfile
 from pathlib import Path
 
 import demi
+from demi.core.events import Program, number
 from demi.core.target import configure
 from demi.engine.api import Run
+from demi.engine.applications import load_compose_file
+from demi.faults import kinds
 from demi.scheduler.execute import Recording, Subject, execute
 from demi.scheduler.strategies.deviate import Deviate
 
@@ -20,33 +29,118 @@ def loop(kind, rounds):
     return demi.processes("loop", {"echo": "python -S loops.py serve", "ask": asking})
 
 
-def shell(script, **fields):
-    return demi.processes(
-        "shell",
-        {
-            "a": demi.Server(
-                ["sh", "-c", f"{script}; sleep 1"], ends=True, shows={"line": "(.+)"}, **fields
-            )
-        },
+def shell(script, *faults, **fields):
+    """Return nodes that run a script whenever they start. Their last line is part of their state."""
+    if "image" in fields:
+        fields["images"] = [write_image()]
+    server = demi.Server(
+        ["sh", "-c", f"sleep 1; {script}; sleep 100"], ends=True, shows={"line": "(.+)"}, **fields
+    )
+    prefix = [item for fault in faults for item in (demi.Wait(seconds=3), fault)]
+    return demi.processes("shell", {"a": server}, prefix=prefix, items=(0, 0))
+
+
+def write_image():
+    maker = runpy.run_path(str(HERE.parents[2] / "examples" / "make_image.py"))
+    layer = maker["pack"](maker["files_of"]("sh", "cat", "sleep"))
+    Path("images.tar").write_bytes(maker["pack"](maker["archive_of"]("tools", [layer])))
+    return str(Path("images.tar").resolve())
+
+
+def compose(services, **ours):
+    Path("compose.yaml").write_text(json.dumps({"services": services, "x-demi": ours}))
+    return "compose.yaml"
+
+
+def read_only_mount():
+    service = {"image": "tools", "command": "sh -c 'sleep 1; echo >/data/x && echo wrote; sleep 1'"}
+    shown = {"a": {"ends": True, "shows": {"line": "(.+)"}}}
+    return compose(
+        {"a": {**service, "volumes": ["data:/data:ro"]}}, images=[write_image()], servers=shown
     )
 
 
+def action():
+    return demi.replicated(
+        "action",
+        {"a": "sh -c 'echo >data; exec sleep 1000'"},
+        add="true",
+        read="true",
+        admin={"look": "sh -c 'test -e data && sleep 0.3'"},
+        prefix=[demi.Wait(seconds=1), kinds.ADMIN.at("a", args={kinds.ACTION: "look"})],
+        items=(0, 0),
+    )
+
+
+def send(data):
+    """Return a client that sends some bytes to a server which never answers."""
+    client = f"import socket; socket.create_connection(('a', 7000)).sendall(bytes.fromhex('{data.hex()}'))"
+    server = "import socket, sys; kept = socket.create_server(('', 7000)); sys.stdin.read()"
+    nodes = {"a": ["python", "-Sc", server], "b": demi.Server(["python", "-Sc", client], ends=True)}
+    return demi.processes("send", nodes)
+
+
+REBOOT = demi.power_loss("a"), demi.restart("a")
+AMQP_NACK = b"AMQP\0\0\x09\x01" + struct.pack(">BHIHHQBB", 1, 1, 13, 60, 120, 7, 0b10, 0xCE)
 CASES = {
     "exchanges_starve_timers": lambda: loop("between_nodes", 520),
     "loops_never_yield": lambda: loop("on_the_clock", 200_000),
     "tunes_only_packaged_runtimes": lambda: shell("cp /bin/echo java; sleep 1; ./java Main"),
+    "actions_see_own_files": action,
+    "shows_private_copies": lambda: shell(
+        "mkdir /var/tmp/demi-legacy; cd /var/tmp/demi-legacy; /bin/pwd -P | grep -c outside",
+        private_files=True,
+    ),
+    "syncs_whole_files": lambda: shell(
+        "cat log; dd if=/dev/null of=log oflag=dsync status=none; echo kept >log; sleep 5", *REBOOT
+    ),
+    "tmpfs_lies_on_disk": lambda: shell(
+        "cat /dev/shm/demi-legacy; echo kept >/dev/shm/demi-legacy; sync; sleep 5",
+        *REBOOT,
+        private_files=True,
+    ),
+    "spares_shared_volumes": lambda: shell(
+        "cat /data/log; echo kept >/data/log; sleep 5",
+        *REBOOT,
+        image="tools",
+        volumes={"/data": "volume:data"},
+    ),
+    "ignores_mount_points": read_only_mount,
+    "ignores_stop_settings": lambda: shell(
+        "sleep 5; sleep 9; echo went on", demi.terminate("a"), image="tools"
+    ),
+    "restarts_hide_panics": lambda: shell(
+        "sleep 5; sleep 1; test -e done || (echo panic: x; echo >done; false) || exit 2",
+        demi.skew("a", 1),
+        restart="on-failure",
+    ),
+    "misreads_compose": lambda: compose(
+        {"a": {"command": "sh -c 'sleep 1; echo is $$A; sleep 1'", "environment": {"A": "set"}}},
+        servers={"a": {"ends": True, "shows": {"line": "(.+)"}, "environment": {"B": "too"}}},
+    ),
+    "misreads_amqp_flags": lambda: send(AMQP_NACK),
 }
 
 
 def record(builder):
     """Return the run of the default schedule."""
-    target = builder.__demi_target__()
+    target = (
+        load_compose_file(Path(builder).resolve())[0]
+        if isinstance(builder, str)
+        else builder.target
+    )
     with Subject(target, configure(target)) as subject:
         recording = Recording(subject, False)
-        outcome = execute(subject, Deviate(0), 1, steps=3000, observer=recording)
+        profile = target.profile(subject.config)
+        program, steps = Program(number(profile.prefix)), 20 if profile.steady_clients else 3000
+        outcome = execute(
+            subject, Deviate(0, 1), 1, program=program, steps=steps, observer=recording
+        )
         return Run(recording.trace(outcome, 1, "deviate"), target)
 
 
 if __name__ == "__main__":
-    for switch in sys.argv[1:]:
-        record(CASES[switch]()).save(HERE / f"{switch}.jsonl.gz")
+    with tempfile.TemporaryDirectory() as folder:
+        os.chdir(folder)
+        for switch in sys.argv[1:]:
+            record(CASES[switch]()).save(HERE / f"{switch}.jsonl.gz")

@@ -200,5 +200,8 @@ def _adopt_files(node: ProcessNode, replaced: Mapping[FileKey, FileKey], device:
     inode_numbers(node.synced).replace_files(replaced)
     inodes = {old.inode: new.inode for old, new in replaced.items() if old.device == device}
     node.synced.replace_inodes(inodes)
+    if node.containers and not node.index:  # All nodes have the same ones.
+        for volume in node.containers.volumes.values():
+            volume.synced.replace_inodes(inodes)
     for segment in node.segments.values():
         segment.inode = inodes.get(segment.inode, segment.inode)

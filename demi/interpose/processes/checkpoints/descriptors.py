@@ -7,36 +7,23 @@ opened anew, unless several processes must go on sharing one position.
 
 from __future__ import annotations
 
-import fcntl
 import os
 import re
 import stat
-import struct
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
-from typing import NamedTuple
 
 from demi.interpose.processes.checkpoints.errors import CheckpointError
 from demi.interpose.processes.checkpoints.files import Blocks, read_blocks, write_blocks
 from demi.interpose.processes.checkpoints.injection import Injector
+from demi.interpose.processes.kernel.open_files import LOCK_FAMILIES, Lock, read_state
 from demi.interpose.processes.kernel.process import Process
-from demi.linux.constants import F_OFD_SETLK, O_PATH
+from demi.linux.constants import O_PATH
 
 DELETED = " (deleted)"
 """How the kernel ends the path of a file that has no name any more."""
 _CLOCK_PAGE = "/memfd:clock"
-_LOCK = re.compile(r"lock:\s+\d+: (\w+)\s+\w+\s+(\w+)\s+\S+ \S+ (\d+) (\w+)")
-_FLOCK_STRUCT = struct.Struct("<hh4xqqi4x")  # kind, whence, start, length, process
-
-
-class _Lock(NamedTuple):
-    """A lock as `/proc/PID/fdinfo` shows it. A length of 0 reaches to the end of the file."""
-
-    family: str
-    is_exclusive: bool
-    start: int
-    length: int
 
 
 @dataclass(slots=True)
@@ -49,7 +36,7 @@ class OpenFile:
     status: os.stat_result
     position: int
     flags: int
-    locks: list[_Lock]
+    locks: list[Lock]
     is_in_run: bool
     """Whether the file is saved with the run, and may therefore be replaced by a copy."""
     is_shared: bool = False
@@ -73,23 +60,14 @@ def inspect_open_files(process: Process, own_paths: tuple[str, ...]) -> list[Ope
             path = path.replace(str(process.pid), "self", 1)
         if re.match(r"/proc/(self/task/)?\d", path):
             raise CheckpointError(f"a file in /proc that {process.host.name} keeps open")
-        with open(f"/proc/{process.pid}/fdinfo/{number}", encoding="utf-8") as file:
-            info = file.read()
-        _, position, _, flags, *_ = info.split(maxsplit=4)
-        locks = [_parse_lock(*fields) for fields in _LOCK.findall(info)]
+        position, flags, locks = read_state(process.pid, number)
+        if any(lock.family not in LOCK_FAMILIES for lock in locks):
+            raise CheckpointError("a lease on a file")
         is_in_run = f"{path}/".startswith(own_paths) and not path.endswith(DELETED)
-        files.append(OpenFile(number, path, status, int(position), int(flags, 8), locks, is_in_run))
+        files.append(OpenFile(number, path, status, position, flags, locks, is_in_run))
         if path.endswith(DELETED) and stat.S_ISREG(status.st_mode):
             files[-1].content = read_blocks(link)
     return files
-
-
-def _parse_lock(family: str, access: str, start: str, end: str) -> _Lock:
-    """Convert the fields of a lock line in `fdinfo` to a `_Lock`. Raise CheckpointError for a lease."""
-    if family not in ("POSIX", "FLOCK", "OFDLCK"):
-        raise CheckpointError("a lease on a file")
-    length = 0 if end == "EOF" else int(end) - int(start) + 1
-    return _Lock(family, access == "WRITE", int(start), length)
 
 
 def find_shared_descriptions(processes: Sequence[tuple[Injector, Sequence[OpenFile]]]) -> None:
@@ -125,7 +103,7 @@ def release_locks(frozen: Injector, files: Iterable[OpenFile]) -> None:
     for file in files:
         for lock in file.locks:
             if lock.family != "POSIX":
-                _set_lock(frozen, file.number, lock, fcntl.F_UNLCK)
+                frozen.call(*lock.build_call(file.number, frozen.put, releases=True))
 
 
 def restore_open_files(thread: Injector, files: Iterable[OpenFile]) -> None:
@@ -173,16 +151,4 @@ def restore_locks(thread: Injector, files: Iterable[OpenFile]) -> None:
     """Take the locks again. Do this last, since closing any descriptor of a file drops its POSIX locks."""
     for file in files:
         for lock in file.locks:
-            kind = fcntl.F_WRLCK if lock.is_exclusive else fcntl.F_RDLCK
-            _set_lock(thread, file.number, lock, kind)
-
-
-def _set_lock(thread: Injector, number: int, lock: _Lock, kind: int) -> None:
-    """Make a process take or release a file lock. `kind` is F_RDLCK, F_WRLCK or F_UNLCK."""
-    if lock.family == "FLOCK":
-        operations = {fcntl.F_WRLCK: fcntl.LOCK_EX, fcntl.F_RDLCK: fcntl.LOCK_SH}
-        thread.call("flock", number, operations.get(kind, fcntl.LOCK_UN) | fcntl.LOCK_NB)
-    else:
-        request = thread.put(_FLOCK_STRUCT.pack(kind, os.SEEK_SET, lock.start, lock.length, 0))
-        command = fcntl.F_SETLK if lock.family == "POSIX" else F_OFD_SETLK
-        thread.call("fcntl", number, command, request)
+            thread.call(*lock.build_call(file.number, thread.put))

@@ -16,8 +16,7 @@ from typing import NamedTuple
 
 from demi.confinement.scratch import remove_tree
 from demi.interpose.processes.checkpoints.errors import CheckpointError
-from demi.interpose.processes.kernel.file_identity import FileKey, file_key
-from demi.linux.constants import O_PATH
+from demi.interpose.processes.kernel.file_identity import FileKey, key_of_path
 
 _BLOCK_BYTES = 1 << 16
 _ZEROS = bytes(_BLOCK_BYTES)
@@ -120,7 +119,7 @@ class FolderSnapshot:
                     status, known.key, known.key, known.stamp, known.blocks, known.link_target
                 )
             else:
-                key = _key_of(folder.path + name)
+                key = key_of_path(folder.path + name)
                 saved = by_key.get(key) or self._read(name, status, key)
             self._files[name] = by_key.setdefault(saved.key, saved)  # Hard links share one.
         _wait_for_next_time_stamp()
@@ -196,7 +195,7 @@ class FolderSnapshot:
         present = {}
         for name, status in self._walk(""):
             saved, path = self._files.get(name), self.folder.path + name
-            if saved and (_stamp_of(status) == saved.stamp or _key_of(path) == saved.key):
+            if saved and (_stamp_of(status) == saved.stamp or key_of_path(path) == saved.key):
                 present[name] = status
             elif self.folder.lower and os.path.lexists(self.folder.lower + name):
                 if not stat.S_ISDIR(status.st_mode):  # Removing it would hide the host's file.
@@ -213,15 +212,6 @@ def _stamp_of(status: os.stat_result) -> tuple[int, int]:
     return status.st_ino, status.st_ctime_ns
 
 
-def _key_of(path: str) -> FileKey:
-    """Return the lasting identity of the file at a path, without following a symbolic link."""
-    descriptor = os.open(path, O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC)
-    try:
-        return file_key(descriptor)
-    finally:
-        os.close(descriptor)
-
-
 def _create(path: str, saved: _SavedFile) -> None:
     """Recreate a saved file, folder, link or socket at `path`, without its content, and record its new
     identity in `saved.key`.
@@ -236,7 +226,7 @@ def _create(path: str, saved: _SavedFile) -> None:
     if stat.S_ISREG(status.st_mode) and status.st_blocks * 512 >= status.st_size > _BLOCK_BYTES:
         with open(path, "r+b") as file:  # A full disk still takes writes into reserved space.
             os.posix_fallocate(file.fileno(), 0, status.st_size)
-    saved.key = _key_of(path)
+    saved.key = key_of_path(path)
 
 
 def _restore_metadata(path: str, saved: _SavedFile) -> None:

@@ -75,7 +75,7 @@ def _replace_disk(world: FaultyWorld, host: ProcessNode, fault: External) -> Non
 
 
 def _terminate(world: FaultyWorld, host: ProcessNode, fault: External) -> None:
-    world.services.terminate(host, arguments.grace_of(fault))
+    world.services.terminate(host, fault)
 
 
 def _begin_action(world: FaultyWorld, host: ProcessNode, fault: External) -> None:

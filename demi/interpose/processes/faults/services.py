@@ -3,16 +3,20 @@
 from __future__ import annotations
 
 import signal
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Sequence
 from functools import partial
 from typing import Protocol
 
+from demi.core.events import External
 from demi.core.locations import WORKLOAD_CLIENT
 from demi.core.membership import RESTART_SECONDS, Standing, parse_standing
 from demi.core.world import Step
+from demi.faults.arguments import grace_of
 from demi.interpose.processes.kernel import signals
 from demi.interpose.processes.kernel.node import Delay, ProcessNode
 from demi.interpose.processes.kernel.process import Process
+from demi.interpose.processes.programs.program import Server
+from demi.interpose.processes.programs.stop_settings import read_grace_seconds, read_stop_signal
 from demi.interpose.processes.supervisor import Supervisor
 from demi.interpose.processes.syscalls.stops import end
 from demi.linux.constants import CRASH_SIGNALS
@@ -43,8 +47,10 @@ class ServiceManager:
     The machine of a spare is up without a program, so every fault can hit it.
     """
 
-    def __init__(self, world: ManagedWorld, spares: Collection[str]) -> None:
-        self._world = world
+    def __init__(
+        self, world: ManagedWorld, servers: Sequence[Server], spares: Collection[str]
+    ) -> None:
+        self._world, self._servers = world, servers
         self._standings = dict.fromkeys(spares, Standing.SPARE)
         self._terminated: dict[int, Process] = {}
 
@@ -54,7 +60,7 @@ class ServiceManager:
     # ---- orderly stops
 
     def is_stopping(self, node: int) -> bool:
-        """Return whether a node's program has got SIGTERM, and the node is not down yet."""
+        """Return whether a node's program has got its stop signal, and the node is not down yet."""
         terminated = self._terminated.get(node)
         return terminated is not None and terminated is self._world.kernel.hosts[node].main
 
@@ -63,23 +69,42 @@ class ServiceManager:
         status = self._terminated[host.index].ended if self.is_stopping(host.index) else None
         return status is not None and status not in CRASH_SIGNALS
 
-    def terminate(self, host: ProcessNode, grace_seconds: float) -> None:
-        """Send SIGTERM to a node's program, and kill it if it outlasts the grace period."""
+    def terminate(self, host: ProcessNode, fault: External) -> None:
+        """Send a node's program its stop signal, and kill it if it outlasts the grace period."""
         if (main := host.main) is None:
             self._world.stop(host.index)
             return
+        server = Server() if host.legacy.ignores_stop_settings else self._servers[host.index]
+        number = read_stop_signal(server.stop_signal)
+        seconds = grace_of(fault, read_grace_seconds(server.stop_grace_period))
         self._terminated[host.index] = main
-        kill = partial(self._kill, host, grace_seconds)
-        host.alarms.append(Delay(host.time.now + int(grace_seconds * 1e9), kill))
-        for process in [*_behind_wrappers(host, main)]:
-            if signals.send(host, process, signal.SIGTERM, _FROM_OUTSIDE):
-                end(host, process, signal.SIGTERM)
+        kill = partial(self._kill, host, f"{seconds:g} s after {server.stop_signal or 'SIGTERM'}")
+        host.alarms.append(Delay(host.time.now + int(seconds * 1e9), kill))
+        for process in self._find_receivers(host, main, server, number):
+            if signals.send(host, process, number, _FROM_OUTSIDE):
+                end(host, process, number)
         self._world.settle(host.index)
 
-    def _kill(self, host: ProcessNode, grace_seconds: float) -> None:
-        self._world.report(
-            f"{host.name} still runs {grace_seconds:g} s after SIGTERM, and is killed"
+    def _find_receivers(
+        self, host: ProcessNode, main: Process, server: Server, number: int
+    ) -> list[Process]:
+        """Return the processes that get a stop signal. Docker signals only the first of a container."""
+        if not server.image:
+            return [*_behind_wrappers(host, main, number)]
+        threads = [thread for thread in main.threads.values() if not thread.gone]
+        is_expected = any(
+            (one.masks().blocked | one.awaited) & signals.bit(number) for one in threads
         )
+        is_fatal = any(signals.is_fatal(one.masks(), number) for one in threads[:1])
+        if server.init or number == signal.SIGKILL or is_expected or not is_fatal:
+            return [main]
+        self._world.report(
+            f"as the first process of a container, {main.name()} ignores a signal without a handler"
+        )
+        return []
+
+    def _kill(self, host: ProcessNode, when: str) -> None:
+        self._world.report(f"{host.name} still runs {when}, and is killed")
         _kill_processes(host)
 
     # ---- actions and members
@@ -120,14 +145,14 @@ class ServiceManager:
         self._world.wakes_at(host.index, host.earliest())
 
 
-def _behind_wrappers(host: ProcessNode, process: Process) -> Iterator[Process]:
+def _behind_wrappers(host: ProcessNode, process: Process, number: int) -> Iterator[Process]:
     """Yield a process, or those that it merely waits for, as a shell script does that sets no trap."""
     threads = [thread for thread in process.threads.values() if not thread.gone]
     children = [one for one in host.processes if one.parent is process and one.ended is None]
     only_waits = len(threads) == 1 and threads[0].name == "wait4"
-    if children and only_waits and signals.is_fatal(threads[0].masks(), signal.SIGTERM):
+    if children and only_waits and signals.is_fatal(threads[0].masks(), number):
         for child in children:
-            yield from _behind_wrappers(host, child)
+            yield from _behind_wrappers(host, child, number)
     else:
         yield process
 

@@ -47,6 +47,7 @@ class Settings(msgspec.Struct, frozen=True, rename="pascal"):
     working_dir: str | None = None
     volumes: dict[str, Any] | None = None
     healthcheck: dict[str, Any] | None = None
+    stop_signal: str | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -37,18 +37,24 @@ def prepare_program(
     words, name = list[str](), os.path.basename(path)
     for _ in range(_INTERPRETERS_MAX):
         physical = find(path)
-        mode = os.stat(physical).st_mode
-        if not (stat.S_ISREG(mode) and mode & stat.S_IXUSR):
-            raise OSError(errno.EACCES, os.strerror(errno.EACCES), path)
-        with open(physical, "rb", 0) as file:
-            head = file.read(_FIRST_LINE_BYTES)
-            line = head[2:].partition(b"\n")[0].partition(b"\0")[0].strip()
-            if not (head.startswith(b"#!") and line):
+        if not (interpreter := read_interpreter(physical)):
+            with open(physical, "rb", 0) as file:
                 program = _with_own_loader(root, physical, file.fileno(), find)
-                return os.fsdecode(_pad(_with_name(root, program, name))), words
-        words = [*map(os.fsdecode, line.split(None, 1)), path, *words[1:]]
+            return os.fsdecode(_pad(_with_name(root, program, name))), words
+        words = [*interpreter, path, *words[1:]]
         path = words[0]
     raise OSError(errno.ELOOP, os.strerror(errno.ELOOP), path)
+
+
+def read_interpreter(physical: str) -> list[str]:
+    """Return the words after the `#!` of a script, or none for a binary. Raises the OSError of `execve`."""
+    mode = os.stat(physical).st_mode
+    if not (stat.S_ISREG(mode) and mode & stat.S_IXUSR):
+        raise OSError(errno.EACCES, os.strerror(errno.EACCES), physical)
+    with open(physical, "rb", 0) as file:
+        head = file.read(_FIRST_LINE_BYTES)
+    line = head[2:].partition(b"\n")[0].partition(b"\0")[0].strip()
+    return [*map(os.fsdecode, line.split(None, 1))] if head.startswith(b"#!") else []
 
 
 def _with_name(root: ImageRoot, program: str, name: str) -> str:

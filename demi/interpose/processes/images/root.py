@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import errno
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from functools import lru_cache
 
 from demi.confinement import landlock
@@ -33,6 +33,7 @@ class ImageRoot(Shadow):
         mounts: Physical folders by their virtual paths. Those outside the run cannot be changed.
         given: The virtual paths of the files that the target has put there.
         volumes: The virtual paths that seem to lie on another device.
+        read_only: For each mount point that programs can notice, whether it is read-only.
     """
 
     def __init__(self, image: str, copies: str, run: str) -> None:
@@ -42,6 +43,7 @@ class ImageRoot(Shadow):
         self.mounts: dict[str, str] = {}
         self.given: set[str] = set()
         self.volumes: list[str] = []
+        self.read_only: dict[str, bool] = {}
 
     def resolve(
         self, path: str, *, follow: bool = True, in_proc: Callable[[str], str] | None = None
@@ -72,6 +74,38 @@ class ImageRoot(Shadow):
             os.lstat(physical)  # This raises the error for a missing folder.
             raise OSError(errno.EEXIST if access is Access.CREATE else errno.EROFS, resolved)
         return physical
+
+    def _find_mount(self, resolved: str) -> str:
+        above = (one for one in self.read_only if f"{resolved}/".startswith(one.rstrip("/") + "/"))
+        return max(above, key=len, default="")
+
+    def check_writable(self, resolved: str) -> None:
+        """Raise OSError for a path on a read-only mount."""
+        if resolved and self.read_only.get(self._find_mount(resolved)):
+            raise OSError(errno.EROFS, resolved)
+
+    def check_change(self, resolved: str, access: Access, *, removes: bool) -> None:
+        """Raise the OSError, if any, with which the mounts refuse a change of a file or its name."""
+        if access is Access.CREATE and os.path.lexists(self._physical(resolved)):
+            return  # The call fails with EEXIST, which `mkdir -p` relies on.
+        if removes and resolved in self.read_only:
+            raise OSError(errno.EBUSY, resolved)
+        self.check_writable(resolved)
+
+    def check_same_mount(self, paths: Iterable[str]) -> None:
+        """Raise OSError if a rename or a link would cross mounts."""
+        if len({self._find_mount(path) for path in paths if path}) > 1:
+            raise OSError(errno.EXDEV, os.strerror(errno.EXDEV))
+
+    def empty(self, folder: str) -> None:
+        """Remove all that lies in a folder, except for the volumes and files that the target puts there."""
+        kept = {*self.volumes, *self.given}
+        for name in sorted(os.listdir(self._physical(folder))) if self._is_folder(folder) else ():
+            path = f"{folder}/{name}"
+            if not any(is_inside(one, path) for one in kept):
+                self._remove(path)
+            elif path not in kept and not os.path.islink(self._physical(path)):
+                self.empty(path)
 
     def find(self, path: str) -> str:
         """Return where demi finds the file that a program names, or "" if the path leads nowhere."""
@@ -106,9 +140,13 @@ class ImageRoot(Shadow):
     def make_room(self, path: str) -> str:
         """Remove what is at a path, and return the physical path at which to put something else."""
         self.make_folder(os.path.dirname(path := self.resolve(path)))
+        return self._remove(path)
+
+    def _remove(self, path: str) -> str:
         physical = self.locate(path, Access.REPLACE)
         if os.path.lexists(physical):
-            (remove_tree if os.path.isdir(physical) else os.unlink)(physical)
+            is_folder = os.path.isdir(physical) and not os.path.islink(physical)
+            (remove_tree if is_folder else os.unlink)(physical)
         self._placeholders -= {one for one in self._placeholders if is_inside(one, path)}
         return physical
 

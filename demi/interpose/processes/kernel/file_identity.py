@@ -17,7 +17,7 @@ from weakref import WeakKeyDictionary
 
 from demi.interpose.processes.tracer.c_library import libc
 from demi.linux.calls import NUMBERS
-from demi.linux.constants import AT_EMPTY_PATH
+from demi.linux.constants import AT_EMPTY_PATH, O_PATH
 from demi.machine.synced import SyncedFiles
 
 DEVICE_MAJOR, DEVICE_MINOR = 8, 1
@@ -69,6 +69,12 @@ class InodeNumbers:
             self._used.add(number)
         return self._by_file[key]
 
+    def note_copy(self, original: str, copy: str, path: str) -> None:
+        """Give the private copy of a file the number that the original has under its virtual path."""
+        number = self._by_file.get(key_of_path(original), inode_of_path(path))
+        self._by_file.setdefault(key_of_path(copy), number)
+        self._used.add(number)
+
     def replace_files(self, new_keys: Mapping[FileKey, FileKey]) -> None:
         """Give files that a checkpoint has created anew the numbers of those that they replace."""
         self._by_file = {new_keys.get(key, key): number for key, number in self._by_file.items()}
@@ -98,3 +104,12 @@ def file_key(descriptor: int) -> FileKey:
     call = NUMBERS["name_to_handle_at"]
     failed = libc().syscall(call, descriptor, b"", handle, ctypes.byref(mount_id), AT_EMPTY_PATH)
     return FileKey(status.st_dev, status.st_ino, b"" if failed else handle.raw)
+
+
+def key_of_path(path: str) -> FileKey:
+    """Return the lasting identity of the file at a path, without following a symbolic link."""
+    descriptor = os.open(path, O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC)
+    try:
+        return file_key(descriptor)
+    finally:
+        os.close(descriptor)

@@ -24,7 +24,7 @@ from demi.interpose.python.clock import EPOCH_SECONDS
 from demi.interpose.random_stream import Stream, stream_seed
 from demi.linux.constants import CLOCK_REALTIME, CLOCK_REALTIME_COARSE, CLOCK_TAI
 from demi.machine.rules import Rules
-from demi.machine.synced import SYNC_WAITS
+from demi.machine.synced import SYNC_WAITS, SyncedFiles
 from demi.machine.tcp import IN, OUT
 
 _SECOND = 10**9
@@ -208,6 +208,9 @@ class ProcessNode(NodeHost):
         self.born = 0  # see `Workspace.born`
         self.own: tuple[str, ...] = ()  # the prefixes of its own paths, the run's folder first
         self.shadow: Shadow | None = None  # private copies of files outside the run
+        self.choose_view: Callable[[Thread], None] | None = None  # see `action_views.py`
+        self.changed_folders: set[str] = set()  # the physical ones in which it has changed an entry
+        self.written_folders: set[str] = set()  # those in which it has opened a file for writing
         self.file_times: FileTimes | None = None  # Without it, changed files have the start date.
         self.synced: Any = None  # its files as a power loss would leave them
         self.unsynced: list[str] = []  # what its last power loss has taken
@@ -301,6 +304,28 @@ class ProcessNode(NodeHost):
     def has_server_settings(self) -> bool:
         """Whether it has the limits and kernel settings that packaged servers need."""
         return self.is_packaged and not self.legacy.has_hosts_limits
+
+    def name_of(self, physical: str) -> str:
+        """Return the path that a private copy stands for, and any other path as it is."""
+        if self.shadow is None or self.legacy.shows_private_copies:
+            return physical
+        return self.shadow.virtual(physical)
+
+    def find_disk(self, physical: str) -> SyncedFiles:
+        """Return the disk that holds a path: its own, a shared volume, or that of an action's server."""
+        disks: list[SyncedFiles] = [self.synced]
+        if self.containers:
+            disks += (volume.synced for volume in self.containers.volumes.values())
+        if self.choose_view is not None:
+            disks += (host.synced for host in self.network.kernel.hosts if host.synced)
+        path = f"{self.in_real_folder(physical)}/" if len(disks) > 1 else ""
+        holders = (disk for disk in disks for one in disk.folders if path.startswith(f"{one}/"))
+        return next(holders, disks[0])
+
+    def in_real_folder(self, path: str) -> str:
+        """Return the real path for one below the run's folder, which programs may see at another."""
+        shown, real = self.own[:2]
+        return real + path.removeprefix(shown) if path.startswith(shown) else path
 
     def processor_seconds(self) -> float:
         """Return the real CPU time of its processes."""

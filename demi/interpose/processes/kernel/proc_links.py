@@ -119,20 +119,36 @@ def spell_plainly(own: Process, path: str, *, follow: bool) -> str | None:
     return plain if names_process or PROCESS_FOLDER.match(plain) else None
 
 
+def path_on_host(own: Process, physical: str) -> str:
+    """Return what a program with private files calls a path that the kernel reports."""
+    node: Any = own.host
+    if node.shadow is None or node.legacy.shows_private_copies:
+        return physical
+    if own.root is not None:
+        return path_in_image(own, physical) or physical
+    path: str = _name_machine_file(own, physical) or node.name_of(physical)
+    shown, real = map(str, node.own[:2])
+    if path.startswith(real) and os.path.samefile(f"/proc/{own.pid}/root{shown}", real):
+        return shown + path.removeprefix(real)
+    return with_virtual_id(own, path)
+
+
 def path_in_image(own: Process, physical: str) -> str:
     """Return what a program in an image calls a path that the kernel reports, or "" if it has no name."""
-    node: Any = own.host
     assert own.root is not None
     if found := own.root.virtual(physical):
         return found
     if physical in ("/", "/proc") or physical.startswith("/proc/") or physical in DEVICES:
         return with_virtual_id(own, physical)
-    name = physical.partition(f"/{node.name}.machine/")[2]  # a file of `machine_files.py`
-    return (
-        "/proc"
-        if name == "proc"
-        else next((one for one in MACHINE_FILES if one.replace("/", "_") == name), "")
-    )
+    return _name_machine_file(own, physical)
+
+
+def _name_machine_file(own: Process, physical: str) -> str:
+    """Return the path that a file of `machine_files.py` stands for, or ""."""
+    name = physical.partition(f"/{own.host.name}.machine/")[2]
+    if name == "proc":
+        return "/proc"
+    return next((one for one in MACHINE_FILES if one.replace("/", "_") == name), "")
 
 
 def link_in_image(own: Process, path: str) -> str:

@@ -412,6 +412,7 @@ class Thread:
         "rests",
         "result",
         "rounds",
+        "server",
         "signaled",
         "tracee",
         "waits",
@@ -436,6 +437,7 @@ class Thread:
         self.full_turns = 0  # since it last waited; see `busy_polling.py`
         self.came: list[Any] = []
         self.rounds: list[list[int]] = []
+        self.server = ""  # the one whose disk it sees as part of an action; see `action_views.py`
         self.idles: bool | None = None
         self.name = ""
 

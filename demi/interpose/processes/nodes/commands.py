@@ -14,18 +14,18 @@ from demi.interpose.processes.assertions import (
     OUTPUT_VARIABLE,
 )
 from demi.interpose.processes.kernel.node import ProcessNode
-from demi.interpose.processes.kernel.process import Process
+from demi.interpose.processes.kernel.process import Process, Thread
 from demi.interpose.processes.nodes.disks import NodeDisks
 from demi.interpose.processes.output import line_buffering, maelstrom
+from demi.interpose.processes.programs import legacy
 from demi.interpose.processes.programs.containers import IN_IMAGE, Containers, name_program
-from demi.interpose.processes.programs.launch import Command, launch, make_space
+from demi.interpose.processes.programs.launch import Command, launch
 from demi.interpose.processes.programs.node_disk import (
     TEMPORARY,
     attach_private_copies,
 )
 from demi.interpose.processes.programs.program import (
     DataServer,
-    Server,
     command_of,
     expand_argument,
 )
@@ -36,9 +36,7 @@ from demi.interpose.processes.programs.project_files import (
 )
 from demi.interpose.processes.syscalls import stops
 from demi.interpose.processes.syscalls.copy_on_write import (
-    confined,
-    with_trapped_paths,
-    with_traps_of_images,
+    with_traps,
 )
 from demi.interpose.processes.syscalls.file_status import forget_inodes
 from demi.interpose.processes.syscalls.pipes import ProcessInput
@@ -52,7 +50,18 @@ class NodeCommands(NodeDisks):
     def start_program(self, node: int) -> None:
         """Create the main process of a node that is up; it has not run yet."""
         host, server = self.kernel.hosts[node], self._servers[node]
-        added = *self._durable_arguments(server), *self._isolation_arguments(node)
+        assert self._place is not None
+        if self._containers and server.image and not self.legacy.tmpfs_lies_on_disk:
+            self._containers.empty_memory(host)
+        added = [*server.isolation_arguments]
+        if added and legacy.omits_isolation_arguments(self.legacy, self._place, host.name):
+            added = []
+        if (
+            isinstance(server, DataServer)
+            and server.keeps_data
+            and not self.legacy.volatile_servers
+        ):
+            added[:0] = server.durable_arguments
         host.main = self._start(node, [*server.words, *added])
         self._give_input(host, host.main)
         if server.maelstrom:
@@ -76,30 +85,6 @@ class NodeCommands(NodeDisks):
         process.files[0] = made.reader
         return made
 
-    def _durable_arguments(self, server: Server) -> Sequence[str]:
-        if (
-            isinstance(server, DataServer)
-            and server.keeps_data
-            and not self.legacy.volatile_servers
-        ):
-            return server.durable_arguments
-        return ()
-
-    def _isolation_arguments(self, node: int) -> Sequence[str]:
-        """Return the arguments that keep a server's sockets and locks inside its folder.
-
-        Old traces were recorded without them, and any argument changes a program's random numbers. They are
-        left out for such traces, but only where private mounts keep the server away from the real files.
-        """
-        host, server, place = self.kernel.hosts[node], self._servers[node], self._place
-        assert place is not None
-        if not (server.isolation_arguments and self.legacy.default_server_paths):
-            return server.isolation_arguments
-        if place.spaces.of(host.name) < 0:
-            probe = Command((), str(place.path / host.name), {}, seen_as=str(place.seen_as))
-            make_space(probe, partial(place.begins, host.name))
-        return () if place.layered else server.isolation_arguments
-
     def _start(self, node: int, words: Sequence[str]) -> Process:
         """Create a process for a command on a node; it has not run yet."""
         host, server = self.kernel.hosts[node], self._servers[node]
@@ -109,39 +94,16 @@ class NodeCommands(NodeDisks):
         if self._containers and words and (server.image or words[0] == IN_IMAGE):
             return self._start_in_image(host, self._containers, words)
         copy_files(words, folder, self._beside)
-        is_current = not self.legacy.host_shows_through
-        if is_current:
+        if not self.legacy.host_shows_through:
             link_node_modules(words, folder, self._beside)
             copy_packages(words, folder, self._beside)
-        place, environment = self._place, server.environment
-        if host.prints_lines:
-            environment = {**line_buffering.ENVIRONMENT, **environment}
-        if host.assertions is not None:
-            environment = {**environment, OUTPUT_VARIABLE: OUTPUT_PATH}
-            if not self.legacy.reads_only_sdk_output:
-                environment.pop(FOLDER_VARIABLE, None)
-        user_namespace = place.spaces.user_namespace if is_current else -1
-        fills_after_at = not self.legacy.ignores_nodes_after_at
-        command = replace(
-            command_of(
-                words, folder, self.addresses(node), environment, is_current, fills_after_at
-            ),
-            seen_as=str(place.seen_as),
-            layers=user_namespace < 0,  # There, an overlay could not copy the files of root.
-            user_namespace=user_namespace,
-            space=place.spaces.of(host.name),
-            user=server.user,
-            has_usual_stack=host.has_server_settings,
-            folders=self._make_folders(node),
-        )
-        is_replica = host.name in self.replicas and not self.legacy.replicas_write_outside
-        if (server.private_files or is_replica) and "file" not in allowed():
-            host.shadow = self._view_of(host, server)
-            command = confined(command, str(place.path))
-        elif not self.legacy.shows_hosts_init:
-            command = with_trapped_paths(command)
-        if self._containers:  # It may enter an image.
-            command = with_traps_of_images(command)
+        place, command = self._place, self._build_command(host, words)
+        if self._has_private_files(host):
+            host.shadow = self._view_of(host)
+            command = replace(command, writable=str(place.path))
+            if host.runs_workload and self.actions and not self.legacy.actions_see_own_files:
+                host.choose_view = partial(self._choose_view, host, host.shadow)
+        command = with_traps(command, host)
         with self.kernel.core:
             startup = None if self.legacy.random_from_start else StartupState(host, self.seed)
             process = self._launch(host, command, startup)
@@ -150,6 +112,32 @@ class NodeCommands(NodeDisks):
         process.limit_writes(host.disk_fails)
         self._new_input(host, process).close()  # Its stdin is at end of file.
         return process
+
+    def _build_command(self, host: ProcessNode, words: Sequence[str]) -> Command:
+        server, place = self._servers[host.index], self._place
+        assert place is not None
+        environment = {
+            **(line_buffering.ENVIRONMENT if host.prints_lines else {}),
+            **server.environment,
+        }
+        if host.assertions is not None:
+            environment[OUTPUT_VARIABLE] = OUTPUT_PATH
+            if not self.legacy.reads_only_sdk_output:
+                environment.pop(FOLDER_VARIABLE, None)
+        is_current = not self.legacy.host_shows_through
+        user_namespace = place.spaces.user_namespace if is_current else -1
+        fills_after_at = not self.legacy.ignores_nodes_after_at
+        folder, addresses = place.path / host.name, self.addresses(host.index)
+        return replace(
+            command_of(words, folder, addresses, environment, is_current, fills_after_at),
+            seen_as=str(place.seen_as),
+            layers=user_namespace < 0,  # There, an overlay could not copy the files of root.
+            user_namespace=user_namespace,
+            space=place.spaces.of(host.name),
+            user=server.user,
+            has_usual_stack=host.has_server_settings,
+            folders=self._make_folders(host.index),
+        )
 
     def _start_in_image(
         self, host: ProcessNode, containers: Containers, words: Sequence[str]
@@ -172,7 +160,7 @@ class NodeCommands(NodeDisks):
         )
         with self.kernel.core:
             pid, memory = launch(
-                with_traps_of_images(entry.command), stops.open_memory, host.time.descriptor
+                with_traps(entry.command, host), stops.open_memory, host.time.descriptor
             )
             process = stops.begin(host, pid, memory, StartupState(host, self.seed))
         process.root, process.identity = entry.root, entry.identity
@@ -181,25 +169,61 @@ class NodeCommands(NodeDisks):
         self._new_input(host, process).close()
         return process
 
-    def _view_of(self, host: ProcessNode, server: Server) -> Shadow:
+    def _has_private_files(self, host: ProcessNode) -> bool:
+        is_replica = host.name in self.replicas and not self.legacy.replicas_write_outside
+        is_wanted = self._servers[host.index].private_files or is_replica or host.runs_workload
+        return is_wanted and "file" not in allowed()
+
+    def _view_of(self, host: ProcessNode) -> Shadow:
         """Return the view in which a node with private files sees those outside the run."""
-        assert self._place is not None
-        is_old = self.legacy.shares_outside_files
-        if not (is_old or self._one_machine or "/" in server.shared_folders):
-            return attach_private_copies(host, self._place, server.shared_folders)
-        # Programs share their view, as on one machine. A node without a program only runs
-        # commands that look at the application, which must leave no trace.
-        return self._place.shadow("" if server.command else host.name, is_crude=is_old)
+        server, place = self._servers[host.index], self._place
+        assert place is not None
+        # Programs on one machine share their view. A node without a program only runs commands that
+        # look at the application, which must leave no trace.
+        name_on_one_machine = "" if server.command else host.name
+        if self.legacy.shares_outside_files:
+            return place.shadow(name_on_one_machine, is_crude=True)
+        shared = server.shared_folders
+        if host.runs_workload and not self.legacy.actions_see_own_files:
+            shared = sorted(
+                {path for one in self._servers if not one.image for path in one.shared_folders}
+            )
+        if self._one_machine or "/" in shared:
+            view = place.shadow(name_on_one_machine)
+        else:
+            view = attach_private_copies(host, place, shared)
+        if view.fresh_copies is None and not self.legacy.shows_private_copies:
+            view.fresh_copies = {}
+        return view
+
+    def _choose_view(self, client: ProcessNode, own: Shadow, thread: Thread) -> None:
+        """Give the client the files that one of its threads is to see; see `action_views.py`.
+
+        The disk is looked up each time, since a fault may have replaced it.
+        """
+        client.shadow = own
+        if not thread.server:
+            return
+        host, process = self.kernel.by_address[thread.server], thread.process
+        if not (self._containers and self._servers[host.index].image):
+            client.shadow = self._view_of(host)
+        else:
+            self._containers.attach(host)
+        if self._containers and process.root is not None:
+            roots = self._containers.roots.items()
+            name = next(name for name, root in roots if root.copies == process.root.copies)
+            process.root = self._containers.attach(self.kernel.by_address[name])
 
     def _make_folders(self, node: int) -> dict[str, str]:
         """Create the folders that a node has beside its own; return their names by environment variable."""
         host, server, folders = self.kernel.hosts[node], self._servers[node], {}
         assert self._place is not None
         # Programs with private files have a private copy of `/tmp`.
-        if not (self.legacy.shared_temporary_folder or server.private_files or server.image):
+        if not (server.private_files or server.image):
             folders["TMPDIR"] = f"{host.name}.tmp"
-        if host.assertions is not None and not self.legacy.reads_only_sdk_output:
+        if host.assertions is not None:
             folders[FOLDER_VARIABLE] = f"{host.name}.output"
+        legacy.drop_later_folders(self.legacy, folders)
         for name in folders.values():
             if not (path := self._place.path / name).exists():
                 path.mkdir()

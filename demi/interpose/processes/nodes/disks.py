@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import os
 from pathlib import Path
 
+from demi.confinement.policy import is_inside
+from demi.confinement.shadow import is_device
 from demi.interpose.processes.faults.keepalive import start_probes
 from demi.interpose.processes.kernel.node import ProcessNode
 from demi.interpose.processes.nodes.state import ProcessState
 from demi.interpose.processes.programs.node_disk import (
+    OUTSIDE,
     copy_disk,
     erase,
 )
@@ -15,9 +19,11 @@ from demi.interpose.processes.programs.project_files import (
     write_files,
 )
 from demi.interpose.processes.syscalls.file_status import forget_inodes
-from demi.machine.damage import NO_SECOND_DISK, damage_file, list_files
+from demi.machine.damage import NO_DATA_REACHED, NO_SECOND_DISK, damage_file, list_files
+from demi.machine.shared_volume import SharedVolume
 from demi.machine.synced import SyncedFiles
 
+_IN_MEMORY = "/dev/shm", "/run"
 _LOSES_NAMES = (
     "the file system loses a new file whose folder was not synced, which POSIX allows but ext4, XFS and"
     " Btrfs do not do"
@@ -51,6 +57,20 @@ class NodeDisks(ProcessState):
         """Copy all that lies on a node's disk into a new folder."""
         copy_disk(self.kernel.hosts[self.names.index(node)], to)
 
+    def list_private_folders(self) -> list[str]:
+        """Return the folders outside the run in whose private copies a node has changed a file."""
+        pairs = ((one.shadow, path) for one in self.kernel.hosts for path in one.changed_folders)
+        return sorted(
+            {view.virtual(path) for view, path in pairs if view and view.virtual(path) != path}
+        )
+
+    def has_action_changed_disk(self) -> bool:
+        """Return whether an administrative action has changed a file of a server."""
+        clients = (host for host in self.kernel.hosts if host.choose_view is not None)
+        return any(
+            one.find_disk(path) is not one.synced for one in clients for path in one.changed_folders
+        )
+
     def found_outside(self, path: str, node: str = "") -> str:
         """Translate a path as the programs, or those of a node, see it into the real path on the host."""
         assert self._place is not None
@@ -73,6 +93,12 @@ class NodeDisks(ProcessState):
         for one in [host] if host else self.kernel.hosts:
             if self._servers[one.index].image and one.up and one.saves_syncs:
                 one.synced.sync_all()
+                for volume in self._volumes.values():
+                    volume.synced.sync_all()
+
+    @property
+    def _volumes(self) -> dict[str, SharedVolume]:
+        return self._containers.volumes if self._containers else {}
 
     def lose_power(self, host: ProcessNode, is_torn: bool, loses_names: bool) -> None:
         """Stop a node without a word to its peers, and take from its disk what was not synced."""
@@ -92,8 +118,46 @@ class NodeDisks(ProcessState):
         forget_inodes()
         if loses_names and host.synced.drop_unsafe_names():
             self.assume(_LOSES_NAMES)
-        host.unsynced = host.synced.lose_power(host.random.randrange if is_torn else None)
+        draw = host.random.randrange if is_torn else None
+        host.unsynced = host.synced.lose_power(draw)
+        running = [one.name for one in self.kernel.hosts if one.main is not None]
+        for volume in self._volumes.values():
+            host.unsynced += volume.lose_power(host.name, running, draw, self._seconds())
+        self._lose_memory(host)
+        self._report_spared_files(host)
         host.synced = self._track_syncs(host)
+
+    def _lose_memory(self, host: ProcessNode) -> None:
+        """Empty the folders that Linux keeps in memory. A container does so whenever it starts."""
+        if self.legacy.tmpfs_lies_on_disk:
+            return
+        server = self._servers[host.index]
+        if host.shadow is None or server.image or OUTSIDE not in host.synced.folders.values():
+            return
+        for folder in _IN_MEMORY:
+            if not any(is_inside(shared, folder) for shared in server.shared_folders):
+                host.shadow.discard(folder)
+
+    def _report_spared_files(self, host: ProcessNode) -> None:
+        """Say so if a node has written files that lie on no disk, and more so if it has no others."""
+        if self.legacy.spares_shared_volumes:
+            return
+        disks = [*host.synced.folders, *self._volumes]
+        folders = {
+            host.in_real_folder(folder)
+            for folder in host.written_folders
+            if folder
+            and not (is_device(f"{folder}/") or folder.startswith(("/proc", "/dev/fd")))
+            and not folder.endswith((".machine", ".output"))
+        }
+        spared = {one for one in folders if not any(is_inside(one, disk) for disk in disks)}
+        if spared:
+            self.notices.add(
+                f"no power loss reaches what {host.name} writes to shared folders, or outside its"
+                " folder without private files"
+            )
+        if spared and spared == folders:
+            self._log.append(NO_DATA_REACHED)
 
     def erase_disk(self, host: ProcessNode) -> None:
         """Crash a node, and leave it only the files with which it first started."""
@@ -101,6 +165,8 @@ class NodeDisks(ProcessState):
         self.stop(host.index)
         forget_inodes()
         erase(host, self._place, self.replicas or self.names)
+        for folder in [folder for folder in self._volumes if not os.path.isdir(folder)]:
+            del self._volumes[folder]
         self._write_files(host.index)
         host.synced = self._track_syncs(host)
 
@@ -111,6 +177,8 @@ class NodeDisks(ProcessState):
         """Let a node's disk catch up with what its kernel has written back by now."""
         if host.saves_syncs and host.synced and not (host.disk_fails or host.has_slow_disk):
             host.synced.write_back(host.time.now / 1e9)
+            for volume in self._containers.volumes.values() if self._containers else ():
+                volume.synced.write_back(host.time.now / 1e9)
 
     def _may_damage(self, host: ProcessNode, damage: str) -> bool:
         """Return whether a node may lose what it has synced. In a run, that happens to only one disk."""

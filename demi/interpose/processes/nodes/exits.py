@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import signal
 
 from demi.core.error_lines import without_colours
@@ -23,6 +24,11 @@ from demi.interpose.processes.output.exits import (
 from demi.interpose.processes.output.unsupported import UnsupportedFeatureError
 
 _SUCCESS, FATAL_LINE = "code 0", "a fatal line"  # values of `ProcessNode.ended`
+
+_PANIC = re.compile(
+    r"^(panic|fatal error): | panicked at |\bAssertionError\b|\b[Aa]ssertion\b.* failed|\bPANIC: "
+)
+"""How Go, Rust, Python, Java, Node, C and PostgreSQL report a broken assumption."""
 
 
 class NodeExits(NodeCommands):
@@ -112,10 +118,24 @@ class NodeExits(NodeCommands):
         self.stop(node)
         self._outside.refresh()
 
+    def _hides_panic(self, host: ProcessNode, ended: str) -> bool:
+        """Return whether a restart would hide a panic. Many services panic until their database is up."""
+        if self.legacy.restarts_hide_panics or self._compose is None:
+            return False
+        if ended == _SUCCESS or self._servers[host.index].restart == "no":
+            return False
+        has_started = self._compose.has_listened(host) or self.has_had_fault
+        return has_started and any(map(_PANIC.search, self._log))
+
     def _survives_exit(self, host: ProcessNode, ended: str) -> bool:
         """Leave a node up if its program is a service that may exit like this, and return whether it is."""
         how, _, code = ended.partition(" ")
         has_crashed = how != "code" or self.outputs[host.index].fatal
+        if not has_crashed and self._hides_panic(host, ended):
+            self.assume(
+                f"a panic or failed assertion of {host.name} matters although `restart` starts it again"
+            )
+            return False
         if has_crashed or not (self._compose and self._compose.takes_exit(host, int(code))):
             return False
         self.services.excuse_exit(host)

@@ -22,7 +22,7 @@ from demi.interpose.processes.assertions import FOLDER_VARIABLE, OUTPUT_PATH, OU
 from demi.interpose.processes.images.archives import Image, find_image
 from demi.interpose.processes.images.cache import unpacked
 from demi.interpose.processes.images.executables import prepare_program
-from demi.interpose.processes.images.root import ImageRoot
+from demi.interpose.processes.images.root import MACHINE_FILES, ImageRoot
 from demi.interpose.processes.images.users import Identity, find_account
 from demi.interpose.processes.kernel.node import ProcessNode
 from demi.interpose.processes.kernel.process import Process
@@ -40,12 +40,14 @@ from demi.interpose.processes.programs.program import (
 from demi.interpose.processes.programs.project_files import copy_data
 from demi.interpose.processes.programs.workspace import Workspace
 from demi.linux.traits import Access
+from demi.machine.shared_volume import SharedVolume
 
 IN_IMAGE = "in-image"
-"""`in-image NODE COMMAND` runs a command in a second container of that node, as `docker compose run` does."""
+"""`in-image NODE COMMAND` runs a command in a second container of that node, or for an action in its own."""
 NEVER_MOUNTED = ".demi", ".git", "traces"
 """What a copy of the target's own folder lacks, since it changes between a run and its replay."""
 _AGENTS, _OUTPUT = "/dev/demi-agents", "/dev/demi-output"
+_SHARED_MEMORY = "/dev/shm"
 _AT_EXECFN, _SECRET_MAX = 31, 4096
 _PATH = re.compile(r"(/[\w.-]+){2,}")
 
@@ -83,8 +85,9 @@ def with_image(name: str, server: Server, beside: Path, wanted: Sequence[str] = 
         working_dir=os.path.join("/", server.working_dir or usual.working_dir or ""),
         volumes={
             os.path.normpath(f"/./{path}"): server.volumes.get(path, "")
-            for path in (*(usual.volumes or ()), *server.volumes)
+            for path in (*(usual.volumes or ()), *server.tmpfs, *server.volumes)
         },
+        stop_signal=server.stop_signal or usual.stop_signal or "",
         healthcheck={**from_image(usual.healthcheck or {}), **server.healthcheck},
     )
 
@@ -192,21 +195,47 @@ class Containers:
         self._run = os.path.realpath(place.path)
         self.roots: dict[str, ImageRoot] = {}
         """By the name of their node, with a plus sign for those of `in-image`."""
+        self.volumes: dict[str, SharedVolume] = {}
+        """The named volumes of several services, by their physical folders."""
 
-    def own_entry(self, host: ProcessNode, server: Server, words: Sequence[str]) -> Entry:
-        """Return the entry of a command into a node's own container, whose changes lie on its disk."""
-        root = host.shadow = self._root_of(host.name, server)
+    def note_change(self, node: str, physical: str) -> None:
+        """Note that a node changes a path, which may lie in a shared volume."""
+        for folder, volume in self.volumes.items():
+            if is_inside(physical, folder):
+                volume.note_change(node, physical.rstrip("/"))
+
+    def attach(self, host: ProcessNode) -> ImageRoot:
+        """Return a node's own container, whose changes lie on its disk."""
+        root = host.shadow = self._root_of(host, host.name, self._servers[host.name])
         host.synced.include(root.copies, OUTSIDE)
         root.on_copy = host.synced.adopt
-        return self._entry(host, root, server, words)
+        return root
 
-    def entry_of(self, host: ProcessNode, words: Sequence[str]) -> Entry:
+    def empty_memory(self, host: ProcessNode) -> None:
+        """Empty each tmpfs of a container that starts."""
+        root = self.attach(host)
+        for path in (*self._servers[host.name].tmpfs, _SHARED_MEMORY):
+            is_volume = path == _SHARED_MEMORY and path in root.volumes
+            if not is_volume:
+                root.empty(root.resolve(path))
+
+    def own_entry(self, host: ProcessNode, server: Server, words: Sequence[str]) -> Entry:
+        """Return the entry of a command into a node's own container."""
+        return self._entry(host, self.attach(host), server, words)
+
+    def entry_of(
+        self, host: ProcessNode, words: Sequence[str], *, is_action: bool = False
+    ) -> Entry:
         """Return the entry for `in-image NODE COMMAND`, in which NODE may be an address or an alias."""
         known = [name for name, server in self._servers.items() if server.image]
         for name in known if len(words) > 2 else ():
             server = self._servers[name]
             if words[1] in (name, self._addresses[name], *server.aliases):
-                return self._entry(host, self._root_of(f"{name}+", server), server, words[2:])
+                if is_action:
+                    root = self.attach(host.network.kernel.by_address[name])
+                else:
+                    root = self._root_of(host, f"{name}+", server)
+                return self._entry(host, root, server, words[2:])
         raise TargetError(
             f"{IN_IMAGE} needs a node with an image, and then a command",
             where=" ".join(words)[:200],
@@ -255,12 +284,12 @@ class Containers:
         )
         return Entry(command, path, root, identity)
 
-    def _root_of(self, name: str, server: Server) -> ImageRoot:
-        copies, image = self._place.shadow_folder(name), files_of_image(server).image
+    def _root_of(self, host: ProcessNode, name: str, server: Server) -> ImageRoot:
+        copies = self._place.shadow_folder(name)
         if not os.path.isdir(copies):  # It is new, or its disk has been erased.
             os.mkdir(copies)
             os.chmod(copies, 0o755)
-            self.roots[name] = ImageRoot(image, copies, self._run)
+            self.roots[name] = ImageRoot(files_of_image(server).image, copies, self._run)
             mask = os.umask(0o022)
             try:
                 self._fill(self.roots[name], server)
@@ -270,7 +299,23 @@ class Containers:
                 ) from None
             finally:
                 os.umask(mask)
+            self._add_mounts(host, self.roots[name], server)
+            if not host.legacy.shows_private_copies:
+                self.roots[name].fresh_copies = {}
         return self.roots[name]
+
+    def _add_mounts(self, host: ProcessNode, root: ImageRoot, server: Server) -> None:
+        """Let the volumes of a new container behave as file systems of their own."""
+        if not host.legacy.ignores_mount_points:
+            usual = "/dev", "/proc", _SHARED_MEMORY, *MACHINE_FILES
+            root.read_only = dict.fromkeys((*usual, *root.volumes), False)
+            root.read_only |= dict.fromkeys(map(root.resolve, server.read_only), True)
+        if host.legacy.spares_shared_volumes:
+            return
+        for path, source in server.volumes.items():
+            folder = root.find(path)
+            if source.startswith(SHARED_VOLUME) and folder not in self.volumes:
+                self.volumes[folder] = SharedVolume(folder, f"{path}/", host.time.now / 1e9)
 
     def _fill(self, root: ImageRoot, server: Server) -> None:
         for path, source in sorted(sources_of(server).items()):

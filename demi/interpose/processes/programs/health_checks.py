@@ -8,9 +8,12 @@ from typing import Any, NamedTuple
 
 from demi.core.errors import TargetError, nearest
 
+TRUE_WORDS = "true", "yes", "y", "on", "1"
+"""What Compose accepts for true, as when a variable supplies it."""
 _SECOND = 10**9
 _UNITS = {"ns": 1, "us": 10**3, "ms": 10**6, "s": _SECOND, "m": 60 * _SECOND, "h": 3600 * _SECOND}
-_PART = rf"(\d+(?:\.\d+)?)({'|'.join(_UNITS)})"
+_UNITS |= {"d": 24 * _UNITS["h"], "w": 7 * 24 * _UNITS["h"]}
+_PART = rf"(\d*\.?\d+)({'|'.join(_UNITS)})"
 
 
 class HealthCheck(NamedTuple):
@@ -47,7 +50,7 @@ def read_health_check(given: Mapping[str, Any]) -> HealthCheck | None:
     }
     test = given.get("test") or ["NONE"]
     kind, *words = map(str, test if isinstance(test, list | tuple) else ["CMD-SHELL", test])
-    if kind == "NONE" or given.get("disable"):
+    if kind == "NONE" or str(given.get("disable")).lower() in TRUE_WORDS:
         return None
     if kind not in ("CMD", "CMD-SHELL") or not words:
         remedy = "give a line for the shell, or a list that begins with CMD, CMD-SHELL or NONE"
@@ -65,7 +68,14 @@ def _read_number(name: str, value: object) -> int:
         )
     if name == "retries" and str(value).isdecimal():
         return int(str(value))
-    if name == "retries" or not re.fullmatch(f"0|({_PART})+", str(value)):
+    if name == "retries" or (nanoseconds := parse_duration(value)) is None:
         remedy = "write it as in " + ("retries: 5" if name == "retries" else f"{name}: 1m30s")
         raise TargetError(f"the {name} of a health check is {value!r}"[:200], remedy=remedy)
+    return nanoseconds
+
+
+def parse_duration(value: object) -> int | None:
+    """Return the nanoseconds of a duration such as `1m30s`, or None if it is none."""
+    if not re.fullmatch(f"0|({_PART})+", str(value)):
+        return None
     return sum(int(float(count) * _UNITS[unit]) for count, unit in re.findall(_PART, str(value)))

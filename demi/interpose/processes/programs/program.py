@@ -23,6 +23,7 @@ from demi.core.errors import TargetError
 from demi.core.moved import forwarder
 from demi.interpose.processes.programs.health_checks import read_health_check
 from demi.interpose.processes.programs.launch import Command
+from demi.interpose.processes.programs.stop_settings import read_grace_seconds, read_stop_signal
 
 if TYPE_CHECKING:
     _Content = str | bytes
@@ -121,6 +122,16 @@ class Server:
     """The `test`, `interval`, `timeout`, `retries`, `start_period` and `start_interval` of Compose."""
     restart: str = "no"
     """With `always` or `on-failure`, an exit is no crash, and the program is started again."""
+    stop_signal: str = ""
+    """The signal of an orderly stop, in place of its image's or of SIGTERM."""
+    stop_grace_period: str = ""
+    """How long it may take to stop before it is killed, such as `1m30s`, in place of ten seconds."""
+    init: bool = False
+    """With an image: whether it runs below an init process, so that a signal without a handler ends it."""
+    read_only: Sequence[str] = ()
+    """The paths of those `volumes` that it cannot change, with `/` for the image itself."""
+    tmpfs: Sequence[str] = ()
+    """With an image: the folders that lie in memory, and so are empty whenever its program starts."""
 
     def __post_init__(self) -> None:
         """Merge `environ` into `environment`, and validate the patterns."""
@@ -134,6 +145,11 @@ class Server:
                 f"shared_folders is {self.shared_folders!r}"[:200],
                 remedy='give a list of absolute paths, as in ["/srv/backups"]',
             )
+        for name in ("ends", "private_files", "init"):
+            if isinstance(value := getattr(self, name), str) and value:
+                raise TargetError(
+                    f"{name}={value!r} is no truth value"[:200], remedy="write True or False"
+                )
         self._check_service()
         fatal = (("fatal", pattern) for pattern in self.fatal_patterns)
         for name, pattern in [*self.shows.items(), *fatal, ("functions", self.functions)]:
@@ -150,7 +166,7 @@ class Server:
                 ) from None
 
     def _check_service(self) -> None:
-        for name in ("images", "aliases", "addresses"):
+        for name in ("images", "aliases", "addresses", "read_only", "tmpfs"):
             if isinstance(value := getattr(self, name), str):
                 object.__setattr__(self, name, (value,))
         needs_image = self.working_dir or self.volumes or self.addresses
@@ -159,6 +175,12 @@ class Server:
                 "entrypoint, working_dir, volumes and addresses need an image",
                 remedy="name one, or use `folder`",
             )
+        for name in ("read_only", "tmpfs"):
+            paths = getattr(self, name)
+            is_list = isinstance(paths, list | tuple)
+            if not (is_list and all(self.image and str(one).startswith("/") for one in paths)):
+                remedy = 'give absolute paths in the `image`, as in ["/run"]'
+                raise TargetError(f"{name} is {paths!r}"[:200], remedy=remedy)
         for address in self.addresses:
             if not _is_address_of_host(address):
                 raise TargetError(
@@ -184,6 +206,8 @@ class Server:
                 remedy="write no, always, unless-stopped or on-failure",
             )
         read_health_check(self.healthcheck)
+        read_stop_signal(self.stop_signal)
+        read_grace_seconds(self.stop_grace_period)
 
     @property
     def fatal_patterns(self) -> Sequence[Any]:

@@ -17,7 +17,7 @@ from typing import NamedTuple
 from demi.interpose.processes.kernel.node import EventCounter
 from demi.interpose.processes.kernel.process import Process, Thread
 from demi.interpose.processes.syscalls.basic import Handler, absent, node_of, number, read_time
-from demi.interpose.processes.syscalls.files import fsync
+from demi.interpose.processes.syscalls.syncs import fsync, is_synchronous, save_write
 from demi.linux.constants import (
     IOCB_CMD_FDSYNC,
     IOCB_CMD_FSYNC,
@@ -136,8 +136,9 @@ def _carry_out(thread: Thread, request: _Request) -> int:
         return -error
     call = (_WRITES if is_write else _READS)[request.operation]
     result = thread.tracee.make(call, request.fd, request.buffer, request.size, request.offset, 0)
-    if result >= 0 and _syncs(request):
-        return fsync(thread, request.fd) or result
+    may_sync = is_write and not node_of(thread).legacy.syncs_whole_files
+    if _syncs(request) or (may_sync and is_synchronous(thread.process, request.fd)):
+        return save_write(thread, request.fd, request.offset, result)
     return result
 
 

@@ -13,17 +13,24 @@ from __future__ import annotations
 import errno
 import os
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import replace
 
 from demi.confinement import seccomp
 from demi.confinement.shadow import Shadow, is_device
+from demi.interpose.processes.images.executables import read_interpreter
 from demi.interpose.processes.kernel.file_identity import portable_path
 from demi.interpose.processes.kernel.node import ProcessNode
 from demi.interpose.processes.kernel.proc_links import spell_plainly, with_virtual_id
 from demi.interpose.processes.kernel.process import Thread
 from demi.interpose.processes.programs.launch import Command
-from demi.interpose.processes.syscalls import image_calls, image_exec, image_users
+from demi.interpose.processes.syscalls import action_views, image_calls, image_exec, image_users
 from demi.interpose.processes.syscalls.basic import PASS, Handler, node_of, number
+from demi.interpose.processes.syscalls.copied_files import (
+    copy_descriptor,
+    follow_copies,
+    follow_folder,
+)
 from demi.interpose.processes.syscalls.file_status import read_link, with_real_ids
 from demi.interpose.processes.syscalls.path_arguments import (
     TRANSLATES_IDS,
@@ -36,7 +43,7 @@ from demi.linux.constants import (
     AT_FDCWD,
     SECCOMP_RET_TRACE,
 )
-from demi.linux.traits import Access, Trait
+from demi.linux.traits import Access, PathArgument, Trait
 
 _READS_LINK, _CHANGES_RIGHTS = names_with(Trait.READS_LINK), names_with(Trait.CHANGES_RIGHTS)
 _WITH_PATHS = frozenset(NUMBERS[name] for name in names_with(Trait.IN_KERNEL) if CALLS[name].paths)
@@ -45,21 +52,18 @@ UNCOUNTED = _WITH_PATHS | numbers_of(*_IN_IMAGES)
 """The calls that stop without counting toward a turn; most of them only with a shadow."""
 
 
-def confined(command: Command, run_folder: str) -> Command:
-    """Return a copy of a command that may write only inside `run_folder`, with an extra seccomp filter
-    that traps the path-taking calls which would otherwise go straight to the kernel.
-    """
-    return replace(with_trapped_paths(command), writable=run_folder)
+_WITH_PRIVATE_FILES = numbers_of("getcwd", "flock")
+_OPENS = "open", "openat", "creat"
 
 
-def with_trapped_paths(command: Command) -> Command:
-    """Return a copy of a command that stops at every call with a path."""
-    return replace(command, second_filter=seccomp.compile_uniform(_WITH_PATHS, SECCOMP_RET_TRACE))
-
-
-def with_traps_of_images(command: Command) -> Command:
-    """Return a copy of a command that also stops at the calls which are simulated in an image."""
-    return replace(command, second_filter=seccomp.compile_uniform(UNCOUNTED, SECCOMP_RET_TRACE))
+def with_traps(command: Command, node: ProcessNode) -> Command:
+    """Return a copy of a command that also stops at the calls which its node's view of the files changes."""
+    if node.legacy.shows_hosts_init and not (command.writable or node.containers):
+        return command
+    calls = UNCOUNTED if node.containers else _WITH_PATHS  # Any process may enter an image.
+    if command.writable and not node.legacy.shows_private_copies:
+        calls |= _WITH_PRIVATE_FILES
+    return replace(command, second_filter=seccomp.compile_uniform(calls, SECCOMP_RET_TRACE))
 
 
 def with_copy_on_write(name: str, handler: Handler) -> Handler:
@@ -109,6 +113,8 @@ def _answer(thread: Thread, name: str, handler: Handler, arguments: Sequence[int
         if name in _IN_IMAGES:
             return _IN_IMAGES[name](thread, *arguments)
         return image_calls.answer(thread, name, handler, arguments)
+    if name == "getcwd":
+        return image_calls.getcwd(thread, *arguments)
     is_old = node.legacy.shows_hosts_init
     if is_old and name == "execveat":
         return handler(thread, *arguments)
@@ -139,7 +145,7 @@ def _through_process_folders(thread: Thread, name: str, arguments: Sequence[int]
     return found
 
 
-def _answer_redirected(
+def _answer_redirected(  # noqa: PLR0912 - each kind of path has a short branch
     thread: Thread,
     shadow: Shadow,
     name: str,
@@ -148,10 +154,10 @@ def _answer_redirected(
     plain: dict[int, str],
 ) -> int | None:
     """Answer a system call after replacing its paths with their physical ones in the shadow."""
-    process, physical = thread.process, {**plain}
+    node, process, physical = node_of(thread), thread.process, {**plain}
     changed_files: dict[int, str] = {}
     for path in paths_of(name, arguments):
-        if path.access is Access.READ and shadow.is_empty:
+        if path.access is Access.READ and shadow.is_empty and node.choose_view is None:
             continue
         try:
             has_text = path.argument is not None and arguments[path.argument]
@@ -160,30 +166,61 @@ def _answer_redirected(
             start = "" if text.startswith("/") else path_of_descriptor(process, folder)
         except OSError:  # a bad address or descriptor, for which the call gets its usual error
             continue
-        if not text:
-            if (
-                path.access is Access.CHANGE
-                and path.folder is not None
-                and shadow.is_real_file(start)
-            ):
-                return 0  # A real file that is open for reading keeps its permissions and times.
+        if path.argument is None or not text:
+            if path.access is Access.CHANGE and path.folder is not None:
+                copy_descriptor(thread, folder)
+                if shadow.is_real_file(path_of_descriptor(process, folder)):
+                    return 0  # A real file keeps its permissions and times.
             continue
-        if is_device(text) and Trait.METADATA in CALLS[name].traits:
+        if is_device(text) and (
+            Trait.METADATA in CALLS[name].traits or action_views.begin_action(thread, text)
+        ):
             return 0  # So does `/dev/null`, when it stands for a log file.
-        found = plain.get(path.argument or 0)
+        if _starts_at_removed_file(thread, folder, start):
+            return -errno.ENOTDIR
+        found = plain.get(path.argument)
         if not (found and found.startswith("/proc/")):
-            whole = found or f"{start}/{text}"
-            copy = shadow.redirect(whole, path.access, follow=path.follows, pid=process.pid)
-            found = copy or found
-        if found is not None and path.argument is not None:
+            try:
+                whole = found or os.path.join(start, text)
+                found = _locate(thread, shadow, name, path, whole, is_relative=bool(start)) or found
+            except OSError as error:
+                return -(error.errno or errno.ENOENT)
+        if found is not None:
             physical[path.argument] = found
-        if path.access is not Access.READ and path.argument is not None:
+        if path.access is not Access.READ:
             changed_files[path.argument] = found or os.path.normpath(os.path.join(start, text))
-    _date_files(node_of(thread), name, [*changed_files.values()])
-    if physical and not node_of(thread).legacy.renames_across_mounts:
-        physical |= _through_one_mount(node_of(thread), changed_files)
-    node_of(thread).changed |= bool(physical)
+    _date_files(node, name, [*changed_files.values()])
+    if physical and not node.legacy.renames_across_mounts:
+        physical |= _through_one_mount(node, changed_files)
+    node.changed |= bool(physical)
     return _answer_with(thread, name, handler, arguments, physical)
+
+
+def _starts_at_removed_file(thread: Thread, fd: int, start: str) -> bool:
+    if not start.endswith(" (deleted)") or node_of(thread).legacy.shows_private_copies:
+        return False
+    return os.path.isfile(f"/proc/{thread.process.pid}/fd/{fd}")
+
+
+def _locate(
+    thread: Thread, shadow: Shadow, name: str, path: PathArgument, whole: str, *, is_relative: bool
+) -> str | None:
+    """Return the physical path for an absolute one, after copying what the call changes; None if they
+    are the same. Raises OSError.
+    """
+    found = None
+    if thread.server and (root := action_views.find_container(thread, whole)):
+        resolved = root.resolve(root.virtual(whole) or whole, follow=path.follows)
+        shadow, found = root, root.locate(resolved, path.access)
+    else:
+        if thread.server:
+            found = action_views.in_folder_of_server(thread, whole, is_relative=is_relative)
+        pid = thread.process.pid
+        found = shadow.redirect(found or whole, path.access, follow=path.follows, pid=pid) or found
+    follow_copies(thread, shadow, truncates=name in _OPENS)
+    if found and path.access in (Access.MOVE, Access.REMOVE_FOLDER):
+        follow_folder(thread, shadow, found)
+    return found
 
 
 def _answer_with(
@@ -212,24 +249,18 @@ def _date_files(node: ProcessNode, name: str, paths: Sequence[str]) -> None:
     if name.startswith("rename") and len(names) == 2:
         times.note_rename(names[0], names[1])
     is_new_file = name.startswith(("open", "creat")) and not os.path.lexists(
-        _in_real_folder(node, paths[0])
+        node.in_real_folder(paths[0])
     )
     if is_new_file or name.startswith(("mk", "rename", "link", "symlink", "unlink", "rmdir")):
         for one in names:
             times.note_entry(one, now)
 
 
-def _in_real_folder(node: ProcessNode, path: str) -> str:
-    """Return the real path for one below the run's folder, which programs may see at another."""
-    shown, real = node.own[:2]
-    return real + path.removeprefix(shown) if path.startswith(shown) else path
-
-
 def _through_one_mount(node: ProcessNode, paths: dict[int, str]) -> dict[int, str]:
     """Return the paths of a rename or link so that they lie in one mount, as the kernel requires."""
     if len(paths) < 2:
         return {}
-    return {position: _in_real_folder(node, path) for position, path in paths.items()}
+    return {position: node.in_real_folder(path) for position, path in paths.items()}
 
 
 def _execute(
@@ -239,6 +270,21 @@ def _execute(
 
     A successful `execve` replaces the process's memory, so the original argument is not put back.
     """
+    node, process = node_of(thread), thread.process
+    if position == 0 and node.shadow is not None and not node.legacy.shows_private_copies:
+        # The kernel would tell the interpreter of a script the physical path.
+        with suppress(OSError):
+            path, argv = process.text(arguments[0]), image_exec.read_vector(process, arguments[1])
+            words: image_exec.Vector = argv
+            if interpreter := read_interpreter(node.in_real_folder(program)):
+                program, words = interpreter[0], [*interpreter, path, *argv[1:]]
+                program = (
+                    node.shadow.redirect(program, Access.READ, follow=True, pid=process.pid)
+                    or program
+                )
+            image_exec.set_arguments(thread, path, program, words)
+            thread.tracee.put()
+            return handler(thread, *thread.tracee.arguments())
     text = os.fsencode(program) + b"\0"
     with thread.holding(text) as address:
         thread.tracee.set_argument(position, address)

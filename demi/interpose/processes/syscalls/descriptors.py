@@ -32,6 +32,7 @@ from demi.interpose.processes.syscalls.locks import (
 )
 from demi.interpose.processes.syscalls.numbers import give, of_files, take
 from demi.interpose.processes.syscalls.sockets import Socket, note_closing
+from demi.interpose.processes.syscalls.syncs import duplicate_real
 from demi.interpose.processes.tracer.processor import abi
 from demi.linux.constants import (
     AT_EMPTY_PATH,
@@ -101,7 +102,7 @@ def _duplicate(thread: Thread, fd: int, least: int, flags: int) -> int:
     process = thread.process
     opened = process.files.get(number(fd))
     if opened is None:
-        return PASS
+        return duplicate_real(thread, fd)
     opened.links += 1
     return give(thread, opened, flags, least)
 
@@ -121,7 +122,7 @@ def dup3(thread: Thread, fd: int, to: int, flags: int = 0, *_: int) -> int:
         process.close(to)
     if opened is None:  # A real file takes the number.
         process.has_input = process.has_input or not to
-        return PASS
+        return duplicate_real(thread, fd)
     if of_files(thread, to) and (result := take(thread, to, flags)) < 0:
         return result
     opened.links += 1

@@ -15,6 +15,7 @@ from zlib import crc32
 
 from demi.interpose.processes.kernel.clock import PAGE_FD
 from demi.interpose.processes.kernel.file_identity import inode_of_path, portable_path
+from demi.interpose.processes.kernel.open_files import read_state
 from demi.interpose.processes.kernel.process import Thread
 from demi.interpose.processes.syscalls.basic import PASS, node_of, number
 from demi.linux.constants import DT_DIR
@@ -36,10 +37,11 @@ def getdents64(thread: Thread, fd: int, address: int, capacity: int, *_: int) ->
             return _list_descriptors(thread, address)
         if folder.startswith("/proc/") or not os.path.isdir(link):
             return PASS
-        position = _position(process.pid, fd)
+        position = read_state(process.pid, fd).position
         entries = _entries(link) if position < _END else []
     except OSError:  # the kernel gives the program the same error
         return PASS
+    folder = node.name_of(folder) if process.root is None else folder
     virtual = process.root and process.root.virtual(folder)
     folder = (virtual or portable_path(folder, node.own[:2])).rstrip("/")
     buffer, next_position = b"", _END
@@ -72,12 +74,6 @@ def _list_descriptors(thread: Thread, address: int) -> int:
             return size - length or thread.tracee.make("getdents64", *thread.tracee.arguments())
         offset += length
     return size
-
-
-def _position(pid: int, fd: int) -> int:
-    """Return the file position of a process's descriptor."""
-    with open(f"/proc/{pid}/fdinfo/{fd}", "rb") as file:
-        return int(file.readline().split()[1])
 
 
 def _entries(path: str) -> list[tuple[int, bytes, int]]:

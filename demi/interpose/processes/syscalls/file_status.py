@@ -24,7 +24,7 @@ from demi.interpose.processes.kernel.file_identity import (
     portable_path,
 )
 from demi.interpose.processes.kernel.node import ProcessNode
-from demi.interpose.processes.kernel.proc_links import link_in_image, with_virtual_id
+from demi.interpose.processes.kernel.proc_links import link_in_image, path_on_host, with_virtual_id
 from demi.interpose.processes.kernel.process import Thread
 from demi.interpose.processes.syscalls.basic import PASS, node_of, number
 from demi.interpose.processes.syscalls.proc import translate
@@ -33,10 +33,12 @@ from demi.interpose.processes.syscalls.unix import opened_path
 from demi.interpose.processes.tracer.processor import abi
 from demi.linux.calls import NAMES
 from demi.linux.constants import AT_FDCWD, CLOCK_REALTIME, O_PATH
+from demi.linux.paths import link_target
 
 BLOCK_BYTES = 4096
 _SECOND = 10**9
 _VIRTUAL_IDS = re.compile(r"(/proc/\d+)(?:/task/(\d+))?(?=/|$)")
+_OWN_FOLDER = re.compile(r"^/proc/(thread-)?self(?=/)|^/dev(?=/fd/)")
 _BY_LINK = "/proc/", "/dev/"
 _MODE, _HALF, _WORD = map(struct.Struct, ("<H", "<I", "<Q"))
 _TIME = struct.Struct("<qq")  # seconds and nanoseconds
@@ -209,7 +211,8 @@ def _hide_file_system(
             # Closing a file without a name frees its inode, and that call is not seen.
             elif is_plain and is_own and links:
                 _own_inodes[node, device, inode] = virtual
-        is_linked = is_in_run and links and node.synced.has_link_to(inode)
+        owner = node.network.kernel.by_address[thread.server] if thread.server else node
+        is_linked = is_in_run and links and owner.synced.has_link_to(inode)
         if is_linked and not node.legacy.counts_links_of_syncs:
             _HALF.pack_into(status, layout.links, links - 1)
     _hide_device(status, layout, virtual, mode, links)
@@ -235,11 +238,14 @@ def _status_in_image(
     inode = inode_of_path(
         name.rstrip("/") if name else os.path.basename(with_virtual_id(process, physical))
     )
-    if name and process.root.is_writable(physical) and not stat.S_ISDIR(mode):
+    has_other_names = links > 1 and not node.legacy.shows_private_copies
+    if name and (has_other_names or process.root.is_writable(physical)) and not stat.S_ISDIR(mode):
         descriptor = os.open(place, O_PATH | (os.O_NOFOLLOW if path else 0))
         inode = inode_numbers(node.synced).number(descriptor, name)
         os.close(descriptor)
-        if links and node.synced.has_link_to(_WORD.unpack_from(status, layout.inode)[0]):
+        if links and node.find_disk(physical).has_link_to(
+            _WORD.unpack_from(status, layout.inode)[0]
+        ):
             _HALF.pack_into(status, layout.links, links - 1)
     _hide_device(status, layout, inode, mode, links)
     if any(is_inside(name, volume) for volume in process.root.volumes):
@@ -282,7 +288,8 @@ def _virtual_inode(thread: Thread, folder: int, path: str, is_link: bool) -> tup
             real_path = os.readlink(f"/proc/self/fd/{descriptor}")
             if real_path.startswith("/") and not real_path.startswith("/proc/"):
                 portable = portable_path(real_path, node.own[:2])
-                return inode_numbers(node.synced).number(descriptor, portable), portable
+                name = portable_path(node.name_of(real_path), node.own[:2])
+                return inode_numbers(node.synced).number(descriptor, name), portable
         finally:
             os.close(descriptor)
     return inode_of_path(path), ""  # in /proc, where real paths contain real process ids
@@ -299,6 +306,8 @@ def read_link(thread: Thread, *arguments: int) -> int:
         target = socket_link(node_of(thread), process, path)
         if process.root is not None and path.startswith("/proc/"):
             target = target or link_in_image(process, path)
+        if path.startswith(_BY_LINK) and not target:
+            target = _name_linked_copy(thread, path)
         if path in ("/proc/self", "/proc/thread-self"):
             target = f"{process.number}" + f"/task/{thread.number}" * (path != "/proc/self")
         if not target or number(capacity) <= 0:
@@ -309,6 +318,15 @@ def read_link(thread: Thread, *arguments: int) -> int:
     except OSError:
         return -errno.EFAULT
     return min(len(os.fsencode(target)), number(capacity))
+
+
+def _name_linked_copy(thread: Thread, link: str) -> str:
+    """Return the virtual target of a link in `/proc`, or "" if the kernel's answer is right."""
+    physical = link_target(
+        _OWN_FOLDER.sub(f"/proc/{thread.process.pid}", with_real_ids(thread, link))
+    )
+    shown = path_on_host(thread.process, physical)
+    return shown if shown != physical else ""
 
 
 def with_real_ids(thread: Thread, path: str) -> str:

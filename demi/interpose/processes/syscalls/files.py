@@ -1,4 +1,4 @@
-"""Answer the calls that open, sync and change files by name.
+"""Answer the calls that open and change files by name.
 
 A program learns about the machine, and can leave its folder, only through paths. The calls that take a
 path are therefore trapped, and all other file operations are left to the kernel.
@@ -13,10 +13,9 @@ import resource
 import stat
 from collections.abc import Sequence
 from contextlib import suppress
+from pathlib import Path
 
 from demi.interpose.processes.assertions import OUTPUT_PATH
-from demi.interpose.processes.holds.function_traps import note_sync
-from demi.interpose.processes.kernel.file_identity import portable_path
 from demi.interpose.processes.kernel.machine_files import (
     RANDOM_DEVICES,
     RandomDevice,
@@ -25,7 +24,7 @@ from demi.interpose.processes.kernel.machine_files import (
     is_stable,
 )
 from demi.interpose.processes.kernel.node import ProcessNode
-from demi.interpose.processes.kernel.process import OpenFileDescription, Process, Thread, mapped
+from demi.interpose.processes.kernel.process import OpenFileDescription, Process, Thread
 from demi.interpose.processes.languages.bytecode import cached_bytecode
 from demi.interpose.processes.programs.start_date import CERTIFICATE_SUFFIXES, opened_certificates
 from demi.interpose.processes.syscalls.basic import PASS, Handler, node_of, number
@@ -46,14 +45,11 @@ from demi.linux.constants import (
     F_DUPFD,
     F_DUPFD_CLOEXEC,
     MAP_ANONYMOUS,
-    MS_SYNC,
     O_CREAT,
     O_DSYNC,
     O_PATH,
     O_RDWR,
     O_WRONLY,
-    RWF_DSYNC,
-    RWF_SYNC,
 )
 from demi.linux.traits import Trait
 
@@ -61,6 +57,7 @@ _WRITES = O_WRONLY | O_RDWR | O_CREAT
 _STREAMS = {"/dev/stdin": 0, "/dev/stdout": 1, "/dev/stderr": 2}
 _DESCRIPTOR = re.compile(r"/(?:dev|proc/self)/fd/(\d+)$")
 _DESCRIPTOR_OF_FIRST = re.compile(r"/proc/1/fd/(\d+)$")
+_MAPS = re.compile(r"/proc/(self|thread-self|\d+)(/task/\d+)?/maps")
 _SPARE = 32  # descriptors left free for `dup` and other calls that are not trapped
 _CLOCK = "/sys/class/rtc/"
 
@@ -111,7 +108,7 @@ def _open(thread: Thread, folder: int, path: int, flags: int, position: int) -> 
         return give(thread, opened, flags * (not node.legacy.descriptors_from_512))
     if (of_machine := _open_machine_file(thread, asked, flags, position)) is not None:
         return of_machine
-    strays = _find_strays(thread, [(folder, asked)]) if flags & _WRITES else []
+    strays = _find_strays(thread, [(folder, asked)], opens=True) if flags & _WRITES else []
     if asked.endswith(CERTIFICATE_SUFFIXES):
         _note_certificates(thread, _absolute_path(process, folder, asked))
     other = _find_substitute(node, process, asked, flags) or (asked if asked != given else None)
@@ -144,10 +141,10 @@ def _open_real_file(thread: Thread, flags: int, strays: Sequence[str]) -> int:
     result = _open_above_limit(thread, flags) if full else thread.tracee.perform()
     if result >= 0:
         node.strays.update(dict.fromkeys(strays))
-        if is_synced:
+        if is_synced and node.legacy.syncs_whole_files:
             node.synced.sync_always(os.stat(f"/proc/{process.pid}/fd/{result}").st_ino)
-            if not is_old:
-                trap_writes(thread, result)
+        if is_synced and not is_old:
+            trap_writes(thread, result)
     return result
 
 
@@ -214,7 +211,23 @@ def _find_substitute(node: ProcessNode, process: Process, asked: str, flags: int
             return cached_bytecode(node, process, asked)
         if listed := node.listed.get(asked.rstrip("/")):
             return listed
+        if _MAPS.fullmatch(asked) and (maps := _without_private_paths(node, process, asked)):
+            return maps
     return node.substitute(asked) or (asked if asked.startswith("/proc/self") else None)
+
+
+def _without_private_paths(node: ProcessNode, process: Process, maps: str) -> str | None:
+    """Return a file in place of `/proc/PID/maps`, if that names a private copy."""
+    if node.shadow is None or node.shadow.is_empty or node.legacy.shows_private_copies:
+        return None
+    owner, root = maps.split("/")[2], os.fsencode(node.shadow.locate_copy("/"))
+    lines = Path(f"/proc/{owner if owner.isdecimal() else process.pid}/maps").read_bytes()
+    if root not in lines:
+        return None
+    place = Path(node.room("maps"))
+    place.unlink(missing_ok=True)  # Another process may still be reading its own.
+    place.write_bytes(lines.replace(root, b""))
+    return str(place)
 
 
 def _absolute_path(process: Process, folder: int, path: str) -> str:
@@ -222,7 +235,9 @@ def _absolute_path(process: Process, folder: int, path: str) -> str:
     return path if path.startswith("/") else f"{_folder_path(process, number(folder))}/{path}"
 
 
-def _find_strays(thread: Thread, changed: Sequence[tuple[int, str]]) -> list[str]:
+def _find_strays(
+    thread: Thread, changed: Sequence[tuple[int, str]], *, opens: bool = False
+) -> list[str]:
     """Note that a call is about to change files, given as (folder descriptor, path). Return the paths
     outside the run's folder, which the caller adds to the node's `strays` if the call succeeds.
     """
@@ -235,6 +250,11 @@ def _find_strays(thread: Thread, changed: Sequence[tuple[int, str]]) -> list[str
             path = os.path.normpath(f"{beside}/{given}") if beside else ""
         if node.shadow is None and path.startswith("/") and not f"{path}/".startswith(node.own):
             found.append(path)
+        node.changed_folders.add(os.path.dirname(path))
+        if opens:
+            node.written_folders.add(os.path.dirname(path))
+        if node.containers:
+            node.containers.note_change(thread.server or node.name, path)
     if node.legacy.notes_failed_writes:
         node.strays.update(dict.fromkeys(found))
         return []
@@ -304,68 +324,6 @@ def mknod(thread: Thread, path: int, mode: int, *_: int) -> int:
     return mknodat(thread, AT_FDCWD, path, mode)
 
 
-def fsync(thread: Thread, fd: int, *_: int) -> int:
-    """Answer `fsync` by saving the file's state for a later power loss, or fail if the disk is faulty."""
-    node = node_of(thread)
-    place = f"/proc/{thread.process.pid}/fd/{number(fd)}"
-    try:
-        inode = os.stat(place).st_ino
-    except FileNotFoundError:
-        return -errno.EBADF
-    if node.disk_fails == errno.EIO:
-        node.synced.fail(inode, node.born)
-        return -errno.EIO
-    if node.saves_syncs:
-        # The first two of a node's own paths are the run's folder, as it is shown and as it really is.
-        path = portable_path(os.readlink(place), node.own[:2])
-        path = next(
-            (real for real, upper in node.listed.items() if upper == node.own[1] + path), path
-        )
-        if (root := thread.process.root) is not None:
-            path = root.virtual(path) or path
-        # A real folder stands for its private copy, which it may have got since it was opened.
-        if not (path.startswith("/") and node.synced.sync_copy_of(path)):
-            node.synced.sync(inode, lambda: path)
-    note_sync(node, thread)
-    return 0
-
-
-def write_file(thread: Thread, fd: int, *_: int) -> int | None:
-    """Leave a write to a real file to the kernel. One that also syncs first waits for a slow disk."""
-    node, flags = node_of(thread), 0
-    if node.has_slow_disk and thread.process.synchronous:
-        with (
-            suppress(OSError),
-            open(f"/proc/{thread.process.pid}/fdinfo/{number(fd)}", "rb") as file,
-        ):
-            flags = int(file.read().split()[3], 8)
-    return None if flags & O_DSYNC and node.waits_for_disk(thread) else PASS
-
-
-def write_and_sync(thread: Thread, fd: int, *arguments: int) -> int | None:
-    """Answer `pwritev2`, which syncs with the flag `RWF_DSYNC` or `RWF_SYNC`."""
-    if not arguments[-1] & (RWF_DSYNC | RWF_SYNC):
-        return write_file(thread, fd)
-    if node_of(thread).waits_for_disk(thread):
-        return None
-    if error := node_of(thread).disk_fails:
-        return -error
-    result = thread.tracee.perform()
-    return result if result < 0 else fsync(thread, fd) or result
-
-
-def begin_to_write(thread: Thread, *_: int) -> int:
-    """Answer `sync_file_range` by doing nothing, since it guarantees no durability."""
-    return 0
-
-
-def sync(thread: Thread, *_: int) -> int:
-    """Answer `sync` by saving the state of all the node's files for a later power loss."""
-    if node_of(thread).saves_syncs:
-        node_of(thread).synced.sync_all()
-    return 0
-
-
 def mmap(
     thread: Thread, address: int, size: int, rights: int, flags: int, fd: int, offset: int
 ) -> int:
@@ -379,42 +337,10 @@ def mmap(
     return result
 
 
-def msync(thread: Thread, address: int, size: int, flags: int, *_: int) -> int | None:
-    """Answer `msync`; with MS_SYNC, save the mapped file's state for a later power loss."""
-    if not flags & MS_SYNC:
-        return 0
-    if node_of(thread).waits_for_disk(thread):
-        return None
-    if node_of(thread).disk_fails == errno.EIO:
-        return -errno.EIO
-    for mapping in mapped(thread.process.pid) if node_of(thread).saves_syncs else ():
-        if mapping.first <= address < mapping.last:
-            node_of(thread).synced.sync(mapping.inode)
-    return 0
-
-
-def _after_disk(handler: Handler) -> Handler:
-    """Return a handler that first waits for as long as the node's disk is slow."""
-
-    def wait_or_answer(thread: Thread, *arguments: int) -> int | None:
-        return None if node_of(thread).waits_for_disk(thread) else handler(thread, *arguments)
-
-    return wait_or_answer
-
-
 HANDLERS: dict[str, Handler] = {
     "open": open_file,
     "openat": openat,
     "creat": creat,
-    "fsync": _after_disk(fsync),
-    "fdatasync": _after_disk(fsync),
-    "pwritev2": write_and_sync,
-    "pwrite64": write_file,
-    "pwritev": write_file,
-    "sync_file_range": begin_to_write,
-    "sync": _after_disk(sync),
-    "syncfs": _after_disk(sync),
-    "msync": msync,
     "mmap": mmap,
     "mknod": mknod,
     "mknodat": mknodat,

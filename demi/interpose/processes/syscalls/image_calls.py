@@ -12,9 +12,19 @@ from pathlib import Path
 
 from demi.interpose.processes.assertions import OUTPUT_PATH
 from demi.interpose.processes.images.root import DEVICES, MACHINE_FILES
-from demi.interpose.processes.kernel.proc_links import find_process, path_in_image, resolve_in_image
+from demi.interpose.processes.kernel.proc_links import (
+    find_process,
+    path_in_image,
+    path_on_host,
+    resolve_in_image,
+)
 from demi.interpose.processes.kernel.process import Process, Thread, mapped
 from demi.interpose.processes.syscalls.basic import PASS, Handler, node_of, number
+from demi.interpose.processes.syscalls.copied_files import (
+    copy_descriptor,
+    follow_copies,
+    follow_folder,
+)
 from demi.interpose.processes.syscalls.file_status import with_real_ids
 from demi.interpose.processes.syscalls.path_arguments import (
     TRANSLATES_IDS,
@@ -39,10 +49,17 @@ class _NoEffect(Exception):
 def answer(thread: Thread, name: str, handler: Handler, arguments: Sequence[int]) -> int | None:
     """Answer a call with the physical paths for its virtual ones."""
     process, physical = thread.process, dict[int, str]()
+    root = process.root
+    assert root is not None
     try:
         for path in paths_of(name, arguments):
             if found := _locate_argument(thread, name, path, arguments):
                 physical[path.argument or 0] = found
+                follow_copies(thread, root, truncates=name in _OPENS)
+                if path.access in (Access.MOVE, Access.REMOVE_FOLDER):
+                    follow_folder(thread, root, found)
+        if len(physical) > 1:
+            root.check_same_mount(map(root.virtual, physical.values()))
     except _NoEffect:
         return 0
     except OSError as error:
@@ -77,9 +94,16 @@ def _locate_argument(
     is_pretended = "chown" in name or (
         name.endswith("setxattr") and read_text(process, arguments[1]).startswith("security.")
     )
+    if folder != AT_FDCWD and not (
+        text.startswith("/") or node_of(thread).legacy.shows_private_copies
+    ):
+        _check_start(process, folder, needs_folder=bool(text))
     if not text:
         if path.access is not Access.CHANGE or path.folder is None or name in _OPENS:
             return ""
+        root.check_writable(root.virtual(path_of_descriptor(process, folder)))
+        if not is_pretended:
+            copy_descriptor(thread, folder)
         opened = path_of_descriptor(process, folder)
         if not is_pretended and root.is_writable(opened):
             return ""
@@ -93,11 +117,26 @@ def _locate_argument(
     virtual = resolve_in_image(
         process, (is_named and text.rstrip("/")) or text, folder, follow=path.follows
     )
+    if "access" in name and arguments[(path.argument or 0) + 1] & os.W_OK:
+        root.check_writable(virtual)
+    elif path.access is not Access.READ:
+        root.check_change(virtual, path.access, removes=is_named and name not in _OPENS)
     if is_pretended:
         os.lstat(locate(thread, name, virtual, Access.READ))
         raise _NoEffect
     ending = "/" if text.endswith(("/", "/.")) and not (is_named and name not in _OPENS) else ""
     return locate(thread, name, virtual, path.access) + ending
+
+
+def _check_start(process: Process, fd: int, *, needs_folder: bool) -> None:
+    """Raise the kernel's error if a call cannot start from a descriptor."""
+    link = f"/proc/{process.pid}/fd/{fd}"
+    if fd in process.files or os.path.isdir(link):
+        return
+    if not os.path.lexists(link):
+        raise OSError(errno.EBADF, link)
+    if needs_folder:
+        raise OSError(errno.ENOTDIR, link)
 
 
 def locate(thread: Thread, name: str, virtual: str, access: Access) -> str:
@@ -162,7 +201,12 @@ def _granting_access(process: Process, paths: Iterable[str]) -> ExitStack:
 
 
 def getcwd(thread: Thread, address: int, size: int, *_: int) -> int:
-    path = path_in_image(thread.process, path_of_descriptor(thread.process, AT_FDCWD))
+    """Answer `getcwd`, in an image or with private files."""
+    process = thread.process
+    physical = path_of_descriptor(process, AT_FDCWD)
+    path = path_in_image(process, physical) if process.root else path_on_host(process, physical)
+    if path == physical and process.root is None:
+        return PASS
     if not path or path.endswith(" (deleted)"):
         return -errno.ENOENT
     if len(text := os.fsencode(path) + b"\0") > size:

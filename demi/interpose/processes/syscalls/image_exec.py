@@ -36,7 +36,7 @@ def execute(thread: Thread, name: str, handler: Handler, arguments: Sequence[int
     if name == "execveat":
         folder, arguments = number(arguments[0]), arguments[1:]
     try:
-        path, argv = read_text(process, arguments[0]), _read_vector(process, arguments[1])
+        path, argv = read_text(process, arguments[0]), read_vector(process, arguments[1])
         if root is None:
             return _enter(thread, handler, [_read_word(process, address) for address in argv])
         if folder != AT_FDCWD:
@@ -44,7 +44,7 @@ def execute(thread: Thread, name: str, handler: Handler, arguments: Sequence[int
         program, first = prepare_program(
             root, path, lambda one: root.locate(resolve_in_image(process, one))
         )
-        _set_arguments(thread, path, program, [*(first or argv[:1]), *argv[1:]])
+        set_arguments(thread, path, program, [*(first or argv[:1]), *argv[1:]])
     except OSError as error:
         return -(error.errno or errno.ENOENT)
     thread.tracee.set_argument(2, arguments[2])
@@ -57,7 +57,7 @@ def _enter(thread: Thread, handler: Handler, words: Sequence[str]) -> int | None
     """Turn a process of the host into one of an image, which runs the command after `in-image NODE`."""
     node, process, tracee = node_of(thread), thread.process, thread.tracee
     containers: Containers = node.containers
-    entry = containers.entry_of(node, words)
+    entry = containers.entry_of(node, words, is_action=bool(thread.server))
     command = entry.command
     with thread.holding(os.fsencode(command.working_folder) + b"\0") as address:
         tracee.make("chdir", address)
@@ -65,14 +65,12 @@ def _enter(thread: Thread, handler: Handler, words: Sequence[str]) -> int | None
         tracee.make(NAMES[call], *arguments)
     process.root, process.identity = entry.root, entry.identity
     variables = [f"{name}={value}" for name, value in sorted(command.environment.items())]
-    _set_arguments(thread, entry.path, command.program, command.argv, variables)
-    tracee.restart(NUMBERS["execve"])  # `chdir` has taken the place of the trapped call.
-    tracee.go_on(changed=True, to_exit=True)  # to its entry
-    tracee.go_on(to_exit=True)  # to its seccomp stop
+    set_arguments(thread, entry.path, command.program, command.argv, variables)
+    tracee.trap_again()  # `chdir` has taken the place of the trapped call.
     return handler(thread, *tracee.arguments())
 
 
-def _read_vector(process: Process, address: int) -> list[int]:
+def read_vector(process: Process, address: int) -> list[int]:
     found: list[int] = []
     while address and (item := int.from_bytes(process.read(address + 8 * len(found), 8), "little")):
         found.append(item)
@@ -87,7 +85,7 @@ def _read_word(process: Process, address: int) -> str:
     return os.fsdecode(word)
 
 
-def _set_arguments(thread: Thread, path: str, program: str, *vectors: Vector) -> None:
+def set_arguments(thread: Thread, path: str, program: str, *vectors: Vector) -> None:
     """Give an `execve` of `path` another program and other vectors, which lie below the thread's stack."""
     process = thread.process
     items = [program, *(item for vector in vectors for item in (*vector, 0))]

@@ -10,7 +10,8 @@ import errno
 
 from demi.interpose.processes.kernel.node import ProcessNode
 from demi.interpose.processes.kernel.process import Thread
-from demi.interpose.processes.syscalls.basic import Handler, node_of
+from demi.interpose.processes.syscalls.basic import PASS, Handler, node_of, number
+from demi.interpose.processes.syscalls.copied_files import copy_descriptor
 from demi.linux.constants import (
     F_GETLK,
     F_OFD_GETLK,
@@ -19,6 +20,7 @@ from demi.linux.constants import (
     F_SETLK,
     F_SETLKW,
     LOCK_NB,
+    LOCK_UN,
 )
 
 NON_BLOCKING_COMMAND = {F_SETLKW: F_SETLK, F_OFD_SETLKW: F_OFD_SETLK}
@@ -29,7 +31,10 @@ _OWNER_AT = 24  # the offset of `l_pid` in `struct flock`
 
 
 def flock(thread: Thread, fd: int, operation: int, *_: int) -> int | None:
-    """Answer a blocking `flock`."""
+    """Answer `flock`. A lock on a real file would exclude other nodes, and programs outside the run."""
+    copy_descriptor(thread, number(fd))
+    if operation & (LOCK_NB | LOCK_UN):
+        return PASS
     return _lock(thread, "flock", fd, operation | LOCK_NB)
 
 

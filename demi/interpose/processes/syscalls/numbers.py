@@ -14,7 +14,7 @@ from demi.interpose.processes.kernel.process import OpenFileDescription, Thread
 from demi.interpose.processes.syscalls.basic import node_of
 from demi.interpose.processes.tracer.seccomp import FIRST_FD, filter_of
 from demi.linux import bpf
-from demi.linux.calls import numbers_of
+from demi.linux.calls import NUMBERS
 from demi.linux.constants import (
     F_DUPFD,
     F_DUPFD_CLOEXEC,
@@ -95,17 +95,23 @@ def _trap(thread: Thread, fd: int) -> int:
 
 def trap_writes(thread: Thread, fd: int) -> None:
     """Make every kind of write to a real descriptor stop, now and for any later file with its number."""
-    process, calls = thread.process, sorted(numbers_of(*WRITES))
-    program = [
-        bpf.instruction(bpf.LOAD, bpf.NUMBER),
-        *(bpf.instruction(bpf.IF_EQUAL, call, len(calls) - i) for i, call in enumerate(calls)),
-        bpf.instruction(bpf.RETURN, SECCOMP_RET_ALLOW),
-        bpf.instruction(bpf.LOAD, bpf.ARGUMENTS),
-        bpf.instruction(bpf.IF_EQUAL, fd, 0, 1),
-        bpf.instruction(bpf.RETURN, SECCOMP_RET_TRACE),
-        bpf.instruction(bpf.RETURN, SECCOMP_RET_ALLOW),
-    ]
-    if fd not in process.synchronous and not _add_filter(thread, b"".join(program)):
+    process = thread.process
+    if fd in process.synchronous:
+        return
+    positions = dict.fromkeys(WRITES, 0)
+    if not node_of(thread).legacy.syncs_whole_files:
+        positions |= {"dup": 0, "fcntl": 0, "copy_file_range": 2}
+    program = [bpf.instruction(bpf.LOAD, bpf.NUMBER)]
+    for name, position in positions.items():
+        program += [
+            bpf.instruction(bpf.IF_EQUAL, NUMBERS[name], 0, 4),
+            bpf.instruction(bpf.LOAD, bpf.ARGUMENTS + 8 * position),
+            bpf.instruction(bpf.IF_EQUAL, fd, 0, 1),
+            bpf.instruction(bpf.RETURN, SECCOMP_RET_TRACE),
+            bpf.instruction(bpf.RETURN, SECCOMP_RET_ALLOW),
+        ]
+    program.append(bpf.instruction(bpf.RETURN, SECCOMP_RET_ALLOW))
+    if not _add_filter(thread, b"".join(program)):
         process.synchronous, process.masks = process.synchronous | {fd}, None
 
 

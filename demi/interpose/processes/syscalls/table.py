@@ -24,6 +24,7 @@ from demi.interpose.processes.syscalls import (
     shared_memory,
     signals,
     sockets,
+    syncs,
     threads,
     transfer,
 )
@@ -35,6 +36,7 @@ from demi.linux.traits import Trait
 FAMILIES = (
     basic,
     files,
+    syncs,
     readiness,
     sockets,
     transfer,

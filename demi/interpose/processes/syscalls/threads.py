@@ -112,6 +112,7 @@ def _create_task(
         if node.start_shift_ns and process is node.main and len(process.threads) == 1:
             node.time.now = max(0, node.time.now + node.start_shift_ns)
     new = Thread(node, process, tid, new_number)
+    new.server = thread.server
     process.threads[tid] = new
     if flags & CLONE_PARENT_SETTID:
         parent.put(parent_at, new_number)

@@ -25,7 +25,6 @@ from demi.interpose.processes.kernel.process import OpenFileDescription, Process
 from demi.interpose.processes.kernel.signals import Signals
 from demi.interpose.processes.syscalls import passing
 from demi.interpose.processes.syscalls.basic import PASS, Handler, node_of, number
-from demi.interpose.processes.syscalls.files import write_file
 from demi.interpose.processes.syscalls.inotify import FileWatch
 from demi.interpose.processes.syscalls.interfaces import Netlink
 from demi.interpose.processes.syscalls.refusals import refuse
@@ -37,6 +36,7 @@ from demi.interpose.processes.syscalls.sockets import (
     read_address,
     write_address,
 )
+from demi.interpose.processes.syscalls.syncs import write_file
 from demi.interpose.processes.syscalls.unix import NodeUnix, find, owner_of
 from demi.linux.constants import (
     MSG_DONTWAIT,
@@ -449,7 +449,7 @@ def sendfile(thread: Thread, out: int, source: int, offset: int, size: int, *_: 
     """Answer `sendfile` from a real file to a simulated descriptor; other mixes fail with EINVAL."""
     to, process, tracee = _open_file_of(thread, out), thread.process, thread.tracee
     if to is None and _open_file_of(thread, source) is None:
-        return PASS
+        return PASS if node_of(thread).legacy.syncs_whole_files else write_file(thread, out)
     if to is None or _open_file_of(thread, source) is not None:
         return -errno.EINVAL
     if offset:

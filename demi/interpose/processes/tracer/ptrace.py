@@ -13,7 +13,8 @@ import mmap
 import os
 import resource
 import signal
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from functools import cache
 from typing import Any
 
@@ -242,16 +243,28 @@ class Tracee(Registers):
             self.number = NUMBERS[name]
             result = self.perform()
         else:  # Execute the instruction of the call again, with all signals blocked.
-            mask, everything = ctypes.c_ulonglong(), ctypes.c_ulonglong(_ALL_SIGNALS)
-            ptrace, size = libc().ptrace, ctypes.sizeof(mask)
-            ptrace(PTRACE_GETSIGMASK, self.tid, size, ctypes.addressof(mask))
-            ptrace(PTRACE_SETSIGMASK, self.tid, size, ctypes.addressof(everything))
-            self.restart(NUMBERS[name])
-            self.perform()  # up to the entry of the call
-            result = self.perform()
-            ptrace(PTRACE_SETSIGMASK, self.tid, size, ctypes.addressof(mask))
+            with self._blocking_signals():
+                self.restart(NUMBERS[name])
+                self.perform()  # up to the entry of the call
+                result = self.perform()
         self.restore(kept)
         return result
+
+    def trap_again(self) -> None:
+        """Go back to the stop before the trapped call, after `make` has executed others in its place."""
+        with self._blocking_signals():
+            self.restart()
+            self.go_on(changed=True, to_exit=True)  # to its entry
+            self.go_on(to_exit=True)  # to its seccomp stop
+
+    @contextmanager
+    def _blocking_signals(self) -> Iterator[None]:
+        mask, everything = ctypes.c_ulonglong(), ctypes.c_ulonglong(_ALL_SIGNALS)
+        ptrace, size = libc().ptrace, ctypes.sizeof(mask)
+        ptrace(PTRACE_GETSIGMASK, self.tid, size, ctypes.addressof(mask))
+        ptrace(PTRACE_SETSIGMASK, self.tid, size, ctypes.addressof(everything))
+        yield
+        ptrace(PTRACE_SETSIGMASK, self.tid, size, ctypes.addressof(mask))
 
     def is_answered(self) -> None:
         """Note that machine code has answered the thread's call in place of `answer`."""

@@ -243,3 +243,25 @@ def test_a_shared_volume_is_erased_only_with_all_disks(start):
     assert shells.do("ls /shared") == shells.do("ls /shared", "b") == "file"
     shells.take(kinds.ERASE_DISK.at("a"), kinds.ERASE_DISK.at("b"), demi.restart("a"))
     assert shells.do("ls /shared") == ""
+
+
+def test_mounts_refuse_what_they_do_under_docker(start, tmp_path):
+    (tmp_path / "conf").write_text("text")
+    shells = start(volumes={"/ro": "", "/data": "", "/tmp/conf": "conf"}, read_only=["/ro"])
+    shells.do("echo >/tmp/x")
+    rename = f"call {NUMBERS['renameat']} 0 /tmp/x 0"
+    assert shells.do(f"call {NUMBERS['mkdirat']} 0 /ro/x 0") == str(errno.EROFS)
+    assert shells.do(f"{rename} /data/x") == str(errno.EXDEV)
+    assert shells.do(f"{rename} /tmp/conf") == str(errno.EBUSY)
+    assert shells.do("mkdir -p /ro; test -w /ro || mv /tmp/x /data; ls /data") == "x"
+    shells = start(read_only=["/"], tmpfs=["/tmp"])
+    assert shells.do("mkdir /new 2>/dev/null || mkdir /tmp/new; ls /tmp") == "new"
+
+
+def test_a_power_loss_takes_only_what_its_node_has_written_to_a_shared_volume(start):
+    shells = start(volumes={"/data": "volume:data"})
+    shells.do("exec 3>/data/sidecar; echo one >&3", "b")
+    shells.do("echo kept >/data/log; sync /data/log; echo lost >>/data/log")
+    shells.take(demi.power_loss("a"), demi.restart("a"))
+    shells.do("echo two >&3", "b")
+    assert shells.do("cat /data/log /data/sidecar") == "kept one two"

@@ -1,0 +1,38 @@
+"""The switches by which the history of an old trace is judged as it was when it was recorded."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+NEWEST_VERSION = 4
+
+
+class WorkloadLegacy(NamedTuple):
+    """All are false in a new run."""
+
+    ignores_disagreement: bool
+    """Servers may disagree about a write with an unknown outcome."""
+    guesses_followers: bool
+    """Any error that mentions a role makes a server a follower."""
+    blames_oldest_value: bool
+    """The loss of a queue names its oldest missing value, which a failed dequeue may have taken."""
+    searches_registers: bool
+    """Registers are checked by a search, which can give up."""
+    ignores_unknown_removals: bool
+    """Servers may disagree about a removal with an unknown outcome."""
+    ignores_relapses: bool
+    """A value may keep disappearing from reads."""
+    ignores_stuck_changes: bool
+    """A change of members need never succeed."""
+
+
+def legacy_of(version: int) -> WorkloadLegacy:
+    return WorkloadLegacy(
+        ignores_disagreement=version < 2,
+        guesses_followers=version < 3,
+        blames_oldest_value=version < 3,
+        searches_registers=version < 3,
+        ignores_unknown_removals=version < 4,
+        ignores_relapses=version < 4,
+        ignores_stuck_changes=version < 4,
+    )
