@@ -117,7 +117,9 @@ def add_checks(
     @target.ready(within=seconds["startup"])
     def serves_every_operation(view: View) -> str | None:
         ledger = read(view)
-        return ledger.find_unready() or (ledger.replicas.find_unready() if has_state else None)
+        # While the states differ the clients rest, so their operations may lag for that reason alone.
+        missing = ledger.find_unready(), ledger.replicas.find_unready() if has_state else None
+        return "; ".join(filter(None, missing)) or None
 
     target.check(
         Consistency(read, reader.make, invariant, optional=optional, lacks_state=lacks_state)

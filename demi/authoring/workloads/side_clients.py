@@ -54,9 +54,10 @@ class SideClients:
 
     def _repeat(self, name: str) -> None:
         draws = random.Random()  # Under demi, its seed comes from the seed of the run.
-        while True:
+        for turn in itertools.count():
             if not self.holds_clients:
-                server = draws.choice(self._list_members())
+                members = self._list_members()
+                server = members[turn % len(members)]
                 status, result = self._call(server, name, {"value": next(self._values)})
                 call = f"{server}{client.IN_BACKGROUND} {name}()"
                 client.log(call, status, "" if status == client.OK else result)

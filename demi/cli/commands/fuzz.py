@@ -180,18 +180,16 @@ def fuzz(
         raise UsageError(
             "a nightly search needs a time limit", where="--nightly", remedy="add --max-time 6h"
         )
-    seed_is_open = settings.seed == RANDOM
     mode = HuntMode(
         new_only=new_only,
         resume=resume,
-        retry_old_failures=seed_is_open and not (resume or new_only),
+        retry_old_failures=settings.seed == RANDOM and not (resume or new_only),
         saves_checkpoints=True,
         counts_coverage=ui or session.is_watched,
         began=time.monotonic(),
         measures_reach=coverage,
     )
-    if scenario:
-        set_ = [*(set_ or ()), f"{SCENARIO}={scenario}"]
+    set_ = [*(set_ or ()), f"{SCENARIO}={scenario}"] if scenario else set_
     wanted = ViolationFilter(expect, tuple(invariant or ()), tuple(ignore or ()), each)
     with report_slow_start(target, session.quiet or ui), limiting_starts(settings.max_time):
         prepared = prepare_from_options(context, target, given, bug, set_ or (), wanted, mode)

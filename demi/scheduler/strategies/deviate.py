@@ -25,6 +25,7 @@ from demi.core.target import Profile
 from demi.core.world import Step, World, due_of, now_of
 from demi.faults import kinds
 from demi.faults.recognize import kind_of
+from demi.machine.lanes import LANE_BITS
 from demi.scheduler.lenient import Lenient
 from demi.scheduler.record import Namer, Taken
 from demi.scheduler.strategies.base import RETRIES_MAX, Draws, Weights
@@ -74,7 +75,7 @@ class OrdinaryOrder:
         return kind_of(world.external(event)) in (kinds.RESUME, kinds.HEAL, kinds.HEAL_ONE_WAY)
 
     def _shuffle_backlog(self, new: Sequence[Event]) -> None:
-        """In half of the cases, give the waiting messages new ages. Each connection keeps its own order.
+        """In half of the cases, let the connections deliver their waiting messages in a random order.
 
         On Linux all sockets are then ready together, and a program reads them in an order of its own. The
         order depends only on the time, so that it stays part of the default schedule.
@@ -83,8 +84,14 @@ class OrdinaryOrder:
         if draws.below(2):
             return
         waiting = [one for one in self.pending() if one[0] == Kind.DELIVER and one not in new]
-        ages = sorted(map(self.age, waiting), key=lambda _: draws.unit())
-        self._age.update(zip(waiting, ages, strict=True))
+        lanes: dict[tuple[int, int, int], list[Event]] = {}
+        for message in waiting:
+            _, receiver, sender, number = message
+            lanes.setdefault((receiver, sender, number >> LANE_BITS), []).append(message)
+        shuffled = (
+            one for lane in sorted(lanes.values(), key=lambda _: draws.unit()) for one in lane
+        )
+        self._age.update(zip(shuffled, [*map(self.age, waiting)], strict=True))
 
     def pending(self) -> list[Event]:
         """Return the messages and timers that have not happened yet, oldest first."""
