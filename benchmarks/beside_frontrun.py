@@ -141,7 +141,7 @@ def main() -> None:
             (folder / "peer.py").write_text(FRONTRUN.format(name=name))
             fuzz = [sys.executable, "-m", "demi", "fuzz", "target.py", "-j", "1"]
             fuzz += ["--expect", "crash", "--seed", str(options.seed)]
-            ours = measure(fuzz, folder, libraries, "^VIOLATED crash/AssertionError")
+            ours = measure(fuzz, folder, libraries, "^id +crash/AssertionError")
             peer = [sys.executable, str(libraries / "bin" / "frontrun"), sys.executable, "peer.py"]
             theirs = measure(peer, folder, libraries, "^found$")
         print(f"{name:11} demi {ours}   frontrun {theirs}", flush=True)

@@ -71,7 +71,7 @@ def test_a_failing_test_shows_the_sequence_its_trace_replays_and_corrected_code_
     project.write("test_hunt.py", HUNT)
     code, said = project.pytest()
     assert code == 1
-    assert "VIOLATED MutualExclusion  (both hold the lock)   seed 2, step 11 of 11" in said
+    assert "VIOLATED both hold the lock" in said and "MutualExclusion  (seed 2, step " in said
     assert re.search(r"minimized 11 -> 7 events \(2 inputs or faults\)", said)
     section = said.split("- demi -", 1)[1]
     assert "    3 ◀─────────acquire#1─────────┤         holder" in section
@@ -157,7 +157,7 @@ def test_never_held(tmp_path):
     )
     code, said = project.pytest()
     assert code == 1
-    assert "VIOLATED NeverHeld  (held)" in said
+    assert "VIOLATED held" in said
     assert "minimized" in said
     assert "-> 2 events (1 input or fault)" in said
     assert "--target test_own.py:TARGET" in said.replace("\\\n", "").replace("  ", "")
@@ -223,7 +223,7 @@ def test_async_tests_and_methods_of_unittest_search_too(project: Project) -> Non
     code, said = project.pytest()
     assert code == 1
     assert "1 failed, 2 passed" in said
-    assert "VIOLATED Never" in said
+    assert "id        Never" in said
 
 
 POLLS = """import demi
@@ -321,7 +321,7 @@ def test_hypothesis_draws_the_settings_of_a_hunt(project: Project) -> None:
     project.write("test_drawn.py", DRAWN)
     code, said = project.pytest("test_drawn.py", "-p", "hypothesispytest")
     assert (code, "2 failed" in said) == (1, True), said
-    assert said.count("VIOLATED MutualExclusion") >= 2
+    assert said.count("VIOLATED ") >= 2
     assert re.findall(r"timers='(\w+)'", said)[:2] == ["free", "free"]
 
 

@@ -23,6 +23,7 @@ the failure to the few events that cause it.
 
 \b
 Start from what you have:
+  demi init cluster         write a target for your own servers
   demi fuzz TARGET          several servers, or a protocol
   demi fuzz sdn --app FILE  an OpenFlow controller
   demi test -- COMMAND      concurrent code, or a flaky test
@@ -30,8 +31,12 @@ Start from what you have:
 
 \b
 Then:
+  demi findings             list what was found
   demi view                 read the latest finding
+  demi minimize             remove every event that it does not need
+  demi replay               run it again, step by step
   demi debug                stop in a debugger where it fails
+  demi report               write a ticket
   demi again                check whether your fix works
 
 No system at hand? Try `demi demo` or `demi fuzz raft --bug 45`.
@@ -115,11 +120,9 @@ class GroupedCommands(TyperGroup):
 
     # The parameters are untyped because typer uses its own copy of click or the installed one.
     def format_options(self, ctx: Any, formatter: Any) -> None:
-        """Write the commands of each group under its heading, followed by the global options."""
-        width = max(map(len, COMMANDS))
-        for heading, group in GROUPS.items():
-            with formatter.section(heading):
-                formatter.write_dl([(name.ljust(width), entry[1]) for name, entry in group.items()])
+        """Name the commands of each group, followed by the global options."""
+        with formatter.section("All commands (demi COMMAND --help describes one)"):
+            formatter.write_dl([(heading, ", ".join(group)) for heading, group in GROUPS.items()])
         super().format_options(ctx, formatter)
 
     def format_commands(self, ctx: object, formatter: object) -> None:

@@ -41,6 +41,8 @@ COMBINATIONS_TRIED = (
     "{tried} of {known} combinations were tried, with {tried_of_first_round} of the {first_round}"
     " that have each effect once at each kind of exchange"
 )
+SERIAL = "Serial"
+"""The invariant of races between requests, whose reports begin with their grade."""
 KNOWN = "KNOWN"
 """Introduces a finding that the baseline lists."""
 
@@ -150,6 +152,8 @@ def violation_message(
     stack: Sequence[str] = (),
     fails: bool = True,
     is_known: bool = False,
+    original: Trace | None = None,
+    has_number: bool = False,
 ) -> Message:
     """Build the standard report of a violation, as text lines and JSON data, that all commands print.
 
@@ -167,7 +171,10 @@ def violation_message(
         only_if: What it needs that the target's default timers rule out.
         stack: The stack of a crashed process, with the innermost function first.
         fails: Whether it fails the command. If not, the JSON type is `advisory`.
+        original: The run that was minimized, if that is not `trace`.
+        has_number: Whether the next commands name a finding, which makes its file a detail.
     """
+    from demi.render.chart.model import chart_of
     from demi.trace.masking import mask_trace
     from demi.trace.model import original_text
 
@@ -175,19 +182,12 @@ def violation_message(
     seed, detail = trace.header.seed, violation.detail.text
     before = before or len(trace)
     only_if = violation.detail.condition or only_if
-    cause = _cause_of(report.trace if report else trace, violation)
-    if cause.lines and _is_of_another_run(trace, violation):
-        first, *others = cause.lines
-        heading = Line("cause", "in the recorded run:")
-        cause = replace(cause, lines=(heading, replace(first, head=""), *others))
-    told = _violation_with_story(report.trace) if report else None
-    # A story counts the steps of the minimized run, so its heading does too.
-    where = _describe_position(report.trace if report and told else trace, told or violation)
-    lines = _violation_lines(
-        told or _for_heading(trace, violation), f"seed {seed}, {where}", only_if, cause
-    )
-    if is_known:
-        lines[0] = replace(lines[0], head=KNOWN, style="warn")
+    cause = _cause_in_report(trace, violation, report)
+    is_race = violation.detail.behaviour is not None or violation.invariant == SERIAL
+    shown = mask_trace(report.trace if report and not is_race else trace)
+    told = shown.violation if report and shown.violation and not is_race else violation
+    is_cluster = told == shown.violation and chart_of(shown) is not None
+    lines: list[Line] = []
     data: dict[str, Any] = {
         "known": is_known,
         "fingerprint": violation.fingerprint,
@@ -211,28 +211,25 @@ def violation_message(
     if before_text:
         before_text = mask_trace(trace).header.original
         data["original"] = before_text
-        lines.append(Line("original", before_text, hang=2))
+        lines.append(Line("original", before_text, hang=2, is_detail=not is_race))
     if stack:
         data["stack"] = list(stack)
         if not (cause.lines and violation.detail.key.startswith("exit ")):  # It only shows `exit`.
-            lines.append(Line("stack", " < ".join(stack)))
+            lines.append(
+                Line(
+                    "stack",
+                    " < ".join(stack),
+                    is_detail=is_cluster and bool(cause.data["deciding"]),
+                )
+            )
     if saved:
-        lines.append(Line("saved", str(saved), wrap=False))
+        lines.append(Line("saved", str(saved), wrap=False, is_detail=is_cluster and has_number))
     if report is not None:
         small = report.trace
-        data["minimized"] = {
-            "saved": str(minimized),
-            "before": before,
-            "after": len(small),
-            "externals": small.externals,
-            "seconds": round(report.seconds, 3),
-            "replays": report.replays,
-            "verified": report.verified,
-            "complete": not (report.interrupted or report.exhausted),
-            "text": _masked(small, small.violation).detail.text if small.violation else "",
-        }
-        lines.append(Line("minimized", describe_reduction(before, report)))
-        if small is not trace and told is None and original_text(small.header, small.violation):
+        data["minimized"] = _minimized_data(report, minimized, before)
+        is_detail = is_cluster and data["minimized"]["complete"]
+        lines.append(Line("minimized", describe_reduction(before, report), is_detail=is_detail))
+        if small is not trace and is_race and original_text(small.header, small.violation):
             lines.append(Line("", f"its violation: {data['minimized']['text']}", hang=2))
     if not len(trace) and not (trace.violation and trace.violation.detail.condition):
         lines.append(
@@ -242,15 +239,44 @@ def violation_message(
                 " or the invariant",
             )
         )
-    if finding is not None:
-        data["finding"] = finding.data
-        lines.extend(finding.lines)
-    if confirmed is not None:
-        data["confirmed"] = confirmed.data
-        lines.extend(confirmed.lines)
+    for key, part in (("finding", finding), ("confirmed", confirmed)):
+        if part is not None:
+            data[key] = part.data
+            lines.extend(part.lines)
     lines += _advice_lines(violation)
+    where = f"seed {seed}, {_describe_position(shown, told)}"
+    if is_race:
+        lines[:0] = _violation_lines(violation, where, only_if, cause)
+    else:
+        lines[:0] = [
+            *([Line("only if", only_if, "warn")] if only_if else []),
+            *_needs_lines(shown, original or trace, report, is_cluster),
+            Line("id", f"{violation.fingerprint}  ({f'seed {seed}' if is_cluster else where})"),
+        ]
+        heading = _heading(violation, only_if, _state(shown, told))
+        lines[:0] = [
+            heading,
+            *_explain(shown, told, cause, [heading, *lines, *command_lines(next_commands)]),
+        ]
+    if is_known:
+        lines[0] = replace(lines[0], head=KNOWN, style="warn")
     lines += command_lines(next_commands) if show_commands else []
     return Message("violation" if fails else "advisory", data, tuple(lines))
+
+
+def _minimized_data(report: Report, saved: Path | None, before: int) -> dict[str, Any]:
+    small = report.trace
+    return {
+        "saved": str(saved),
+        "before": before,
+        "after": len(small),
+        "externals": small.externals,
+        "seconds": round(report.seconds, 3),
+        "replays": report.replays,
+        "verified": report.verified,
+        "complete": not (report.interrupted or report.exhausted),
+        "text": _masked(small, small.violation).detail.text if small.violation else "",
+    }
 
 
 def advisory_without_trace(violation: Violation, seed: int, masker: Masker) -> Message:
@@ -308,13 +334,54 @@ def _describe_position(trace: Trace, violation: Violation) -> str:
     return f"{step}, {plural(len(trace.header.nodes), 'node')}"
 
 
-def _for_heading(trace: Trace, violation: Violation) -> Violation:
-    """Return a violation with the error that has ended a program in place of its last lines of output."""
-    from demi.render.client_story import describe_exit
-    from demi.trace.masking import mask_trace
+def _state(trace: Trace, violation: Violation) -> str:
+    from demi.render.headline import state_violation
 
-    text = describe_exit(trace, violation) and describe_exit(mask_trace(trace), violation)
-    return replace(violation, detail=replace(violation.detail, text=text)) if text else violation
+    # No row could hold a longer word, such as a dump of data.
+    return shorten(re.sub(r"(\S{40})\S{4,}(\S{27})", r"\1...\2", state_violation(trace, violation)))
+
+
+def _heading(violation: Violation, condition: str, text: str) -> Line:
+    severity = violation.severity
+    head = Severity.POSSIBLE.label if condition and severity.fails() else severity.label
+    # One space follows "VIOLATED".
+    return Line(head, text, "bad" if severity.fails() else "warn", room=HEAD - 1)
+
+
+def _needs_lines(
+    trace: Trace, original: Trace, report: Report | None, is_cluster: bool
+) -> list[Line]:
+    from demi.render.headline import describe_needs
+
+    if not (is_cluster or (report and trace.externals)):
+        return []
+    is_minimal = not (report and (report.interrupted or report.exhausted))
+    return [Line("needs", describe_needs(trace, original, is_minimal=is_minimal))]
+
+
+def _explain(
+    trace: Trace, violation: Violation, cause: Message, others: Sequence[Line]
+) -> list[Line]:
+    """Return the lines below a heading, in the rows of a screen that the `others` leave."""
+    from demi.console import report
+    from demi.render.chart.model import chart_of
+
+    evidence = _evidence_lines(violation, cause)
+    rows = report.SCREEN_ROWS - report.count_rows(others)
+    if violation != trace.violation:
+        return report.fit_lines(evidence, rows)
+    if (chart := chart_of(trace)) is not None:
+        return [*report.chart_lines(chart, rows), *report.as_details(evidence)]
+    return report.fit_lines([*report.context_lines(trace), *evidence], rows)
+
+
+def _cause_in_report(trace: Trace, violation: Violation, report: Report | None) -> Message:
+    cause = _cause_of(report.trace if report else trace, violation)
+    if not (cause.lines and _is_of_another_run(trace, violation)):
+        return cause
+    first, *others = cause.lines
+    heading = Line("cause", "in the recorded run:")
+    return replace(cause, lines=(heading, replace(first, head=""), *others))
 
 
 def _cause_of(trace: Trace, violation: Violation) -> Message:
@@ -336,23 +403,24 @@ def _violation_lines(
     violation: Violation, where: str, condition: str, cause: Message | None = None
 ) -> list[Line]:
     """Return the heading of a violation, its table of requests, its cause and its condition."""
-    severity = violation.severity
-    head = Severity.POSSIBLE.label if condition and severity.fails() else severity.label
-    style = "bad" if severity.fails() else "warn"
     title = f"{violation.group}  ({shorten(violation.detail.text)})"
     if violation.group != violation.fingerprint:  # which `--expect` and the list of findings use
         where += f", fingerprint {violation.fingerprint}"
-    room = HEAD - 1  # one space after "VIOLATED"
-    if len(title) + len(where) + 3 + room <= WIDTH:
-        lines = [Line(head, f"{title}   {where}", style, room=room)]
+    if len(title) + len(where) + 2 + HEAD <= WIDTH:
+        lines = [_heading(violation, condition, f"{title}   {where}")]
     else:
-        lines = [Line(head, title, style, room=room), Line("", where)]
+        lines = [_heading(violation, condition, title), Line("", where)]
+    lines += _evidence_lines(violation, cause)
+    return [*lines, Line("only if", condition, "warn")] if condition else lines
+
+
+def _evidence_lines(violation: Violation, cause: Message | None) -> list[Line]:
+    rows = violation.detail.rows
     explanation = cause.lines if cause else ()
     apart = (*REMARKS, REQUEST, *([RACE] if explanation else []))
-    lines += _table_lines([row for row in violation.detail.rows if row[0] not in apart])
-    lines += explanation
-    lines += [Line(label, text) for label, text, _ in violation.detail.rows if label in REMARKS]
-    return [*lines, Line("only if", condition, "warn")] if condition else lines
+    table = _table_lines([row for row in rows if row[0] not in apart])
+    remarks = [Line(label, text) for label, text, _ in rows if label in REMARKS]
+    return [*table, *explanation, *remarks]
 
 
 def _table_lines(rows: Sequence[Row]) -> list[Line]:
@@ -380,19 +448,6 @@ def shorten(text: str) -> str:
         return text
     half = TEXT_MAX // 2
     return f"{text[:half]} … {text[-half:]}; {count(len(text))} characters in the trace"
-
-
-def _violation_with_story(minimized: Trace) -> Violation | None:
-    """Return the violation of a minimized run if the report explains that run, and otherwise None.
-
-    Such an explanation names steps, values and nodes, which may differ from those of the original run.
-    """
-    from demi.render.value_story import summarize_story
-    from demi.trace.sequence import sequence_of
-
-    if minimized.violation and (summarize_story(minimized) or sequence_of(minimized)):
-        return _for_heading(minimized, _masked(minimized, minimized.violation))
-    return None
 
 
 def describe_reduction(before: int, report: Report) -> str:

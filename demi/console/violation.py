@@ -165,6 +165,7 @@ def write_finding(
             stack=finding.stack,
             fails=fails,
             is_known=finding.is_known,
+            has_number=bool(finding.match and finding.match.holds_trace and finding.report),
         )
     )
 

@@ -42,6 +42,7 @@ class Line:
     wrap: false for text that must stay on one line, such as a path.
     hang: the extra indentation of wrapped rows.
     painted: the same text with its own colours and already escaped, or "" to colour only the label.
+    is_detail: whether people see it only with `--verbose`.
     """
 
     head: str
@@ -51,6 +52,7 @@ class Line:
     wrap: bool = True
     hang: int = 0
     painted: str = ""
+    is_detail: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -129,6 +131,8 @@ class HumanWriter:
         colored = wants_color(self._color, stream)
         encoding = getattr(stream, "encoding", None) or "utf-8"
         for line in message.lines:
+            if line.is_detail and not self._verbose:
+                continue
             for text in layout(self._mask(line), colored):
                 stream.write(text.encode(encoding, "backslashreplace").decode(encoding) + "\n")
         stream.flush()  # forked workers must not inherit half a text
@@ -242,7 +246,7 @@ def layout(line: Line, colored: bool = False) -> list[str]:
 
 def format_lines(lines: Sequence[Line]) -> str:
     """Lay out lines as plain text, for a report that is not printed directly."""
-    return "\n".join(row for line in lines for row in layout(line))
+    return "\n".join(row for line in lines if not line.is_detail for row in layout(line))
 
 
 def paint(text: str, style: str) -> str:

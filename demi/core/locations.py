@@ -6,6 +6,7 @@ a replay does not compare them, and the digest of a trace leaves them out.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, NamedTuple, Protocol, runtime_checkable
 
@@ -82,6 +83,18 @@ def find_log_write(found: Iterable[Suspension], line: int) -> Suspension | None:
     """
     writes = [one for one in found if one.kind == LOGS and int(one.task) <= line]
     return writes[-1] if writes else None
+
+
+_TRANSPORT_LIBRARIES = re.compile(
+    r"(^|/)(grpc|grpclib|grpc-gateway|aiohttp|httpx|httpcore|requests|urllib3|h11|h2|hpack|uvicorn"
+    r"|starlette|werkzeug|flask|websockets?|zmq|anyio|tornado|twisted|cmux|yamux|quic-go|fasthttp"
+    r"|libuv|libevent|hiredis|asio|brpc|hyper|tonic|netty)(@[^/]*)?/"
+)
+
+
+def is_of_transport_library(path: str) -> bool:
+    """Return whether a source file only moves a server's messages, and so decides nothing."""
+    return _TRANSPORT_LIBRARIES.search(path) is not None
 
 
 class LineQuery(NamedTuple):

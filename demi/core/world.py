@@ -213,6 +213,14 @@ class Traffic(NamedTuple):
     """For each protocol that must arrive: how many of its packets were sent, and how many delivered."""
 
 
+class RefusedCall(NamedTuple):
+    """A connection to a port at which nobody listened."""
+
+    caller: str
+    node: str
+    port: int
+
+
 @dataclass(frozen=True, slots=True)
 class RunDiagnostics:
     """Facts about a finished run that help to explain why it tested little or nothing."""
@@ -247,6 +255,9 @@ class RunDiagnostics:
     """The running nodes whose main function has returned, or whose program has exited as it should."""
     interrupted_threads: Collection[tuple[int, int]] = ()
     """The node and identity of each thread that has got a signal, or an exception from another thread."""
+    refused_calls: Sequence[RefusedCall] = field(default=(), kw_only=True)
+    listening_ports: Mapping[str, Sequence[int]] = field(default_factory=dict, kw_only=True)
+    """The TCP ports of each running node."""
     has_finalized: bool = False
     """The garbage collector has run a finalizer of a threaded program, as other runs do at other times."""
     has_logged_error: bool = False

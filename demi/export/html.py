@@ -19,6 +19,7 @@ from demi import __version__
 from demi.core.events import Kind
 from demi.core.formatting import plural
 from demi.core.quoting import markup
+from demi.export.chart_svg import draw_chart
 from demi.export.page_data import DIFFERS, Data, lines, one_run, reversed_races, two_runs
 from demi.export.page_source import network_data, source_data
 from demi.export.steps import (
@@ -36,10 +37,13 @@ from demi.export.steps import (
 from demi.minimizer.certificate import minimality
 from demi.render.cause import explanation_lines
 from demi.render.cells import brief, safe
-from demi.render.explanation import Explanation
+from demi.render.chart.model import Chart, chart_of
+from demi.render.chart.story import Rank, shorten_story, tell_story
+from demi.render.explanation import Explanation, Fact
 from demi.render.origin import describe_requests, is_race_of_tests, user_settings
 from demi.trace.model import Trace
 
+STORY_ROWS = 10
 PICTURE_MAX = 400  # events of the drawing for readers without scripts
 CAUSE_WIDTH = 140  # characters of a row in the table of requests
 RACES_MAX = 20  # between two runs; the first ones lead to the others
@@ -69,7 +73,9 @@ def write(source: Source) -> str:
     return _page(
         {
             "TITLE": markup(title(source)),
-            "HEAD": _head(source),
+            "HEAD": _chart_head(explanation, explanation.chart)
+            if explanation.chart
+            else _head(source),
             "PICTURE": markup(picture(source), lines=True) if len(trace) <= PICTURE_MAX else "",
             "LEGEND": _legend(_LEGEND if trace is source.trace else _THREADS_LEGEND),
             "MORE": _evidence(source)
@@ -119,15 +125,39 @@ def _page(parts: Mapping[str, str], data: Data) -> str:
     return re.sub(r"@@([A-Z]+)@@", lambda match: whole[match[1]], page)
 
 
+def _format_facts(listed: Sequence[Fact]) -> str:
+    return "".join(
+        f'<dt>{fact.label}</dt><dd class="{fact.style}">{markup(safe(fact.text))}</dd>'
+        for fact in listed
+    )
+
+
+def _chart_head(explanation: Explanation, chart: Chart) -> str:
+    """Return the HTML for a cluster's verdict, its chart and its story, with all else folded."""
+    trace, (sentence, *summary) = chart.trace, explanation.summary
+    assert trace.violation is not None
+    events, omission = shorten_story(tell_story(chart), STORY_ROWS)
+    story = f"<dt></dt><dd>{omission}</dd>" if omission else ""
+    for event in events:
+        text = "<br>".join(markup(safe(line.strip())) for line in (event.text, *event.more))
+        style = "is-bad" if event.rank is Rank.FAILURE else ""
+        link = f'<a href="#step={event.step}">{chart.times[event.step]:.1f} s</a>'
+        story += f'<dt>{link}</dt><dd class="{style}">{text}</dd>'
+    notes = "<br>".join(map(markup, [*legend(trace), *facts(trace)]))
+    return (
+        f'<p class="verdict">{trace.violation.severity.label} {markup(safe(sentence.text))}</p>'
+        f'<div class="story">{draw_chart(chart)}'
+        f'<dl class="summary">{story}{_format_facts(summary)}</dl></div>'
+        f'<details class="facts"><summary>{markup(safe(trace.violation.fingerprint))}</summary>'
+        f'<dl class="summary">{_format_facts(explanation.evidence)}</dl>{notes}</details>'
+    )
+
+
 def _head(source: Source) -> str:
     """Return the HTML for a run's verdict, its cause, and what was run."""
     said = violation_line(source.trace)
     verdict = f'<p class="verdict">{markup(said)}</p>' if said else "<p>No violation.</p>"
-    facts_of_cause = Explanation(source.drawn, source.trace).summary[1:]
-    rows = "".join(
-        f'<dt>{fact.label}</dt><dd class="{fact.style}">{markup(safe(fact.text))}</dd>'
-        for fact in facts_of_cause
-    )
+    rows = _format_facts(Explanation(source.drawn, source.trace).summary[1:])
     verdict += f'<dl class="summary">{rows}</dl>' if rows else ""
     if marks := legend(source.trace):
         verdict += f'<p class="facts">{"<br>".join(map(markup, marks))}</p>'
@@ -335,7 +365,9 @@ line { stroke: currentColor; stroke-width: 1; } .lane { opacity: 0.4; } circle {
 
 
 def write_small(trace: Trace) -> str:
-    """Return a 120-pixel-wide SVG thumbnail of a run, without text."""
+    """Return a 120-pixel-wide SVG thumbnail of a run, or the chart of a cluster."""
+    if (chart := chart_of(trace)) is not None:
+        return draw_chart(chart, is_document=True)
     shown = steps(trace)[-SMALL_MAX:]
     names = lanes(trace)
     column = {

@@ -19,17 +19,27 @@ from demi.core.quoting import longest_fence, markdown, markup, visible_lines
 from demi.export.steps import KNOWN_TEXT, ExportedStep, Source, reversals, steps
 from demi.minimizer.certificate import ONE_MINIMAL, minimality
 from demi.render.call_tree import call_rows
-from demi.render.cause import explanation_lines
-from demi.render.cells import brief, safe
+from demi.render.cause import explanation_lines, find_cause
+from demi.render.cells import brief, clip, safe
+from demi.render.chart.drawing import ChartDrawing
+from demi.render.chart.model import Chart, chart_of
+from demi.render.chart.story import format_story
+from demi.render.code_leads import explain_lead
+from demi.render.headline import has_earned_place, list_needs_and_lead, state_violation
 from demi.render.lanes import render
 from demi.render.origin import describe_requests, is_race_of_tests, user_settings
 from demi.render.outline import Outline, outline
+from demi.render.sequence import describe_marks, describe_rows
 from demi.trace.causality import Causality, members
 from demi.trace.model import Trace, original_text
+from demi.trace.sequence import sequence_of
 
 CELLS = 100  # columns of the picture: what a ticket shows without scrolling
 
 PICTURE_MAX = 40  # steps of the picture: one screen
+
+STORY_ROWS = 20
+PATH_STEPS_MAX = 12  # of one node; the last ones matter
 
 STEPS_MAX = 200  # rows of the table; a longer trace wants minimizing, not reading
 
@@ -76,7 +86,8 @@ def summary(sources: Sequence[Source], target: str = "") -> str:
         if found.severity is not Severity.FAILURE:
             head = f"{found.severity.label} {head}"
         told += [
-            f"<details><summary>{head}: {markup(safe(found.detail.text))}, {len(trace)} events</summary>",
+            f"<details><summary>{head}: {markup(safe(state_violation(trace, found)))},"
+            f" {len(trace)} events</summary>",
             _code_fence(_picture(trace)),
             _code_fence(_commands(source, target), "console"),
             "</details>",
@@ -126,6 +137,8 @@ def _result(trace: Trace) -> str:
 def _part(source: Source, target: str) -> list[str]:
     """Return the paragraphs of the report on one trace."""
     trace = source.trace
+    if (chart := chart_of(trace)) is not None:
+        return _cluster_part(source, chart, target)
     order = Causality(trace)
     shown = steps(trace, order)
     return [
@@ -145,6 +158,33 @@ def _part(source: Source, target: str) -> list[str]:
         "## Reproduce it",
         _code_fence(_commands(source, target), "console"),
     ]
+
+
+def _cluster_part(source: Source, chart: Chart, target: str) -> list[str]:
+    """Return the paragraphs on a cluster's run, whose thousands of steps would tell a reader nothing."""
+    trace, found = source.trace, source.trace.violation
+    assert found is not None
+    deciding = find_cause(trace).deciding
+    facts = list_needs_and_lead(chart, deciding)
+    if deciding is not None and deciding.label == "lead" and has_earned_place(deciding):
+        facts.append(("why", explain_lead(trace, deciding)))
+    facts.append(("id", found.fingerprint))
+    facts += [("only if", found.detail.condition)] if found.detail.condition else []
+    paragraphs = [
+        f"# {markdown(trace.header.target)}: {markdown(safe(state_violation(trace, found)))}",
+        *([KNOWN_TEXT] if source.is_known else []),
+        _code_fence(_picture(trace)),
+        _items(f"{label}: {markdown(safe(text))}" for label, text in facts),
+    ]
+    if (sequence := sequence_of(trace)) is not None:
+        rows = [
+            clip(safe(f"{step:>6} {first}"), CELLS, "…")
+            for step, (first, *_) in describe_rows(trace, sequence).items()
+        ]
+        marks = _items(markdown(safe(line)) for line in describe_marks(trace, sequence))
+        paragraphs += "## The causal sequence", _code_fence("\n".join(rows)), marks
+    commands = _code_fence(_commands(source, target), "console")
+    return [*paragraphs, "## Reproduce it", _facts(trace), commands]
 
 
 def _violation_paragraphs(trace: Trace) -> list[str]:
@@ -188,7 +228,10 @@ def _facts(trace: Trace) -> str:
 
 
 def _picture(trace: Trace) -> str:
-    """Return the lane drawing of a run, or of its end if it is long."""
+    """Return the lane drawing of a run, or of its end if it is long. A cluster gets its chart."""
+    if (chart := chart_of(trace)) is not None:
+        rows = *ChartDrawing(chart, CELLS).list_rows(), *format_story(chart, CELLS, STORY_ROWS)
+        return "\n".join(row.text for row in rows)
     long = len(trace) > PICTURE_MAX and trace.chosen is None  # else the outline is short
     first = len(trace) - PICTURE_MAX + 1 if long else None
     return "\n".join(line.rstrip() for line in render(trace, CELLS, first=first))
@@ -218,9 +261,10 @@ def _causal_paths_section(trace: Trace, order: Causality, shown: list[ExportedSt
         past = {*members(order.past(end.number - 1)), end.number - 1}
         ends.append(end)
         told.append(f"### {markdown(node)}")
-        told.append(
-            _items([_sentence(own_step, shown) for own_step in own if own_step.number - 1 in past])
-        )
+        path = [step for step in own if step.number - 1 in past]
+        if earlier := len(path[:-PATH_STEPS_MAX]):
+            told.append(f"After {plural(earlier, 'earlier step')}:")
+        told.append(_items(_sentence(step, shown) for step in path[-PATH_STEPS_MAX:]))
     if len(ends) == 2:
         told.append(_describe_relation(order, ends[0], ends[1]))
     return told if len(told) > 1 else []

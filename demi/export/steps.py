@@ -24,11 +24,12 @@ from demi.render.cause import (
     find_cause,
 )
 from demi.render.cells import UNICODE, brief, safe
+from demi.render.chart.model import chart_of
 from demi.render.code_leads import explain_lead
 from demi.render.differences import describe_changes
 from demi.render.explanation import UNKNOWN_CAUSE
 from demi.render.lanes import render
-from demi.render.sequence import describe_marks, describe_rows, describe_size
+from demi.render.sequence import describe_marks, describe_rows, describe_size, describe_story_rows
 from demi.render.sites import describe_deciding
 from demi.render.threads import thread_trace
 from demi.render.timeline import StepDiff, losses, story_of, why_lost
@@ -174,6 +175,8 @@ def steps(trace: Trace, causality: Causality | None = None) -> list[ExportedStep
     nowhere = outside_lane_name(trace)
     sequence = sequence_of(trace)
     notes = describe_rows(trace, sequence) if sequence else {}
+    if sequence and (chart := chart_of(trace)) is not None:
+        notes = describe_story_rows(chart)
     code = (
         {row.step: row.code[0].frames[0] for row in sequence.rows if row.code} if sequence else {}
     )
@@ -281,6 +284,8 @@ def title(source: Source) -> str:
     trace = source.trace
     if source.drawn is not trace:  # The rows are the lines of its threads, and not its few events.
         return f"{safe(trace.header.target)} fails if a thread is late"
+    if chart_of(trace) is not None:
+        return f"{safe(trace.header.target)}, seed {trace.header.seed}"
     about = safe(trace.violation.fingerprint) if trace.violation else _verdict(trace)
     count = f"{len(trace)} event{'' if len(trace) == 1 else 's'}"
     return f"{safe(trace.header.target)}: {about} in {count}"

@@ -52,6 +52,7 @@ from demi.core.world import (
     supports,
 )
 from demi.faults.recognize import changes_disk, kind_of_choice
+from demi.fuzzer.addresses import find_address_mistake
 from demi.fuzzer.goals import goals_of
 from demi.fuzzer.hangs import is_hang_check
 from demi.fuzzer.work import WorkWatch
@@ -144,6 +145,9 @@ def start_of(subject: Subject, observer: Observer | None = None) -> Start:
             try:
                 _starts[subject.world] = _measure_start(subject, world, observer)
             except NotReadyError as error:
+                if mistake := find_address_mistake(diagnostics_of(subject.world), error.what):
+                    _failed_starts[subject.world] = mistake
+                    raise copy(mistake) from None
                 if world.count_system_calls() >= LONG_START_CALLS or _has_images(subject.world):
                     remedy = (
                         f"{error.remedy}; --set {SEARCH_START}=true tries the starts of other seeds"
@@ -222,6 +226,8 @@ def _measure_start(subject: Subject, meter: SupportsBranching, observer: Observe
             bool(profile.scripts) or profile.strategy == EPISODES
         )
         is_ready = trial.follow(stated, MAX_WARM_UP_STEPS if is_free else profile.steps)
+        if is_free and not is_ready and find_address_mistake(diagnostics_of(world), ""):
+            raise NotReadyError(f"the system was not ready after {trial.session.steps:,} events")
         start = Start(shared, stated, len(stated), trial.session.steps if is_free else 0)
         # Nothing may disturb scripts before they are ready, so their start is shared however cheap it is.
         calls = is_ready * max(

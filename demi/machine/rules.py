@@ -28,6 +28,8 @@ class Rules:
 
     exchanges_starve_timers: bool = False
     """No ordered timer fires while a message is in flight, however long nodes go on answering each other."""
+    shells_hide_packages: bool = False
+    """A package that a command names only inside `sh -c` is not copied."""
     loops_never_yield: bool = False
     """A step goes on while a thread polls the clock or makes calls, or while threads wake each other."""
     tunes_only_packaged_runtimes: bool = False
@@ -250,6 +252,7 @@ NEWEST = Rules()
 _VERSION_6 = Rules(
     machine=6,
     exchanges_starve_timers=True,
+    shells_hide_packages=True,
     loops_never_yield=True,
     tunes_only_packaged_runtimes=True,
     actions_see_own_files=True,

@@ -20,7 +20,9 @@ from demi.core.locations import (
 )
 from demi.render.cause import describe_pattern, find_sites_and_step, racing_statements
 from demi.render.cells import brief
+from demi.render.chart.model import chart_of
 from demi.render.code_leads import explain_lead, list_other_leads
+from demi.render.headline import list_needs_and_lead, state_violation
 from demi.render.network import topology_of
 from demi.render.network_picture import describe_way
 from demi.render.origin import describe_requests, is_race_of_tests
@@ -91,6 +93,7 @@ class Explanation:
         self._recorded = recorded or trace
         self.cause = find_sites_and_step(trace)
         self._pattern, _, self.deciding = self.cause
+        self.chart = chart_of(trace)
         self.topology = topology_of(trace)
         self._reaction = reaction_of(trace)
         self._code: dict[int, list[Location]] = {}
@@ -136,9 +139,18 @@ class Explanation:
         violation, deciding = self.trace.violation, self.deciding
         if violation is None:
             return []
-        facts = [Fact("", violation.detail.text, "bad")]
+        text = state_violation(self.trace, violation) if self.chart else violation.detail.text
+        facts = [Fact("", text, "bad")]
         if violation.detail.condition:
             facts.append(Fact("only if", violation.detail.condition, rank=1))
+        if self.chart is not None:
+            return facts + [Fact(*line) for line in list_needs_and_lead(self.chart, deciding)]
+        return facts + self.evidence
+
+    @cached_property
+    def evidence(self) -> list[Fact]:
+        """The deciding step, further leads and the inputs. With a chart, these are details."""
+        facts, deciding = [], self.deciding
         if deciding is None:
             facts.append(Fact("cause", UNKNOWN_CAUSE, "dim"))
         else:

@@ -11,6 +11,8 @@ from msgspec.structs import replace
 from demi.core.events import Kind
 from demi.core.locations import RUNS, SENT
 from demi.core.topology import Hop, Link, Way
+from demi.faults.recognize import kind_of_entry
+from demi.faults.sentences import describe
 from demi.render.client_story import describe_message
 from demi.render.sites import describe_frame, location_of
 from demi.render.timeline import story_of
@@ -23,6 +25,13 @@ DRAWING = "drawing"
 """The footer key for the lines in which a target has drawn its system at the violation."""
 GONE = "gone"
 """The value of a flow entry that has been removed."""
+INPUTS_MAX = 5
+_INPUT_VERBS = {
+    "send": "sends to",
+    "arp": "asks by ARP for",
+    "migrate": "moves to",
+    "ping": "pings",
+}
 SENT_MAX = 3
 ENTRY_MAX = 60
 LOG_MAX = 160
@@ -256,3 +265,21 @@ def _blame_packet_in(trace: Trace) -> DecidingStep | None:
     return DecidingStep(
         asked[-1], entry.id, "unrouted", what, node, handler.frames if handler else ()
     )
+
+
+def describe_inputs(trace: Trace) -> list[str]:
+    """Return the last inputs of a network, such as `step 18: h3 moves to s1`."""
+    inputs = [(step, entry) for step, entry in enumerate(trace, 1) if entry.is_external]
+    return [f"step {step}: {_describe_input(entry)}" for step, entry in inputs[-INPUTS_MAX:]]
+
+
+def _describe_input(entry: Entry) -> str:
+    name = entry.name
+    given = entry.msg if isinstance(entry.msg, dict) else {}
+    if (kind := kind_of_entry(entry)) and (sentence := describe(kind, entry.external())):
+        return sentence
+    if name.label in _INPUT_VERBS and "to" in given:
+        return f"{name.node} {_INPUT_VERBS[name.label]} {given['to']}"
+    if name.label == "wait" and "seconds" in given:
+        return f"{given['seconds']} s pass"
+    return entry.id.removeprefix("ext:").rpartition("#")[0]

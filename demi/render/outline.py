@@ -20,12 +20,22 @@ from demi.core.locations import CANCELLED, PREEMPTED
 from demi.machine.tcp import ACCEPTED, CONNECT
 from demi.render.cause import find_cause, racing_statements
 from demi.render.cells import safe
+from demi.render.chart.model import Chart, chart_of
+from demi.render.chart.story import tell_story
 from demi.render.conflicts import Conversations, unrelated_statements
-from demi.render.sequence import describe_marks, describe_rows, describe_size, rank_decisive_rows
+from demi.render.headline import has_earned_place
+from demi.render.sequence import (
+    describe_marks,
+    describe_rows,
+    describe_size,
+    describe_story_rows,
+    rank_decisive_rows,
+)
 from demi.render.stale_reads import RaceFinder
 from demi.render.timeline import LAST_LINE, STREAM_ENDS, ends_stream, losses
 from demi.render.turning_points import find_turning_points
 from demi.render.value_story import has_value_story
+from demi.trace.deciding import DecidingStep
 from demi.trace.locations import locations_in
 from demi.trace.model import STORY, Entry, Trace
 from demi.trace.sequence import sequence_of
@@ -116,12 +126,29 @@ def outline(trace: Trace, with_times: bool = True) -> Outline:
     `with_times` is false for a view that has a column of times itself.
     """
     shown, deciding = _choose_steps(trace, with_times), find_cause(trace).deciding
+    if (chart := chart_of(trace)) is not None and (shown.notes or trace.chosen is None):
+        return _with_story(shown, chart, deciding, with_times)
     if deciding is None or not deciding.step:
         return shown
     if not shown.steps or deciding.step in shown.steps:
         return shown._replace(opening=deciding.step)
     notes = {**shown.notes, deciding.step: [deciding.what]} if shown.notes else {}
     return shown._replace(steps=shown.steps | {deciding.step}, notes=notes, opening=deciding.step)
+
+
+def _with_story(
+    shown: Outline, chart: Chart, deciding: DecidingStep | None, with_times: bool
+) -> Outline:
+    """Add the story of a cluster to its outline. A small screen keeps the story and the lead."""
+    notes = {**shown.notes, **describe_story_rows(chart, with_times)}
+    story = sorted(tell_story(chart), key=lambda event: (event.rank, -event.step))
+    opening = chart.failing_step
+    if deciding is not None and deciding.step:
+        notes.setdefault(deciding.step, [deciding.what])
+        opening = deciding.step if has_earned_place(deciding) else opening
+    steps = frozenset([*(shown.steps if shown.notes else ()), *notes, len(chart.trace)])
+    decisive = [*(event.step for event in story), *shown.decisive, *sorted(steps)]
+    return shown._replace(steps=steps, repeated={}, notes=notes, opening=opening, decisive=decisive)
 
 
 def _choose_steps(trace: Trace, with_times: bool) -> Outline:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
+from itertools import groupby
 
 from demi.core.events import Kind
 from demi.core.formatting import plural
@@ -10,6 +11,8 @@ from demi.core.log_lines import without_prefix
 from demi.faults.kinds import Role
 from demi.faults.recognize import kind_of_entry
 from demi.faults.sentences import describe
+from demi.render.chart.model import Chart, chart_of
+from demi.render.chart.story import tell_story
 from demi.render.client_story import describe_fault, describe_message
 from demi.render.payloads import summarize_binary
 from demi.render.sites import bare_place
@@ -25,6 +28,8 @@ MARKS: dict[Evidence, str] = {
     "common": "=",
     "untested": "?",
 }
+STORY_MARK = " "
+"""A row that only the story has claims nothing about its step."""
 MAX_CONTENT_CHARACTERS = 70
 MAX_LINE_CHARACTERS = 160
 MAX_MESSAGES = 2
@@ -98,13 +103,32 @@ def describe_rows(
 ) -> dict[int, list[str]]:
     """Return the lines of each row by its step. The first begins with the row's mark and time."""
     has_times = with_times and any(row.seconds for row in sequence.rows)
+    chart = chart_of(trace)
     described = {}
     for row in sequence.rows:
         first, *others = _describe(trace, row)
         if row.code:  # It comes first, so that a narrow view keeps it.
             first = f"[{bare_place(row.code[0].frames[0])}] {first}"
-        time = f" {row.seconds:.1f}s" if has_times else ""
+        seconds = chart.times[row.step] if chart else row.seconds
+        time = f" {seconds:.1f}s" if has_times else ""
         described[row.step] = [f"{MARKS[row.evidence]}{time} {first}", *(f"  {o}" for o in others)]
+    return described
+
+
+def describe_story_rows(chart: Chart, with_times: bool = True) -> dict[int, list[str]]:
+    """Return the rows of a chart's causal sequence together with those of its story."""
+    trace, sequence = chart.trace, sequence_of(chart.trace)
+    described = describe_rows(trace, sequence, with_times) if sequence else {}
+    rows = {row.step: row for row in sequence.rows} if sequence else {}
+    for step, events in groupby(tell_story(chart), lambda event: event.step):
+        ranked = sorted(events, key=lambda event: event.rank)
+        first, *others = [line.strip() for event in ranked for line in (event.text, *event.more)]
+        row = rows.get(step)
+        if row is not None and row.code and not trace.entries[step - 1].is_external:
+            first += f" [{bare_place(row.code[0].frames[0])}]"
+        time = f" {chart.times[step]:.1f}s" if with_times else ""
+        mark = MARKS[row.evidence] if row else STORY_MARK
+        described[step] = [f"{mark}{time} {first}", *(f"  {line}" for line in others)]
     return described
 
 

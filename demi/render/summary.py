@@ -14,7 +14,11 @@ from collections.abc import Callable, Iterable, Sequence
 from demi.core.events import EventName, Kind
 from demi.core.invariant import Violation, as_columns
 from demi.render.cause import cause_lines, find_cause, outcome_lines
-from demi.render.cells import Glyphs, Row, brief, clip, safe, styled_row, width
+from demi.render.cells import Glyphs, Row, brief, clip, clip_row, safe, styled_row, width
+from demi.render.chart.drawing import ChartDrawing
+from demi.render.chart.model import chart_of
+from demi.render.chart.story import format_story
+from demi.render.headline import list_needs_and_lead, state_violation
 from demi.render.network import DRAWING
 from demi.render.origin import describe_requests, is_race_of_tests, user_settings
 from demi.render.timeline import ObservedState, StepDiff, story_of
@@ -22,6 +26,7 @@ from demi.render.value_story import has_value_story
 from demi.trace.model import RECORDING, Entry, Trace, original_text
 
 LINES_MAX = 40
+TWICE = " twice, in steps "
 _PLAIN = str.maketrans("─│▶◀▲▼✖↻●○·╳", "-|><^vX@*o.x")
 
 
@@ -108,6 +113,17 @@ def heading(
 
 def _cause_rows(trace: Trace, cells: int, glyphs: Glyphs, plain: bool) -> list[Row]:
     """Return the violation's text and its cause in the source, if the trace shows one."""
+    if trace.violation is not None and (chart := chart_of(trace)) is not None:
+        words = safe(state_violation(trace, trace.violation), plain, VERDICT_MAX).split(" ")
+        drawn = (
+            *ChartDrawing(chart, cells, plain).list_rows(),
+            *format_story(chart, cells, LINES_MAX, plain),
+        )
+        rows = _wrap_parts(words, " ", cells, glyphs, "", INDENT)
+        rows += [clip_row(row, cells, glyphs.more) for row in drawn]
+        for label, text in list_needs_and_lead(chart, find_cause(trace).deciding):
+            rows.append(styled_row(clip(f"{label:10}{safe(text, plain)}", cells, glyphs.more)))
+        return rows
     cause = cause_lines(trace, plain)
     if trace.violation is None or not (cause or has_value_story(trace)):
         return []
@@ -142,9 +158,12 @@ def ending(
         if RECORDING in trace.header.extra:
             said = "no verdict: no invariant was checked when this trace was recorded"
         return [Row(""), *_wrap_parts(said.split(), " ", cells, glyphs, "head")]
-    words = safe(violation.detail.text, plain, VERDICT_MAX).split(" ")
+    text = state_violation(trace, violation) if chart_of(trace) else violation.detail.text
+    words = safe(text, plain, VERDICT_MAX).split(" ")
     before = safe(original_text(trace.header, violation), plain, VERDICT_MAX)
-    rows = () if cause_lines(trace, plain) else violation.detail.rows  # else the heading has them
+    rows = (
+        () if not chart_of(trace) and cause_lines(trace, plain) else violation.detail.rows
+    )  # else the heading has them
     other = f"before minimizing: {before}".split(" ") if before else []
     condition = safe(violation.detail.condition, plain, VERDICT_MAX)
     assumed = f"only if {condition}".split(" ") if condition else []
@@ -272,11 +291,8 @@ def describe_node_history(
     lines = [f"{node}: {values} since step {since}, {trigger}"]
     # Where the protocol is unknown, equal messages are mostly routine acknowledgements.
     if diff.repeats and name.label != "chunk":
-        first = look(diff.repeats)[0].id
-        lines.append(
-            f"{node} took {safe(name.label, plain)} from {name.peer} twice: "
-            f"{safe(entry.id, plain)} says the same as {safe(first, plain)} (step {diff.repeats})"
-        )
+        taken = f"{safe(name.label, plain)} from {name.peer}"
+        lines.append(f"{node} took {taken}{TWICE}{diff.repeats} and {since}")
     return lines
 
 
@@ -312,3 +328,8 @@ def _describe_trigger(entry: Entry, name: EventName, plain: bool) -> str:
     if name.kind == Kind.DELIVER:
         return f"by {safe(name.label, plain)}#{name.nth} from {name.peer}"
     return f"by {safe(entry.id, plain)}"
+
+
+def list_repeated_messages(trace: Trace) -> list[str]:
+    """Return the lines of `describe_node_histories` that say that a node has taken a message twice."""
+    return [line for line in describe_node_histories(trace) if TWICE in line]

@@ -90,7 +90,7 @@ def summarize_story(trace: Trace) -> list[tuple[int, str]]:
     elections = _find_elections(trace, faults[0][0])[-ELECTIONS_MAX:] if guesses else []
     story = [
         *faults,
-        *_find_unsynced(trace),
+        *find_unsynced(trace),
         *elections,
         *_trace_values(trace),
         *_find_silences(trace),
@@ -102,7 +102,7 @@ def summarize_story(trace: Trace) -> list[tuple[int, str]]:
     return sorted(story, key=lambda one: one[0])
 
 
-def _find_unsynced(trace: Trace) -> list[tuple[int, str]]:
+def find_unsynced(trace: Trace) -> list[tuple[int, str]]:
     """Return what the last power losses have taken from the disks."""
     return [
         (step, f"{entry.name.node} had not synced {', '.join(map(str, lost))}")

@@ -13,6 +13,9 @@ from typing import NamedTuple
 CAUSE, STEPS, SOURCE, NETWORK, DETAILS = PANES = "cause", "steps", "source", "network", "details"
 COLUMN_CELLS_MIN = 52
 LOWER_ROWS_MIN = 6
+STEP_ROWS_MIN, SOURCE_ROWS_MIN = 6, 9
+"""What a chart leaves to the steps, and to the panes below them."""
+CHART_AND_SOURCE_ROWS_MIN = 32
 THREE_ROWS_MIN, TWO_ROWS_MIN = 20, 11
 """The heights from which the lower panes, and the cause, are shown beside the steps."""
 OTHER_ROWS_MIN = 20
@@ -43,6 +46,7 @@ def plan_panes(
     cause_rows: int,
     step_rows: int,
     fact_rows: int = 0,
+    chart_rows: int = 0,
 ) -> list[Box]:
     """Return the boxes of the panes that are visible.
 
@@ -53,6 +57,7 @@ def plan_panes(
         cause_rows: The rows that the whole cause needs.
         step_rows: The rows that all steps need.
         fact_rows: The rows of the cause that are worth more than further steps.
+        chart_rows: If the cause is a chart, its rows. It gets exactly those, as far as they fit.
     """
     width, height = size
     room = max(1, height - 2)
@@ -66,6 +71,8 @@ def plan_panes(
         if not lower and height >= THREE_ROWS_MIN:  # They have given way to the steps.
             top = min(top, max(8, room * 3 // 10, room - step_rows - 2))
         top = max(top, min(fact_rows + 1, room - OTHER_ROWS_MIN))
+        if chart_rows:
+            top = min(chart_rows + 1, room - STEP_ROWS_MIN - (SOURCE_ROWS_MIN if lower else 0))
     bottom = 0
     if lower:
         least = max(LOWER_ROWS_MIN, (room - top) * 2 // 5)

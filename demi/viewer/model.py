@@ -14,6 +14,8 @@ from collections.abc import Callable, Sequence
 from demi.core.errors import TraceError, UsageError
 from demi.core.events import EventName, Kind
 from demi.render.cause import explanation_lines
+from demi.render.chart.drawing import ChartDrawing
+from demi.render.chart.model import Chart
 from demi.render.explanation import Explanation
 from demi.render.outline import Outline, least_folded, outline
 from demi.render.source import SourceReader
@@ -109,6 +111,7 @@ class ViewerModel:
         self.frame_offset = 0
         self.entry_cursor = 0
         self._explanations: dict[int, Explanation] = {}
+        self._drawing: tuple[Chart, int, ChartDrawing] | None = None
         self._expanded: set[int] = set()
         self._decisive: frozenset[int] = frozenset()
         """The only rows of a causal sequence that are shown, while it is fitted to a small screen."""
@@ -119,7 +122,7 @@ class ViewerModel:
             pairs is None
             and recorded is None
             and len(trace)
-            and (trace.chosen is not None or len(trace) <= READ_MAX)
+            and (trace.chosen is not None or len(trace) <= READ_MAX or self.explanation.chart)
         )
         self._shown = outline(trace, not self.has_times) if is_outlined else Outline()
         if pairs is not None or self._shown.steps:
@@ -164,6 +167,15 @@ class ViewerModel:
         """Whether the steps that are shown have sentences beside them, as those of a causal sequence do."""
         return self.filter == OUTLINE and bool(self._shown.notes)
 
+    def draw_chart(self, cells: int) -> ChartDrawing | None:
+        """Return the chart of the trace in focus in some width, if it has one."""
+        chart = self.explanation.chart
+        if chart is None:
+            return None
+        if self._drawing is None or self._drawing[0] is not chart or self._drawing[1] != cells:
+            self._drawing = chart, cells, ChartDrawing(chart, cells, self.plain)
+        return self._drawing[2]
+
     def cause_lines(self, with_deciding: bool = True) -> list[tuple[str, str]]:
         """Return the lines about the cause of the selected trace's violation."""
         trace, key = self.explanation.trace, (self.side, with_deciding)
@@ -196,7 +208,9 @@ class ViewerModel:
     @property
     def opening_step(self) -> int:
         """The step at which the viewer opens in place of the violation's, or 0."""
-        return 0 if self.pairs else self.deciding_step or self._shown.opening
+        if self.pairs:
+            return 0
+        return self._shown.opening or self.deciding_step
 
     def violating_step_of(self, side: int) -> int:
         """Return the violating step of the trace `side`, or 0."""
@@ -409,7 +423,8 @@ class ViewerModel:
         )
         self.show(OutlineRows(self._decisive, self.steps, self.steps + 1))
         share = f"{len(self._decisive)} of {len(steps)} rows"
-        self.note = f"showing the causal sequence in brief, {share}; z: in full"
+        what = "story" if self.explanation.chart else "causal sequence"
+        self.note = f"showing the {what} in brief, {share}; z: in full"
 
     def _show_outline(self) -> None:
         self._decisive = frozenset()

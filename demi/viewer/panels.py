@@ -14,7 +14,7 @@ from demi.core.quoting import decode_length_prefixed
 from demi.minimizer.certificate import explanation
 from demi.render.cause import describe_failed_connections, describe_locations, describe_sender
 from demi.render.cells import ASCII, UNICODE, Glyphs, brief, clip, safe, width
-from demi.render.summary import describe_node_history, nodes_to_explain
+from demi.render.summary import TWICE, describe_node_history, nodes_to_explain
 from demi.render.timeline import UNKNOWN, losses
 from demi.trace.model import Entry, Trace, original_text
 from demi.trace.threads import caption_of
@@ -124,14 +124,14 @@ def violation_details(model: ViewerModel, is_whole: bool = False) -> list[tuple[
     if found is None:
         return []
     lines = [*model.cause_lines(is_whole)]
-    before = original_text(source.header, found)
-    if before:
-        lines.append((f"before minimizing: {safe(before, plain, TEXT_MAX)}", ""))
     if model.facts.known >= model.violating_step:
         for node in nodes_to_explain(found, source.header.nodes):
             seen = model.facts.node_state_after(node, model.violating_step).copy()
             told = describe_node_history(found, node, seen, model.facts.read_step, plain)
             lines += [(line, "") for line in told]
+    lines.sort(key=lambda line: TWICE not in line[0])  # That is often the whole explanation.
+    if before := original_text(source.header, found):
+        lines.append((f"before minimizing: {safe(before, plain, TEXT_MAX)}", ""))
     return lines + [(safe(line, plain), "dim") for line in model.legend]
 
 

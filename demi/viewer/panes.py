@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from demi.render.cells import ASCII, UNICODE, Row, clip, clip_row, join_rows, safe, styled_row
+from demi.render.chart.model import Chart
 from demi.render.explanation import BASIS_RANK, Fact, Stack
 from demi.render.network import GONE
 from demi.render.network_picture import draw_network, flow_table, to_plain
@@ -16,6 +17,8 @@ from demi.viewer.model import ViewerModel
 from demi.viewer.panels import TEXT_MAX, sections, title_rule, violation_details, wrap_text
 
 LABEL_CELLS = 8
+VERDICT_CELLS = 13
+"""What the border of the cause needs beside the sentence."""
 TITLE_CELLS = 11
 """What the border of the source pane needs beside its line; twice that with the tab that a cluster has."""
 MATCH_CELLS_MIN = 16
@@ -65,11 +68,48 @@ def count_fact_rows(model: ViewerModel, cells: int) -> int:
     return sum(len(_fact_rows(model, fact, cells, TEXT_MAX)) for fact in model.explanation.summary)
 
 
+def list_chart_rows(model: ViewerModel, cells: int) -> list[Row]:
+    """Return a cluster's chart with its cursor, and the facts that go with it on any screen."""
+    drawing = model.draw_chart(cells)
+    if drawing is None:
+        return []
+    sentence, *facts = model.explanation.summary
+    fits_title = len(sentence.text) <= cells - VERDICT_CELLS
+    return [
+        *([] if fits_title else _fact_rows(model, sentence, cells, 3)),
+        *drawing.list_rows(model.step),
+        *(row for fact in facts for row in _fact_rows(model, fact, cells, 1)),
+    ]
+
+
+def _chart_content(model: ViewerModel, chart: Chart, cells: int, height: int | None) -> Content:
+    """Return the chart. The story is among the steps, and the details appear when the pane has the focus."""
+    found, sentence = chart.trace.violation, model.explanation.summary[0].text
+    assert found is not None
+    title = sentence if len(sentence) <= cells - VERDICT_CELLS else found.fingerprint
+    rows = list_chart_rows(model, cells)
+    if height is None:
+        facts = Fact("id", found.fingerprint), *model.explanation.evidence
+        rows += [row for fact in facts for row in _fact_rows(model, fact, cells, TEXT_MAX)]
+        rows += _detail_rows(model, cells)
+    return Content(f"{found.severity.label} {safe(title, model.plain)}", rows)
+
+
+def _detail_rows(model: ViewerModel, cells: int) -> list[Row]:
+    return [
+        styled_row(line, style)
+        for text, style in violation_details(model)
+        for line in wrap_text(text, cells, _more(model))
+    ]
+
+
 def cause_content(model: ViewerModel, cells: int, height: int | None = None) -> Content:
     """Return the violation, its cause and the inputs. In too few rows, the least important facts go."""
     found = model.explanation.trace.violation
     if found is None:
         return Content("", [])
+    if model.explanation.chart is not None:
+        return _chart_content(model, model.explanation.chart, cells, height)
     if model.recorded is None:
         when = f"at step {model.violating_step}" if model.violating_step else "while starting"
         title = f"{found.severity.label} {safe(found.group, model.plain)} {when}"
@@ -77,11 +117,7 @@ def cause_content(model: ViewerModel, cells: int, height: int | None = None) -> 
         title = f"{found.severity.label} {safe(found.invariant, model.plain)}"
     facts = model.explanation.summary
     whole = [_fact_rows(model, fact, cells, TEXT_MAX) for fact in facts]
-    details = [
-        styled_row(line, style)
-        for text, style in violation_details(model)
-        for line in wrap_text(text, cells, _more(model))
-    ]
+    details = _detail_rows(model, cells)
     if height is not None and details and sum(map(len, whole)) + len(details) > height:
         whole = [rows for fact, rows in zip(facts, whole, strict=True) if fact.rank < BASIS_RANK]
         facts = [fact for fact in facts if fact.rank < BASIS_RANK]

@@ -8,7 +8,17 @@ from demi.render.cells import Row, clip, clip_row, join_rows, safe, styled_row, 
 from demi.trace.deciding import CODE_LEADS
 from demi.trace.locations import MISSING
 from demi.viewer.lanes import title
-from demi.viewer.layout import CAUSE, DETAILS, NETWORK, PANES, SOURCE, STEPS, Box, plan_panes
+from demi.viewer.layout import (
+    CAUSE,
+    CHART_AND_SOURCE_ROWS_MIN,
+    DETAILS,
+    NETWORK,
+    PANES,
+    SOURCE,
+    STEPS,
+    Box,
+    plan_panes,
+)
 from demi.viewer.model import ViewerModel
 from demi.viewer.panes import (
     Content,
@@ -17,6 +27,7 @@ from demi.viewer.panes import (
     details_content,
     flow_entries,
     frames_of_step,
+    list_chart_rows,
     network_content,
     source_content,
 )
@@ -102,10 +113,15 @@ class Workspace:
         cause_rows = len(cause_content(model, max(1, size[0] - 4)).rows)
         wanted = [self.focus] if self.is_zoomed or not self.has_panes else panes
         fact_rows = count_fact_rows(model, max(1, size[0] - 4))
-        boxes = plan_panes(size, wanted, self._front, cause_rows, len(model.lines), fact_rows)
-        if self._steps_need_room(boxes):
+        chart_rows = len(list_chart_rows(model, max(1, size[0] - 4)))
+        needs = cause_rows, len(model.lines), fact_rows, chart_rows
+        boxes = plan_panes(size, wanted, self._front, *needs)
+        is_crowded = (
+            chart_rows and size[1] < CHART_AND_SOURCE_ROWS_MIN and not self._has_chosen_front
+        )
+        if is_crowded or self._steps_need_room(boxes):
             upper = [pane for pane in wanted if pane in (CAUSE, STEPS)]
-            boxes = plan_panes(size, upper, self._front, cause_rows, len(model.lines), fact_rows)
+            boxes = plan_panes(size, upper, self._front, *needs)
         if self._is_first_screen:
             self._is_first_screen = False
             model.fit_sequence(sum(box.inner[1] - 1 for box in boxes if box.pane == STEPS))

@@ -7,11 +7,12 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import cast
 
+from demi.core.errors import TargetError
 from demi.core.events import External
 from demi.core.target import Config, Parts
 from demi.core.world import World
 from demi.targets.sdn.check.policy import Policy, find_policy
-from demi.targets.sdn.network.topology import find_topology, without
+from demi.targets.sdn.network.topology import Topology, find_topology, without
 from demi.targets.sdn.profile import drawn_inputs, known_inputs
 from demi.targets.sdn.scl.coordination import NOBODY
 from demi.targets.sdn.settings import has_real_hosts
@@ -28,6 +29,9 @@ def _without(config: Config, gone: Sequence[str]) -> Config:
     """Return the configuration with these parts removed from its topology, policy and inputs."""
     whole = find_topology(config["topology"])
     left = without(whole, gone)
+    # A reader would take an unreachable switch for the cause of lost packets.
+    if _count_islands(left) > _count_islands(whole):
+        raise TargetError(f"{left.name} is not connected")
     policy = find_policy(config["policy"], whole)
     datagrams = config["coordination"] != "none"
     known = known_inputs(left, config["service"], datagrams, has_real_hosts(config))
@@ -47,6 +51,14 @@ def _without(config: Config, gone: Sequence[str]) -> Config:
         "policy": rules or ("{}" if config["policy"] and has_real_hosts(config) else ""),
         "inputs": " ".join(drawn),
     }
+
+
+def _count_islands(topology: Topology) -> int:
+    import networkx as nx
+
+    graph = nx.Graph([(first, second) for first, _, second, _ in topology.links])
+    graph.add_nodes_from(topology.switches)
+    return int(nx.number_connected_components(graph))
 
 
 def _policy(policy: Policy, hosts: frozenset[str], switches: frozenset[str]) -> str:

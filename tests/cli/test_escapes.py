@@ -90,7 +90,7 @@ def test_an_escape_loses_nothing_that_was_found_before_or_after_it(demi: Demi) -
         "--no-minimize",
     )
     assert done.code == 1
-    assert "VIOLATED One" in done.out
+    assert "id        One" in done.out
     assert len(demi.traces()) > 50
     assert "a real subprocess escaped" in done.err
 
@@ -115,7 +115,7 @@ def test_a_program_that_catches_what_stops_it_ends_its_worker(demi: Demi) -> Non
     assert done.code == 1, done.text
     assert "stubborn.go:" in done.err
     assert "re-raise in `except BaseException`" in done.err
-    assert "VIOLATED crash/ProcessDied" in done.out
+    assert "id        crash/ProcessDied" in done.out
 
 
 SUDDEN = """
@@ -148,9 +148,7 @@ def go():
 def test_a_run_that_ends_its_process_is_a_finding_with_its_seed(demi: Demi, workers: int) -> None:
     done = demi("fuzz", demi.write("sudden.py", SUDDEN), "-n", 20, "--seed", 1, "-j", workers)
     assert done.code == 1, done.text
-    assert (
-        "VIOLATED crash/ProcessDied  (the run ends its process each time: exit code 7" in done.out
-    )
+    assert "VIOLATED the run ends its process each time: exit code 7" in done.out
     assert "seed 1, step 3 of 3" in done.out
     assert "\nnew       finding 1\n" in done.out
     again = demi("again")

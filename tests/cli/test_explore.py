@@ -53,7 +53,7 @@ def summary(done: subprocess.CompletedProcess[str]) -> dict[str, object]:
 def test_a_violation_is_saved_shrunk_and_replays(tmp_path: Path) -> None:
     done = demi(tmp_path, "explore", LOCK, "--items", "2", "--bound", "timers=2")
     assert done.returncode == 1, done.stderr
-    assert "VIOLATED MutualExclusion" in done.stdout
+    assert "id        MutualExclusion" in done.stdout
     (small,) = tmp_path.glob("traces/*.min.jsonl")
     assert len(load(small)) == 7
     assert demi(tmp_path, "replay", str(small), "--target", LOCK).returncode == 1
@@ -144,7 +144,7 @@ def test_around_a_trace(tmp_path: Path) -> None:
     )  # all of it: broken before it goes on
     done = demi(tmp_path, "explore", str(small), *words)
     assert done.returncode == 1, done.stderr
-    assert "VIOLATED MutualExclusion" in done.stdout
+    assert "id        MutualExclusion" in done.stdout
 
 
 @pytest.mark.slow
@@ -280,7 +280,7 @@ def test_a_bound_that_grows(tmp_path: Path) -> None:
 def test_a_state_that_is_broken_before_any_step(tmp_path: Path) -> None:
     done = demi(tmp_path, "explore", WAYWARD + "BROKEN")
     assert done.returncode == 1, done.stderr
-    assert "VIOLATED Never" in done.stdout
+    assert "id        Never" in done.stdout
     traces = list(tmp_path.glob("traces/*.jsonl"))
     assert traces
     assert not any(len(load(trace)) for trace in traces)
@@ -312,7 +312,7 @@ def left(view):
 def test_a_service_that_fails_as_it_starts_is_found(demi: Demi) -> None:
     done = demi("explore", demi.write("shop.py", STILLBORN))
     assert done.code == 1
-    assert "VIOLATED crash/KeyError@broken" in done.out
+    assert "id        crash/KeyError@broken" in done.out
 
 
 @pytest.mark.slow

@@ -68,10 +68,10 @@ def test_violation_block_is_saved_minimized_and_last(demi: Demi) -> None:
     done = demi(*HUNT)
     assert done.code == 1
     block = done.out[done.out.index("VIOLATED") :].splitlines()
-    assert block[0].startswith("VIOLATED MutualExclusion  (")
-    assert "seed 37, step 18 of 18, 3 nodes" in " ".join(block[:2])
-    heads = [line[:10].strip() for line in block if line[:10].strip()]
-    assert heads == ["VIOLATED M", "cause", "saved", "minimized", "new", "next"]
+    assert block[0].startswith("VIOLATED ")
+    assert re.search(r"\nid        MutualExclusion  \(seed 37, step (\d+) of \1, 3 nodes", done.out)
+    heads = [line[:9].strip() for line in block if line[:9].strip()]
+    assert heads == ["VIOLATED", "cause", "needs", "id", "saved", "minimized", "new", "next"]
     original, small = demi.traces()
     assert re.fullmatch(r"toy-MutualExclusion-[0-9a-f]{8}\.jsonl", original.name)
     assert small.name == original.name.replace(".jsonl", ".min.jsonl")
@@ -88,7 +88,7 @@ def test_the_commands_it_ends_with_work(demi: Demi) -> None:
     assert "(demi) p self.holds" in demi(*debug.split()[1:], "--do", "p self.holds").out
     done = demi(*replay.split()[1:])
     assert done.code == 1, done.text
-    assert "VIOLATED MutualExclusion" in done.out
+    assert "id        MutualExclusion" in done.out
 
 
 @pytest.mark.slow
@@ -607,9 +607,9 @@ def small(view): return "large" if any(node.seen > 3 for node in view) else None
 def test_one_invariant_that_was_asked_for_is_not_hidden_by_crashes(demi: Demi) -> None:
     target = demi.write("crashing.py", CRASHING)
     hunt = ("fuzz", target, "--seed", 1, "--no-minimize")
-    assert "VIOLATED crash/ValueError" in demi(*hunt).out
+    assert "id        crash/ValueError" in demi(*hunt).out
     found = demi(*hunt, "--invariant", "small")
-    assert found.code == 1 and "VIOLATED small" in found.out
+    assert found.code == 1 and "id        small" in found.out
 
 
 def test_a_slow_hunt_has_a_pace() -> None:

@@ -107,7 +107,7 @@ def test_start_up_loads_only_what_is_needed() -> None:
 def test_the_demo(demi: Demi) -> None:
     done = demi("demo")
     assert done.code == 0, done.text
-    assert done.out.index("VIOLATED ElectionSafety") < done.out.index("next")
+    assert done.out.index("id        ElectionSafety") < done.out.index("next")
     assert "seed      " in done.out
     page = (demi.folder / "traces" / "demo" / "library.html").read_text("utf-8")
     assert "n1 and n3 are both leader of term 1" in page
@@ -129,7 +129,7 @@ def test_the_demo_without_the_library_or_with_a_corrected_release(demi: Demi, re
         demi.write("sitecustomize.py", "import sys\nsys.modules['pysyncobj'] = None\n")
     done = demi("demo", PYTHONPATH=str(demi.folder))
     assert done.code == 0, done.text
-    assert "VIOLATED ElectionSafety" in done.out
+    assert "id        ElectionSafety" in done.out
     assert "pip install pysyncobj==0.3.15" in " ".join(done.text.split())
 
 

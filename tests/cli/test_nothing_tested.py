@@ -168,7 +168,7 @@ def test_the_plain_search_tries_a_timeout_that_the_default_timers_exclude(demi: 
     Path(demi.folder, "t.py").write_text(PATIENT)
     done = demi("fuzz", "t.py", "--seed", 1, "-n", 29)
     said = " ".join(done.out.split())
-    assert done.code == 0 and "POSSIBLE waits" in said and "timers=free" not in said
+    assert done.code == 0 and "POSSIBLE " in said and "waits" in said and "timers=free" not in said
     assert "only if a timer of client overtakes a message by more than 1 s" in said
 
 
@@ -180,7 +180,7 @@ def test_a_timeout_that_the_timers_exclude_is_proposed_and_then_a_hint(demi: Dem
     assert done.next[0].endswith("--set timers=free -n 60"), "before more runs"
     done = demi(*done.next[0].split()[1:], "--seed", 1)
     said = " ".join(done.out.split())
-    assert done.code == 1 and "POSSIBLE waits" in said and "VIOLATED" not in said
+    assert done.code == 1 and "POSSIBLE " in said and "waits" in said and "VIOLATED" not in said
     assert "only if client.timeout of client (5 s) ends before" in said
 
 
@@ -188,7 +188,7 @@ def test_a_timeout_that_the_timers_exclude_is_proposed_and_then_a_hint(demi: Dem
 def test_what_needs_no_early_timer_is_a_violation_with_free_timers_too(demi: Demi) -> None:
     Path(demi.folder, "t.py").write_text(PATIENT.replace("5.0", "0.1"))
     done = demi("fuzz", "t.py", "--seed", 1, "-n", 60, "--set", "timers=free")
-    assert done.code == 1 and "VIOLATED waits" in done.out
+    assert done.code == 1 and "VIOLATED " in done.out and "id        waits" in done.out
 
 
 @pytest.mark.slow

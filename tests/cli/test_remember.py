@@ -210,7 +210,7 @@ def test_a_database_that_cannot_be_used_costs_no_violation(demi: Demi, prepare: 
     done = demi(*HUNT, "--seed", 1)
     assert before == {path: path.read_bytes() for path in (demi.folder / ".demi").glob("*")}
     assert done.code == 1
-    assert "VIOLATED MutualExclusion" in done.out
+    assert "id        MutualExclusion" in done.out
     said = " ".join(done.text.split())
     assert said.count("findings are not stored: ") == 1
     assert reason in said

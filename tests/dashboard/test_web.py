@@ -202,7 +202,7 @@ def test_a_hunt_is_started_seen_and_found(tmp_path: Path, site: Site, web: TestC
     )
     (hunt,) = site.hunts.started
     assert hunt.process.wait(120) == 1
-    assert "VIOLATED MutualExclusion" in web.get("/hunts").text
+    assert "id        MutualExclusion" in web.get("/hunts").text
     assert listed(web) == [4, 3, 2, 1]
     assert [*(site.store / FOLDER).iterdir()] == []
 

@@ -243,5 +243,5 @@ def test_a_violation_that_does_not_repeat_is_reported_without_minimizing(tmp_pat
     (tmp_path / "once.py").write_text(ONCE)
     command = [sys.executable, "-m", "demi", "fuzz", "once.py", "--seed=1", "-j1", "-n3"]
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
-    assert done.returncode == 1 and "VIOLATED is_silent" in done.stdout, done.stderr
+    assert done.returncode == 1 and "id        is_silent" in done.stdout, done.stderr
     assert "so it is not minimized" in " ".join((done.stdout + done.stderr).split())

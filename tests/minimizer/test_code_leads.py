@@ -168,7 +168,7 @@ def test_all_views_begin_at_the_lead():
     story = Story(TraceFile(Path("run.jsonl")))
     story.advance(len(trace))
     model = ViewerModel(story)
-    _, steps, _ = Workspace(lambda: model).boxes((80, 24))
+    _, steps = Workspace(lambda: model).boxes((80, 24))
     assert model.step == lead.step and len(model.lines) < steps.inner[1]
     frames, shown = frames_of_step(model), []
     for _ in frames:
@@ -190,6 +190,13 @@ def test_the_result_is_announced_early_and_the_debugger_stops_at_the_lead(langua
         "go": "Temporary breakpoint 1,",
     }
     assert expected[language] in run_demi("debug", "1")
+
+
+def test_neither_a_harmless_restart_nor_a_transport_library_gives_a_lead():
+    lines = [CodePoint(path, 1, "f") for path in ("raft.py", "load.py", "lib/grpc/_server.py")]
+    code = CodeFacts(frozenset(), {0: [Suspension(UNUSUAL, 0, "", (one,)) for one in lines]}, ())
+    code.note_harmless({lines[1]}, ())
+    assert code.unusual == {lines[0]}
 
 
 def test_a_failing_run_refutes_only_the_lines_that_it_could_have_run():
@@ -223,7 +230,7 @@ def test_a_report_says_which_run_its_steps_belong_to():
     build("c")
     report = " ".join(run_demi("fuzz", "lease.py", "--seed=1", "-n4", "-j1").split())
     trace = load(next(Path("traces").glob("*.min.jsonl")))
-    assert f"step {len(trace)} of {len(trace)}," in report and "recorded run" not in report
+    assert "needs one pause" in report and "recorded run" not in report
     later = violation_message(trace, replace(trace.violation, step=9998))
     text = " ".join(line.text for line in later.lines)
     assert "step 9999 of a new run" in text and "in the recorded run: step" in text

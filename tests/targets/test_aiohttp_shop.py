@@ -92,7 +92,7 @@ def hunted(folder: Path, *words: str) -> Path:
     """The minimal trace of a hunt by the command."""
     ran = run_demi(["fuzz", SPEC, "--minimize", "--seed", "7", *words], folder, os.environ)
     assert ran.returncode == 1, ran.stdout + ran.stderr
-    assert "VIOLATED NoOversell" in ran.stdout
+    assert "id        NoOversell" in ran.stdout
     assert "Exception" not in ran.stderr
     [minimal] = (folder / "traces").glob("*.min.jsonl")
     lines = [json.loads(line) for line in minimal.read_text().splitlines()[1:-1]]

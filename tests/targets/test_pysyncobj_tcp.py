@@ -111,7 +111,7 @@ def test_the_forgotten_vote_is_found_and_replayed(tmp_path: Path) -> None:
         "fuzz", name, "--bug", "84", "--seed", "1", "-n", "40", "-j", "1", "--no-minimize"
     )
     assert code == 1, said
-    assert "VIOLATED ElectionSafety" in said
+    assert "id        ElectionSafety" in said
     (trace,) = (tmp_path / "traces").glob("*.jsonl")
     code, said = demi("replay", str(trace), "--target", name)
     assert code == 1, said

@@ -58,7 +58,7 @@ def test_the_known_violation_is_found_minimized_and_repeats(
     if "does not know" in hunt.stderr or "is not installed" in hunt.stderr:
         pytest.skip(hunt.stderr)  # an older server, or none
     assert hunt.returncode == 1, hunt.stderr
-    assert f"VIOLATED {finds}" in hunt.stdout
+    assert f"id        {finds}" in hunt.stdout
     (minimized,) = (tmp_path / "t").glob("*.min.jsonl")
     again = run_demi(["replay", str(minimized), "--times", "5"], tmp_path, environment, 600)
     assert "5 times, each identical" in again.stdout, again.stdout + again.stderr
@@ -77,7 +77,7 @@ def test_a_small_server_of_each_language_sells_its_seat_twice_or_looks_again(
     environment = {name: text for name, text in os.environ.items() if not name.startswith("DEMI_")}
     hunt = ["fuzz", "seats", "--seed", "1", "--runs", "12", "--out", "t"]
     found = run_demi([*hunt, "--bug", language], tmp_path, environment, 300)
-    assert "VIOLATED one_seat  (n1 sold its seat 2 times)" in found.stdout, found.stderr
+    assert "VIOLATED n1 sold its seat 2 times" in found.stdout, found.stderr
     settings = ["--set", f"language={language}", "--set", "careful=true"]
     clean = run_demi([*hunt, *settings], tmp_path, environment, 300)
     assert clean.returncode == 0 and "not found in 12 runs" in clean.stdout, clean.stdout

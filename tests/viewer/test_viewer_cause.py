@@ -53,7 +53,10 @@ def test_the_first_screen_has_the_violation_the_cause_and_the_inputs(
     path: Path, size: tuple[int, int]
 ) -> None:
     text = screen(path, (), size)
-    for part in ("VIOLATED", "│ cause   step", "│ inputs  ", "▶", " q quit "):
+    facts = (
+        ("│ cause   ", "│ needs   one cut") if path == CLUSTER else ("│ cause   step", "│ inputs  ")
+    )
+    for part in ("VIOLATED", *facts, "▶", " q quit "):
         assert part in text
     kept(f"{path.name.partition('.')[0]}-{size[0]}x{size[1]}", text)
 
@@ -109,6 +112,7 @@ def test_a_flow_entry_leads_to_its_message_and_its_line(monkeypatch: pytest.Monk
 @pytest.mark.slow
 def test_folds_open_one_at_a_time_and_threads_give_way_to_steps() -> None:
     async def folds(session: Session) -> None:
+        await session.press("z")  # The first screen has the story in brief, without folds.
         rows = len(session.model.rows)
         await session.press("k", "k", "enter")
         assert len(session.model.rows) == rows + 24

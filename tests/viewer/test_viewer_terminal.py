@@ -150,3 +150,18 @@ def test_an_error_inside_gives_the_terminal_back_and_is_reported() -> None:
     assert terminal.end() == 3
     assert terminal.restored
     assert b"internal error in demi: TypeError" in terminal.said
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("size", [(80, 24), (140, 40)])
+def test_a_cluster_opens_with_its_chart_whose_cursor_follows_the_step(
+    size: tuple[int, int],
+) -> None:
+    terminal = Terminal("view", ROOT / "tests/viewer/findings/jetstream.jsonl.gz", size=size)
+    terminal.wait_for("An acknowledged write is lost: 700009")
+    terminal.send("g")
+    terminal.wait_for("5.2 s  ")
+    terminal.send("q")
+    assert terminal.end() == 0
+    for part in "▼", "█ leads", "n2 (leader) is paused", "n1 read(): - 700009":
+        assert part.encode() in terminal.said

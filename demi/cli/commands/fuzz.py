@@ -28,6 +28,7 @@ from demi.cli.options import (
 from demi.console.messages import notice
 from demi.console.session import CommandSession, write_file
 from demi.core.errors import UsageError
+from demi.core.reach import Reach
 from demi.core.target import SCENARIO
 from demi.engine.prepare import HuntMode, PreparedHunt, ViolationFilter, prepare_hunt
 from demi.engine.project import format_set, parse_sets, setting_options
@@ -152,7 +153,6 @@ def fuzz(
     from demi.console.violation import write_notice
     from demi.engine.hunt import run_beyond, run_hunt, settings_beyond, verdict_of
     from demi.engine.nightly import recheck_open_findings
-    from demi.engine.unreached import format_lcov
     from demi.webapp.slow_start import limiting_starts
 
     session: CommandSession = context.obj
@@ -217,11 +217,17 @@ def fuzz(
                 with second.subject, HuntReporter(session, second, ui) as reporter:
                     finished = run_beyond(second, finished, reporter)
             if lcov:
-                write_file(Path(lcov), format_lcov(finished.result.reach, prepared.source_folder))
-                session.writer.note(notice("saved", lcov, saved=lcov))
+                _write_lcov(session, prepared, finished.result.reach, lcov)
             finished.raise_error()
             session.writer.emit(summarize(prepared, finished))
             return int(verdict_of(finished).exit_code)
+
+
+def _write_lcov(session: CommandSession, prepared: PreparedHunt, reach: Reach, path: str) -> None:
+    from demi.engine.unreached import format_lcov
+
+    write_file(Path(path), format_lcov(reach, prepared.source_folder))
+    session.writer.note(notice("saved", path, saved=path))
 
 
 def _check_lcov(prepared: PreparedHunt, path: Path) -> None:

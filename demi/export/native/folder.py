@@ -19,6 +19,7 @@ from demi.interpose.processes.programs.program import Server, command_of
 from demi.interpose.processes.programs.project_files import (
     copy_packages,
     link_node_modules,
+    with_shell_words,
     write_files,
 )
 from demi.interpose.processes.programs.stop_settings import read_grace_seconds, read_stop_signal
@@ -90,7 +91,7 @@ def write_nodes(
         own, words = folder / "nodes" / name, [*server.words, *server.isolation_arguments]
         write_files(server, own, beside, addresses)
         link_node_modules(words, own, beside)
-        copy_packages(words, own, beside)
+        copy_packages(with_shell_words(words), own, beside)
         command = command_of(words, own, addresses, server.environment)
         simulated = {"PATH", "GOMAXPROCS", "ERL_AFLAGS"} - server.environment.keys()
         names = "|".join(rf"\b{re.escape(node)}\b" for node in servers)

@@ -16,7 +16,16 @@ from demi.core.events import NEXT_TURN, Event, Kind
 from demi.core.locations import IMAGES
 from demi.core.membership import Standing
 from demi.core.secrets import Redactor, remember_secrets
-from demi.core.world import CALLS, Capabilities, PlaceVisit, RunDiagnostics, Step, World, node_names
+from demi.core.world import (
+    CALLS,
+    Capabilities,
+    PlaceVisit,
+    RefusedCall,
+    RunDiagnostics,
+    Step,
+    World,
+    node_names,
+)
 from demi.faults.arguments import turns_of
 from demi.interpose.framing.base import MakeDecoder, value_of
 from demi.interpose.network.faults import without_paused_nodes
@@ -382,6 +391,13 @@ class ProcessWorld(ProcessInspection):
         return RunDiagnostics(
             last_log_lines=self._last_log_lines(),
             loopback_only_listeners=[*self.net.out_of_reach],
+            refused_calls=[
+                RefusedCall(self.names[caller], self.names[node], port)
+                for (node, port), caller in self.net.refused.items()
+            ],
+            listening_ports={
+                host.name: sorted(host.machine.listening) for host in self.kernel.hosts if host.up
+            },
             blocked_directions=sorted(self.net.blocked),
             listening_nodes=self.net.listening_nodes(self.names),
             finished_programs=[self.names[node] for node in sorted(self.finished)],

@@ -2,7 +2,8 @@
 
 A line is *unusual* if no server runs it in a healthy cluster, and some server does in every failing run.
 Passing runs refute no line, since they often contain the defect's step and lack only what exposes it.
-In a restart, a line is unusual only if a start on an empty disk does not run it either.
+Nor is a line unusual that a library for transport has, or that runs when a healthy cluster restarts a server
+or reconnects. If even that fails, a restart is compared with a start on an empty disk.
 """
 
 from __future__ import annotations
@@ -10,7 +11,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence, Set
 
-from demi.core.locations import UNUSUAL, CodePoint, Suspension
+from demi.core.locations import UNUSUAL, CodePoint, Suspension, is_of_transport_library
 
 WAIT_FRAMES = 2
 """A wait is known by its line and that of its caller, since the first may be a general helper."""
@@ -36,7 +37,12 @@ class CodeFacts:
         found: Mapping[int, Sequence[Suspension]],
         waits: Sequence[Suspension],
     ) -> None:
-        self.routine, self.found, self.waits = routine, found, waits
+        self.routine, self.found = routine, found
+        self.waits = [
+            wait
+            for wait in waits
+            if not all(is_of_transport_library(one.path) for one in wait.stack)
+        ]
         self._passing = Counter[tuple[CodePoint, ...]]()
         self._index_lines()
 
@@ -44,7 +50,7 @@ class CodeFacts:
         self._first_positions: dict[CodePoint, int] = {}
         for position, stacks in self.found.items():
             for one in stacks:
-                if one.kind == UNUSUAL:
+                if one.kind == UNUSUAL and not is_of_transport_library(one.stack[0].path):
                     self._first_positions.setdefault(one.stack[0], position)
         self.unusual = frozenset(self._first_positions)
 
@@ -57,6 +63,11 @@ class CodeFacts:
             ]
         self.found = found
         self._index_lines()
+
+    def note_harmless(self, lines: Set[CodePoint], waits: Sequence[Suspension]) -> None:
+        """Refute the lines and waits of a cluster that has got over a restart or a lost connection."""
+        self.unusual -= lines
+        self.note_healthy(waits)
 
     def list_refutable(self, shared_steps: int) -> frozenset[CodePoint]:
         """Return the unusual lines that a run may lack if it begins with so many of the same steps."""

@@ -38,6 +38,7 @@ from demi.minimizer.episodes.groups import (
     join_repeats,
     pair_faults,
 )
+from demi.minimizer.episodes.same_cause import should_return_to
 from demi.minimizer.model import ShorterRun
 from demi.minimizer.problem import Problem
 from demi.scheduler.plans.orders import (
@@ -121,6 +122,7 @@ def rebuild_episodes(problem: Problem, run: ShorterRun) -> Asking:
         rebuilder = _Rebuilder(problem, setting, summary)
         yield from rebuilder.rebuild()
         yield from rebuilder.prefer_original_faults()
+        rebuilder.prefer_original_cause()
     return problem.best
 
 
@@ -172,6 +174,7 @@ class _Rebuilder:
         self._random = Random(0)
         self._round = 0
         self._new_groups: set[str] = set()
+        self._in_place: ShorterRun | None = None
         self._was_replaced = problem.known.is_replaced
 
     @property
@@ -191,6 +194,7 @@ class _Rebuilder:
             yield from self._ask([exactly(self._injections)])
         if is_scripted(self._problem):
             yield from self._remove_in_place()
+            self._in_place = self._problem.best
         if self._size <= SMALL_INJECTIONS and is_scripted(self._problem):
             yield from self._try_single_faults()
         else:
@@ -281,6 +285,12 @@ class _Rebuilder:
         smaller = islice(distinct.values(), MAX_ORIGINAL_SUBSETS)
         if (yield from self._ask(map(exactly, smaller))):
             self._problem.known.is_replaced = self._was_replaced
+
+    def prefer_original_cause(self) -> None:
+        """Undo the moving and replacing of faults, if the result executes other code."""
+        if self._in_place is not None and should_return_to(self._problem, self._in_place):
+            self._problem.known.is_replaced = self._was_replaced
+            self._problem.better(self._in_place)
 
     # ---- asking
 

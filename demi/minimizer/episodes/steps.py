@@ -44,6 +44,7 @@ from demi.minimizer.episodes.handlers import (
     find_first_carriers,
     find_sending_steps,
 )
+from demi.minimizer.episodes.harmless_faults import plan_harmless_faults
 from demi.minimizer.episodes.leads import Lead, rank_leads
 from demi.minimizer.episodes.observation import WatchedRecording
 from demi.minimizer.episodes.rebuild import GAP_SECONDS, PROBES, profile_of, setting_of
@@ -189,11 +190,23 @@ class StepTester:
         healthy = CandidateRun(script, self._setting, query=LineQuery())
         self._problem.experiment(healthy)
         self._facts.note_healthy(healthy.log[shared:])
-        first_start = self._watch_first_start()
+        harmless = self._watch_harmless_faults()
+        first_start = set() if harmless else self._watch_first_start()
         self._watch_best_run(LineQuery(skipped=frozenset(healthy.lines), with_stacks=True), shared)
         if findings.code is not None:
             findings.code.note_healthy(healthy.waits)
             findings.code.note_first_start(first_start, self._find_restarts())
+            if harmless is not None:
+                findings.code.note_harmless(harmless.lines, harmless.waits)
+
+    def _watch_harmless_faults(self) -> CandidateRun | None:
+        """Return a run that only restarts or reconnects a server, unless even that fails."""
+        orders = plan_harmless_faults(self._episodes, self._setting.cluster)
+        if not orders or not supports(self._problem.subject.world, SupportsCodeWatch):
+            return None
+        script = [*self._before_faults()[0], Branch(is_last=True), *orders]
+        run = CandidateRun(script, self._setting, query=LineQuery())
+        return run if self._problem.experiment(run) is None and run.has_recovered else None
 
     def _find_restarts(self) -> list[int]:
         return [at for at, step in enumerate(self._log) if step.event[0] == Kind.RESTART]

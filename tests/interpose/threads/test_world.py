@@ -683,7 +683,7 @@ def test_the_example_is_found_shrunk_and_replayed(locks: str, finds: str, tmp_pa
         "fuzz", example, "--set", f"locks={locks}", "--seed", "1", "-n", "50", "-j", "1"
     )
     assert code == 1, said
-    assert f"VIOLATED {finds}" in said
+    assert f"id        {finds}" in said
     assert "(2 inputs or faults)" in said
     (trace,) = (tmp_path / "traces").glob("*.min.jsonl")
     code, said = demi("replay", str(trace), "--target", example)

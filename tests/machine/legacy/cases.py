@@ -84,6 +84,7 @@ REBOOT = demi.power_loss("a"), demi.restart("a")
 AMQP_NACK = b"AMQP\0\0\x09\x01" + struct.pack(">BHIHHQBB", 1, 1, 13, 60, 120, 7, 0b10, 0xCE)
 CASES = {
     "exchanges_starve_timers": lambda: loop("between_nodes", 520),
+    "shells_hide_packages": lambda: shell("sleep 1; true -m loops; echo *"),
     "loops_never_yield": lambda: loop("on_the_clock", 200_000),
     "tunes_only_packaged_runtimes": lambda: shell("cp /bin/echo java; sleep 1; ./java Main"),
     "actions_see_own_files": action,

@@ -72,6 +72,13 @@ def test_policy_inputs_and_domains_follow_the_topology() -> None:
     TARGET.invariants(lone)
 
 
+def test_a_smaller_network_stays_connected() -> None:
+    offered = TARGET.parts(configure(TARGET, "", {"topology": "ring:3"}))
+    assert offered.without(["s1-s2"])["topology"] == "ring:3 without s1-s2"
+    with pytest.raises(TargetError, match="not connected"):
+        offered.without(["s1-s2", "s2-s3"])
+
+
 def wait(seconds: float) -> External:
     return External(Kind.INJECT, ("c1",), "wait", {"seconds": seconds})
 

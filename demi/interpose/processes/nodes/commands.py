@@ -33,6 +33,7 @@ from demi.interpose.processes.programs.project_files import (
     copy_files,
     copy_packages,
     link_node_modules,
+    with_shell_words,
 )
 from demi.interpose.processes.syscalls import stops
 from demi.interpose.processes.syscalls.copy_on_write import (
@@ -96,7 +97,8 @@ class NodeCommands(NodeDisks):
         copy_files(words, folder, self._beside)
         if not self.legacy.host_shows_through:
             link_node_modules(words, folder, self._beside)
-            copy_packages(words, folder, self._beside)
+            named = words if self.legacy.shells_hide_packages else with_shell_words(words)
+            copy_packages(named, folder, self._beside)
         place, command = self._place, self._build_command(host, words)
         if self._has_private_files(host):
             host.shadow = self._view_of(host)

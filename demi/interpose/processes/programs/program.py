@@ -15,6 +15,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import lru_cache
 from ipaddress import IPv4Address
+from itertools import takewhile
 from pathlib import Path
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any
@@ -54,6 +55,7 @@ CONDITIONS = STARTED, HEALTHY, COMPLETED = (
     "service_completed_successfully",
 )
 SHARED_VOLUME = "volume:"
+_ASSIGNMENT = re.compile(r"[A-Za-z_]\w*=")
 _RESTART_POLICY = re.compile(r"no|always|unless-stopped|on-failure(:\d+)?")
 
 
@@ -138,6 +140,7 @@ class Server:
         if self.environ is not None:
             object.__setattr__(self, "environment", {**self.environment, **self.environ})
             object.__setattr__(self, "environ", None)
+        self._take_assignments()
         if isinstance(self.shared_folders, str) or not all(
             isinstance(folder, str) and folder.startswith("/") for folder in self.shared_folders
         ):
@@ -164,6 +167,18 @@ class Server:
                 raise TargetError(
                     f"the pattern of {name} is not a valid regular expression: {error}"
                 ) from None
+
+    def _take_assignments(self) -> None:
+        """Move each `NAME=value` before the program into the environment, as a shell does."""
+        if self.image or not (
+            isinstance(self.command, str) and _ASSIGNMENT.match(self.command.lstrip())
+        ):
+            return
+        assignments = [*takewhile(_ASSIGNMENT.match, self.words)]
+        if rest := self.words[len(assignments) :]:
+            variables = dict(word.split("=", 1) for word in assignments)
+            object.__setattr__(self, "environment", {**self.environment, **variables})
+            object.__setattr__(self, "command", shlex.join(rest))
 
     def _check_service(self) -> None:
         for name in ("images", "aliases", "addresses", "read_only", "tmpfs"):

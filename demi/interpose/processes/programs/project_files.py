@@ -14,7 +14,7 @@ import shutil
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from functools import cache
-from itertools import islice
+from itertools import islice, pairwise
 from pathlib import Path
 
 from demi.core.errors import EnvironmentFailure, TargetError, reports_full_disk
@@ -36,6 +36,14 @@ def link_node_modules(words: Sequence[str], folder: Path, beside: Path) -> None:
 
 
 _MODULE_NAME = re.compile(r"([A-Za-z_]\w*)(\.\w+)*(:[\w.()]+)?")
+
+
+def with_shell_words(words: Sequence[str]) -> list[str]:
+    """Return the words of a command, followed by those of the script that it gives to `sh -c`."""
+    if not any(re.fullmatch(r"(\S*/)?(ba|da|z)?sh", word) for word in words):
+        return [*words]
+    scripts = (word for option, word in pairwise(words) if re.fullmatch(r"-\w*c", option))
+    return [*words, *(word for script in scripts for word in re.findall(r"[\w./:-]+", script))]
 
 
 def copy_packages(words: Sequence[str], folder: Path, beside: Path) -> None:

@@ -1,0 +1,42 @@
+"""Keep the minimizer from turning one bug into an easier one with the same symptom.
+
+Removing faults in place seldom does that, but moving and replacing them often does. So the two results are
+compared by the lines that their servers execute.
+"""
+
+from __future__ import annotations
+
+from demi.core.events import REST
+from demi.core.run_code import RunCode
+from demi.minimizer.episodes.groups import groups_of
+from demi.minimizer.model import ShorterRun
+from demi.minimizer.problem import Problem
+from demi.scheduler.run_code import watch_schedule
+
+MAX_READABLE_FAULTS = 4
+"""A run with more is so hard to read that a simpler one wins, with a caution. The number is a guess."""
+
+
+def should_return_to(problem: Problem, in_place: ShorterRun) -> bool:
+    """Return whether a run with the original's own faults is better than the smaller best one."""
+    best = problem.best
+    if best is in_place or not 0 < _count_faults(in_place) <= MAX_READABLE_FAULTS:
+        return False
+    if not _count_faults(best):  # A failure that needs no fault hides all others anyway.
+        return False
+    before = _watch(problem, in_place)
+    after = before and _watch(problem, best)
+    if before is None or after is None:
+        return False
+    return not (before.covers(after) and before.is_same_bug(after))
+
+
+def _count_faults(run: ShorterRun) -> int:
+    return len(
+        groups_of([one for one in run.moments if one.external and one.external.label != REST])
+    )
+
+
+def _watch(problem: Problem, run: ShorterRun) -> RunCode | None:
+    choices = [event.choice for event in run.plan]
+    return watch_schedule(problem.subject, choices, problem.seed, run.violation)

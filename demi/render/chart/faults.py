@@ -1,0 +1,118 @@
+"""Pair the faults of a trace with their repairs, and count them as an engineer would."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+from itertools import groupby
+from typing import NamedTuple
+
+from demi.core.events import REST
+from demi.faults import kinds
+from demi.faults.arguments import action_of, duration_of
+from demi.faults.in_force import ends
+from demi.faults.kinds import FaultKind, Role
+from demi.faults.recognize import kind_of_entry
+from demi.faults.sentences import describe
+from demi.trace.model import Entry, Trace
+
+_NOUNS = {
+    kinds.TERMINATE: "orderly stop",
+    kinds.CUT_ONE_WAY: "one-way cut",
+    kinds.CRASH_STOP: "crash",
+    kinds.DISK_FULL: "full disk",
+    kinds.DAMAGE_FILE: "damaged file",
+    kinds.SKEW: "clock jump",
+    kinds.DROP: "lost message",
+    kinds.DUPLICATE: "duplicated message",
+    kinds.PREEMPTION: "preemption",
+}
+_NUMBERS = "no", "one", "two", "three", "four", "five", "six", "seven", "eight", "nine"
+
+
+class FaultPeriod(NamedTuple):
+    """A fault or an action. Steps are counted from 1."""
+
+    kind: FaultKind
+    nodes: tuple[str, ...]
+    sentence: str
+    noun: str
+    step: int
+    repair_step: int = 0
+    """It is 0 if nothing repairs the fault."""
+    seconds: float = 0.0
+    """How long it lasts, if it ends by itself."""
+
+
+def find_faults(trace: Trace, servers: Sequence[str]) -> list[FaultPeriod]:
+    """Return the faults of a run. The cuts that isolate one server together count as one."""
+    found: list[FaultPeriod] = []
+    unrepaired: list[int] = []
+    for step, entry in enumerate(trace.entries, 1):
+        kind = kind_of_entry(entry) if entry.is_external else None
+        if kind is None or kind is kinds.TIME_PASSES:
+            continue
+        for index in [*unrepaired]:
+            if ends(kind, entry.name.nodes, found[index].kind, found[index].nodes):
+                found[index] = found[index]._replace(repair_step=step)
+                unrepaired.remove(index)
+        if kind.role in (Role.FAULT, Role.SCHEDULING):
+            if kind.repair is not None:
+                unrepaired.append(len(found))
+            found.append(_read_fault(entry, kind, step))
+    return _join_isolations(found, servers)
+
+
+def _read_fault(entry: Entry, kind: FaultKind, step: int) -> FaultPeriod:
+    external = entry.external()
+    noun = _NOUNS.get(kind, kind.name.replace("_", " "))
+    sentence = describe(kind, external) or f"{noun} at {' and '.join(external.nodes)}"
+    if kind is kinds.ADMIN:
+        noun = f"{action_of(external)} action"
+    if kind.logs_effect and entry.log:
+        sentence += f" ({entry.log[-1]})"
+    return FaultPeriod(kind, external.nodes, sentence, noun, step, 0, duration_of(external) or 0.0)
+
+
+def _join_isolations(faults: Sequence[FaultPeriod], servers: Sequence[str]) -> list[FaultPeriod]:
+    joined = []
+    # The faults of consecutive steps have the same distance between their step and their index.
+    for (kind, _), group in groupby(
+        enumerate(faults), lambda pair: (pair[1].kind, pair[1].step - pair[0])
+    ):
+        cuts = [fault for _, fault in group]
+        common = set(servers).intersection(*(cut.nodes for cut in cuts))
+        repairs = [cut.repair_step for cut in cuts]
+        is_isolation = (
+            kind in (kinds.CUT, kinds.SILENT_CUT)
+            and len(common) == 1
+            and {node for cut in cuts for node in cut.nodes} == set(servers)
+            and max(repairs) - min(repairs) < len(cuts)
+        )
+        if is_isolation:
+            (node,) = common
+            sentence = f"{node} is {'isolated' if kind is kinds.CUT else 'silently isolated'}"
+            cuts = [FaultPeriod(kind, (node,), sentence, "isolation", cuts[0].step, max(repairs))]
+        joined += cuts
+    return joined
+
+
+def list_inputs(trace: Trace) -> list[str]:
+    """Return the label of each input of a run."""
+    externals = (entry for entry in trace if entry.is_external and entry.name.label != REST)
+    return [entry.name.label for entry in externals if kind_of_entry(entry) is None]
+
+
+def count_in_words(nouns: Sequence[str]) -> str:
+    """Return `one pause and two crashes` for the noun of each fault."""
+    parts = []
+    for noun, number in Counter(nouns).items():
+        ending = "es" if noun.endswith(("s", "sh")) else "s"
+        word = _NUMBERS[number] if number < len(_NUMBERS) else number
+        parts.append(f"{word} {noun if number == 1 else noun + ending}")
+    return join_words(parts)
+
+
+def join_words(parts: Sequence[str]) -> str:
+    """Return `a, b and c`."""
+    return " and ".join(filter(None, [", ".join(parts[:-1]), *parts[-1:]]))

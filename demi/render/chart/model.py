@@ -1,0 +1,159 @@
+"""Compute the chart of a cluster's run: who leads, the faults and the clients' results over time."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from enum import Enum
+from typing import NamedTuple
+
+from demi.core.locations import WORKLOAD_CLIENT
+from demi.core.target import EPISODES
+from demi.faults import kinds
+from demi.faults.kinds import Scope
+from demi.faults.leader_terms import Term, find_terms
+from demi.render.chart.faults import FaultPeriod, find_faults
+from demi.render.chart.operations import (
+    OK,
+    Operation,
+    WrongResult,
+    find_wrong_result,
+    read_operations,
+)
+from demi.trace.model import Trace
+from demi.trace.sequence import SEQUENCE
+
+MARGIN_SHARE = 0.25
+"""Of the time from the first fault to the failure, so much is shown before the one and after the other."""
+MIN_MARGIN_SECONDS = 5.0
+
+
+class State(Enum):
+    """What a server does or suffers. A later member is drawn over an earlier one."""
+
+    LEADS = "leads"
+    DISTURBED = "other fault"
+    CUT = "cut"
+    PAUSED = "paused"
+    DOWN = "down"
+    ACTION = "action"
+
+
+class Span(NamedTuple):
+    """A period of one server, in virtual seconds, and the step that begins it."""
+
+    node: str
+    state: State
+    start: float
+    end: float
+    step: int
+    text: str
+
+
+@dataclass(frozen=True, slots=True)
+class Chart:
+    """What the views draw. All times are virtual seconds since the start of the run."""
+
+    trace: Trace
+    servers: Sequence[str]
+    times: Sequence[float]
+    """The time after each step, with that of the start at index 0."""
+    terms: Sequence[Term]
+    faults: Sequence[FaultPeriod]
+    operations: Sequence[Operation]
+    wrong: WrongResult | None
+
+    @property
+    def failing_step(self) -> int:
+        """The step of the first wrong result, or else the last one."""
+        return self.wrong.operation.step if self.wrong else len(self.trace)
+
+    @property
+    def failing_servers(self) -> Sequence[str]:
+        """The servers that get the mark of a violation which is no wrong result, such as a crash."""
+        violation = self.trace.violation
+        named = violation.detail.nodes if violation and not self.wrong else ()
+        return [node for node in named if node in self.servers]
+
+    @property
+    def window(self) -> tuple[float, float]:
+        """The period that is drawn. It leaves out most of a long start, and of the wait for the verdict."""
+        steps = [self.failing_step, *(fault.step for fault in self.faults)]
+        steps += [fault.repair_step for fault in self.faults if fault.repair_step]
+        first, last = self.times[min(steps)], self.times[max(steps)]
+        margin = max(MIN_MARGIN_SECONDS, MARGIN_SHARE * (last - first))
+        start = float(int(first - margin)) if self.faults and first > 2 * margin else 0.0
+        return start, max(min(last + margin, self.times[-1]), start + 0.001)
+
+    def list_leaders(self, step: int) -> list[str]:
+        """Return who leads just before a step."""
+        return [term.node for term in self.terms if term.first < step - 1 <= term.end]
+
+    def list_spans(self) -> list[Span]:
+        """Return the periods of all servers, in the order in which they are drawn."""
+        spans = (span for span in self._make_spans() if span.node in self.servers)
+        return sorted(spans, key=lambda span: [*State].index(span.state))
+
+    def _make_spans(self) -> Iterator[Span]:
+        times = self.times
+        for term in self.terms:
+            step, end = term.first + 1, times[min(term.end + 1, len(self.trace))]
+            text = f"{term.node} leads: it {term.evidence}"
+            yield Span(term.node, State.LEADS, times[step], end, step, text)
+        for fault in self.faults:
+            state, start = _state_of(fault), times[fault.step]
+            end = start if state is State.ACTION else start + fault.seconds
+            if fault.repair_step:
+                end = times[fault.repair_step]
+            elif fault.kind.repair is not None or fault.kind.stops_node:
+                end = times[-1]
+            for node in fault.nodes:
+                yield Span(node, state, start, end, fault.step, fault.sentence)
+
+
+def _state_of(fault: FaultPeriod) -> State:
+    kind = fault.kind
+    if kind.needs_restart:
+        return State.DOWN
+    if kind.scope is Scope.LINK and kind.repair is not None:
+        return State.CUT
+    return {kinds.PAUSE: State.PAUSED, kinds.ADMIN: State.ACTION}.get(kind, State.DISTURBED)
+
+
+def list_servers(trace: Trace) -> list[str]:
+    """Return the nodes of a run, without the client of its workload."""
+    return [node for node in trace.header.nodes if node != WORKLOAD_CLIENT]
+
+
+_latest: list[tuple[Trace, Chart | None]] = []
+
+
+def chart_of(trace: Trace) -> Chart | None:
+    """Return the chart of a cluster's failing run, or None for any other trace or one without times."""
+    for known, chart in _latest:  # The parts of one view all ask for it.
+        if known is trace:
+            return chart
+    chart = _make_chart(trace)
+    _latest[:] = [(trace, chart)]
+    return chart
+
+
+def _make_chart(trace: Trace) -> Chart | None:
+    violation, servers = trace.violation, list_servers(trace)
+    if violation is None or trace.footer is None or not servers:
+        return None
+    operations = read_operations(trace) if WORKLOAD_CLIENT in trace.header.nodes else []
+    if not (operations or trace.header.strategy == EPISODES or SEQUENCE in trace.footer.extra):
+        return None
+    times = [0.0]
+    for entry in trace.entries:
+        times.append(max(times[-1], entry.time or 0.0))
+    if not times[-1]:
+        return None
+    faults = find_faults(trace, servers)
+    last_fault_step = max((fault.repair_step or fault.step for fault in faults), default=0)
+    wrong = find_wrong_result(violation, operations, last_fault_step)
+    # Whoever has led before anything worked has led something else, such as the cluster's metadata.
+    ready = next((one.step for one in operations if one.status == OK), 0)
+    terms = [term for term in find_terms(trace.entries, trace.header.nodes) if term.end >= ready]
+    return Chart(trace, servers, times, terms, faults, operations, wrong)

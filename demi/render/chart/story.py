@@ -1,0 +1,245 @@
+"""Tell a cluster's failure in a few timed sentences. None of the text is escaped yet."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from enum import IntEnum
+from itertools import groupby
+from textwrap import wrap
+from typing import NamedTuple
+
+from demi.core.error_lines import find_first_error, without_colours
+from demi.core.formatting import plural
+from demi.core.invariant import CRASH
+from demi.core.log_lines import without_prefix
+from demi.faults.kinds import Role
+from demi.faults.plan_recorder import RARE_COUNT, classify_line
+from demi.render.cells import Row, clip, join_rows, safe, styled_row
+from demi.render.chart.faults import FaultPeriod, join_words
+from demi.render.chart.model import Chart
+from demi.render.chart.operations import OK, Operation, find_writes
+from demi.render.value_story import find_unsynced
+from demi.trace.sequence import sequence_of
+
+NEAR_SECONDS = 0.5
+TIME_CELLS = 10
+ERROR_CELLS, ERROR_ROWS = 70, 3
+MAX_WRITES = 3
+_STRUCTURED = re.compile(r'\b(?:msg|message|error)"?[:=] ?"((?:[^"\\]|\\.)+)"')
+
+
+class Rank(IntEnum):
+    """A short screen keeps the events of the lowest ranks."""
+
+    FAILURE = 0
+    WRITE = 1
+    FAULT = 2
+    LEADER = 3
+    CLUE = 4
+    CONTEXT = 5
+
+
+class StoryEvent(NamedTuple):
+    """A sentence about a step, which may go on in further lines."""
+
+    step: int
+    rank: Rank
+    text: str
+    more: Sequence[str] = ()
+
+
+def tell_story(chart: Chart) -> list[StoryEvent]:
+    """Return the faults, the changes of leader, the writes at issue and the failure, in their order."""
+    assert chart.trace.violation is not None
+    writes = find_writes(chart.trace.violation, chart.operations)
+    writes = [one for one in writes if not chart.wrong or one != chart.wrong.operation][
+        -MAX_WRITES:
+    ]
+    events = [
+        *_tell_leaders(chart),
+        *_tell_faults(chart),
+        *(StoryEvent(step, Rank.CLUE, text) for step, text in find_unsynced(chart.trace)),
+        *_tell_rare_line(chart, writes),
+        *_tell_repeated_line(chart),
+        *(_tell_write(chart, write) for write in writes),
+        _tell_failure(chart),
+    ]
+    return sorted(events, key=lambda event: event.step)
+
+
+def _message_of(line: str) -> str:
+    """Return what a log line says, without its time, its level and most fields of a structured one."""
+    line = without_colours(line)
+    return ": ".join(_STRUCTURED.findall(line)) or without_prefix(line).strip()
+
+
+def _tell_leaders(chart: Chart) -> Iterator[StoryEvent]:
+    first_fault = min((fault.step for fault in chart.faults), default=chart.failing_step)
+    have_led, last_evidence = set(), ""
+    for term in chart.terms:
+        step = term.first + 1
+        if term.end + 1 < first_fault or chart.times[step] > chart.window[1]:
+            continue
+        text = f"{term.node} leads again" if term.node in have_led else f"{term.node} leads"
+        if rivals := [one.node for one in chart.terms if one.first < term.first < one.end]:
+            text += f", and so does {rivals[0]}"
+        have_led.add(term.node)
+        evidence = ", by its log" if term.evidence.startswith("logs ") else f": it {term.evidence}"
+        is_context = step < first_fault or step > chart.failing_step
+        # A short screen drops the first leader, so the next one repeats how it is known.
+        text += evidence if evidence != last_evidence else ""
+        last_evidence = "" if is_context else evidence
+        yield StoryEvent(step, Rank.CONTEXT if is_context else Rank.LEADER, text)
+
+
+def _name_with_role(chart: Chart, node: str, step: int, *, names_followers: bool) -> str:
+    leaders = chart.list_leaders(step)
+    if node in leaders:
+        return f"{node} (leader)"
+    is_member = any(one.server == node for one in chart.operations)
+    return f"{node} (follower)" if leaders and is_member and names_followers else node
+
+
+def _duration_of(chart: Chart, fault: FaultPeriod) -> str:
+    if not fault.repair_step:
+        return ""
+    seconds = chart.times[fault.repair_step] - chart.times[fault.step]
+    if fault.kind.needs_restart:
+        return f", down for {seconds:.1f} s" if seconds >= 0.05 else ", and restarts at once"
+    return f" for {seconds:.1f} s" if seconds >= 0.05 else " for an instant"
+
+
+def _tell_faults(chart: Chart) -> Iterator[StoryEvent]:
+    def likeness(fault: FaultPeriod) -> tuple[str, float, str, tuple[str, ...]]:
+        link = fault.nodes if len(fault.nodes) > 1 else ()
+        return fault.noun, chart.times[fault.step], _duration_of(chart, fault), link
+
+    for _, group in groupby(chart.faults, likeness):
+        fault, *same = group
+        text = fault.sentence
+        for node in fault.nodes:
+            is_alone = len(fault.nodes) == 1 and not same
+            name = _name_with_role(chart, node, fault.step, names_followers=is_alone)
+            text = name.join(re.split(rf"(?<![\w-]){re.escape(node)}(?![\w-])", text, maxsplit=1))
+        text += _duration_of(chart, fault)
+        nodes = dict.fromkeys(node for one in same for node in one.nodes if node not in fault.nodes)
+        if others := [
+            _name_with_role(chart, node, fault.step, names_followers=False) for node in nodes
+        ]:
+            text += f"; {join_words(others)} too"
+        is_idle = fault.kind.role is Role.SCHEDULING or fault.step > chart.failing_step
+        is_context = is_idle and not chart.trace.header.parent
+        yield StoryEvent(fault.step, Rank.CONTEXT if is_context else Rank.FAULT, text)
+
+
+def _tell_write(chart: Chart, write: Operation) -> StoryEvent:
+    outcome = "is refused" if write.status == "fails" else "has an unknown outcome"
+    text = f"{write.call} at {write.server} {outcome}"
+    if write.status == OK:
+        text = f"{write.server} acknowledges {write.call}"
+    if chart.wrong is not None and (read := chart.wrong.last_right) is not None:
+        text += f"; {read.server} still reads it at {chart.times[read.step]:.1f} s"
+    return StoryEvent(write.step, Rank.WRITE, text)
+
+
+def _tell_rare_line(chart: Chart, writes: Sequence[Operation]) -> Iterator[StoryEvent]:
+    """Yield the line nearest to the last write, or else to the failure, that a healthy cluster lacks."""
+    entries, times = chart.trace.entries, chart.times
+    anchor = writes[-1].step if writes else chart.failing_step
+    logged = [
+        (step, _message_of(line))
+        for step, entry in enumerate(entries, 1)
+        if entry.log and entry.name.node in chart.servers
+        for line in entry.log
+    ]
+    counts = Counter(classify_line(line) for _, line in logged)
+    calm_until = min([times[anchor] - NEAR_SECONDS, *(times[one.step] for one in chart.faults)])
+    routine = {classify_line(line) for step, line in logged if times[step] < calm_until}
+    told = {term.first + 1 for term in chart.terms}
+    rare = [
+        (step, line)
+        for step, line in logged
+        if abs(times[step] - times[anchor]) <= NEAR_SECONDS
+        and not (step in told or entries[step - 1].is_external or entries[step - 1].fail)
+        and classify_line(line) not in routine
+        and counts[classify_line(line)] <= RARE_COUNT
+    ]
+    if rare:
+        step, line = min(rare, key=lambda one: abs(one[0] - anchor))
+        yield StoryEvent(step, Rank.CLUE, f"{entries[step - 1].name.node} logs: {line}")
+
+
+def _tell_repeated_line(chart: Chart) -> Iterator[StoryEvent]:
+    """Yield what a server keeps logging until the end, and preferably an error."""
+    sequence = sequence_of(chart.trace)
+    repeated = [
+        (row, entry.name.node, line)
+        for row in (sequence.rows if sequence else ())
+        if row.repeats and (entry := chart.trace.entries[row.step - 1]).name.node in chart.servers
+        for number, line in enumerate(entry.log)
+        if number in row.lines
+    ]
+    errors = [one for one in repeated if find_first_error([one[2]])]
+    for row, node, line in (errors or repeated)[:1]:
+        yield StoryEvent(
+            row.step, Rank.CLUE, f"{node} logs {row.repeats} times: {_message_of(line)}"
+        )
+
+
+def _tell_failure(chart: Chart) -> StoryEvent:
+    violation, step = chart.trace.violation, chart.failing_step
+    assert violation is not None
+    if chart.wrong is not None:
+        operation = chart.wrong.operation
+        first, *others = chart.wrong.difference
+        call = f"{operation.server} {operation.call}"
+        if not first.startswith(("- ", "+ ")):
+            error = wrap(" ".join(others), ERROR_CELLS, max_lines=ERROR_ROWS, placeholder=" ...")
+            return StoryEvent(step, Rank.FAILURE, f"{call} {first}", error)
+        indented = [" " * len(f"{call}: ") + line for line in others]
+        return StoryEvent(step, Rank.FAILURE, f"{call}: {first}", indented)
+    if violation.invariant == CRASH:
+        names = [
+            _name_with_role(chart, node, step, names_followers=True)
+            for node in violation.detail.nodes
+        ]
+        return StoryEvent(step, Rank.FAILURE, f"{join_words(names) or 'a program'} fails by itself")
+    return StoryEvent(step, Rank.FAILURE, f"{violation.invariant} is violated")
+
+
+def shorten_story(events: Sequence[StoryEvent], rows: int) -> tuple[list[StoryEvent], str]:
+    """Return the events that fit some rows, and a sentence on the faults that are left out, if any."""
+
+    def choose(room: int) -> list[StoryEvent]:
+        chosen = []
+        for event in sorted(events, key=lambda event: (event.rank, -event.step)):
+            room -= 1 + len(event.more)
+            if room >= 0 or event.rank is Rank.FAILURE:
+                chosen.append(event)
+        return [event for event in events if event in chosen]
+
+    faults = [event for event in events if event.rank is Rank.FAULT]
+    kept = choose(rows)
+    if all(fault in kept for fault in faults):
+        return kept, ""
+    kept = choose(rows - 1)
+    hidden = [fault for fault in faults if fault not in kept]
+    return kept, f"(after {plural(len(hidden), 'earlier row')} of faults)"
+
+
+def format_story(chart: Chart, cells: int, rows: int, plain: bool = False) -> list[Row]:
+    """Return the story in at most so many escaped rows, each after its time."""
+    events, omission = shorten_story(tell_story(chart), rows)
+    formatted = [styled_row(" " * TIME_CELLS + omission, "dim")] if omission else []
+    for event in events:
+        time = f"{chart.times[event.step]:6.1f} s"
+        for line in (event.text, *event.more):
+            text = clip(safe(line, plain), max(1, cells - TIME_CELLS), "~" if plain else "…")
+            style = "bad" if event.rank is Rank.FAILURE else ""
+            formatted.append(
+                join_rows(styled_row(time.ljust(TIME_CELLS), "dim"), styled_row(text, style))
+            )
+            time = ""
+    return formatted

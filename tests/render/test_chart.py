@@ -1,0 +1,176 @@
+"""The chart and the story of a cluster: what they say, and that they fit and stay text."""
+
+from pathlib import Path
+from xml.etree import ElementTree
+
+import pytest
+
+from demi.console.messages import violation_message
+from demi.console.writer import format_lines
+from demi.core.invariant import Detail, Verdict, Violation
+from demi.export.chart_svg import draw_chart
+from demi.export.report import report
+from demi.export.steps import Source
+from demi.render.chart.drawing import ChartDrawing
+from demi.render.chart.model import chart_of
+from demi.render.chart.story import format_story, tell_story
+from demi.render.headline import describe_needs, has_earned_place, state_violation
+from demi.trace.codec import load
+from demi.trace.deciding import DecidingStep
+from demi.trace.locations import SourceLine
+from demi.trace.model import Entry, Footer, RunHeader, Trace
+
+ROOT = Path(__file__).parents[2]
+NATS = ROOT / "tests/viewer/findings/jetstream.jsonl.gz"
+
+
+def run(steps, invariant="consistent", text="wrong", key="", nodes=("n1",), servers=3):
+    """Return a trace with a step each second: a fault, `NODE> LINE`, or a line of the client."""
+    entries = []
+    for number, step in enumerate(steps, 1):
+        node, _, line = step.partition("> ") if step[2] == ">" else ("client", "", step)
+        name, log = (step, ()) if step.startswith("ext:") else (f"{node}!clock", (line,))
+        entries.append(Entry(f"{name}#{number}", log=log, extra={"time": number}))
+    names = (*(f"n{number + 1}" for number in range(servers)), "client")
+    violation = Violation(invariant, Detail(nodes, text, key), len(entries) - 1)
+    header = RunHeader("t", {}, names, strategy="episodes", parent="0")
+    return Trace(header, tuple(entries), Footer(Verdict.VIOLATED, "", len(entries), violation))
+
+
+def screen(trace, commands=("demi view 1", "demi replay 1", "demi debug 1")):
+    message = violation_message(trace, trace.violation, next_commands=commands)
+    rows = format_lines(message.lines).splitlines()
+    assert len(rows) < 24 and max(map(len, rows)) <= 80
+    return "\n".join(rows)
+
+
+@pytest.mark.slow
+def test_a_real_cluster_has_its_leaders_its_first_wrong_read_and_a_short_ticket():
+    trace = load(NATS)
+    chart = chart_of(trace)
+    assert [(term.node, term.first + 1) for term in chart.terms] == [
+        ("n2", 577),
+        ("n1", 878),
+        ("n2", 1495),
+    ]
+    assert chart.failing_step == 1827
+    assert screen(trace, ()) in (ROOT / "README.md").read_text("utf-8")
+    assert len(report([Source(trace)]).splitlines()) < 80
+
+
+@pytest.mark.slow
+def test_the_clusters_of_every_release_fit_a_screen():
+    traces = [load(path) for path in ROOT.glob("tests/kept/*/traces/*-nothing_lost-*")]
+    assert len([screen(trace) for trace in traces if chart_of(trace)]) > 5
+
+
+LOST = "700001 was acknowledged"
+APPEND, READ = (
+    'n1 transact([["append", "a", 700001]]) ok: []',
+    'n1 transact([]) ok: [["r", "%s", []]]',
+)
+
+
+@pytest.mark.parametrize(
+    ("steps", "violation", "wrong"),
+    [
+        # A read that is only late is not the first wrong one.
+        (
+            [
+                "n2 add(700001) ok",
+                'n1 read() ok: ""',
+                'n1 read() ok: "700000-700002"',
+                *['n1 read() ok: ""'] * 2,
+            ],
+            ("nothing_lost", LOST, "read, then lost/hang"),
+            4,
+        ),
+        (
+            ["n1 enqueue(700001) ok", *["n1 dequeue() ok"] * 2],
+            ("nothing_lost", LOST, "never read/hang"),
+            2,
+        ),
+        (
+            [APPEND, READ % "b", READ % "a", READ % "a"],
+            ("nothing_lost", LOST, "never read/hang"),
+            3,
+        ),
+        (
+            ['n2 acquire("b") ok: true', 'n1 acquire("a") ok: true'],
+            ("consistent", "both", "two holders"),
+            2,
+        ),
+        (
+            [
+                "ext:crash(n1)",
+                "n1 read() fails: down",
+                "ext:restart(n1)",
+                *["n1 read() fails: no"] * 2,
+            ],
+            ("available", "n1 does not serve read", "hang"),
+            4,
+        ),
+    ],
+    ids=["set", "queue", "transactions", "lock", "outage"],
+)
+def test_the_first_wrong_result_of_each_workload(steps, violation, wrong):
+    chart = chart_of(run(steps, *violation))
+    assert (chart.wrong.operation.step, chart.terms) == (wrong, [])
+
+
+@pytest.mark.parametrize(("term", "leaders"), [(2, ["n1", "n2"]), (3, ["n2"])])
+def test_two_servers_that_claim_one_term_both_lead(term, leaders):
+    steps = ["n1> became leader at term 2", f"n2> became leader at term {term}", *["n3> tick"] * 2]
+    assert chart_of(run(steps)).list_leaders(4) == leaders
+
+
+@pytest.mark.parametrize(
+    ("between", "leaders"), [("n3> tick", ["n1", "n2"]), ("n1 add(6) fails", ["n2"])]
+)
+def test_two_servers_that_keep_accepting_writes_both_lead(between, leaders):
+    start = ["n1 add(1) ok", "n2 add(2) fails", "n2 add(3) fails", "ext:cut(n1,n2)"]
+    assert (
+        chart_of(run([*start, "n2 add(5) ok", between, "n1 add(7) ok"])).list_leaders(6) == leaders
+    )
+
+
+def test_the_cuts_of_an_isolation_are_one_fault():
+    isolation = ["ext:cut(n1,n2)", "ext:cut(n1,n3)", "ext:heal(n1,n2)", "ext:heal(n1,n3)"]
+    small = run([*isolation, "ext:crash(n2)", "ext:crash(n3)"])
+    assert describe_needs(small, run(isolation * 5)) == "one isolation and two crashes, of 5 faults"
+
+
+def test_nine_servers_and_many_faults_fit_a_screen():
+    faults = [f"ext:{word}(n{number})" for number in range(1, 10) for word in ("crash", "restart")]
+    assert "earlier rows of faults" in screen(run([*faults, "n1 read() ok"], servers=9))
+
+
+def test_the_error_of_a_crash_is_not_cut_out():
+    line = "Unrecoverable error: " + "0123," * 200
+    trace = run([f"n1> {line}"], "crash", "starting / " * 40 + line, "exit 1@server")
+    assert state_violation(trace, trace.violation).startswith("n1 ends with exit 1: Unrecoverable")
+    assert "Unrecoverable error" in screen(trace)
+
+
+def test_a_rare_line_is_told_and_stays_text():
+    hostile = "dropped \x1b]0;x\x07 <script>é"
+    chart = chart_of(run(["n2> became leader <script>", "ext:crash(n3)", f"n1> {hostile}"]))
+    assert f"n1 logs: {hostile}" in [event.text for event in tell_story(chart)]
+    for row in *ChartDrawing(chart, 80, plain=True).list_rows(1), *format_story(chart, 80, 9, True):
+        assert row.text.isascii() and row.text.isprintable()
+    assert "script" not in {
+        element.tag for element in ElementTree.fromstring(draw_chart(chart)).iter()
+    }
+
+
+@pytest.mark.parametrize(
+    ("basis", "file", "is_shown"),
+    [
+        ("unusual", "raft.py", True),
+        ("unusual", "grpc/_server.py", False),
+        ("answered", "raft.py", False),
+    ],
+)
+def test_a_lead_must_earn_its_place(basis, file, is_shown):
+    lead = DecidingStep(1, "", basis, "", "n1", (SourceLine(file, 1),), is_exact=True)
+    assert has_earned_place(lead) == is_shown
