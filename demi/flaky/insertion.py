@@ -29,6 +29,12 @@ def _blank(found: re.Match[str]) -> str:
     return "0" + line_breaks
 
 
+def is_end_of_block(path: str, line: int) -> bool:
+    """Return whether a line only closes a block of a compiled language."""
+    code = _NO_CODE.sub(_blank, linecache.getline(path, line)).strip()
+    return not path.endswith(".py") and _END_OF_BLOCK.fullmatch(code) is not None
+
+
 def can_insert_before(path: str, place: Place) -> bool:
     """Return whether a statement before the line of a place would run just before that place."""
     source = "".join(linecache.getlines(path))

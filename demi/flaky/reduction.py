@@ -6,6 +6,7 @@ from collections.abc import Callable, Sequence
 
 from msgspec.structs import replace
 
+from demi.flaky.insertion import can_insert_before, is_end_of_block
 from demi.flaky.runs import HoldSchedule, Run
 from demi.interpose.processes.holds.model import Hold, Visit, is_in_project
 from demi.interpose.processes.holds.statements import is_under_lock
@@ -14,6 +15,19 @@ from demi.scheduler.strategies.client_faults import ClientFault
 DELAY_STEPS = 0, 0.001, 0.002, 0.003, 0.005, 0.01, 0.02, 0.03, 0.05, 0.1, 0.2, 0.3, 0.5, 1, 2, 5
 MAX_RUNS = 120
 _MAX_MOVES = 4
+
+
+def _is_under_lock(visit: Visit) -> bool:
+    return is_under_lock(visit.path, visit.place.line)
+
+
+def _is_statement(visit: Visit) -> bool:
+    return can_insert_before(visit.path, visit.place)
+
+
+def _is_in_epilogue(visit: Visit) -> bool:
+    """Return whether a visit is to code that a compiler has put behind the last statement of a block."""
+    return is_end_of_block(visit.path, visit.place.line) and not _is_statement(visit)
 
 
 class Reduction:
@@ -80,7 +94,10 @@ class Reduction:
             self._remove_holds()
             self._shorten_delays()
             self._move_into_project(visits)
-            self._move_behind_locks(visits)
+            # A hold under a lock may only make another thread wait for it. Who gets the lock next is
+            # random on a real machine, so a sleep at that line would seldom repeat the failure.
+            self._move_forward(visits, _is_under_lock, lambda visit: not _is_under_lock(visit))
+            self._move_forward(visits, _is_in_epilogue, _is_statement)
             self._fails_with([replace(hold, rank=0) for hold in self._holds])
             # A debugger counts the visits of all threads together.
             self._fails_with(
@@ -147,12 +164,13 @@ class Reduction:
                 if self._fails_with(holds):
                     break
 
-    def _move_behind_locks(self, visits: Sequence[Visit]) -> None:
-        """Replace a hold under a lock by one at the thread's next line without it.
-
-        Such a hold may only make another thread wait for the lock. Who gets that next is chance on a real
-        machine, so a sleep at its line would seldom repeat the failure.
-        """
+    def _move_forward(
+        self,
+        visits: Sequence[Visit],
+        is_misplaced: Callable[[Visit], bool],
+        is_suitable: Callable[[Visit], bool],
+    ) -> None:
+        """Replace each misplaced hold by one at its thread's next suitable line, if the run still fails."""
         for index, taken in enumerate(self.best.taken[:_MAX_MOVES]):
             own = [
                 visit for visit in visits if visit.who == taken.visit.who and self._is_own(visit)
@@ -161,11 +179,9 @@ class Reduction:
                 [(visit.place, visit.nth) for visit in own],
                 (taken.visit.place, taken.visit.nth),
             )
-            if key not in keys or not is_under_lock(taken.visit.path, taken.visit.place.line):
+            if key not in keys or not is_misplaced(taken.visit):
                 continue
-            later = (
-                one for one in own[keys.index(key) :] if not is_under_lock(one.path, one.place.line)
-            )
+            later = (one for one in own[keys.index(key) :] if is_suitable(one))
             if visit := next(later, None):
                 holds = self._holds
                 holds[index : index + 1] = [visit.hold(taken.seconds, taken.rank)]
