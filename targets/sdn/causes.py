@@ -2,13 +2,19 @@
 
 A storm is one such beginning whose consequences do not end. Many packets at once, or a flood over a large
 network, are none.
+
+Hosts respond to each copy of a circling packet, and their responses circle too. The queues then grow so fast
+that no single packet gets far, so the hops that repeat an earlier one are also counted for all together.
 """
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from demi.core.events import Event
+
+COUNTS_REPEATED_HOPS = 4
+"""The first version of the model in which repeated hops make a storm."""
 
 
 @dataclass(slots=True)
@@ -17,6 +23,7 @@ class Consequences:
 
     hops: int = 0
     messages: int = 0
+    arrivals: set[tuple[str, int, bytes]] = field(default_factory=set)
 
 
 class Causes:
@@ -26,11 +33,22 @@ class Causes:
         self.current = Consequences()
         self._of_event: dict[Event, Consequences] = {}
         self._is_passed_on = False
+        self.repeated_hops = 0
+        """How often, since the last input or timer, a packet has come to a port where it had been."""
 
     def begin_step(self, delivery: Event | None, is_passed_on: bool) -> None:
         """Note that a step begins. With `is_passed_on`, what it sends has the cause of its delivery."""
         known = self._of_event.pop(delivery, None) if delivery else None
         self.current, self._is_passed_on = known or Consequences(), is_passed_on
+        if delivery is None:
+            self.repeated_hops = 0
+
+    def note_arrival(self, switch: str, port: int, packet: bytes) -> None:
+        """Note that the current step delivers a packet to a switch."""
+        self.current.hops += 1
+        if (switch, port, packet) in self.current.arrivals:
+            self.repeated_hops += 1
+        self.current.arrivals.add((switch, port, packet))
 
     def note_sent(self, event: Event) -> None:
         """Note that the current step has put something in flight."""

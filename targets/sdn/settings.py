@@ -8,9 +8,10 @@ from demi.core.target import Config
 from demi.targets.sdn.check.policy import Policy, find_policy
 from demi.targets.sdn.network.topology import Topology, find_topology
 
-MODEL = 3
+MODEL = 4
 """The version of the simulated network. Version 1 knows neither OpenFlow 1.0 nor port-mods. Version 2
-follows the specifications, and version 3 Open vSwitch."""
+follows the specifications, and version 3 Open vSwitch. Version 4 also sees a storm of many packets, and a
+copy of a packet that bypasses its waypoint."""
 SETTLE_SECONDS = 12.0
 """Enough for two rounds of the link discovery of Ryu and POX, and for POX to notice a lost link."""
 FAUCET, YAML = "faucet", (".yaml", ".yml")

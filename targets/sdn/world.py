@@ -419,7 +419,7 @@ class NetworkWorld(Channels):
             self._hear(self.wiring.hosts[name], item.packet)
         else:
             self.frames += 1
-            self.causes.current.hops += 1
+            self.causes.note_arrival(name, item.port, item.packet.data)
             switch = self.wiring.switches[name]
             assert switch is not None
             effects = switch.packet(item.port, item.packet, self.clock.now)

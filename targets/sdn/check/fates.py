@@ -29,12 +29,14 @@ class Pair(NamedTuple):
     Attributes:
         start: The switch at which their packets enter, with the packets' header class.
         connected: Whether working links connect the two hosts.
+        walker: Follows single copies of their packets.
     """
 
     src: Host
     dst: Host
     start: Node
     connected: bool
+    walker: Walker
 
 
 Question = Callable[[Policy, Pair, Fate], Broken | None]
@@ -63,7 +65,7 @@ class Fates:
         walker.refresh()
         if self._stamp != (wiring.version, walker.epoch):
             self._stamp = (wiring.version, walker.epoch)
-            self.pairs = _pairs(wiring, Traffic(walker.fields))
+            self.pairs = _pairs(wiring, walker)
             self.fates = [None] * len(self.pairs)
             self._broken = {name: {} for name in self._questions}
         for index, pair in enumerate(self.pairs):
@@ -102,8 +104,9 @@ class Fates:
         return None if index is None else self._broken[question][index]
 
 
-def _pairs(wiring: Wiring, traffic: Traffic) -> list[Pair]:
+def _pairs(wiring: Wiring, walker: Walker) -> list[Pair]:
     """List the ordered pairs of plugged-in hosts whose source is at a running switch."""
+    traffic = Traffic(walker.fields)
     parts = islands(wiring)
     there = [
         host
@@ -117,7 +120,7 @@ def _pairs(wiring: Wiring, traffic: Traffic) -> list[Pair]:
             if dst is src or dst.at in wiring.out:
                 continue
             connected = parts.get(here) == parts.get(dst.at[0])
-            pairs.append(Pair(src, dst, (here, traffic.between(src, dst)), connected))
+            pairs.append(Pair(src, dst, (here, traffic.between(src, dst)), connected, walker))
     return pairs
 
 

@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from demi.core.invariant import Detail, Invariant, Memory, View
+from demi.targets.sdn.causes import COUNTS_REPEATED_HOPS
 from demi.targets.sdn.check.fates import Broken, Fates, Pair, Question
 from demi.targets.sdn.check.policy import Policy
 from demi.targets.sdn.check.walk import End, Fate
@@ -137,10 +138,10 @@ def _check_waypoint(policy: Policy, pair: Pair, fate: Fate) -> Broken | None:
     """Report packets that arrive without passing the switch that the policy requires."""
     src, dst = pair.src.name, pair.dst.name
     point = (policy.waypoint or {}).get((src, dst))
-    if point is None or not fate.reaches(dst) or point in fate.path:
+    if point is None or not (bypass := pair.walker.find_bypass(pair.start, dst, point)):
         return None
     return Broken(
-        "", (point,), f"packets {_pair_label(pair)} do not pass {point} ({' '.join(fate.path)})"
+        "", (point,), f"packets {_pair_label(pair)} do not pass {point} ({' '.join(bypass)})"
     )
 
 
@@ -182,6 +183,9 @@ class Storm:
         # A flood may cross each link in both directions, and reach each host.
         if caused.hops > self.limit + 2 * len(topology.links) + len(topology.hosts):
             return memory, Detail((), f"one packet has made {caused.hops} hops: packets multiply")
+        repeated = world.causes.repeated_hops
+        if world.model >= COUNTS_REPEATED_HOPS and repeated > self.limit:
+            return memory, Detail((), f"packets have repeated {repeated} hops: packets multiply")
         if caused.messages > CHATTER + CHATTER_EACH * len(topology.switches):
             text = f"one event has caused {caused.messages} control messages, and no end"
             return memory, Detail((view.names[0],), text, "control")

@@ -14,6 +14,8 @@ from demi.targets.sdn.network.wiring import Host, Port, Wiring
 from demi.targets.sdn.openflow.oxm import Headers
 
 HOPS_MAX = 400  # a path this long in a network of at most 200 switches is no path
+FOLLOWS_EACH_COPY = 4
+"""The first version of the model in which each copy of a packet has to pass its waypoint."""
 
 
 class End(NamedTuple):
@@ -139,6 +141,25 @@ class Walker:
             known, _ = self._search(node, {}, {})
             self._fates[node] = known
         return known
+
+    def find_bypass(self, start: Node, host: str, waypoint: str) -> tuple[str, ...]:
+        """Return the switches by which a copy reaches a host without passing a waypoint, or none."""
+        fate, switch = self.at(start), self._wiring.switches[start[0]]
+        if switch is not None and switch.model < FOLLOWS_EACH_COPY:
+            return fate.path if fate.reaches(host) and waypoint not in fate.path else ()
+        routes: dict[Node, tuple[str, ...]] = {start: (start[0],)}
+        queue = [start]
+        for node in queue:
+            if node[0] == waypoint or len(routes[node]) > HOPS_MAX:
+                continue
+            hop = self.hop(node)
+            if End("delivered", host) in hop.ends:
+                return routes[node]
+            for onward in hop.onward:
+                if onward not in routes:
+                    routes[onward] = (*routes[node], onward[0])
+                    queue.append(onward)
+        return ()
 
     def known(self, node: Node) -> Fate | None:
         """Return the cached forwarding outcome of a header class at a switch, or None."""

@@ -42,13 +42,13 @@ def boot(argv):
             while unread[peer]:
                 size = int.from_bytes(unread[peer][2:4], "big")
                 message, unread[peer] = unread[peer][:size], unread[peer][size:]
-                for handler in core.handlers if message[1] == 10 else ():
+                for handler in {6: core.connected, 10: core.handlers}.get(message[1], ()):
                     try:
                         handler(peer, message)
                     except Exception:
                         logging.getLogger("core").exception("a handler has failed")
 """
-CORE = "import types\ncore = types.SimpleNamespace(running=True, handlers=[])\n"
+CORE = "import types\ncore = types.SimpleNamespace(running=True, connected=[], handlers=[])\n"
 LEARNING = """
 import struct
 from pox.boot import send
@@ -73,16 +73,20 @@ def launch():
 """
 
 
-@pytest.fixture
-def fuzz(tmp_path):
+def write_checkout(folder):
     files = dict.fromkeys(
         ["__init__", "lib/__init__", "lib/addresses", "lib/packet", "lib/util"], ""
     )
     for name, text in {**files, "boot": BOOT, "core": CORE}.items():
-        path = tmp_path / f"checkout/pox/{name}.py"
+        path = folder / f"checkout/pox/{name}.py"
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_text(text)
-    (tmp_path / "checkout/pox.py").touch()
+    (folder / "checkout/pox.py").touch()
+
+
+@pytest.fixture
+def fuzz(tmp_path):
+    write_checkout(tmp_path)
 
     def run(habit, *options):
         (tmp_path / "mine.py").write_text(LEARNING.replace("HABIT", habit))

@@ -1,0 +1,186 @@
+"""Each built-in invariant fires for a wrong program and passes its correct twin, under `demi fuzz`.
+
+`PAIRS` has a row for each invariant and runtime, and `ELSEWHERE` names the tests that have such a pair
+already. The wrong programs fail in most runs, so no row needs its seed.
+"""
+
+import functools
+import json
+import os
+import re
+import shlex
+import shutil
+from pathlib import Path
+from typing import NamedTuple
+
+import pytest
+from costs import is_defined
+from needs import require
+
+from tests.starter import run_demi
+from tests.targets.sdn.test_pox import write_checkout
+
+ROOT = Path(__file__).parents[2]
+RING = "sdn --topology ring:3 --inputs ping:1 --count 3"
+RUNTIMES = {
+    "os-ken": f"{RING} --app with_os_ken.py",
+    "Ryu": f"{RING} --app with_ryu.py",
+    "POX": f"{RING} --app checkout/pox.py --options with_pox",
+    "built-in controller": "sdn",
+    **{name: f"shops.py:{name}" for name in ("actors", "services", "threads", "processes")},
+}
+CONTROLLERS = "os-ken", "Ryu", "POX"
+SERVERS = "services", "threads", "processes"
+BUILT_IN = ("built-in controller",)
+
+
+class Pair(NamedTuple):
+    """`wrong` and `correct` are variants of the files in `programs`, or options that select a program."""
+
+    invariant: str
+    runtimes: tuple[str, ...]
+    wrong: str
+    correct: str
+    options: str = ""
+
+
+ISOLATE = """--policy '{"reach": [["h1", "h2"]], "isolate": [["h1", "h3"]]}'"""
+WAYPOINT = """--policy '{"waypoint": [["h1", "h3", "s2"]]}'"""
+ORDERS = "--app pairs --topology 'ring:4 without h2,h4' --inputs cut:1 --count 2 --replay-orders 3"
+HEARD, SORTED = "--options '--order heard'", "--options '--order sorted'"
+PAIRS = [
+    Pair("crash", ("actors", *SERVERS), "crashes", "correct"),
+    Pair("answered/deadlock", ("actors",), "stalls", "correct"),
+    Pair("completed/deadlock", SERVERS, "stalls", "correct", "--ignore no_answer_lost"),
+    Pair("no_answer_lost", SERVERS, "stalls", "correct", "--ignore completed"),
+    Pair("no_call_cycle", SERVERS, "is called back", "correct"),
+    Pair("tried_at_most", SERVERS, "repeats", "correct"),
+    Pair("errors_have_causes", SERVERS, "fails", "correct"),
+    Pair("compensated", SERVERS, "forgets", "correct"),
+    Pair("conserved", SERVERS, "forgets", "correct", "--ignore compensated"),
+    Pair("crash", CONTROLLERS, "unknown switch hub", "tree hub", "--exceptions fail"),
+    # With so many pings, the responses to circling packets keep any single one from getting far.
+    Pair("BroadcastStorm", CONTROLLERS, "ring hub", "tree hub", "--count 20"),
+    Pair("ForwardingLoop", CONTROLLERS, "ring", "tree"),
+    Pair("BlackHole", CONTROLLERS, "dead port", "tree"),
+    Pair("Reachability", CONTROLLERS, "wall", "tree", "--policy {} --ignore BlackHole"),
+    Pair("Ping", CONTROLLERS, "wall hub", "tree hub", "--policy {}"),
+    Pair("Isolation", CONTROLLERS, "tree", "wall", ISOLATE),
+    Pair("Waypoint", CONTROLLERS, "shortcut", "tree", WAYPOINT),
+    Pair("EveryPacket", CONTROLLERS, "ring", "tree", "--headers --invariant EveryPacket"),
+    Pair("Discovery", BUILT_IN, "", "--variant mended", "--bug R4"),
+    Pair("ControllerMap", BUILT_IN, "", "--variant mended", "--bug ghost-switch"),
+    Pair("Correspondence", BUILT_IN, "", "--set variant=", "--bug thread-race"),
+    Pair("MemoryGrowth", BUILT_IN, "", "--set variant=", "--bug memory-leak"),
+    Pair("OrderDependent", BUILT_IN, HEARD, SORTED, ORDERS),
+    Pair("Churn", BUILT_IN, HEARD, SORTED, "--bug tug-of-war"),
+    Pair(
+        "Agreement",
+        BUILT_IN,
+        HEARD,
+        SORTED,
+        "--bug tug-of-war --invariant Agreement --expect Agreement",
+    ),
+    Pair("Installed", BUILT_IN, "", "--set flaw=", "--bug empty-table"),
+]
+WORKLOADS = "authoring/workloads/test_workloads.py"
+STORE = (
+    f"{WORKLOADS}::test_a_planted_defect_is_found",
+    f"{WORKLOADS}::test_the_correct_store_passes",
+)
+ELSEWHERE = {
+    **dict.fromkeys(
+        ("available", "nothing_lost", "consistent", "Linearizability", "Transactions"), STORE
+    ),
+    "failover": (
+        "authoring/workloads/test_actions.py::test_a_failover_is_late_only_in_a_cluster_that_was_well",
+    ),
+    "Serial": (
+        "history/test_serial_inputs.py::test_a_lost_addition_is_found_and_repeats",
+        "history/test_serial_inputs.py::test_a_right_system_is_clean",
+        "racing/test_entrances.py::test_inside_demi",
+        "racing/test_entrances.py::test_as_processes",
+    ),
+    "one_effect": (
+        "authoring/test_one_effect.py::test_equal_requests_have_one_effect",
+        "authoring/test_one_effect.py::test_threads_are_followed_too",
+        "authoring/test_one_effect.py::test_processes_are_followed_while_they_ask_a_store",
+    ),
+    "assertion": (
+        "authoring/test_assertions.py::test_a_false_always_is_a_violation_with_its_line",
+    ),
+    "command": ("authoring/test_assertions.py::test_a_command_that_always_fails_is_named",),
+    "logged_error": (
+        "fuzzer/test_instrumentation.py"
+        "::test_an_error_that_is_only_logged_is_possible_unless_ordinary_runs_log_one",
+    ),
+    "threads_end": (
+        "fuzzer/test_instrumentation.py::test_a_hang_is_possible_without_an_obligation",
+    ),
+    "scripts_end": (
+        "render/test_client_story.py::test_a_hang_names_the_fault_and_where_a_task_awaits",
+    ),
+    "ModelTooSmall": (
+        "interpose/test_service_model.py::test_a_model_that_lacks_an_outcome_is_too_small",
+    ),
+    "Resilience": ("targets/sdn/test_resilience.py::test_the_groups_work_under_a_controller",),
+    "Responsive": ("targets/sdn/test_scl.py::test_the_three_designs",),
+    "Awareness": (
+        "test_traces.py::test_a_network_replays",
+        "targets/sdn/test_cases.py::test_without_the_defect_nothing_breaks",
+    ),
+}
+NO_CHECKS = {"services_ready", "database", "register", "kv", "queue", "set", "counter"}
+"""These are named like invariants: the wait for a start, and the models of histories."""
+
+
+@pytest.fixture(scope="module")
+def fuzz(tmp_path_factory):
+    """Several rows have the same twin, which is searched once."""
+    return functools.cache(functools.partial(run_fuzz, tmp_path_factory))
+
+
+def run_fuzz(folders, runtime, program, options):
+    folder = folders.mktemp("check") / "project"
+    shutil.copytree(Path(__file__).with_name("programs"), folder)
+    write_checkout(folder)
+    (folder / "chosen.py").write_text(f"NAME = {program!r}\n")
+    selection = program if runtime in BUILT_IN else ""
+    line = f"--json fuzz {RUNTIMES[runtime]} {options} {selection} --seed 1 -j 1 --no-minimize"
+    environment = {name: text for name, text in os.environ.items() if not name.startswith("DEMI_")}
+    return run_demi(shlex.split(line), folder, environment)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("pair", "runtime"),
+    [(pair, runtime) for pair in PAIRS for runtime in pair.runtimes],
+    ids=lambda value: getattr(value, "invariant", value),
+)
+def test_it_fires_and_its_twin_passes(pair, runtime, fuzz):
+    if runtime == "processes":
+        require("ptrace")
+    if RUNTIMES[runtime].startswith("sdn"):
+        pytest.importorskip("os_ken")
+    wrong = fuzz(runtime, pair.wrong, f"{pair.options} -n 10")
+    found = [json.loads(line).get("fingerprint") or "" for line in wrong.stdout.splitlines()]
+    assert any(one.startswith(pair.invariant) for one in found), wrong.stdout + wrong.stderr
+    assert wrong.returncode == 1
+    correct = fuzz(runtime, pair.correct, f"{pair.options} -n 2")
+    assert correct.returncode == 0, correct.stdout + correct.stderr
+
+
+def test_no_built_in_invariant_lacks_a_row():
+    folders = "demi/authoring", "demi/history", "targets/sdn/check", "targets/sdn/resilience"
+    source = "".join(
+        file.read_text("utf-8") for top in folders for file in (ROOT / top).rglob("*.py")
+    )
+    names = re.findall(
+        r'(?:\n    name(?:: str)? = |\b(?:Rule|Eventually|Property)\(\s*)"(\w+)"', source
+    )
+    assert {"BroadcastStorm", "no_call_cycle"} <= set(names), (
+        "the pattern no longer finds invariants"
+    )
+    assert not set(names) - {pair.invariant for pair in PAIRS} - set(ELSEWHERE) - NO_CHECKS
+    tests = [test for group in ELSEWHERE.values() for test in group]
+    assert [test for test in tests if not is_defined(ROOT / "tests", test)] == []
