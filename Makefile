@@ -20,7 +20,7 @@ WITH_WHEELS := $(if $(filter aarch64,$(shell uname -m)),--excludes .ci/without-w
 PLUGINS := --disable-plugin-autoload -p xdist.plugin -p _hypothesis_pytestplugin -p demi.pytest_plugin
 # Tests wait a third of their time, so there are three workers for two processors.
 WORKERS := $(shell expr 3 \* $$(getconf _NPROCESSORS_ONLN) / 2)
-UNRECORDED := $(PLUGINS) -n $(WORKERS) --dist worksteal $(if $(REQUIRE_NEEDS),--require-needs)
+UNRECORDED := $(PLUGINS) -n $(WORKERS) --dist worksteal $(if $(REQUIRE_NEEDS),--require-needs -rfEs)
 # SHARD=2/4 runs only that part of a target's tests, and COSTS=1 enters what they cost in tests/costs.txt.
 UNRECORDED += $(SHARD:%=--shard=%)
 # Each run records which modules its tests execute, for `make changed`.
@@ -36,14 +36,15 @@ AXE := axe-core@4.14.1
 DEMO := $(if $(wildcard .venv/.stamp),.venv,.venvs/demo)
 VENVS := $(PYSYNCOBJ_VERSIONS:%=.venvs/pysyncobj-%/.stamp)
 
-.PHONY: help demo test unprivileged kept docs documents slow changed everything browser pythons arm64 check machine-code bench mutants install venvs clean
+.PHONY: help demo test unprivileged kept docs documents slow changed everything soak browser pythons arm64 check machine-code bench mutants install venvs clean
 
 help:
 	@echo 'make demo      a guided tour: find, replay and shrink a bug'
 	@echo 'make test      the tests, without the slow ones'
-	@echo 'make slow      the slow tests, with one slice of the expensive ones; SLICE=N takes another'
+	@echo 'make slow      one slice of the slow tests; SLICE=N takes another'
 	@echo 'make changed SINCE=REVISION  all tests that concern what has changed since then'
-	@echo 'make everything  every test (hours); COSTS=1 enters their costs in tests/costs.txt'
+	@echo 'make everything  every test but the soak; COSTS=1 enters their costs in tests/costs.txt'
+	@echo 'make soak      the long forms of sweeps and searches (hours); nothing waits for them'
 	@echo 'make unprivileged  the database and process tests, as a user without root'
 	@echo 'make kept      what users of a release have written and stored, on a wheel'
 	@echo 'make docs      the documentation as a site, to be read in a browser'
@@ -67,7 +68,7 @@ test: .venv/.tests
 	$(COMPILED)
 	$(BIN)/python -m pytest $(PARALLEL) --ignore=tests/kept
 
-# Each commit takes another slice of the expensive tests; see tests/rotation.py.
+# Each commit takes another slice of the slow tests; see tests/rotation.py.
 SLICE ?= $(shell git rev-list --count HEAD 2> /dev/null || echo 0)
 slow: .venv/.tests .venv/axe/.stamp
 	$(COMPILED)
@@ -79,17 +80,23 @@ changed: .venv/.tests .venv/axe/.stamp
 	$(COMPILED)
 	$(BIN)/python -m pytest $(PARALLEL) -m '' --since '$(SINCE)' || [ $$? = 5 ]
 
-# The second command draws new examples for the properties, which is not what their costs are recorded for.
 everything: .venv/.tests .venv/axe/.stamp
 	$(COMPILED)
 	$(BIN)/python -m pytest $(PARALLEL) -m ''
-	$(BIN)/python -m pytest $(filter-out --record-costs,$(PARALLEL)) -m 'hypothesis and not slow' \
+
+# The second command draws new examples for the properties.
+soak: .venv/.tests
+	$(COMPILED)
+	$(BIN)/python -m pytest $(UNRECORDED) -m '' --soak
+	$(BIN)/python -m pytest $(UNRECORDED) -m 'hypothesis and not slow' \
 		--hypothesis-profile search || [ $$? = 5 ]
 
 # demi must not need root. Under root, the tests run in a copy of the checkout, as the user nobody.
+# SLICES=3 takes a third of those that have a recorded cost.
 UNPRIVILEGED_TESTS := tests/servers tests/confinement tests/interpose/processes tests/targets/test_sql.py
 unprivileged: .venv/.stamp
-	.ci/as-ordinary-user -m pytest $(UNRECORDED) -m 'not slow or confinement' $(UNPRIVILEGED_TESTS)
+	.ci/as-ordinary-user -m pytest $(UNRECORDED) -m 'not slow or confinement' $(UNPRIVILEGED_TESTS) \
+		$(if $(SLICES),--slice $(SLICE) --slices $(SLICES))
 
 # In an environment that holds nothing else: an editable install has modules that a wheel may lack.  What needs
 # more packages than a small environment has is done here.
@@ -102,7 +109,7 @@ kept: .venv/.stamp | $(UV)
 	@$(UV) pip install --quiet --compile-bytecode --python .venvs/wheel/bin/python $(PINNED) \
 		"$$(ls build/kept/*.whl)[asyncio,threads,compose]" flask requests pytest pytest-xdist
 	@cp -r tests/kept build/kept/tests
-	cd build/kept/tests && ../../../.venvs/wheel/bin/python -m pytest -c /dev/null --rootdir . -q -n $(WORKERS)
+	cd build/kept/tests && ../../../.venvs/wheel/bin/python -m pytest -c /dev/null --rootdir . -q -rfEs -n $(WORKERS)
 	$(BIN)/python -m pytest $(PARALLEL) tests/kept -m '' -k 'boxes or raftos or sdn or openflow or server'
 
 docs: .venv/.stamp

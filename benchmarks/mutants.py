@@ -207,6 +207,7 @@ def noticed(mutant: Mutant, folder: Path) -> bool:
         "-m",
         "pytest",
         *mutant.tests.split(),
+        *("-m", ""),  # the slow ones too, but not the soak
         "-x",
         "-q",
         "-p",

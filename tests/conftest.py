@@ -30,6 +30,7 @@ from hypothesis.internal.conjecture import providers
 
 from demi.confinement import clients, scope
 from demi.core.world import World
+from demi.interpose.python.process_setup import SilentFinalizers
 from demi.scheduler.execute import Subject
 
 for number in (signal.SIGINT, signal.SIGHUP):
@@ -75,7 +76,6 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> Generator[None, N
             item.add_marker(pytest.mark.needs("ptrace"))
         if item.path.parent.name == "confinement":
             item.add_marker("confinement")
-            item.add_marker("always")
     return (yield)
 
 
@@ -114,7 +114,8 @@ def pytest_runtest_setup() -> Generator[None, Any, Any]:
     if (now := psutil.Process().memory_info().rss) > used[0] + GROWTH:
         unfreeze()
         used[0] = now
-    gc.collect()
+    with SilentFinalizers():  # Programs under test are stopped with their sessions and files open.
+        gc.collect()
     gc.freeze()
     return (yield)
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Generator, Mapping
+from collections.abc import Collection, Generator, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -17,10 +17,10 @@ import pytest
 
 TABLE = "tests/costs.txt"
 EXPENSIVE_SECONDS = 1.0
-"""A test that costs less is cheap, and the table does not list it."""
+"""A test that costs less is cheap, and the table lists it only if it is marked `slow`."""
 HEADER = """\
-# CPU seconds of each test that costs a second or more. `make everything COSTS=1` writes this file.
-# A figure with ~ has not been measured yet; it is the mean of the measured cases of the same test.
+# CPU seconds of each test that is slow or costs a second, except the soak. `COSTS=1` writes this file.
+# A figure with ~ is an estimate. ~0.5 stands for a test that is only known to cost less than a second.
 """
 
 
@@ -40,13 +40,14 @@ def read_costs(root: Path) -> dict[str, float]:
     return {test: float(figure.lstrip("~")) for test, figure in read_figures(root).items()}
 
 
-def record_costs(root: Path, costs: Mapping[str, float]) -> None:
-    """Enter measured costs in the table, and take out cheap tests and those that were deleted."""
+def record_costs(root: Path, costs: Mapping[str, float], slow: Collection[str]) -> None:
+    """Enter measured costs in the table, and take out cheap default tests and those that were deleted."""
     figures = read_figures(root) | {test: f"{seconds:.1f}" for test, seconds in costs.items()}
+    cheap = {test for test in costs if costs[test] < EXPENSIVE_SECONDS and test not in slow}
     lines = [
         f"{figure:>6}  {test}\n"
         for test, figure in sorted(figures.items())
-        if float(figure.lstrip("~")) >= EXPENSIVE_SECONDS and is_defined(root, test)
+        if test not in cheap and is_defined(root, test)
     ]
     (root / TABLE).write_text(HEADER + "".join(lines), "utf-8")
 
@@ -73,6 +74,7 @@ class CostRecorder:
     def __init__(self) -> None:
         self.costs: dict[str, float] = {}
         self.incomplete: set[str] = set()
+        self.slow: set[str] = set()
         self.before = 0.0
 
     def pytest_collection_finish(self) -> None:
@@ -93,11 +95,13 @@ class CostRecorder:
         if not report.passed:  # A test that was skipped or failed has not shown what it costs.
             self.incomplete.add(report.nodeid)
         if report.when == "teardown" and report.nodeid not in self.incomplete:
-            self.costs[report.nodeid] = report.cpu
+            self.costs[report.nodeid] = max(report.cpu, 0.1)
+            if "slow" in report.keywords:
+                self.slow.add(report.nodeid)
 
     def pytest_sessionfinish(self, session: pytest.Session) -> None:
         if not hasattr(session.config, "workerinput"):
-            record_costs(session.config.rootpath, self.costs)
+            record_costs(session.config.rootpath, self.costs, self.slow)
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -107,5 +111,5 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    if config.getoption("--record-costs"):
+    if config.getoption("--record-costs") and not config.getoption("--soak"):
         config.pluginmanager.register(CostRecorder())

@@ -2,8 +2,10 @@
 
 `@pytest.mark.needs("postgres", "ptrace")` skips a test, with the reason, where one of these is absent.
 Each need is also a marker, so `-m postgres` selects the tests that need PostgreSQL. A fixture that is named
-like a need implies it. A helper or a single case calls `require` instead. No test skips by itself for one
-of these, since `--require-needs` would not notice that.
+like a need implies it. A helper or a single case calls `require` instead.
+
+Under `--require-needs`, an absent need fails the test. So does any other skip for something that is not
+installed, unless `OPTIONAL` lists it.
 
 On arm64, a test of processes is skipped unless `arm64.txt` lists it as having passed there.
 """
@@ -11,6 +13,7 @@ On arm64, a test of processes is skipped unless `arm64.txt` lists it as having p
 from __future__ import annotations
 
 import functools
+import re
 import shutil
 import subprocess
 from collections import Counter
@@ -69,6 +72,33 @@ NEEDS: dict[str, Callable[[], str]] = {
 }
 """For each need, a function that returns why it is absent, or an empty string."""
 
+OPTIONAL = (
+    # Servers that `.ci/install-servers` leaves out, because Debian lacks them or they take minutes.
+    *("consul", "mongod", "mysqld", "nginx", "patroni", "rabbitmq", "Spark"),
+    # Libraries that are not among the development tools.
+    *("MySQLdb", "numpy", "protobuf", "pymongo"),
+    # Other Pythons, cross compilers, and the release whose exact output the README shows.
+    *("Python 3.", "-linux-gnu-", "nats-server=2.9.10"),
+)
+"""What may be absent in CI, as the reason of a skip names it."""
+
+
+def is_forbidden_skip(reason: str) -> bool:
+    absent = re.search(r".*(not installed|no program|because they need).*", reason)
+    return absent is not None and not any(name.lower() in absent[0].lower() for name in OPTIONAL)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]):
+    report = yield
+    is_checked = report.skipped and call.excinfo and item.config.getoption("--require-needs")
+    if is_checked and is_forbidden_skip(reason := str(call.excinfo.value)):
+        report.outcome = "failed"
+        report.longrepr = (
+            f"{reason}; run .ci/install-servers, or add it to OPTIONAL in tests/needs.py"
+        )
+    return report
+
 
 @functools.cache
 def why_absent(need: str) -> str:
@@ -115,8 +145,12 @@ def pytest_configure(config: pytest.Config) -> None:
 @pytest.hookimpl(tryfirst=True)  # before `-m` selects
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     quick_cases = Counter[str]()
+    cases = Counter[str]()
     for item in items:
         function = item.nodeid.partition("[")[0]
+        cases[function] += 1
+        if (mark := item.get_closest_marker("soak_after")) and cases[function] > mark.args[0]:
+            item.add_marker("soak")
         if (mark := item.get_closest_marker("slow_after")) and not item.get_closest_marker("slow"):
             quick_cases[function] += 1
             if quick_cases[function] > mark.args[0]:

@@ -1,7 +1,9 @@
 """Divide the tests by cost: into the slices that CI takes in turn, and into shards for several machines.
 
-`--slice N` leaves out the expensive tests that are not in slice N. A test is expensive if `costs.txt` lists
-it, so cheap tests and new ones always run. So do those with the marker `always`.
+`--slice N` leaves out the tests of `costs.txt` that are not in slice N. A test without a recorded cost always
+runs, and so do those with the marker `always`.
+
+Tests with the marker `soak` run only with `--soak`, which runs nothing else.
 """
 
 from __future__ import annotations
@@ -13,8 +15,8 @@ from collections.abc import Collection, Mapping, Sequence
 import pytest
 from costs import read_costs
 
-SLICE_SECONDS = 480
-"""The processor time of a slice. It is what half an hour on two cores leaves beside the other tests."""
+SLICE_SECONDS = 180
+"""The processor time of a slice. It is what 15 minutes on two cores leave beside the other tests."""
 
 
 def deal(costs: Mapping[str, float], count: int) -> list[set[str]]:
@@ -28,8 +30,8 @@ def deal(costs: Mapping[str, float], count: int) -> list[set[str]]:
     return parts
 
 
-def make_slices(costs: Mapping[str, float]) -> list[set[str]]:
-    return deal(costs, max(1, math.ceil(sum(costs.values()) / SLICE_SECONDS)))
+def make_slices(costs: Mapping[str, float], count: int = 0) -> list[set[str]]:
+    return deal(costs, max(1, count or math.ceil(sum(costs.values()) / SLICE_SECONDS)))
 
 
 def take_shard(tests: Sequence[str], costs: Mapping[str, float], shard: str) -> set[str]:
@@ -54,13 +56,18 @@ def keep_only(config: pytest.Config, items: list[pytest.Item], tests: Collection
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption(
-        "--slice", type=int, metavar="N", help="of the expensive tests, run only this slice"
+        "--slice", type=int, metavar="N", help="of the tests with a cost, run only this slice"
     )
+    parser.addoption("--slices", type=int, default=0, metavar="COUNT", help="make this many slices")
+    parser.addoption("--soak", action="store_true", help="run the long forms of the tests instead")
     parser.addoption("--shard", metavar="I/N", help="run only part I of N, counted from 1")
 
 
 @pytest.hookimpl(trylast=True)  # after `-m` has selected
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    wants_soak = config.getoption("--soak")
+    wanted = {item.nodeid for item in items if bool(item.get_closest_marker("soak")) == wants_soak}
+    keep_only(config, items, wanted)
     if (number := config.getoption("--slice")) is not None:
         costs = read_costs(config.rootpath)
         rotating = {
@@ -68,7 +75,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
             for item in items
             if item.nodeid in costs and not item.get_closest_marker("always")
         }
-        slices = make_slices(rotating)
+        slices = make_slices(rotating, config.getoption("--slices"))
         left_out = rotating.keys() - slices[number % len(slices)]
         keep_only(config, items, {item.nodeid for item in items} - left_out)
     if (shard := config.getoption("--shard")) is not None:

@@ -88,6 +88,7 @@ def workers_of(address: str) -> list[psutil.Process]:
 
 
 @pytest.mark.parametrize("seed", range(0, 1000, 100))
+@pytest.mark.soak_after(1)
 def test_a_hunt_finds_what_one_process_finds(tmp_path: Path, address: str, seed: int) -> None:
     words = ("fuzz", "raft", "--bug", "46", "--seed", str(seed), "-n", "60", "--no-minimize")
     here = answer(tmp_path, *words, "-j", "1")

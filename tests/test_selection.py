@@ -19,6 +19,9 @@ def test_expensive(case): pass
 @pytest.mark.always
 def test_guard(): pass
 
+@pytest.mark.soak
+def test_long(): pass
+
 def test_new():
     while time.process_time() < float(open("seconds").read()): pass
 
@@ -32,7 +35,9 @@ OTHERS = {f"tests/test_a.py::test_{name}" for name in ("guard", "new", "skipped"
 @pytest.fixture
 def project(tmp_path):
     (tmp_path / "tests").mkdir()
-    (tmp_path / "pytest.ini").write_text(f"[pytest]\nmarkers = always\npythonpath = {ROOT}/tests\n")
+    (tmp_path / "pytest.ini").write_text(
+        f"[pytest]\nmarkers = always\n  soak\npythonpath = {ROOT}/tests\n"
+    )
     (tmp_path / "tests/test_a.py").write_text(SUITE)
     listed = sorted(EXPENSIVE | OTHERS - {"tests/test_a.py::test_new"})
     costs = [SLICE_SECONDS / 2 if test in EXPENSIVE else 0 for test in listed]
@@ -59,6 +64,18 @@ def test_slices_cover_the_expensive_tests_and_each_has_the_new_ones_and_the_guar
     assert first | second == EXPENSIVE | OTHERS
     assert len(first & EXPENSIVE) == 2
     assert third == first
+    assert select(project, "--soak") == {"tests/test_a.py::test_long"}
+
+
+@pytest.mark.slow
+def test_in_ci_only_optional_software_may_be_absent(project):
+    source = "import pytest\n" + "".join(
+        f"def test_{name}(): pytest.skip('{name} is not installed')\n"
+        for name in ("etcd", "mongod")
+    )
+    (project / "tests/test_a.py").write_text(source)
+    printed = run(project, "-p", "needs", "--require-needs").stdout
+    assert "FAILED tests/test_a.py::test_etcd" in printed and "1 failed, 1 skipped" in printed
 
 
 @pytest.mark.slow

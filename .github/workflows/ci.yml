@@ -1,23 +1,43 @@
-# Every test, in shards side by side. Nothing rotates here.
+# A commit has to pass .ci/run. Each night, every test runs, in shards side by side.
 name: CI
 
 on:
   push:
     branches: [main]
   pull_request:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
 
 permissions:
   contents: read
 
 concurrency:
-  group: ${{ github.workflow }}-${{ github.ref }}
+  group: ${{ github.workflow }}-${{ github.event_name }}-${{ github.ref }}
   cancel-in-progress: true
 
 jobs:
+  commit:
+    if: github.event_name == 'push' || github.event_name == 'pull_request'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0 # The number of commits selects the slice.
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.11"
+      - name: Allow the user namespaces that confine a run
+        run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
+      - run: .ci/run
+
   stage:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     name: ${{ matrix.stage }} ${{ matrix.shard }} on ${{ matrix.python }} ${{ matrix.runner }}
     runs-on: ${{ matrix.runner || 'ubuntu-24.04' }}
-    timeout-minutes: 45
+    timeout-minutes: ${{ matrix.stage == 'soak' && 240 || 45 }}
+    continue-on-error: ${{ matrix.stage == 'soak' }}
     strategy:
       fail-fast: false
       matrix:
@@ -35,6 +55,7 @@ jobs:
           - { stage: everything, python: "3.11", shard: 6/8 }
           - { stage: everything, python: "3.11", shard: 7/8 }
           - { stage: everything, python: "3.11", shard: 8/8 }
+          - { stage: soak, python: "3.11" }
     steps:
       - uses: actions/checkout@v4
       - uses: actions/setup-python@v5

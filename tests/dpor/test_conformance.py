@@ -278,6 +278,7 @@ def test_registers(made: Made, classes: int) -> None:
         (wakeup_stress(8), 80640),
     ],
 )
+@pytest.mark.soak_after(10)
 def test_large(made: Made, classes: int) -> None:
     assert count(made, "optimal") == classes
 

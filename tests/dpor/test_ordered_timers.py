@@ -35,6 +35,7 @@ def _without_numpy(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("first", range(0, 3000, 100))
+@pytest.mark.soak_after(2)
 def test_random_actors(first: int, tmp_path: Path) -> None:
     seeds = range(first, first + 100)
     compared, before, after = programs.compare(programs.actors_case, seeds, tmp_path, 300, ALL)
@@ -43,6 +44,7 @@ def test_random_actors(first: int, tmp_path: Path) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("first", range(0, 100, 4))
+@pytest.mark.soak_after(1)
 def test_random_threads(first: int, tmp_path: Path) -> None:
     seeds = range(first, first + 4)
     assert programs.compare(programs.threads_case, seeds, tmp_path, 200, ALL[1:])[0] > 1
@@ -51,6 +53,7 @@ def test_random_threads(first: int, tmp_path: Path) -> None:
 @pytest.mark.slow
 @pytest.mark.needs("ptrace")
 @pytest.mark.parametrize("first", range(0, 40, 8))
+@pytest.mark.soak_after(1)
 def test_random_processes(first: int, tmp_path: Path) -> None:
     seeds = range(first, first + 8)
     assert programs.compare(programs.processes_case, seeds, tmp_path, 20, ["source"])[0] > 2

@@ -54,7 +54,7 @@ def test_random_programs(shape: str, seed: int) -> None:
     compare(random_program(seed, **options), network)
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 @pytest.mark.parametrize("shape", SHAPES)
 def test_many_random_programs(shape: str) -> None:
     network, options = SHAPES[shape]

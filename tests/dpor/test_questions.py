@@ -31,8 +31,8 @@ def test_random_questions(part: int) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("part", range(100))
+@pytest.mark.soak_after(1)
 def test_random_questions_at_length(part: int) -> None:
-    """About an hour."""
     assert right(range(1_000 + part * 1_500, 2_500 + part * 1_500)) > 1_200
 
 

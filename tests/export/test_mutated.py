@@ -96,6 +96,6 @@ def test_mutated_traces_are_refused_or_shown() -> None:
     assert shown(200, seed=1) > 40
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_ten_thousand_of_them() -> None:
     assert shown(10_000, seed=2) > 2000

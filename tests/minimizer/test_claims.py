@@ -225,7 +225,7 @@ def test_a_proof_with_inputs_in_any_order_means_any_order() -> None:
     assert judged(range(1000, 1040), prove=20_000)[WITHIN_BOUND] > 10
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_no_shorter_run_of_thousands_of_programs() -> None:
     judged(range(60, 150))
     judged(range(2000, 5000))

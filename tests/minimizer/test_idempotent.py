@@ -61,6 +61,12 @@ def test_minimizing_twice_gives_the_same(name: str, bug: str) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize(("name", "bug"), SLOW)
+def test_minimizing_twice_gives_the_same_for_more_targets(name: str, bug: str) -> None:
+    same_twice(name, bug, 1)
+
+
+@pytest.mark.soak
 @pytest.mark.parametrize(("name", "bug"), [*QUICK, *SLOW])
-def test_minimizing_twice_gives_the_same_for_more_targets_and_seeds(name: str, bug: str) -> None:
+def test_minimizing_twice_gives_the_same_for_more_seeds(name: str, bug: str) -> None:
     same_twice(name, bug, 5 if (name, bug) in QUICK else 2)

@@ -181,11 +181,28 @@ def test_inside_demi(tmp_path, name):
     assert "runs inside demi" in check_search(tmp_path, name, "sqlite", "app:app", "-n", "16")
 
 
+AS_PROCESSES = WITH_UNNAMED_SERVER | {
+    ("atomic_increment", "sqlite"),
+    ("coupon_used_twice", "postgres"),
+    ("unhandled_conflict", "mariadb"),
+    ("transaction_with_lock", "mariadb"),
+    ("watched_update", "redis"),
+}
+"""Each grade of failure, and a wrong and a correct application for each database.
+
+The other pairs run as processes in the soak. `test_in_a_test_suite` has all of them.
+"""
+
+
+def marks_as_processes(name, database):
+    return needs(database) + ([] if (name, database) in AS_PROCESSES else [pytest.mark.soak])
+
+
 @pytest.mark.needs("ptrace")
 @pytest.mark.parametrize(
     ("name", "database"),
     [
-        pytest.param(name, database, marks=needs(database))
+        pytest.param(name, database, marks=marks_as_processes(name, database))
         for name, entry in TABLE.items()
         for database in entry.databases
     ],

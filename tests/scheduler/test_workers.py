@@ -178,7 +178,10 @@ def answer(words: list[str], moment: int) -> tuple[list[str], bool]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("command", COMMANDS)
-def test_workers_killed_from_outside_early_and_late(command: str) -> None:
+@pytest.mark.parametrize(
+    "moments", [(1, 10), pytest.param((2, 5), marks=pytest.mark.soak)], ids=["ends", "between"]
+)
+def test_workers_killed_from_outside_early_and_late(command: str, moments: tuple[int, int]) -> None:
     words = [sys.executable, "-m", "demi", *COMMANDS[command], "-j", "2", "--json"]
     quiet, _ = answer(words, 0)
-    assert [answer(words, moment) for moment in (1, 2, 5, 10)] == [(quiet, True)] * 4
+    assert [answer(words, moment) for moment in moments] == [(quiet, True)] * 2

@@ -11,7 +11,7 @@ import pytest
 from demi.trace.codec import load
 from tests.starter import run_demi
 
-pytestmark = [pytest.mark.slow, pytest.mark.needs("ptrace")]
+pytestmark = [pytest.mark.soak, pytest.mark.needs("ptrace")]
 TIMEOUT_SECONDS = 3600
 
 

@@ -200,15 +200,20 @@ def test_one_packet_arrives_whatever_fails(bug: str, circle: int) -> None:
         ("", {"partial": False}, 0, 0),
     ],
 )
+@pytest.mark.parametrize("stride", [13, pytest.param(1, marks=pytest.mark.soak)])
 def test_packets_do_not_disturb_each_other_unless_one_overtakes(
-    bug: str, setting: dict[str, Any], two: int, three: int
+    stride: int, bug: str, setting: dict[str, Any], two: int, three: int
 ) -> None:
     """two, three: cases that break with so many packets.  Order on a link matters: one bit cannot tell."""
+    failures = 0
     for count, total, broken in ((2, 822, two), (3, 252, three)):
-        among = ({**case, **setting} for case in cases(count))
+        among = ({**case, **setting} for case in list(cases(count))[::stride])
         ends = outcomes(among, bug)
-        assert (ends.total(), ends.total() - ends[""]) == (total, broken)
+        if stride == 1:
+            assert (ends.total(), ends.total() - ends[""]) == (total, broken)
+        failures += ends.total() - ends[""]
         assert all(end.startswith(("crash/Assert", LOOP)) for end in ends if end)
+    assert bool(failures) == bool(two + three)
 
 
 @pytest.mark.slow

@@ -184,8 +184,9 @@ def test_the_fixed_node_shows_nothing(network: str) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("network", ["fifo", "bag"])
 @pytest.mark.parametrize("strategy", ["random", "srcdstfifo"])
-def test_the_fixed_node_shows_nothing_in_many_runs(network: str, strategy: str) -> None:
-    assert hunt("none", range(500), strategy, network=network) == []
+@pytest.mark.parametrize("runs", [40, pytest.param(500, marks=pytest.mark.soak)])
+def test_the_fixed_node_shows_nothing_in_many_runs(runs: int, network: str, strategy: str) -> None:
+    assert hunt("none", range(runs), strategy, network=network) == []
 
 
 @pytest.mark.parametrize("bug", ["none", *TARGET.bugs])

@@ -47,7 +47,24 @@ def need(programs: list[str]) -> None:
         pytest.skip(why or f"not installed: {', '.join(absent)}")
 
 
+SHORT_SEARCHES = [
+    case for case in FOUND if case[0] in ("maelstrom", "postgres", "mariadb", "market")
+]
+"""`test_recorded_clusters.py` replays what the long ones find."""
+
+
 @pytest.mark.slow
+@pytest.mark.parametrize(("target", "programs", "options", "finds"), SHORT_SEARCHES)
+def test_the_known_violation_is_found(target, programs, options, finds, tmp_path):
+    need(programs)
+    environment = {name: text for name, text in os.environ.items() if not name.startswith("DEMI_")}
+    hunt = run_demi(["fuzz", target, *options, "-j", "1", "--no-minimize"], tmp_path, environment)
+    if "is not installed" in hunt.stderr:
+        pytest.skip(hunt.stderr)
+    assert hunt.returncode == 1 and f"VIOLATED {finds}" in hunt.stdout, hunt.stdout + hunt.stderr
+
+
+@pytest.mark.soak
 @pytest.mark.parametrize(("target", "programs", "options", "finds"), FOUND)
 def test_the_known_violation_is_found_minimized_and_repeats(
     target: str, programs: list[str], options: list[str], finds: str, tmp_path: Path

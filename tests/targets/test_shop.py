@@ -71,18 +71,25 @@ def test_a_defect_shows_in_its_run_and_the_repaired_service_does_not_fail_there(
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("bug", ["", *TARGET.bugs])
-def test_a_hunt_finds_each_defect_and_none_in_the_repaired_shop(bug: str) -> None:
+@pytest.mark.parametrize(
+    ("bug", "runs"),
+    [
+        ("", 100),
+        pytest.param("", 500, marks=pytest.mark.soak),
+        *((bug, 2000) for bug in TARGET.bugs),
+    ],
+)
+def test_a_hunt_finds_each_defect_and_none_in_the_repaired_shop(bug: str, runs: int) -> None:
     subject = Subject(TARGET, configure(TARGET, bug))
     profile = TARGET.profile(subject.config)
     wanted = TARGET.bugs[bug].finds if bug else ""
     plan = FuzzPlan(profile, profile.strategy, seed=1, steps=profile.steps)
     try:
-        found = {
+        found = (
             outcome.violation.invariant
-            for _, outcome in hunt(subject, plan, iter(range(500)))
+            for _, outcome in hunt(subject, plan, iter(range(runs)))
             if outcome.violation is not None
-        }
+        )
+        assert wanted in found if bug else not list(found)  # `in` stops at the first find.
     finally:
         subject.world.close()
-    assert wanted in found if bug else not found

@@ -113,7 +113,7 @@ def million(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return path
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_a_million_events(million: Path) -> None:
     """Every key while the trace is read, and once after."""
 

@@ -69,6 +69,7 @@ pytestmark = pytest.mark.slow
 
 
 @pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.soak_after(1)
 def test_handlers_under_one_lock_give_no_finding(project, seed):
     project.use_source(application(seed, planted=False))
     done = project.fuzz("-n", 40, "--strict")
@@ -76,6 +77,7 @@ def test_handlers_under_one_lock_give_no_finding(project, seed):
 
 
 @pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.soak_after(1)
 def test_a_planted_lost_update_is_always_found(project, seed):
     project.use_source(application(seed, planted=True))
     done = project.fuzz("-n", 200)

@@ -79,7 +79,7 @@ def test_a_recovery_is_judged_although_idle_timers_have_used_up_the_run(
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", WORKLOADS)
-@pytest.mark.parametrize("runs", [2, 34])
+@pytest.mark.parametrize("runs", [2, pytest.param(34, marks=pytest.mark.soak)])
 def test_the_correct_store_passes(name, runs):
     hunt = fuzz(name, runs=runs)
     assert not hunt.violations and hunt.activity.injected and hunt.activity.inconclusive is None

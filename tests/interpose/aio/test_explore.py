@@ -222,7 +222,7 @@ def test_some_random_programs() -> None:
     assert compared(range(5)) > 2
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 @pytest.mark.parametrize("first", range(100, 400, 60))
 def test_many_random_programs(first: int) -> None:
     assert compared(range(first, first + 60)) > 20

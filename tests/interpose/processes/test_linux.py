@@ -73,8 +73,8 @@ def held(command: list[str], folder: Path) -> list[str]:
         "calls children",
         "drawn signals 0 80",
         "drawn locks 0 20",
-        pytest.param("drawn signals 80 3000", marks=pytest.mark.slow),
-        pytest.param("drawn locks 20 1000", marks=pytest.mark.slow),
+        pytest.param("drawn signals 80 3000", marks=pytest.mark.soak),
+        pytest.param("drawn locks 20 1000", marks=pytest.mark.soak),
     ],
 )
 def test_a_program_prints_what_it_prints_on_linux(

@@ -188,7 +188,7 @@ def test_some_random_programs(tmp_path: Path) -> None:
     assert compared(tmp_path, range(3)) > 0
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 @pytest.mark.parametrize("first", range(100, 300, 20))
 def test_many_random_programs(tmp_path: Path, first: int) -> None:
     assert compared(tmp_path, range(first, first + 20)) > 5

@@ -48,35 +48,26 @@ PUBLISHED = {  # inputs of STS's minimal sequence for a bug of that kind (SIGCOM
 }
 """R2, the ghosts and those of SCL are no rows of theirs: that many inputs they take.  R4 needs none."""
 OS_KEN = {"R4", "ghost-link", "ghost-switch"}  # its own defects
-SLOW = {
-    "in-flight",
-    "discovery-loop",
-    "failover",
-    "load-balancer",
-    "null-pointer",
-    "memory-leak",
-    "premature-packet-in",
-    "timer-interleaving",
-    "overlapping-entries",
-    "R1",
-    "R2",
-    "ghost-link",
-    "thread-race",
-    "R4",
-    "order-dependent",
-    "tug-of-war",
-    "digest-gap",
+LONG_SEARCHES = {
     "agent-restart",
-    "empty-table",
-    "fail-open",
+    "digest-gap",
+    "discovery-loop",
     "fail-closed",
-    "ghost-switch",
+    "failover",
+    "in-flight",
+    "load-balancer",
+    "memory-leak",
+    "order-dependent",
 }
+"""Outside the soak, `tests/test_traces.py` replays these."""
 QUICK = {"R4", "memory-corruption", "failover"}
 CLEAN = [
     pytest.param(bug, marks=[pytest.mark.slow] * (bug not in QUICK)) for bug in sorted(PUBLISHED)
 ]
-CASES = [pytest.param(bug, marks=[pytest.mark.slow] * (bug in SLOW)) for bug in sorted(PUBLISHED)]
+CASES = [
+    pytest.param(bug, marks=[pytest.mark.soak] if bug in LONG_SEARCHES else [])
+    for bug in sorted(PUBLISHED)
+]
 
 
 def found(bug: str, runs: int = 300) -> tuple[Subject, Trace]:
