@@ -74,14 +74,6 @@ PAIRS = [
     Pair("MemoryGrowth", BUILT_IN, "", "--set variant=", "--bug memory-leak"),
     Pair("OrderDependent", BUILT_IN, HEARD, SORTED, ORDERS),
     Pair("Churn", BUILT_IN, HEARD, SORTED, "--bug tug-of-war"),
-    Pair(
-        "Agreement",
-        BUILT_IN,
-        HEARD,
-        SORTED,
-        "--bug tug-of-war --invariant Agreement --expect Agreement",
-    ),
-    Pair("Installed", BUILT_IN, "", "--set flaw=", "--bug empty-table"),
 ]
 WORKLOADS = "authoring/workloads/test_workloads.py"
 STORE = (
@@ -124,6 +116,8 @@ ELSEWHERE = {
         "interpose/test_service_model.py::test_a_model_that_lacks_an_outcome_is_too_small",
     ),
     "Resilience": ("targets/sdn/test_resilience.py::test_the_groups_work_under_a_controller",),
+    "Agreement": ("targets/sdn/test_scl.py::test_the_three_designs",),
+    "Installed": ("targets/sdn/test_scl.py::test_the_three_designs",),
     "Responsive": ("targets/sdn/test_scl.py::test_the_three_designs",),
     "Awareness": (
         "test_traces.py::test_a_network_replays",
