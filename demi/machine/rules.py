@@ -58,6 +58,8 @@ class Rules:
     Merges are one level deep, and `replicas` needs images."""
     misreads_amqp_flags: bool = False
     """The flag `requeue` of AMQP's `basic.nack` is shown as `several`, and `basic.reject` lacks it."""
+    holds_keep_wait_reasons: bool = False
+    """A held goroutine keeps the reason of its last wait, so `testing/synctest` takes it for blocked."""
 
     # ---- the behaviour of versions 1 to 5
 
@@ -265,6 +267,7 @@ _VERSION_6 = Rules(
     restarts_hide_panics=True,
     misreads_compose=True,
     misreads_amqp_flags=True,
+    holds_keep_wait_reasons=True,
 )
 _VERSION_5 = replace(
     _VERSION_6,

@@ -153,6 +153,7 @@ class Channels(Reading):
         it = self.wiring.switches[self.names[switch]]
         if it is not None:
             it.roles.pop(node, None)
+            it.async_masks.pop(node, None)
 
     # ---- links of the control network
 

@@ -490,9 +490,9 @@ class NetworkWorld(Channels):
             self.clock.set(node, EXPIRE, switch.deadline(), self.current)
 
     def secondary(self, name: str, who: int, data: bytes) -> bool:
-        """Return whether a message is withheld from the controller `who` because its role is secondary."""
+        """Return whether a message is withheld from the controller `who`, by its role or its wish."""
         switch = self.wiring.switches[name]
-        return switch is not None and switch.roles.get(who) == 3 and data[1] != Type.PORT_STATUS
+        return switch is not None and switch.withholds(who, data)
 
     def _onto(self, node: int, name: str, effect: ToWire) -> None:
         """Put a packet that leaves a switch port in flight to the other end of its link."""

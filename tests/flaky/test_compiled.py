@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import subprocess
 
 import pytest
 from needs import require
@@ -149,3 +150,18 @@ def test_no_hold_lies_in_the_wrapper_of_a_deferred_call(project: Project, seed: 
     project.add("seats_test.go")
     answer = project.demi("test", "--seed", seed, "-j", "1", "--", "go", "test", ".")
     assert [sleep["line"] for sleep in answer.finding["sleeps"]] == [19]
+
+
+@pytest.mark.needs("go")
+@pytest.mark.parametrize("has_race", [False, True])
+def test_a_held_goroutine_is_not_blocked_for_synctest(project: Project, has_race: bool) -> None:
+    if subprocess.run(
+        ["go", "doc", "testing/synctest.Test"], capture_output=True, check=False
+    ).returncode:
+        pytest.skip("testing/synctest needs Go 1.25")
+    project.add("bubble_test.go")
+    (project.folder / "go.mod").write_text("module example\n\ngo 1.25\n")
+    test = "TestLostUpdate" if has_race else "TestSum"
+    answer = project.search("go", "test", "-run", test, options="-n 60")
+    assert answer.statuses == {test: "flaky" if has_race else "passed"}
+    assert not has_race or "an update is lost" in str(answer.finding)

@@ -78,6 +78,7 @@ class Forwarding:
         "is_1_0",
         "mutes_only_misses",
         "ports",
+        "skips_weightless",
         "tables",
         "version",
     )
@@ -93,6 +94,8 @@ class Forwarding:
         """Whether the switch behaves as OpenFlow 1.0 specifies where that differs from 1.3."""
         self.mutes_only_misses = False
         """Whether NO_PACKET_IN leaves alone what an entry sends to the controller, as in Open vSwitch."""
+        self.skips_weightless = False
+        """Whether a select group never chooses a bucket of the weight 0, as in Open vSwitch."""
         self.version = 0
         self._cache: dict[Headers, Result] = {}
 
@@ -305,10 +308,11 @@ class _Run:
 
     def _select(self, mod: GroupMod) -> tuple[Bucket, ...]:
         """Choose one bucket of a select group, by weight and by the packet's addresses."""
-        total = sum(max(1, bucket.weight) for bucket in mod.buckets)
+        least = 0 if self.forwarding.skips_weightless else 1
+        total = sum(max(least, bucket.weight) for bucket in mod.buckets)
         remainder = sum(max(0, self.headers[index]) for index in SELECT_FIELDS) % max(1, total)
         for bucket in mod.buckets:
-            remainder -= max(1, bucket.weight)
+            remainder -= max(least, bucket.weight)
             if remainder < 0:
                 return (bucket,)
         return ()

@@ -38,9 +38,13 @@ TABLES, ALL_TABLES = 12, 254
 """A switch begins with the first number of tables. Like Open vSwitch, it may use the second."""
 AS_OPEN_VSWITCH = 3
 """The first version of the model that follows Open vSwitch."""
+CHECKS_GROUPS = 4
+"""The first that checks groups, repeated instructions and VLAN ids as it does, and obeys SET_ASYNC."""
 TABLE_SIZE = 4096
 EVERYBODY = -1
 _SECONDARY = 3
+_REASON_AT = {Type.PACKET_IN: 14, Type.PORT_STATUS: 8, Type.FLOW_REMOVED: 18}
+"""The offset of the reason in each asynchronous message, in the order of the masks of SET_ASYNC."""
 _ALL_GROUPS = 0xFFFFFFFC
 
 
@@ -94,6 +98,7 @@ class Switch:
         self.forwarding = Forwarding(TABLES, ports)
         self.table_size = table_size
         self.roles: dict[int, int] = {}
+        self.async_masks: dict[int, tuple[int, ...]] = {}
         self.generation = -1
         self.lost: tuple[str, ...] = ()
         self.matched: Sequence[Entry] = ()
@@ -107,6 +112,20 @@ class Switch:
     def is_open_vswitch(self) -> bool:
         """Whether it behaves as Open vSwitch does."""
         return self.model >= AS_OPEN_VSWITCH
+
+    @property
+    def is_lenient(self) -> bool:
+        """Whether it accepts what the switches of older traces did; see `CHECKS_GROUPS`."""
+        return self.model < CHECKS_GROUPS
+
+    def withholds(self, who: int, data: bytes) -> bool:
+        """Return whether a controller's role or its SET_ASYNC keeps a message for all from it."""
+        is_secondary, masks = self.roles.get(who) == _SECONDARY, self.async_masks.get(who)
+        for index, (kind, offset) in enumerate(_REASON_AT.items()):
+            if masks and data[1] == kind:
+                for_primary, for_secondary = masks[2 * index : 2 * index + 2]
+                return not (for_secondary if is_secondary else for_primary) >> data[offset] & 1
+        return is_secondary and data[1] != Type.PORT_STATUS
 
     def is_shut(self, port: int) -> bool:
         """Return whether a controller has taken a port down, so that its link is down at both ends."""
@@ -175,7 +194,9 @@ class Switch:
         if kind in _CHANGES and self.roles.get(who) == _SECONDARY:
             raise Malformed("a secondary controller may not change anything", (1, 10))
         if kind == Type.FLOW_MOD:
-            yield from self._flow_mod(messages.decode_flow_mod(message), now)
+            yield from self._flow_mod(
+                messages.decode_flow_mod(message, refuses_repeats=not self.is_lenient), now
+            )
         elif kind == Type.PACKET_OUT:
             yield from self._packet_out(message, now)
         elif kind == Type.GROUP_MOD:
@@ -184,6 +205,8 @@ class Switch:
             yield from self._port_mod(message)
         elif kind == Type.SET_CONFIG and self.is_open_vswitch:
             self._configuration = struct.unpack_from("4s", message.data, 8)[0]
+        elif kind == Type.SET_ASYNC and not self.is_lenient:
+            self.async_masks[who] = struct.unpack_from("!6I", message.data, 8)
         elif message.data == messages.AS_1_0:
             self.forwarding.is_1_0 = True
             self.forwarding.changed()
@@ -209,7 +232,12 @@ class Switch:
             yield ToChannel(who, pack(Type.GET_CONFIG_REPLY, body, xid))
         elif kind == Type.GET_ASYNC_REQUEST:
             yield ToChannel(
-                who, pack(Type.GET_ASYNC_REPLY, struct.pack("!6I", 7, 7, 7, 7, 15, 15), xid)
+                who,
+                pack(
+                    Type.GET_ASYNC_REPLY,
+                    struct.pack("!6I", *self.async_masks.get(who, (7, 7, 7, 7, 15, 15))),
+                    xid,
+                ),
             )
         elif kind not in _SILENT:
             raise Malformed(
@@ -234,7 +262,9 @@ class Switch:
         return self._emit(result, packet, out.in_port, now)
 
     def _check_actions(self, actions: Sequence[Action]) -> None:
-        """Raise NotSimulated if an action hands packets to the switch's own learning bridge."""
+        """Raise Malformed for a bad value, or NotSimulated for an output to the switch's own bridge."""
+        if not (self.is_lenient or self.forwarding.is_1_0):
+            validation.check_values(actions)
         if self.model > 1 and any(action[:2] == ("output", Port.NORMAL) for action in actions):
             raise NotSimulated("the switch has no port NORMAL", (2, 4))  # BAD_OUT_PORT
 
@@ -281,6 +311,9 @@ class Switch:
     def _group_mod(self, mod: messages.GroupMod, now: float) -> list[Effect]:
         """Add, modify or delete a group. The entries that use a deleted one go with it."""
         groups = self.forwarding.groups
+        if not self.is_lenient and mod.command != 2:
+            validation.check_buckets(mod)
+            self.forwarding.skips_weightless = True
         if mod.command == 0 and mod.group in groups:
             raise Malformed(f"group {mod.group} exists", (6, 0))
         if mod.command == 1 and mod.group not in groups:

@@ -10,9 +10,9 @@ from collections.abc import Collection, Sequence
 
 from demi.targets.sdn.openflow import oxm
 from demi.targets.sdn.openflow.actions import NO_GOTO, Action
-from demi.targets.sdn.openflow.messages import FlowMod
+from demi.targets.sdn.openflow.messages import FlowMod, GroupMod
 from demi.targets.sdn.openflow.oxm import VLAN_PRESENT, Match
-from demi.targets.sdn.openflow.wire import Malformed
+from demi.targets.sdn.openflow.wire import Malformed, Port
 from demi.targets.sdn.packets import ARP, ICMP, ICMPV6, IPV4, IPV6, TCP, UDP
 
 _PREREQUISITES: dict[int, tuple[int, tuple[int, ...]]] = {
@@ -28,6 +28,8 @@ _PREREQUISITES: dict[int, tuple[int, tuple[int, ...]]] = {
 }
 """For each field, the field that a match must have as well, with its possible values."""
 _BAD_PREREQUISITE, _INCONSISTENT, _BAD_GROUP, _BAD_TABLE = (4, 9), (2, 10), (2, 9), (3, 2)
+_BAD_VALUE, _INVALID_GROUP = (2, 15), (6, 1)
+_SELECT, _INDIRECT, _FAILOVER = 1, 2, 3
 
 
 def check_match(match: Match) -> None:
@@ -63,6 +65,25 @@ def check_groups(actions: Sequence[Action], groups: Collection[int]) -> None:
     for action in actions:
         if action[0] == "group" and action[1] not in groups:
             raise Malformed(f"no group {action[1]}", _BAD_GROUP)
+
+
+def check_values(actions: Sequence[Action]) -> None:
+    """Refuse to set a VLAN id that lacks the bit which says that there is a tag."""
+    for action in actions:
+        if action[:2] == ("set", oxm.VLAN_VID) and not int(action[2]) & VLAN_PRESENT:
+            raise Malformed("setting vlan_vid needs the bit OFPVID_PRESENT", _BAD_VALUE)
+
+
+def check_buckets(mod: GroupMod) -> None:
+    """Refuse a group whose buckets do not fit its type."""
+    if mod.kind == _INDIRECT and len(mod.buckets) != 1:
+        raise Malformed("an indirect group needs exactly one bucket", _INVALID_GROUP)
+    for bucket in mod.buckets:
+        check_values(bucket.actions)
+        if bucket.weight and mod.kind != _SELECT:
+            raise Malformed("only the buckets of a select group have weights", _INVALID_GROUP)
+        if mod.kind == _FAILOVER and bucket.watch_port == Port.ANY and not bucket.watches_group:
+            raise Malformed("each bucket of a failover group must watch something", _INVALID_GROUP)
 
 
 def _is_tagged(match: Match) -> bool:

@@ -20,6 +20,8 @@ _IGNORED = {11: 8, 12: 8, 15: 8, 16: 8, 23: 8, 24: 8}  # copies and changes of a
 _OF_OTHER_SWITCHES = (19, 20, 26, 27, 0xFFFF)  # MPLS, PBB and the actions of vendors
 _GOTO, _METADATA, _WRITE, _APPLY, _CLEAR, _METER = 1, 2, 3, 4, 5, 6
 NO_GOTO = -1
+DUPLICATE_INSTRUCTION = 0xFFFF, 2600
+"""OpenFlow 1.3 has this error only as an extension of the ONF."""
 
 
 class Instructions(NamedTuple):
@@ -121,9 +123,10 @@ def encode_instructions(instructions: Instructions) -> bytes:
     return b"".join(parts)
 
 
-def decode_instructions(data: bytes, offset: int) -> Instructions:
+def decode_instructions(data: bytes, offset: int, *, refuses_repeats: bool = False) -> Instructions:
     """Decode the instructions from an offset to the end of the data. Raises Malformed."""
     found: dict[str, Any] = {}
+    kinds: set[int] = set()
     end = len(data)
     while offset < end:
         if end - offset < 8:
@@ -131,6 +134,9 @@ def decode_instructions(data: bytes, offset: int) -> Instructions:
         kind, length = struct.unpack_from("!HH", data, offset)
         if length < 8 or length % 8 or offset + length > end:
             raise Malformed(f"an instruction of {length} bytes", (3, 7))
+        if refuses_repeats and kind in kinds:
+            raise Malformed("an entry has two instructions of one type", DUPLICATE_INSTRUCTION)
+        kinds.add(kind)
         if kind == _APPLY:
             found["apply"] = decode_actions(data, offset + 8, offset + length)
         elif kind == _WRITE:

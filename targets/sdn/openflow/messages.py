@@ -12,6 +12,7 @@ from collections.abc import Mapping
 from typing import Any, NamedTuple
 
 from demi.targets.sdn.openflow.actions import (
+    DUPLICATE_INSTRUCTION,
     Action,
     Instructions,
     decode_actions,
@@ -69,6 +70,7 @@ class Bucket(NamedTuple):
     actions: tuple[Action, ...]
     weight: int = 0
     watch_port: int = Port.ANY
+    watches_group: bool = False
 
 
 class GroupMod(NamedTuple):
@@ -96,7 +98,7 @@ class PortInfo(NamedTuple):
     state_when_up: int = 0
 
 
-def decode_flow_mod(message: Message) -> FlowMod:
+def decode_flow_mod(message: Message, *, refuses_repeats: bool = False) -> FlowMod:
     """Decode a flow-mod message. Raises Malformed."""
     data = message.data
     if len(data) < 8 + _FLOW_MOD.size + 8:
@@ -106,7 +108,7 @@ def decode_flow_mod(message: Message) -> FlowMod:
     if command > DELETE_STRICT:
         raise Malformed(f"flow_mod command {command}", (5, 6))  # FLOW_MOD_FAILED, BAD_COMMAND
     match, offset = decode_match(data, 8 + _FLOW_MOD.size)
-    instructions = decode_instructions(data, offset)
+    instructions = decode_instructions(data, offset, refuses_repeats=refuses_repeats)
     return FlowMod(
         command,
         table,
@@ -176,10 +178,17 @@ def decode_group_mod(message: Message) -> GroupMod:
     while offset < len(data):
         if len(data) - offset < 16:
             raise Malformed("a bucket is cut short", (6, 12))
-        length, weight, watch = struct.unpack_from("!HHI", data, offset)
+        length, weight, watch, watched_group = struct.unpack_from("!HHII", data, offset)
         if length < 16 or offset + length > len(data):
             raise Malformed(f"a bucket of {length} bytes", (6, 12))
-        buckets.append(Bucket(decode_actions(data, offset + 16, offset + length), weight, watch))
+        buckets.append(
+            Bucket(
+                decode_actions(data, offset + 16, offset + length),
+                weight,
+                watch,
+                watched_group != Port.ANY,
+            )
+        )
         offset += length
     return GroupMod(command, kind, group, tuple(buckets))
 
@@ -295,4 +304,5 @@ def decode_extension(data: bytes) -> dict[str, Any]:
 
 def error(code: tuple[int, int], about: bytes, xid: int) -> bytes:
     """Encode an error message that quotes the first 64 bytes of the offending request."""
-    return pack(Type.ERROR, struct.pack("!HH", *code) + about[:64], xid)
+    experimenter = b"ONF\0" if code == DUPLICATE_INSTRUCTION else b""
+    return pack(Type.ERROR, struct.pack("!HH", *code) + experimenter + about[:64], xid)

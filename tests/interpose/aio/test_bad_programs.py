@@ -17,7 +17,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Iterator
-from contextlib import closing
+from contextlib import closing, suppress
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -80,6 +80,18 @@ async def floods(host: Host) -> None:
         writer.write(b"more")
 
 
+async def wraps(host: Host) -> None:
+    try:
+        await blocks(host)
+    except BaseException as error:
+        raise RuntimeError("the simulation has failed") from error
+
+
+async def swallows(host: Host) -> None:
+    with suppress(BaseException):
+        await blocks(host)
+
+
 async def raises(host: Host) -> None:
     raise ValueError("no")
 
@@ -89,6 +101,8 @@ async def raises(host: Host) -> None:
     ("main", "error", "place", "said"),
     [
         (blocks, "Blocks", "blocks", "await, or run it in an executor"),
+        (wraps, "Blocks", "blocks", "await"),
+        (swallows, "Blocks", "blocks", "await"),
         (spins, "SpinsOnClock", "spins", "await instead"),
         (sleeps, "SpinsOnClock", "sleeps", "await instead"),
         (floods, "Floods", "floods", "wait for sends to complete"),
@@ -100,7 +114,7 @@ async def raises(host: Host) -> None:
 def test_a_program_that_cannot_go_on_is_a_failure_with_its_place(
     main: Any, error: str, place: str, said: str
 ) -> None:
-    world = AsyncioWorld({"a": Service(main)}, step_seconds=0.2 if main is blocks else 30.0)
+    world = AsyncioWorld({"a": Service(main)}, step_seconds=0.2 if error == "Blocks" else 30.0)
     try:
         failure = world.reset(1).failure
         assert failure is not None

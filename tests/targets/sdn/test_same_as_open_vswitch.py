@@ -53,7 +53,12 @@ class Simulated:
 
     def _sort(self, effects):
         translate = self._translator.to_controller if self._translator else bytes
-        said = b"".join(translate(one.data) for one in effects if isinstance(one, ToChannel))
+        told = [one for one in effects if isinstance(one, ToChannel)]
+        said = b"".join(
+            translate(one.data)
+            for one in told
+            if one.who >= 0 or not self._switch.withholds(0, one.data)
+        )
         frames = [(one.port, one.packet.data) for one in effects if isinstance(one, ToWire)]
         return split(said)[0], frames
 
@@ -293,3 +298,55 @@ def test_long_statistics_come_in_parts_and_a_shut_port_is_reported(daemons, vers
             shut = make.OFPPortMod(path, 2, controller.address_of(switch, 2), 1, 1, 0)
             port = controller.decode(switch.send(controller.encode(shut))[0][-1]).desc
             assert (port.port_no, port.config, port.state & of.OFPPS_LINK_DOWN) == (2, 1, 1)
+
+
+def list_slips(controller):
+    """Return sequences of messages with the slips of real controllers, and their correct twins."""
+    of, make, path = controller.of, controller.make, controller.path
+    out = make.OFPActionOutput
+
+    def flow(*lists, **match):
+        steps = [make.OFPInstructionActions(of.OFPIT_APPLY_ACTIONS, actions) for actions in lists]
+        return make.OFPFlowMod(path, match=make.OFPMatch(**match), instructions=steps)
+
+    def group(kind, *options):
+        buckets = [
+            make.OFPBucket(actions=[out(port)], **one) for port, one in enumerate(options, 2)
+        ]
+        return [make.OFPGroupMod(path, 0, kind, 1, buckets), flow([make.OFPActionGroup(1)])]
+
+    def tag(vid):
+        return [
+            flow(
+                [make.OFPActionPushVlan(), make.OFPActionSetField(vlan_vid=vid), out(2)], vlan_vid=0
+            )
+        ]
+
+    def listen(mask):
+        return [make.OFPSetAsync(path, [mask, 0], [7, 7], [0, 0]), flow([out(of.OFPP_CONTROLLER)])]
+
+    return [
+        *(tag(20), tag(0x1014)),
+        *([flow([out(2)], [out(3)])], [flow([out(2), out(3)])]),
+        *(group(of.OFPGT_ALL, {"weight": 50}), group(of.OFPGT_ALL, {}, {})),
+        *(group(of.OFPGT_FF, {"watch_port": 2, "weight": 1}), group(of.OFPGT_FF, {})),
+        group(of.OFPGT_FF, {"watch_port": 2}),
+        *(group(of.OFPGT_INDIRECT, {}, {}), group(of.OFPGT_INDIRECT, {})),
+        *(group(of.OFPGT_SELECT, {}), group(of.OFPGT_SELECT, {}, {"weight": 1})),
+        *(listen(0), listen(7)),
+    ]
+
+
+def test_the_slips_of_controllers_get_the_same_answers(daemons):
+    controller = Controller(4, 0)
+    frame = packets.udp_frame((1, 0x0A000001), (2, 0x0A000002), 7, b"demi", 0)
+
+    def play(switch, messages):
+        answers = [*map(switch.send, messages), switch.receive(1, frame)]
+        # Of an error, its type and code count. Of a packet-in, its buffer.
+        return [([(one[1], one[8:12]) for one in said], sorted(frames)) for said, frames in answers]
+
+    for dpid, slip in enumerate(list_slips(controller), 900):
+        messages = [*map(controller.encode, slip)]
+        with closing(Bridge(daemons, dpid, PORTS, 4)) as real:
+            assert play(Simulated(dpid, 4), messages) == play(real, messages), slip

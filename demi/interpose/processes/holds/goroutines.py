@@ -109,7 +109,13 @@ class GoroutineTraps(ThreadTraps):
 
     def _park(self, thread: Thread, parked: _Parked) -> int:
         """Make the running goroutine call `asyncPreempt`, as the runtime's signal handler would."""
-        self._parked.append(parked._replace(goroutine=go_abi.goroutine(thread.tracee)))
+        goroutine = go_abi.goroutine(thread.tracee)
+        self._parked.append(parked._replace(goroutine=goroutine))
+        reason_at = self.program.offsets.get("g.waitreason")
+        if reason_at and not self.holds.node.legacy.holds_keep_wait_reasons:
+            self.process.put(
+                goroutine + reason_at, 0, 1
+            )  # `testing/synctest` would take it for blocked.
         go_abi.call(thread.tracee, self.process, self._address("asyncPreempt") + self.bias)
         self.plant([self._address("goschedImpl")])
         return thread.tracee.go_on(changed=True)

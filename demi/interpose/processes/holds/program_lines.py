@@ -24,7 +24,7 @@ USE_KNOWN_GO = f"build it with a release that demi knows, as with GOTOOLCHAIN=go
 _GO_FUNCTIONS = "asyncPreempt goschedImpl park_m ready stealWork netpollGenericInit"
 _GO_VARIABLES = "allm allgs gomaxprocs netpollInited"
 _GO_FIELDS = {
-    "g": ("sched", "atomicstatus", "goid", "waitsince"),
+    "g": ("sched", "atomicstatus", "goid", "waitsince", "waitreason"),
     "gobuf": ("pc", "bp"),
     "m": ("alllink", "fastrand", "cheaprand"),
 }
