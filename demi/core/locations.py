@@ -54,6 +54,10 @@ Landmark = tuple[str, int]
 """The name and line of the last function in a source file, by which its compiled version is recognized."""
 
 
+JVM_SUFFIXES = ".java", ".scala", ".kt", ".groovy", ".clj", ".class"
+"""A JVM names such a file by its package, as in `kafka/server/KafkaApis.scala`."""
+
+
 class CodePoint(NamedTuple):
     """One frame of a stack, as the interpreter names it."""
 

@@ -38,3 +38,9 @@ def has_landmark(lines: Sequence[str], landmark: Landmark) -> bool:
         if re.search(rf"\b{re.escape(name)}\b", text):
             return not distance or ("{" in lines[line - 1] and "{" not in text)
     return False
+
+
+def find_jvm_source(file: str) -> str:
+    """Return the project's file for one that a JVM names by its package, or ""."""
+    roots = Path(), Path("src"), *sorted(Path().glob("src/*/*")), *sorted(Path().glob("*/src/*/*"))
+    return next((str(root / file) for root in roots if os.path.isfile(root / file)), "")

@@ -17,6 +17,7 @@ import msgspec
 
 from demi.core.conversion import convert
 from demi.core.locations import (
+    JVM_SUFFIXES,
     RESUMED,
     SENT,
     SERVER_TASK,
@@ -26,7 +27,7 @@ from demi.core.locations import (
     Suspension,
 )
 from demi.core.secrets import mask_literals
-from demi.trace.compiled_source import OTHER_VERSION, has_landmark, list_places
+from demi.trace.compiled_source import OTHER_VERSION, find_jvm_source, has_landmark, list_places
 
 LOCATIONS = "locations"
 """The key of an entry or a footer that lists its source locations."""
@@ -36,7 +37,7 @@ FRAMES_MAX, SERVER_FRAMES_MAX = 3, 6
 TEXT_MAX = 200
 CONTINUATIONS_MAX = 5
 FILE_BYTES_MAX = 4 << 20
-_SOURCE_SUFFIXES = (".py", ".go", ".rs", ".c", ".cc", ".cpp", ".h")
+_SOURCE_SUFFIXES = (".py", ".go", ".rs", ".c", ".cc", ".cpp", ".h", ".java", ".scala", ".kt")
 _PACKAGE_FOLDERS = ("site-packages", "dist-packages", "node_modules")
 _PLUMBING = re.compile(
     r"(aiohttp|aiomysql|anyio|asgiref|asyncpg|click|django|fastapi|flask|gunicorn|h11|httpcore|httpx"
@@ -211,6 +212,8 @@ class SourceFiles:
                 self._compiled[key] = _find_compiled(*key)
             path, is_other = self._compiled[key]
         file, external = self._name(path)
+        if path.endswith(JVM_SUFFIXES) and not external:
+            path = file
         text = "" if is_other else self._text(Path(path), point.line) or ""
         if point.landmark is not None and not text:
             external = True  # Go names the files of its modules as if they were the project's.
@@ -307,6 +310,9 @@ def join_continued(lines: Sequence[str]) -> str:
 
 def _portable_name(path: Path) -> tuple[str, bool]:
     """Return a file's machine-independent name, and whether it is outside the project."""
+    if path.suffix in JVM_SUFFIXES and not path.is_absolute():
+        source = find_jvm_source(str(path))
+        return source or path.as_posix(), not source
     if path.is_relative_to(_DEMI):  # a bundled target
         return path.relative_to(_DEMI.parent).as_posix(), True
     for index, part in reversed([*enumerate(path.parts)]):

@@ -14,6 +14,7 @@ from demi.core.events import FIRST_EXTERNAL, Event, External, Kind
 from demi.core.locations import (
     EXPIRED,
     HANDLED,
+    JVM_SUFFIXES,
     PREEMPTED,
     RAISED,
     RESUMED,
@@ -36,13 +37,13 @@ from demi.interpose.processes.coverage.watcher import CodeWatcher
 from demi.interpose.processes.kernel.node import ProcessNode
 from demi.interpose.processes.kernel.process import Process, Thread
 from demi.interpose.processes.languages.coroutines import read_tasks
-from demi.interpose.processes.languages.go_stack import GoRuntime
 from demi.interpose.processes.languages.node_sites import (
     AGENT_FILE,
     NodeSites,
     read_last_sites,
     read_sites,
 )
+from demi.interpose.processes.languages.python_stack import PythonInterpreter
 from demi.interpose.processes.languages.stacks import is_standard_library, runtime_of
 from demi.interpose.processes.lifecycle import ProcessLifecycle
 from demi.interpose.processes.output.maelstrom import SERVICES_NODE
@@ -58,7 +59,7 @@ _UNSETTLED_AWAIT = "exit 13"  # of Node
 def _runs_event_loop(thread: Thread) -> bool:
     """Return whether a thread is inside a Python event loop."""
     runtime = runtime_of(thread.process)
-    points = runtime.stack(thread) if runtime and not isinstance(runtime, GoRuntime) else ()
+    points = runtime.stack(thread) if isinstance(runtime, PythonInterpreter) else ()
     return any(loop in point.path for point in points for loop in _EVENT_LOOPS)
 
 
@@ -297,7 +298,7 @@ class ProcessInspection(ProcessLifecycle):
             for host in self.kernel.hosts
             if not self._is_client_of_watched(host)
             for process in host.processes
-            if not isinstance(runtime_of(process), GoRuntime)
+            if (runtime := runtime_of(process)) is None or runtime.shows_waits
             for wait in self._waits_in(process)
         ]
 
@@ -324,7 +325,7 @@ class ProcessInspection(ProcessLifecycle):
         if points is None:
             runtime = runtime_of(thread.process)
             points = runtime.stack(thread) if runtime else ()
-            if runtime and not isinstance(runtime, GoRuntime) and runtime.limit:
+            if runtime and runtime.limit:
                 self.notices.add(runtime.limit)
         task = task or f"thread {thread.number}"
         return self._noted(kind, thread.process.host.index, points, task, thread)
@@ -348,6 +349,12 @@ class ProcessInspection(ProcessLifecycle):
     def _in_project(self, node: int, thread: Thread | None, point: CodePoint) -> CodePoint:
         """Replace the path of a file that was copied into a node's folder by that of its original."""
         path = point.path
+        if path.endswith(JVM_SUFFIXES):
+            return (
+                point._replace(path=str(self._beside / path))
+                if os.path.isfile(f"{self._beside}/{path}")
+                else point
+            )
         if self._servers[node].image or (thread is not None and thread.process.root):
             return point._replace(path=self._source_in_image(node, path))
         if thread is not None and not os.path.isabs(path) and not path.endswith(".go"):

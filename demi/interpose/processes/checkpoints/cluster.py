@@ -15,8 +15,7 @@ from demi.interpose.processes.checkpoints.objects import ObjectSnapshot
 from demi.interpose.processes.holds.program_lines import ProgramLines
 from demi.interpose.processes.kernel.file_identity import FileKey, inode_numbers
 from demi.interpose.processes.kernel.node import ProcessNode
-from demi.interpose.processes.languages.go_stack import GoRuntime
-from demi.interpose.processes.languages.python_stack import PythonInterpreter
+from demi.interpose.processes.languages.stacks import RUNTIMES
 from demi.interpose.processes.programs.mounts import LAYERS
 from demi.interpose.processes.programs.program import Server
 from demi.interpose.processes.programs.workspace import Workspace
@@ -72,7 +71,7 @@ class ClusterCheckpoint:
             *(node.on_kill for node in kernel.hosts),
             *(node.debug_setup for node in kernel.hosts),
         ]
-        constant = Tracee, Server, ProgramLines, GoRuntime, PythonInterpreter
+        constant = Tracee, Server, ProgramLines, *RUNTIMES
         self._objects = ObjectSnapshot([world, *inodes], lasting, constant)
 
     def freeze(self, earlier: ClusterCheckpoint | None) -> None:

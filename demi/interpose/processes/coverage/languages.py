@@ -16,7 +16,7 @@ SHELL = re.compile(
     r"(ba|da|z)?sh|busybox|sleep|tini|env|cat|cp|mv|rm|ls|mkdir|chmod|touch|sed|grep|dirname|basename"
 )
 """Shells, and the tools with which their scripts start a server."""
-_INTERPRETER = re.compile(r"(java|pypy|beam\.smp|ruby|perl|php|lua|dotnet)[\d.]*")
+_INTERPRETER = re.compile(r"(pypy|beam\.smp|ruby|perl|php|lua|dotnet)[\d.]*")
 """The functions of these programs say nothing about the server that they run."""
 
 
@@ -24,6 +24,7 @@ class Language(Enum):
     """What a program is written in."""
 
     GO = auto()
+    JAVA = auto()
     PYTHON = auto()
     NATIVE = auto()
     """C, C++ or Rust."""
@@ -36,6 +37,8 @@ def language_of(process: Process, modules: Sequence[Module]) -> Language:
     program = os.path.basename(modules[0].path) if modules else ""
     if not program or SHELL.fullmatch(program):
         return Language.SHELL
+    if program == "java":
+        return Language.JAVA
     # Node is not known by its name, which many members of clusters have, too.
     is_node = "napi_module_register" in modules[0].elf.exported or any(
         "/libnode." in one.path for one in modules

@@ -115,7 +115,7 @@ class Meter:
                     file.plant(process, module.load_bias)
                     files.append((module.elf.checksum, module.load_bias))
             process.reach = ProcessReach(files=tuple(files))
-        elif language is Language.OTHER:
+        elif language in (Language.JAVA, Language.OTHER):
             self._news.limits.add(
                 f"{os.path.basename(modules[0].path)} was not measured; demi measures Python, C, C++,"
                 " Rust, and Go from 1.18 on"

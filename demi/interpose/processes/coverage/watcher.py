@@ -24,6 +24,7 @@ from demi.core.locations import (
     find_log_write,
 )
 from demi.interpose.processes.coverage.go import GoTraps
+from demi.interpose.processes.coverage.java import JavaTraps
 from demi.interpose.processes.coverage.languages import (
     SHELL,
     Language,
@@ -121,6 +122,8 @@ class CodeWatcher:
     def _make_traps(self, process: Process) -> LineTraps | None:
         modules, query = list_modules(process), self._query
         language = language_of(process, modules)
+        if language is Language.JAVA:
+            return JavaTraps()
         if language is Language.GO:
             return GoTraps(modules[0], query)
         if language is Language.PYTHON:
@@ -229,8 +232,8 @@ class CodeWatcher:
         processes = (process for node in self._nodes.values() for process in node.processes)
         limits = {process.line_traps.limit for process in processes if process.line_traps}
         limits |= {
-            f"the code of {name} is not shown, but its log lines are; demi reads Python, C, C++, Rust"
-            " and Go from 1.18 on"
+            f"the code of {name} is not shown, but its log lines are; demi reads Python, C, C++, Rust,"
+            " Java, and Go from 1.18 on"
             for name in self._unreadable.values()
             if not SHELL.fullmatch(name)
         }

@@ -14,7 +14,7 @@ import struct
 
 from msgspec.structs import replace
 
-from demi.core.locations import CodePoint
+from demi.core.locations import JVM_SUFFIXES, CodePoint
 from demi.interpose.processes.agent.demi_holds import DESCRIPTOR, PREPARE, SEPARATOR
 from demi.interpose.processes.holds.model import Place, TakenHold, Visit, portable_name
 from demi.interpose.processes.holds.node import SLICE_RANK, Announcement, NodeHolds, ToolStart
@@ -141,7 +141,11 @@ def find_python_loop(holds: NodeHolds, thread: Thread) -> Place | None:
         return None
     for point in runtime.stack(thread):
         is_wanted = not is_standard_library(point) and "/processes/agent/" not in point.path
-        if is_wanted and (line := find_loop_body(point.path, point.line)):
+        if (
+            is_wanted
+            and not point.path.endswith(JVM_SUFFIXES)
+            and (line := find_loop_body(point.path, point.line))
+        ):
             return Place(portable_name(point.path, holds.project), line, point.function)
     return None
 

@@ -201,6 +201,9 @@ def go_functions(elf: ElfFile) -> dict[str, tuple[int, int]]:
 class GoRuntime:
     """The Go program of one process."""
 
+    limit = ""
+    shows_waits = False
+
     def __init__(self, table: _LineTable, load_bias: int) -> None:
         """Store a Go program's line table, and the offset at which the program was loaded."""
         self._table, self._load_bias = table, load_bias

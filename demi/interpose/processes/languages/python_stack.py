@@ -73,6 +73,8 @@ _IS_FREE_THREADED = 16
 class PythonInterpreter:
     """Reads Python stack traces from the memory of a traced CPython process."""
 
+    shows_waits = True
+
     def __init__(self, process: Process, minor: int, runtime: int, code_type: int) -> None:
         """Store Python's minor version, and the addresses of `_PyRuntime` and of the code type."""
         self._process, self._minor = process, minor

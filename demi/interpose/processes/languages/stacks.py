@@ -1,6 +1,6 @@
 """Find out where a stopped thread stands in its program.
 
-Programs in Python and Go have exact source lines. For others, the stack is searched for return
+Programs in Python, Go and Java have exact source lines. For others, the stack is searched for return
 addresses, which are named by the symbol tables of their files. That needs no debug information, but may
 include a function that has already returned.
 """
@@ -10,11 +10,13 @@ from __future__ import annotations
 import os
 import re
 import struct
+from typing import Protocol
 
-from demi.core.locations import CodePoint
+from demi.core.locations import JVM_SUFFIXES, CodePoint
 from demi.interpose.processes.kernel.process import Mapping, Process, Thread, mapped
 from demi.interpose.processes.languages.elf import elf_of
 from demi.interpose.processes.languages.go_stack import GoRuntime
+from demi.interpose.processes.languages.java_stack import JavaRuntime
 from demi.interpose.processes.languages.python_stack import PythonInterpreter
 from demi.interpose.processes.tracer.processor import instructions
 
@@ -29,7 +31,25 @@ _GO_STANDARD_FUNCTION = re.compile(
     r"|reflect|vendor)[./]"
 )
 
-Runtime = PythonInterpreter | GoRuntime
+_JAVA_STANDARD_PACKAGES = "java/", "javax/", "jdk/", "sun/", "com/sun/", "scala/", "kotlin/"
+
+
+class Runtime(Protocol):
+    """Reads the source lines of one process.
+
+    Attributes:
+        limit: Why no stack can be read, if that is so. It may be known only after an attempt.
+        shows_waits: Whether what waits has a thread, unlike a goroutine.
+    """
+
+    limit: str
+    shows_waits: bool
+
+    def stack(self, thread: Thread) -> list[CodePoint]:
+        """Return the frames of a thread that is in a system call, innermost first."""
+
+
+RUNTIMES = PythonInterpreter, GoRuntime, JavaRuntime
 
 
 def runtime_of(process: Process) -> Runtime | None:
@@ -39,7 +59,8 @@ def runtime_of(process: Process) -> Runtime | None:
         return known
     try:
         mappings = mapped(process.pid)
-        found = PythonInterpreter.find(process, mappings) or GoRuntime.find(process, mappings)
+        candidates = (kind.find(process, mappings) for kind in RUNTIMES)
+        found: Runtime | None = next(filter(None, candidates), None)
     except (OSError, struct.error):  # The process is gone, or its program is damaged.
         return None
     process.runtime, process.has_known_runtime = found, True
@@ -47,7 +68,9 @@ def runtime_of(process: Process) -> Runtime | None:
 
 
 def is_standard_library(point: CodePoint) -> bool:
-    """Return whether a frame is in generated code or in the standard library of Python or Go."""
+    """Return whether a frame is in generated code or in the standard library of its language."""
+    if point.path.endswith(JVM_SUFFIXES):
+        return not point.line or point.path.startswith(_JAVA_STANDARD_PACKAGES)
     if point.path.endswith((".go", ".s")):
         return bool(_GO_STANDARD_FUNCTION.match(point.function))
     return bool(_STANDARD_LIBRARY.search(point.path))
@@ -60,7 +83,10 @@ def python_frames(thread: Thread) -> list[str]:
     in_debugger = [
         index for index, point in enumerate(points) if point.path.endswith(_DEBUGGER_AGENT)
     ]
-    points = points[max(in_debugger, default=-1) + 1 :]
+    return _describe(points[max(in_debugger, default=-1) + 1 :])
+
+
+def _describe(points: list[CodePoint]) -> list[str]:
     own = [point for point in points[1:] if not is_standard_library(point)]
     return [
         f"{point.function} ({os.path.basename(point.path)}:{point.line})"
@@ -71,8 +97,13 @@ def python_frames(thread: Thread) -> list[str]:
 def stack_of(thread: Thread) -> str:
     """Return `mq_open (libc.so.6) < serve (server) < main (server)`, innermost first."""
     native = _native_frames(thread)
-    python = python_frames(thread)
-    return " < ".join([native[0], *python] if python else native)
+    runtime = runtime_of(thread.process)
+    lines = (
+        _describe(runtime.stack(thread))
+        if isinstance(runtime, JavaRuntime)
+        else python_frames(thread)
+    )
+    return " < ".join([native[0], *lines] if lines else native)
 
 
 def _native_frames(thread: Thread) -> list[str]:

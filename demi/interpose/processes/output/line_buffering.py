@@ -13,6 +13,7 @@ from collections.abc import Collection
 from demi.core.locations import WORKLOAD_FILE
 from demi.interpose.processes.holds.program_lines import is_users_program
 from demi.interpose.processes.kernel.process import Process
+from demi.interpose.processes.languages.java_stack import JavaRuntime
 from demi.interpose.processes.languages.stacks import runtime_of
 from demi.interpose.processes.programs.program import INSTALLS, Server
 
@@ -39,4 +40,6 @@ def is_watched(server: Server, nodes: Collection[Server]) -> bool:
 
 def may_use_stdio(process: Process) -> bool:
     """Return whether a process runs a compiled program of the user's that is neither Go nor Python."""
-    return is_users_program(os.readlink(f"/proc/{process.pid}/exe")) and runtime_of(process) is None
+    return is_users_program(os.readlink(f"/proc/{process.pid}/exe")) and isinstance(
+        runtime_of(process), JavaRuntime | None
+    )

@@ -1,4 +1,4 @@
-"""Find the error that has ended a Python or Node program in its last output, with its stack."""
+"""Find the error that has ended a Python, Node or Java program in its last output, with its stack."""
 
 from __future__ import annotations
 
@@ -16,6 +16,11 @@ _NODE_FRAME = re.compile(
     r"    at (?:async )?(?:(?P<function>[^(]+) \()?(?:file://)?(?P<path>/.+?):(?P<line>\d{1,9}):\d+\)?( {)?"
 )
 _NODE_ERROR = re.compile(r"[\w$.]*(Error|Exception)\b[^:]*: .*")
+_JAVA_ERROR = re.compile(r'Exception in thread ".*?" (.+)')
+_JAVA_FRAME = re.compile(
+    r"\tat (?:\S*/)?(?P<package>(?:[\w$]+\.)*)(?P<function>[\w$]+\.[^.(]+)"
+    r"\((?P<file>[^:]+):(?P<line>\d{1,9})\)"
+)
 
 
 class PrintedError(NamedTuple):
@@ -28,7 +33,7 @@ class PrintedError(NamedTuple):
 def find_printed_error(lines: Sequence[str]) -> PrintedError | None:
     """Return the last error with a stack in the output of a program, or None."""
     lines = lines[-LINES_MAX:]
-    return _python_error(lines) or _node_error(lines)
+    return _python_error(lines) or _node_error(lines) or _java_error(lines)
 
 
 def _python_error(lines: Sequence[str]) -> PrintedError | None:
@@ -53,6 +58,20 @@ def _node_error(lines: Sequence[str]) -> PrintedError | None:
             text, stack = line[:TEXT_MAX], []
         elif text and (frame := _NODE_FRAME.fullmatch(line)):
             stack.append(_code_point(frame))
+            found = PrintedError(text, tuple(stack))
+    return found
+
+
+def _java_error(lines: Sequence[str]) -> PrintedError | None:
+    """Java prints an uncaught exception as Node does. The frames of its causes are left out."""
+    found, text, stack = None, "", list[CodePoint]()
+    for line in lines:
+        if not line.startswith("\tat ") and (stack or not text):
+            error = _JAVA_ERROR.fullmatch(line)
+            text, stack = error[1][:TEXT_MAX] if error else "", []
+        elif text and (frame := _JAVA_FRAME.fullmatch(line)):
+            path = frame["package"].replace(".", "/") + frame["file"]
+            stack.append(CodePoint(path, int(frame["line"]), frame["function"]))
             found = PrintedError(text, tuple(stack))
     return found
 
