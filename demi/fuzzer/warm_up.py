@@ -185,6 +185,8 @@ def _may_lose_power(profile: Profile) -> bool:
     """Return whether a target names a power loss. One of its own scenarios may still have one."""
     fixed = [item for item in (*profile.prefix, *profile.postfix) if isinstance(item, External)]
     declared = filter(None, map(kind_of_choice, profile.choices))
+    if any(choice.name == "power_loss_all" for choice in profile.choices):
+        return True
     return any(map(changes_disk, fixed)) or any(kind.disk for kind in declared)
 
 

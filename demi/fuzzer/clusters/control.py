@@ -10,9 +10,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from demi.core.branching import share_start
 from demi.core.errors import DemiError
-from demi.core.events import Wait
+from demi.core.events import Program, Wait
 from demi.core.exercise import NOTICED, UNNOTICED, UNREADABLE, Exercise
 from demi.core.phase import CONTROL, in_phase
 from demi.faults import kinds
@@ -20,8 +19,8 @@ from demi.fuzzer.clusters.episodes import Episodes
 from demi.fuzzer.clusters.slow_recovery import MAX_STEPS
 from demi.fuzzer.hangs import has_open_obligation
 from demi.fuzzer.plan import FuzzPlan
-from demi.fuzzer.warm_up import keeping_start_rule
-from demi.scheduler.execute import Subject, execute
+from demi.fuzzer.warm_up import execute_from_start, keeping_start_rule, start_of
+from demi.scheduler.execute import Subject
 from demi.scheduler.plans.orders import (
     Inject,
     Orders,
@@ -44,12 +43,12 @@ def with_control(subject: Subject, plan: FuzzPlan, record: Exercise) -> Exercise
     awaited = {item.condition for item in plan.profile.prefix if isinstance(item, Wait)}
     checks += [check for check in subject.invariants if check.name in awaited]
     session = Session(world, checks, plan.seed)
-    strategy = _Erasures(session, subject.target, replace(plan.profile, postfix=()), 0)
     try:
         with keeping_start_rule(world), in_phase(CONTROL):
-            share_start(world, None)
-            violation = execute(
-                subject, strategy, plan.seed, steps=MAX_STEPS, session=session
+            start, profile = start_of(subject), replace(plan.profile, postfix=())
+            strategy = _Erasures(session, subject.target, profile, start.prefix_items)
+            violation = execute_from_start(
+                subject, start, strategy, session, program=Program(()), steps=MAX_STEPS
             ).violation
         why = f"it ended early with {violation.fingerprint}" if violation else "it ended early"
     except DemiError as error:
