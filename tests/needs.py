@@ -13,6 +13,7 @@ On arm64, a test of processes is skipped unless `arm64.txt` lists it as having p
 from __future__ import annotations
 
 import functools
+import os
 import re
 import shutil
 import subprocess
@@ -26,6 +27,8 @@ from demi.interpose.processes.programs import launch
 from demi.interpose.processes.programs.launch import missing
 from demi.linux.calls import IS_ARM64
 from demi.servers.installed import installed
+
+KAFKA_HOME = Path(os.environ.get("KAFKA_HOME") or Path(__file__).parents[1] / ".venvs" / "kafka")
 
 
 def _program(*names: str) -> Callable[[], str]:
@@ -53,6 +56,7 @@ NEEDS: dict[str, Callable[[], str]] = {
     "postgres": _program("postgres"),
     "mariadb": _program("mariadbd"),
     "redis": _program("redis-server"),
+    "kafka": lambda: "" if any(KAFKA_HOME.rglob("kafka_*.jar")) else "Kafka is not installed",
     "openvswitch": _program("ovs-vswitchd"),
     "cc": _program("cc", "gcc"),
     "cxx": _command("c++"),

@@ -60,6 +60,8 @@ class Rules:
     """The flag `requeue` of AMQP's `basic.nack` is shown as `several`, and `basic.reject` lacks it."""
     holds_keep_wait_reasons: bool = False
     """A held goroutine keeps the reason of its last wait, so `testing/synctest` takes it for blocked."""
+    kafka_in_chunks: bool = False
+    """Kafka's protocol is not recognized, so each write is a message."""
 
     # ---- the behaviour of versions 1 to 5
 
@@ -268,6 +270,7 @@ _VERSION_6 = Rules(
     misreads_compose=True,
     misreads_amqp_flags=True,
     holds_keep_wait_reasons=True,
+    kafka_in_chunks=True,
 )
 _VERSION_5 = replace(
     _VERSION_6,

@@ -17,6 +17,7 @@ from demi.interpose.processes.programs.program import Server
 from demi.servers.data_folders import Data
 from demi.servers.databases import DATABASES, MARIADB, MYSQL, POSTGRES
 from demi.servers.installed import installed, require_program
+from demi.servers.kafka import kafka_server
 
 
 def server(
@@ -28,9 +29,9 @@ def server(
     in the usual variables, such as `REDIS_URL`. Raises TargetError if it is not installed.
 
     Args:
-        name: `postgres`, `mysql`, `mariadb`, `redis`, `valkey`, `rabbitmq`, `zookeeper`, `etcd`, `nats`
-            or `mongodb`.
-        arguments: Further arguments of its command. For RabbitMQ and ZooKeeper, lines of its
+        name: `postgres`, `mysql`, `mariadb`, `redis`, `valkey`, `rabbitmq`, `zookeeper`, `etcd`, `nats`,
+            `mongodb` or `kafka`.
+        arguments: Further arguments of its command. For RabbitMQ, ZooKeeper and Kafka, lines of its
             configuration file.
         schema: For an SQL server: the statements that create its initial tables and rows.
         user: For PostgreSQL: the name of the superuser, by default `postgres`. Any password is accepted.
@@ -251,6 +252,11 @@ RECIPES = {
         lambda data, settings: zookeeper_server(settings),
         "Using checkIntervalMs",
         {"ZOOKEEPER_HOSTS": "{host}:2181"},
+    ),
+    "kafka": Recipe(
+        lambda data, settings: kafka_server(settings),
+        "Kafka Server started",
+        {"KAFKA_BOOTSTRAP_SERVERS": "{host}:9092"},
     ),
     "etcd": Recipe(
         partial(_plain, "etcd", _ETCD_OPTIONS),

@@ -160,6 +160,7 @@ def test_a_held_goroutine_is_not_blocked_for_synctest(project: Project, has_race
     ).returncode:
         pytest.skip("testing/synctest needs Go 1.25")
     project.add("bubble_test.go")
+    project.environment["GO111MODULE"] = "on"  # Otherwise timers work as in Go 1.20.
     (project.folder / "go.mod").write_text("module example\n\ngo 1.25\n")
     test = "TestLostUpdate" if has_race else "TestSum"
     answer = project.search("go", "test", "-run", test, options="-n 60")

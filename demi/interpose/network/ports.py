@@ -51,6 +51,7 @@ from demi.machine.tcp import (
 from demi.machine.udp import find_receiver, nearest
 
 if TYPE_CHECKING:
+    from demi.interpose.framing.kafka import Kafka
     from demi.interpose.python.tls import TlsConnections
 
 
@@ -110,6 +111,7 @@ class Ports:
         self.net, self.rules = net, rules
         self._host, self._framing = host, framing
         self._known = FIRST if rules.few_protocols else SECOND if rules.json_chunks else KNOWN
+        self._kafka: Kafka | None = None
         if rules.misreads_amqp_flags:
             self._known = tuple(map(as_version_6, self._known))
             self._framing = lambda port: as_version_6(framing(port))
@@ -131,6 +133,15 @@ class Ports:
         from demi.interpose.python.tls import TlsConnections  # processes do not need `ssl`
 
         return TlsConnections()
+
+    def note_kafka_jar(self, name: str, path: str) -> None:
+        """Recognize Kafka's protocol from now on, by the schemas in a jar that a node opens."""
+        from demi.interpose.framing.kafka import Kafka  # few runs need `zipfile`
+
+        if self._kafka is None:
+            self._kafka = Kafka()
+            self._known = (*self._known, self._kafka)
+        self._kafka.note_jar(name, path)
 
     def listening_nodes(self, names: Sequence[str]) -> list[str]:
         """Return the nodes that listen at a port, or that have refused a connection."""

@@ -72,12 +72,23 @@ def action():
     )
 
 
-def send(data):
+def send(data, first="pass"):
     """Return a client that sends some bytes to a server which never answers."""
-    client = f"import socket; socket.create_connection(('a', 7000)).sendall(bytes.fromhex('{data.hex()}'))"
+    client = f"import socket; {first}\n"
+    client += f"socket.create_connection(('a', 7000)).sendall(bytes.fromhex('{data.hex()}'))"
     server = "import socket, sys; kept = socket.create_server(('', 7000)); sys.stdin.read()"
     nodes = {"a": ["python", "-Sc", server], "b": demi.Server(["python", "-Sc", client], ends=True)}
     return demi.processes("send", nodes)
+
+
+def kafka_request():
+    schema = {"apiKey": 18, "type": "request", "name": "ApiVersionsRequest", "validVersions": "0"}
+    write_jar = (
+        "import zipfile; jar = zipfile.ZipFile('kafka-clients.jar.new', 'w'); "
+        f"jar.writestr('common/message/a.json', bytes.fromhex('{json.dumps(schema).encode().hex()}')); "
+        "jar.close(); import os; os.rename(jar.filename, 'kafka-clients.jar'); open('kafka-clients.jar')"
+    )
+    return send(struct.pack(">ihhih", 11, 18, 0, 1, 1) + b"c", write_jar)
 
 
 REBOOT = demi.power_loss("a"), demi.restart("a")
@@ -119,6 +130,7 @@ CASES = {
         {"a": {"command": "sh -c 'sleep 1; echo is $$A; sleep 1'", "environment": {"A": "set"}}},
         servers={"a": {"ends": True, "shows": {"line": "(.+)"}, "environment": {"B": "too"}}},
     ),
+    "kafka_in_chunks": kafka_request,
     "misreads_amqp_flags": lambda: send(AMQP_NACK),
 }
 

@@ -113,9 +113,8 @@ class GoroutineTraps(ThreadTraps):
         self._parked.append(parked._replace(goroutine=goroutine))
         reason_at = self.program.offsets.get("g.waitreason")
         if reason_at and not self.holds.node.legacy.holds_keep_wait_reasons:
-            self.process.put(
-                goroutine + reason_at, 0, 1
-            )  # `testing/synctest` would take it for blocked.
+            # With its old reason, `testing/synctest` would take it for blocked.
+            self.process.put(goroutine + reason_at, 0, 1)
         go_abi.call(thread.tracee, self.process, self._address("asyncPreempt") + self.bias)
         self.plant([self._address("goschedImpl")])
         return thread.tracee.go_on(changed=True)

@@ -196,8 +196,9 @@ class _Walker:
             package, slash, name = holder.rpartition("/")
             source = field(pool, "ConstantPool_source_file_name_index", "H")
             file = read_entry(source) if source else f"{name.partition('$')[0]}.class"
+            own_name = read_entry(field(constant, "ConstMethod_name_index", "H"))
             # The class of a lambda has its address behind its name.
-            function = f"{name.partition('+0x')[0]}.{read_entry(field(constant, 'ConstMethod_name_index', 'H'))}"
+            function = f"{name.partition('+0x')[0]}.{own_name}"
             self._points[key] = CodePoint(
                 package + slash + file, self._find_line(constant, index), function
             )

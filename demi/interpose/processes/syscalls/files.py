@@ -57,6 +57,7 @@ _WRITES = O_WRONLY | O_RDWR | O_CREAT
 _STREAMS = {"/dev/stdin": 0, "/dev/stdout": 1, "/dev/stderr": 2}
 _DESCRIPTOR = re.compile(r"/(?:dev|proc/self)/fd/(\d+)$")
 _DESCRIPTOR_OF_FIRST = re.compile(r"/proc/1/fd/(\d+)$")
+_KAFKA_JAR = re.compile(r"kafka-clients[^/]*\.jar$")
 _MAPS = re.compile(r"/proc/(self|thread-self|\d+)(/task/\d+)?/maps")
 _SPARE = 32  # descriptors left free for `dup` and other calls that are not trapped
 _CLOCK = "/sys/class/rtc/"
@@ -109,8 +110,7 @@ def _open(thread: Thread, folder: int, path: int, flags: int, position: int) -> 
     if (of_machine := _open_machine_file(thread, asked, flags, position)) is not None:
         return of_machine
     strays = _find_strays(thread, [(folder, asked)], opens=True) if flags & _WRITES else []
-    if asked.endswith(CERTIFICATE_SUFFIXES):
-        _note_certificates(thread, _absolute_path(process, folder, asked))
+    _learn_from_file(thread, folder, asked)
     other = _find_substitute(node, process, asked, flags) or (asked if asked != given else None)
     if asked.startswith(_CLOCK) or (
         other is None and asked.startswith("/proc/") and not is_stable(asked)
@@ -259,6 +259,16 @@ def _find_strays(
         node.strays.update(dict.fromkeys(found))
         return []
     return found
+
+
+def _learn_from_file(thread: Thread, folder: int, path: str) -> None:
+    """Read the certificates, or the schemas of Kafka's messages, in a file that a program opens."""
+    process, node = thread.process, node_of(thread)
+    if path.endswith(CERTIFICATE_SUFFIXES):
+        _note_certificates(thread, _absolute_path(process, folder, path))
+    elif (jar := _KAFKA_JAR.search(path)) and not node.legacy.kafka_in_chunks:
+        with suppress(OSError), opened_path(process, _absolute_path(process, folder, path)) as file:
+            node.network.note_kafka_jar(jar[0], f"/proc/self/fd/{file}")
 
 
 def _note_certificates(thread: Thread, path: str) -> None:

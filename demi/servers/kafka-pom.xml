@@ -1,0 +1,23 @@
+<!-- `mvn -f kafka-pom.xml dependency:copy-dependencies` puts a broker's jars into KAFKA_HOME. -->
+<project>
+  <modelVersion>4.0.0</modelVersion>
+  <groupId>demi</groupId>
+  <artifactId>kafka-broker</artifactId>
+  <version>1</version>
+  <properties>
+    <kafka.version>4.4.0</kafka.version>
+    <outputDirectory>${env.KAFKA_HOME}</outputDirectory>
+  </properties>
+  <dependencies>
+    <dependency>
+      <groupId>org.apache.kafka</groupId>
+      <artifactId>kafka_2.13</artifactId>
+      <version>${kafka.version}</version>
+    </dependency>
+    <dependency>
+      <groupId>org.slf4j</groupId>
+      <artifactId>slf4j-simple</artifactId>
+      <version>1.7.36</version>
+    </dependency>
+  </dependencies>
+</project>
