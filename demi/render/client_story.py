@@ -18,7 +18,7 @@ from demi.faults.sentences import describe
 from demi.trace.locations import locations_in
 from demi.trace.model import Entry, Trace
 
-FAULTS_MAX, REQUESTS_MAX = 3, 4
+FAULTS_MAX, REQUESTS_MAX, LAST_MESSAGES_MAX = 3, 4, 3
 _PROGRAM_ENDED = re.compile(r"(exit \d+|a fatal line|SIG[A-Z]+)@")
 _ENDLESS_AWAIT = "an await of the script can never end"  # as demi's recorder in Node prints it
 _CONTROL = ("connect", "accepted", "refused", "fin", "reset", "room")
@@ -85,6 +85,8 @@ def _all_disturbances(entries: Sequence[Entry], clients: Sequence[str]) -> Itera
         # The crash of a server that is down or restarts is part of that fault.
         is_told = name.kind == Kind.CRASH and entry.group.startswith(CONNECTION_FAULT)
         if entry.is_external and not is_told and (sentence := describe_fault(entries, step)):
+            if name.kind == Kind.CRASH and name.node not in clients:
+                sentence += _describe_last_messages(entries[:step], name.node, clients)
             yield Disturbance(step, sentence, unanswered, "" if unanswered else "".join(unsent[:1]))
         elif name.kind == Kind.DELIVER and name.node in clients:
             unanswered = 0  # The client has got an answer, or has learned that none will come.
@@ -93,6 +95,20 @@ def _all_disturbances(entries: Sequence[Entry], clients: Sequence[str]) -> Itera
         unsent = [sent for sent in unsent if sent != entry.id and sent not in entry.lost]
         if name.node in clients:
             unsent += [sent for sent in entry.out if _label_of(sent) not in _CONTROL]
+
+
+def _describe_last_messages(entries: Sequence[Entry], worker: str, clients: Sequence[str]) -> str:
+    """Return how far a worker had come when it crashed, or "" for a server, which answers the clients."""
+    sent = [
+        entry.name
+        for entry in entries
+        if entry.name.kind == Kind.DELIVER and entry.name.peer == worker and not entry.fell
+    ]
+    labels = [name.label for name in sent if name.label not in (*_CONTROL, "chunk", "part")]
+    if not labels or any(name.node in clients for name in sent):
+        return ""
+    last = [*dict.fromkeys(reversed(labels))][:LAST_MESSAGES_MAX]
+    return f"; it had last sent {', then '.join(reversed(last))}"
 
 
 def _label_of(message: str) -> str:

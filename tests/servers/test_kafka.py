@@ -6,6 +6,7 @@ import struct
 from pathlib import Path
 
 import pytest
+from needs import KAFKA_HOME
 from starter import run_demi
 
 import demi
@@ -13,7 +14,6 @@ from demi.core.errors import TargetError
 from demi.interpose.framing.kafka import Kafka
 from demi.interpose.framing.recognize import decode_for_display, streams
 from demi.servers.kafka import POM, find_jars
-from needs import KAFKA_HOME
 
 EXAMPLE = Path(__file__).parents[2] / "examples" / "kafka_orders"
 
@@ -81,4 +81,6 @@ def test_the_example(kafka, tmp_path, commit, error):
     words = f"fuzz target.py --seed 1 -j 1 --no-minimize -n 6 --max-time 900 --set commit={commit}"
     done = run_demi(words.split(), tmp_path, dict(os.environ))
     assert done.returncode == bool(error), done.stdout + done.stderr
-    assert error in done.stdout
+    report = " ".join(done.stdout.split())
+    assert error in report
+    assert commit != "before" or "then OffsetCommit orders" in report

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from demi.core.locations import FunctionShapes
 from demi.interpose.processes.coverage.traps import LineTraps, Stack
 from demi.interpose.processes.kernel.process import Process, Thread
 from demi.interpose.processes.languages.stacks import is_standard_library, runtime_of
@@ -20,6 +21,9 @@ _UTILITIES = (
 
 
 class JavaTraps(LineTraps):
+    def list_functions(self) -> FunctionShapes:
+        return {}
+
     def plant(self, process: Process, addresses: Iterable[int]) -> None:
         pass
 

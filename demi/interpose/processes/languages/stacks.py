@@ -10,6 +10,7 @@ from __future__ import annotations
 import os
 import re
 import struct
+from collections.abc import Iterator
 from typing import Protocol
 
 from demi.core.locations import JVM_SUFFIXES, CodePoint
@@ -59,7 +60,7 @@ def runtime_of(process: Process) -> Runtime | None:
         return known
     try:
         mappings = mapped(process.pid)
-        candidates = (kind.find(process, mappings) for kind in RUNTIMES)
+        candidates: Iterator[Runtime | None] = (kind.find(process, mappings) for kind in RUNTIMES)
         found: Runtime | None = next(filter(None, candidates), None)
     except (OSError, struct.error):  # The process is gone, or its program is damaged.
         return None
