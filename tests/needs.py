@@ -120,7 +120,13 @@ def require(*needs: str) -> None:
 
 def require_program(program: str) -> None:
     """Do the same for the need that provides a program."""
-    other_names = {"mariadbd": "mariadb", "redis-server": "redis", "c++": "cxx", "rustc": "rust"}
+    other_names = {
+        "javac": "java",
+        "mariadbd": "mariadb",
+        "redis-server": "redis",
+        "c++": "cxx",
+        "rustc": "rust",
+    }
     require(other_names.get(program, program))
 
 

@@ -14,5 +14,6 @@ target = demi.processes(
         "shop": demi.script("python shop.py", ready="charged for order 0", within=30),
     },
     faults={"crash": ["worker"]},
+    steps=1200,
     settings={"commit": "together"},
 )

@@ -51,6 +51,7 @@ BUILDS = {
         "cc -w -g store.c -o store && objcopy --update-section .debug_abbrev=store.c store",
         "./store",
     ),
+    "java": ("javac Store.java", "java -cp {folder} Store"),
     "perl": ("perl -c store.pl", "perl store.pl"),
 }
 LANGUAGES = "python", "c", "c++", "rust", "go"
@@ -67,7 +68,7 @@ def build(language, mode="forgets"):
     if command:
         require_program(command.split()[0])
     subprocess.run(command, shell=True, check=True)
-    Path("command").write_text(f"{program} {mode}")
+    Path("command").write_text(f"{program.format(folder=Path.cwd())} {mode}")
 
 
 def find():
@@ -244,3 +245,11 @@ def test_the_heading_of_a_minimized_run_masks_secrets():
     trace = replace(trace, footer=footer)
     message = violation_message(trace, trace.violation, report=Report(trace, (), 0, 0.0, 0))
     assert "cannot reach" in message.lines[0].text and "hunter22" not in repr(message)
+
+
+def test_a_step_of_a_jvm_has_its_stacks():
+    build("java")
+    code = [one for row in sequence_of(find()).rows for one in row.code]
+    (frames,) = (one.frames for one in code if one.kind == WRITES and one.node == "store")
+    assert [frame.function for frame in frames] == ["Store.expire", "Store.main"]
+    assert "journal.write" in frames[0].text
