@@ -114,6 +114,8 @@ class RoleTracker:
         self._begun: dict[str, int] = {}
         """For each client, the number of messages before its write in progress."""
         self._writes = deque[_Write](maxlen=AGREEING_WRITES)
+        self._hubs = Counter[str]()
+        """How many acknowledged writes have had each hub, or none."""
         self._writers: set[str] = set()
         self._refusals = Counter[str]()
         self._claimants: dict[str, str] = {}
@@ -185,6 +187,8 @@ class RoleTracker:
         elif status == "ok" and count:
             own = [*islice(reversed(self._messages), min(count, WRITE_MESSAGES))]
             self._note_write(_Write(server, _find_hub(own), now))
+        elif status == "ok":
+            self._hubs[""] += 1
 
     def _learn_who_writes(self, server: str, has_succeeded: bool) -> None:
         if has_succeeded:
@@ -199,6 +203,7 @@ class RoleTracker:
             self.leader = None
 
     def _note_write(self, write: _Write) -> None:
+        self._hubs[write.hub] += 1
         if self._has_relay and not write.hub:  # Two servers that are left alone have no hub.
             return
         self._writes.append(write)
@@ -211,7 +216,9 @@ class RoleTracker:
             return
         # Concurrent writes share their messages, and a cut makes a hub of the server between its ends.
         is_telling = latest[0].seconds < write.seconds and self._is_healthy(write.seconds)
-        if self._has_relay or is_telling:
+        # Among many writes of equal servers, a few in a row have one hub by chance.
+        is_usual = 2 * self._hubs[write.hub] >= self._hubs.total()
+        if self._has_relay or (is_telling and is_usual):
             self._has_relay = True
             self._confirm(Leader(write.hub, RELAYS_WRITES), write.seconds)
 
