@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import replace
 from math import inf
 from typing import NamedTuple, Protocol
@@ -186,6 +186,9 @@ class StoredStep(StoredEvent, Protocol):
     """What a plan needs of an entry of a trace."""
 
     @property
+    def id(self) -> str: ...
+
+    @property
     def name(self) -> EventName: ...
 
     @property
@@ -211,26 +214,6 @@ def read_plan(
 ) -> FaultPlan:
     """Return the plan of a trace. `times` has the end of each step, if the entries do not."""
     recorder = PlanRecorder({*nodes} - {WORKLOAD_CLIENT}, fixed)
-    for _ in _feed(recorder, entries, times):
-        pass
-    return recorder.plan()
-
-
-def find_leaders(entries: Sequence[StoredStep], nodes: Sequence[str]) -> list[LeaderChange]:
-    """Return who has led in the course of a trace."""
-    recorder, leader = PlanRecorder({*nodes} - {WORKLOAD_CLIENT}, ()), None
-    changes = []
-    for position in _feed(recorder, entries, ()):
-        if recorder.tracker.leader != leader:
-            leader = recorder.tracker.leader
-            changes.append(LeaderChange(position, recorder.moment.seconds, leader))
-    return changes
-
-
-def _feed(
-    recorder: PlanRecorder, entries: Sequence[StoredStep], times: Sequence[float]
-) -> Iterator[int]:
-    """Give a recorder the entries of a trace, and yield the position of each after it."""
     for position, entry in enumerate(entries):
         name = entry.name
         if name.kind == Kind.DELIVER:
@@ -238,9 +221,39 @@ def _feed(
         elif name.kind == Kind.TIMER:
             recorder.begin_timer()
         else:
-            external = entry.external()
-            is_input = kind_of_entry(entry) is None and kind_of(external) is not None
-            recorder.begin_injection(replace(external, is_input=True) if is_input else external)
+            recorder.begin_injection(_external_of(entry))
         now = times[position] if times else entry.time
         recorder.end_step(name.node, entry.log, recorder.moment.seconds if now is None else now)
-        yield position
+    return recorder.plan()
+
+
+def find_leaders(entries: Sequence[StoredStep], nodes: Sequence[str]) -> list[LeaderChange]:
+    """Return who has led in the course of a trace."""
+    tracker, leader, now = RoleTracker({*nodes} - {WORKLOAD_CLIENT}), None, 0.0
+    changes = []
+    # A viewer waits for this, and most ids differ only in their number.
+    parsed: dict[str, tuple[EventName, Message | None]] = {}
+    for position, entry in enumerate(entries):
+        stem = entry.id.rpartition("#")[0]
+        if stem not in parsed:
+            name = entry.name
+            is_delivery = name.kind == Kind.DELIVER
+            parsed[stem] = name, Message(name.peer, name.node, name.label) if is_delivery else None
+        name, message = parsed[stem]
+        if message:
+            tracker.note_message(message, now)
+        elif name.kind != Kind.TIMER:
+            tracker.note_external(_external_of(entry), now)
+        now = entry.time or now
+        if entry.log:
+            tracker.note_output(name.node, entry.log, now)
+        if tracker.leader != leader:
+            leader = tracker.leader
+            changes.append(LeaderChange(position, now, leader))
+    return changes
+
+
+def _external_of(entry: StoredStep) -> External:
+    external = entry.external()
+    is_input = kind_of_entry(entry) is None and kind_of(external) is not None
+    return replace(external, is_input=True) if is_input else external

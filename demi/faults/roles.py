@@ -17,7 +17,8 @@ from __future__ import annotations
 import re
 from collections import Counter, deque
 from collections.abc import Collection, Iterable, Sequence
-from itertools import islice
+from itertools import chain, islice
+from operator import attrgetter
 from typing import NamedTuple
 
 from demi.core.events import External
@@ -214,6 +215,9 @@ class RoleTracker:
         # Without a leader, the server that a client calls is the hub of that client's writes.
         if all(one.server == write.hub for one in latest):
             return
+        # During a fault, a leader's own word counts for more than the way that the writes take.
+        if self._is_leader_by_claim() and not self._is_healthy(write.seconds):
+            return
         # Concurrent writes share their messages, and a cut makes a hub of the server between its ends.
         is_telling = latest[0].seconds < write.seconds and self._is_healthy(write.seconds)
         # Among many writes of equal servers, a few in a row have one hub by chance.
@@ -221,6 +225,9 @@ class RoleTracker:
         if self._has_relay or (is_telling and is_usual):
             self._has_relay = True
             self._confirm(Leader(write.hub, RELAYS_WRITES), write.seconds)
+
+    def _is_leader_by_claim(self) -> bool:
+        return self.leader is not None and self.leader.evidence.startswith("logs ")
 
     def _confirm(self, leader: Leader, now: float) -> None:
         """Adopt a leader that the writes have shown, and distrust the claims of other servers."""
@@ -244,7 +251,7 @@ class RoleTracker:
 
 
 def _count_by_node(messages: Iterable[Message]) -> Counter[str]:
-    return Counter(node for message in messages for node in (message.sender, message.receiver))
+    return Counter(chain.from_iterable(map(attrgetter("sender", "receiver"), messages)))
 
 
 def _find_hub(messages: Collection[Message]) -> str:

@@ -232,6 +232,8 @@ class Entry(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
     def time(self) -> float | None:
         """The virtual seconds after this step, if time has passed in it and that was recorded."""
         found = self.extra.get(TIME)
+        if found is None:
+            return None
         return float(found) if isinstance(found, int | float) and 0 <= found < 1e15 else None
 
     @property

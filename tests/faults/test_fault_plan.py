@@ -51,6 +51,20 @@ def test_a_cluster_without_a_leader_gets_none():
     assert leaders([*writes("", 1), *writes("", 5)]) == []
 
 
+def test_a_few_writes_with_one_hub_make_no_leader_among_equals():
+    assert (
+        leaders(
+            [*writes("", 1), *writes("", 11), *writes("", 21), *writes("", 31), *writes("n2", 41)]
+        )
+        == []
+    )
+
+
+def test_the_server_between_the_ends_of_a_cut_does_not_replace_one_that_says_it_leads():
+    healthy = [tick("n1", 0, "became leader at term 2"), *writes("n1", 1)]
+    assert leaders([*healthy, Entry("ext:cut(n1,n2)#1"), *writes("n3", 9)]) == ["n1"]
+
+
 def test_a_claim_that_the_writes_contradict_is_no_longer_believed():
     claim = "[INF] became metadata leader"
     assert leaders([tick("n1", 1, claim), *writes("n2", 2), tick("n3", 9, claim)]) == ["n1", "n2"]

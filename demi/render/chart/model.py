@@ -147,7 +147,8 @@ def _make_chart(trace: Trace) -> Chart | None:
         return None
     times = [0.0]
     for entry in trace.entries:
-        times.append(max(times[-1], entry.time or 0.0))
+        seconds = entry.time
+        times.append(max(times[-1], seconds) if seconds else times[-1])
     if not times[-1]:
         return None
     faults = find_faults(trace, servers)

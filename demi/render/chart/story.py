@@ -154,17 +154,18 @@ def _tell_rare_line(chart: Chart, writes: Sequence[Operation]) -> Iterator[Story
         if entry.log and entry.name.node in chart.servers
         for line in entry.log
     ]
-    counts = Counter(classify_line(line) for _, line in logged)
+    kinds = {line: classify_line(line) for _, line in logged}
+    counts = Counter(kinds[line] for _, line in logged)
     calm_until = min([times[anchor] - NEAR_SECONDS, *(times[one.step] for one in chart.faults)])
-    routine = {classify_line(line) for step, line in logged if times[step] < calm_until}
+    routine = {kinds[line] for step, line in logged if times[step] < calm_until}
     told = {term.first + 1 for term in chart.terms}
     rare = [
         (step, line)
         for step, line in logged
         if abs(times[step] - times[anchor]) <= NEAR_SECONDS
         and not (step in told or entries[step - 1].is_external or entries[step - 1].fail)
-        and classify_line(line) not in routine
-        and counts[classify_line(line)] <= RARE_COUNT
+        and kinds[line] not in routine
+        and counts[kinds[line]] <= RARE_COUNT
     ]
     if rare:
         step, line = min(rare, key=lambda one: abs(one[0] - anchor))
