@@ -21,6 +21,7 @@ from demi.core.locations import (
     DEADLOCKED,
     EXPIRED,
     HANDLED,
+    JVM_SUFFIXES,
     PREEMPTED,
     RAISED,
     READS,
@@ -182,7 +183,7 @@ def find_sites(trace: Trace) -> Cause:
         location
         for location in unfinished
         if all(frame.file != WORKLOAD_FILE for frame in location.frames)
-        and (not story or location.node in violation.detail.nodes)
+        and (location.node in violation.detail.nodes or not (story or _is_in_jars(location)))
     ]
     cycle = [location for location in unfinished if location.kind == DEADLOCKED]
     waits = [_location_site(location) for location in cycle or unfinished if location.kind != CITED]
@@ -200,6 +201,11 @@ def find_sites(trace: Trace) -> Cause:
         pattern = RETRY_AFTER_LOST_RESPONSE
         steps += [_request_site(trace, first + index + 1) for index in retry]
     return Cause(pattern, [*steps, *waits])
+
+
+def _is_in_jars(location: Location) -> bool:
+    """Return whether a thread of a JVM runs none of the project's code, like a broker's many idle ones."""
+    return all(frame.external and frame.file.endswith(JVM_SUFFIXES) for frame in location.frames)
 
 
 def _client_sites(trace: Trace, violation: Violation) -> Iterator[Site]:

@@ -44,6 +44,10 @@ def pack(folder):
 
 def is_same(real, simulated):
     """A call with two paths or with `..` may fail for another reason, if it has several."""
+    if simulated.endswith(
+        "read: Is a directory"
+    ):  # ext4 differs from tmpfs once it has been listed.
+        real = real.replace("Invalid argument", "Is a directory")
     has_several = re.search(r"\] (link|rename): |\.\./", real)
     return real == simulated or bool(has_several and ": ok" not in real + simulated)
 
