@@ -454,6 +454,8 @@ def _add_run_to_block(
         if isinstance(error, TargetError) and not (number and plan.strategy == EPISODES):
             raise
         error.__traceback__ = error.__context__ = error.__cause__ = None  # it holds a whole run
+        if isinstance(error, TargetError):
+            watch = None  # It would evaluate the checks once more, which may be what has raised.
         block.refused.append((number, error))
         block.sizes.append(0)
         block.ends.append(None)

@@ -109,17 +109,16 @@ def test_a_known_bug_does_not_hide_another_with_its_symptom(demi):
     assert first.fingerprint == second.fingerprint
 
 
-def test_an_odd_run_is_counted_with_its_seed(demi):
+@pytest.mark.parametrize("setting", ["odd=start", "odd=shape"])
+def test_an_odd_run_is_counted_with_its_seed(demi, setting):
     edit(demi, "server.py", "< 64", "< 128")
     for seed in range(20):  # An error in the very first run ends the search.
-        done = demi(
-            "fuzz", "odd.py", "--set", "odd=start", "-n", 12, "--seed", seed, "-j", 1, "--json"
-        )
+        done = demi("fuzz", "odd.py", "--set", setting, "-n", 12, "--seed", seed, "-j", 1, "--json")
         if done.code != 2:
             break
     summary, odd = done.last("summary"), done.last("refused")
     assert (done.code, summary["runs"], summary["refused"]) == (5, 12, len(odd["seeds"]))
-    assert demi("fuzz", "odd.py", "--set", "odd=start", "-n", 1, "--seed", odd["seed"]).code == 2
+    assert demi("fuzz", "odd.py", "--set", setting, "-n", 1, "--seed", odd["seed"]).code == 2
 
 
 @pytest.mark.needs("cc")
