@@ -34,9 +34,10 @@ from demi.authoring.nodes import names_of
 from demi.authoring.options import TargetOptions, require_flags
 from demi.authoring.scripts import ClientScript, ReadyMadeServer, Roles
 from demi.authoring.thread_checks import tried_checks
+from demi.authoring.workloads.replicas import REPLICAS_AGREE
 from demi.core.errors import TargetError, nearest, user_frame, user_line
 from demi.core.events import Wait
-from demi.core.invariant import Invariant
+from demi.core.invariant import AVAILABLE, Invariant
 from demi.core.locations import IMAGES, WORKLOAD_CLIENT
 from demi.core.target import (
     CLIENT_SHIFT,
@@ -636,6 +637,7 @@ class _Processes:
         world.replicas = self.replicas
         if (steady := self.steady_clients) is not None:
             world.spares, world.actions = steady.spares, steady.actions or ()
+            world.data_checks = {*steady.data_checks, REPLICAS_AGREE} - {AVAILABLE}
             world.promises_failover = steady.least_fault_seconds > 0
             if re.fullmatch(r"-?\d{1,12}", shift := str(config.get(CLIENT_SHIFT))):
                 world.kernel.by_address[WORKLOAD_CLIENT].start_shift_ns = int(shift)

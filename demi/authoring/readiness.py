@@ -14,10 +14,12 @@ from demi.core.events import Wait
 from demi.core.invariant import Detail, Failure, Memory, View
 from demi.core.locations import WORKLOAD_CLIENT
 from demi.core.phase import STARTING, set_phase
+from demi.faults.points import is_under_way
 
 START_SECONDS = 60.0
 QUOTED_LINES = 2
 LINE_CHARACTERS = 200
+_DISTURBED = "a fault point has hit the start"
 _ERROR = re.compile(r"error|exception|panic|fatal", re.I)
 
 
@@ -45,7 +47,7 @@ class Readiness(PropertyInvariant):
     """Raises TargetError unless a function of the view returns None within so many virtual seconds.
 
     A system that does not start has shown nothing, so that is no violation. The memory is whether the
-    system has been ready.
+    system has been ready, or `_DISTURBED`: after a fault point, a start that fails is a finding.
     """
 
     seconds: float = START_SECONDS
@@ -79,17 +81,22 @@ class Readiness(PropertyInvariant):
             )
 
     def check(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:
-        if memory:
+        if memory is True:
             return True, None
         missing = self.judge.evaluate(view, view)
         if missing is None:
             set_phase("")
             return True, None
+        if is_under_way(view.faults):
+            memory = _DISTURBED
         is_in_time = view.run_facts().now() < self.seconds and not view.quiescent()
         if is_in_time or not self.has_begun(view):
             set_phase(f"{STARTING}; {missing.text}")
-            return False, None
+            return memory, None
         set_phase("")
+        if memory:
+            text = f"the system never becomes ready: {self.describe_missing(view)}"
+            return memory, Detail((), text, "never ready")
         raise NotReadyError(
             f"the system was not ready within {self.seconds:g} virtual seconds:"
             f" {self.describe_missing(view)}",

@@ -103,7 +103,7 @@ class Rechecker(NamedTuple):
 
     def vary_faults(self) -> Replayed:
         """Run variations of a cluster's fault plan."""
-        from demi.engine.cluster_recheck import recheck_cluster
+        from demi.engine.point_recheck import recheck_faults
 
         writer, has_estimated = self.session.writer, False
         heartbeat = _Heartbeat(self.session)
@@ -119,7 +119,7 @@ class Rechecker(NamedTuple):
                     writer.emit(notice("estimate", text, runs=planned, seconds=total))
                 return self.request.is_patient or not 0 < self.seconds <= progress.elapsed
 
-            result = recheck_cluster(self.subject, self.trace, self.request, keep_going)
+            result = recheck_faults(self.subject, self.trace, self.request, keep_going)
         seen = result.violation
         data = {
             **{

@@ -14,6 +14,7 @@ import platform
 import sys
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
+from functools import partial
 from importlib.util import find_spec
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
@@ -313,6 +314,20 @@ class RemoteExploration:
         return lambda: self.partition.begin(make())
 
 
+@dataclass(frozen=True, slots=True)
+class RemotePoints:
+    """A search of fault points, as data."""
+
+    subject: Remote
+
+    def begin(self, folder: Path) -> Callable[[], Callable[[Any], object]]:
+        from demi.fuzzer.points.trial import perform
+
+        own_process()
+        make = self.subject.load(folder)
+        return lambda: partial(perform, make())
+
+
 def hunt_on(
     address: str, loaded: LoadedTarget, subject: Subject, plan: FuzzPlan, keep: int
 ) -> Cluster[RunSpan, Block]:
@@ -324,10 +339,11 @@ def hunt_on(
 
 
 def explore_on(
-    address: str, loaded: LoadedTarget, subject: Subject, partition: Partition
-) -> Cluster[SubtreeTask, Part]:
-    """Return the engine that explores subtrees on a cluster."""
-    sent = RemoteExploration(describe_target(address, loaded, subject), partition)
+    address: str, loaded: LoadedTarget, subject: Subject, partition: Partition | None
+) -> Cluster[Any, Any]:
+    """Return the engine that explores subtrees on a cluster, or without a partition tries fault points."""
+    remote = describe_target(address, loaded, subject)
+    sent = RemotePoints(remote) if partition is None else RemoteExploration(remote, partition)
     return _cluster(address, sent.begin, loaded, subject.config)
 
 

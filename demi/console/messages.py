@@ -436,8 +436,12 @@ def _table_lines(rows: Sequence[Row]) -> list[Line]:
 
 def _advice_lines(violation: Violation) -> list[Line]:
     """Return a violation's advice and the commands that send its requests, unwrapped for pasting."""
-    rows = violation.detail.advice.splitlines()
-    lines = [Line("" if index else "advice", row, wrap=False) for index, row in enumerate(rows)]
+    from demi.faults.points import read_fact
+
+    lines: list[Line] = []
+    for row in violation.detail.advice.splitlines():
+        fact = read_fact(row)
+        lines.append(Line(*fact) if fact else Line("" if lines else "advice", row, wrap=False))
     commands = [text for label, text, _ in violation.detail.rows if label == REQUEST]
     return lines + [Line("" if n else REQUEST, text, wrap=False) for n, text in enumerate(commands)]
 

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import os
 from collections.abc import Sequence
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from demi.console.messages import (
     advisory_without_trace,
     command,
+    command_lines,
     debug_command,
     describe_rate,
     from_notice,
@@ -249,10 +251,11 @@ def keep_and_show(
     settings: Settings,
     trace: Trace,
     found_by: str,
+    evidence: Message | None = None,
 ) -> bool:
     """Save, minimize, store and print a violation that the command `found_by` has found.
 
-    Return whether the violation fails the command.
+    `evidence` follows its report. Return whether the violation fails the command.
     """
     from demi.engine.findings import keep_violation
 
@@ -262,6 +265,10 @@ def keep_and_show(
         )
     fails = finding.violation.severity.fails(settings.strict) and not finding.is_known
     commands = next_commands(loaded, subject, finding)
-    write_finding(session.writer, subject, finding, commands, fails=fails, show_commands=True)
+    write_finding(
+        session.writer, subject, finding, commands, fails=fails, show_commands=not evidence
+    )
+    if evidence is not None:
+        session.writer.emit(replace(evidence, lines=(*evidence.lines, *command_lines(commands))))
     raise_minimizer_error(session, loaded, finding)
     return fails

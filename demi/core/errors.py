@@ -155,6 +155,15 @@ class NotReadyError(TargetError):
         return TargetError.__name__
 
 
+class EndlessStepError(TargetError):
+    """A program never comes to wait, so its step cannot end."""
+
+    @property
+    def kind(self) -> str:
+        """The name that released versions print for this error."""
+        return TargetError.__name__
+
+
 class TargetLoadError(TargetError):
     """A target cannot be loaded. Subclasses tell the reasons apart, but JSON output does not."""
 

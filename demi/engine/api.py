@@ -301,11 +301,11 @@ def replay(
 
 def _vary_faults(subject: Subject, trace: Trace) -> Trace | None:
     """Return a failing variation of a cluster's plan, or else a passing one. Warn if they test nothing."""
-    from demi.engine.cluster_recheck import recheck_cluster
+    from demi.engine.point_recheck import recheck_faults
     from demi.engine.recheck_request import TEST_VARIATIONS, RecheckRequest
 
     request = RecheckRequest(variations=TEST_VARIATIONS)
-    result = recheck_cluster(subject, trace, request, records_pass=True)
+    result = recheck_faults(subject, trace, request, records_pass=True)
     if result.obstacle and result.violation is None:
         warnings.warn(result.obstacle, NothingTested, stacklevel=6)
     return result.run

@@ -29,6 +29,7 @@ from demi.core.invariant import Violation, worst_first
 from demi.core.target import configure_recorded
 from demi.core.world import Step
 from demi.engine.recheck_request import CALIBRATION_FAILURES, UNKNOWN_DISCOVERY_RUNS, RecheckRequest
+from demi.faults.points import find_point
 from demi.fuzzer.clusters.trials import (
     FailingRun,
     SearchRun,
@@ -90,6 +91,8 @@ class Calibration:
 def calibrate(subject: Subject, trace: Trace, keep_going: Callable[[], bool]) -> Trace:
     """Vary the plan of a new finding until some runs fail, and return its trace with the counts."""
     assert trace.violation is not None
+    if find_point(trace.entries):  # Its check varies the call instead; see `point_recheck.py`.
+        return trace
     source, failed = read_failing_run(subject, trace, subject.config), list[int]()
     runs = 0
     while runs < CALIBRATION_RUNS and len(failed) < CALIBRATION_FAILURES and keep_going():

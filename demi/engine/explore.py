@@ -95,6 +95,12 @@ class ExplorationJob:
         return notes
 
 
+def has_fault_points(subject: Subject) -> bool:
+    """Return whether a target is a replicated one, whose servers' system calls are intercepted."""
+    clients = subject.target.profile(subject.config).steady_clients
+    return clients is not None and subject.world.capabilities.how == "processes"
+
+
 def default_input_count(profile: Profile) -> int:
     """Return how many inputs to explore by default: as many as the target's shortest run has."""
     return 0 if profile.prefix else min(max(MIN_INPUTS, profile.items[0]), MAX_INPUTS)

@@ -32,10 +32,11 @@ def repairs(
 def ends(
     later: FaultKind, nodes: Sequence[str], fault: FaultKind, fault_nodes: Sequence[str]
 ) -> bool:
-    """Return whether a fault is over after an event. Apart from its repair, a pause and a slow disk end
-    when their node goes down. After an orderly stop, only the restart shows that.
+    """Return whether a fault is over after an event. Apart from its repair, a pause, a slow disk and a
+    fault point end when their node goes down. After an orderly stop, only the restart shows that.
     """
-    if fault in (kinds.PAUSE, kinds.SLOW_DISK) and (later.stops_node or later is kinds.RESTART):
+    ends_with_node = fault in (kinds.PAUSE, kinds.SLOW_DISK, kinds.DISK_POINT)
+    if ends_with_node and (later.stops_node or later is kinds.RESTART):
         return nodes == fault_nodes
     return repairs(later, nodes, fault, fault_nodes)
 

@@ -10,6 +10,7 @@ from demi.core.world import SECONDS, TURNS
 from demi.faults import kinds
 from demi.faults.arguments import action_of, arguments_of, effect_of, takes_input_in_same_turn
 from demi.faults.kinds import FaultKind
+from demi.faults.points import parse_point
 from demi.faults.recognize import StoredEvent, kind_of_entry
 
 HOLD = "hold"
@@ -29,6 +30,8 @@ def describe(kind: FaultKind, external: External) -> str:
     if kind in kinds.HOLDS and "line" in given:
         held = f"a thread of {node} is held before {given.get('file')}:{given['line']}"
         return f"{held} for {seconds} s" if seconds else held
+    if kind is kinds.DISK_POINT:
+        return parse_point(external).describe(node)
     if kind is kinds.SLOW_DISK and given.get(kinds.AFTER):
         return f"after {given[kinds.AFTER]} more, {kind.sentence.format(node=node)}"
     return kind.sentence.format(node=node, peer=peer, seconds=seconds, action=action_of(external))

@@ -9,6 +9,7 @@ from demi.core.formatting import count, plural
 from demi.core.invariant import CRASH, HANG, Violation
 from demi.core.locations import is_of_transport_library
 from demi.core.log_lines import without_prefix
+from demi.faults.points import read_fact
 from demi.render.chart.faults import count_in_words, find_faults, list_inputs
 from demi.render.chart.model import Chart, list_servers
 from demi.render.client_story import describe_exit
@@ -117,4 +118,6 @@ def list_needs_and_lead(chart: Chart, deciding: DecidingStep | None) -> list[tup
     lines = [("needs", describe_needs(chart.trace))]
     if deciding is not None and (lead := describe_lead(chart, deciding)):
         lines.append((deciding.label, lead))
+    if (violation := chart.trace.violation) is not None:
+        lines += filter(None, map(read_fact, violation.detail.advice.splitlines()))
     return lines

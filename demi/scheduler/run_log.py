@@ -22,6 +22,7 @@ from demi.core.world import (
 )
 from demi.faults import kinds
 from demi.faults.in_force import faults_after
+from demi.faults.points import faults_after_remarks, has_remark
 from demi.faults.recognize import is_disturbance
 
 
@@ -79,6 +80,9 @@ class RunLog:
             faults, last_fault_step = faults_after(faults, external, self.now()), self.steps
         elif not step.log:
             return
+        if step.remarks and has_remark(step.remarks):
+            node, last_fault_step = self._world.names[event[1]], self.steps
+            faults = faults_after_remarks(faults, node, step.remarks, self.now())
         lines = () if step.boot_logs else step.log
         self.entry = LogEntry(entry, event[1], lines, faults, last_fault_step, step.remarks)
         if step.boot_logs:

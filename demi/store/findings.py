@@ -39,6 +39,7 @@ from demi.core.run_code import FindingCode
 from demi.core.target import EPISODES
 from demi.faults import kinds
 from demi.faults.kinds import Role
+from demi.faults.points import find_point
 from demi.faults.recognize import kind_of_entry
 from demi.store.database import SEEDS_MAX, Purpose, Store
 from demi.store.finding_code import load_code, save_code
@@ -220,6 +221,8 @@ def _matching_row(
     """
     alike: sqlite3.Row | None = None
     rows = _rows_of_symptom(change, key[0], key[1], program, choosing)
+    if point := _point_of(trace):  # The events are the same, whichever call was hit.
+        return next((row for row in rows if _point_of(_stored_trace(store, row)) == point), None)
     if code is not None:
         stored = {row["id"]: load_code(store.folder / TRACES, row["id"]) for row in rows}
         same = [
@@ -243,6 +246,15 @@ def _matching_row(
         if alike is None and (is_vague or (known is not None and _is_same_bug(known, trace))):
             alike = row
     return alike
+
+
+def _point_of(trace: Trace | None) -> tuple[object, ...]:
+    """Return what tells the fault point of a trace from others, or () if it has none."""
+    point = None if trace is None else find_point(trace.entries)
+    if point is None:
+        return ()
+    neighbours = (call.partition(" ")[0] for call in (*point.before, *point.after))
+    return point.call, point.nth, point.effect, point.phase, *neighbours
 
 
 def _identity_class(identity: Identity) -> str:
@@ -469,8 +481,8 @@ def record(
     key = target, violation.fingerprint, classes
     name = digest(minimized)
     program = _program_of_search(store, campaign, target, choosing)
-    if code is not None:  # Two bugs may have the same events.
-        classes = name
+    if code is not None or _point_of(minimized):  # Two bugs may have the same events.
+        classes = classes + name if code is None else name
     with store.change() as change:
         provisional = _withdraw(change, entered)
         if has_identity:

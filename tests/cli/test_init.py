@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import importlib.util
 import platform
+import subprocess
 import sys
 from pathlib import Path
 
@@ -101,3 +102,27 @@ def test_the_cluster_runs_where_processes_cannot_be_intercepted(demi: Demi, tmp_
     monkeypatch.setattr(platform, "machine", lambda: "riscv64")
     hunt = fuzz(str(tmp_path / "boxed.py"), settings={"resend": True}, seed=2, runs=1, workers=1)
     assert not hunt.violations and hunt.activity.injected["restart"]
+
+
+@pytest.mark.slow
+@pytest.mark.needs("ptrace")
+@pytest.mark.parametrize(
+    "kind",
+    [
+        "engine",
+        pytest.param("engine-go", marks=pytest.mark.needs("go")),
+        pytest.param("engine-rust", marks=pytest.mark.needs("rust")),
+    ],
+)
+def test_each_engine_loses_data_at_a_fault_point_until_it_is_repaired(
+    demi: Demi, kind: str
+) -> None:
+    *builds, broken, repaired, _ = demi.here("init", kind, "--json").last("summary")["next"]
+    for build in builds:
+        subprocess.run(build.split(), cwd=demi.folder, check=True)
+    options = "--max-executions", 3, "--no-minimize", "--json"
+    found = demi(*broken.split()[1:], *options)
+    assert found.code == 1, found.text
+    assert "addvalue" in found.last("violation")["advice"].lower().replace("_", "")
+    clean = demi(*repaired.split()[1:], *options)
+    assert clean.code == 0, clean.text

@@ -25,6 +25,7 @@ from demi.authoring.workloads.replicas import ReplicaStates
 from demi.core.invariant import Detail, View
 from demi.core.locations import WORKLOAD_CLIENT
 from demi.core.membership import Standing, parse_standing
+from demi.faults.points import DAMAGED_VALUE, OVER, has_remark
 
 _LINE = re.compile(r"(\S+) (\w+)\((.*?)\) (begins|ok|fails|unknown|malformed)(?:: (.*))?")
 _NOT_THE_LEADER = re.compile(
@@ -113,6 +114,7 @@ class Ledger:
         """The calls that have begun since the last fault, and have failed in a row."""
         self.replicas = ReplicaStates()
         self._call_times: list[float] = []
+        self._is_after_point = False
         self._was_well = True
         """Whether every server served when the last fault began."""
 
@@ -130,6 +132,12 @@ class Ledger:
         self._failing.clear()
         self.replicas.note_fault()
         self._call_times.clear()
+
+    def note_point(self, *, is_over: bool) -> None:
+        """Note that a fault point has been set, has been reached or is over."""
+        self._is_after_point = is_over
+        if self.last_fault or not self.find_unready():  # The start must still show the followers.
+            self.note_fault()
 
     def add_line(self, line: str) -> None:
         server, _, verb = line.partition(" ")
@@ -191,7 +199,11 @@ class Ledger:
         else:
             call.reason = detail
             self._note_failure(call)
-        if status == MALFORMED:
+        if status == MALFORMED and self._is_after_point and call.began > self.last_fault:
+            # The operation has worked throughout the survey, so it is the data that is wrong.
+            text = f"{call} returns damaged data: {detail}"
+            self.anomaly = self.anomaly or Detail((server,), text, DAMAGED_VALUE)
+        elif status == MALFORMED:
             self.malformed = self.malformed or call
         elif name != "setup":
             self.anomaly = self.anomaly or self.end(call)
@@ -362,7 +374,10 @@ class LedgerReader(Generic[Kind]):
         ledger = self._ledger
         for node, lines, is_fault in news:
             if is_fault:
-                ledger.note_fault()
+                if has_remark(lines):
+                    ledger.note_point(is_over=has_remark(lines, OVER))
+                else:
+                    ledger.note_fault()
                 self.revision += 1
             for line in lines if node >= 0 and view.names[node] == WORKLOAD_CLIENT else ():
                 ledger.add_line(line)

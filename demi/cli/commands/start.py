@@ -9,11 +9,12 @@ from __future__ import annotations
 import importlib.util
 import json
 import re
+import shlex
 import sys
 from importlib.machinery import PathFinder
 from importlib.resources import files
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, NamedTuple
 
 import typer
 
@@ -39,12 +40,26 @@ NEEDS = {
 SKELETONS = files("demi.cli") / "skeletons"
 
 
+class _Language(NamedTuple):
+    suffix: str = ".py"
+    compiler: str = ""
+
+
+ENGINES = {
+    "engine": _Language(),
+    "engine-go": _Language(".go", "go build"),
+    "engine-rust": _Language(".rs", "rustc -g"),
+}
+"""The servers around an embedded storage engine. They share one target, which is for `demi explore`."""
+
+
 def init(
     context: typer.Context,
     kind: Annotated[
         str,
         typer.Argument(
             help="The kind of system: actor, fastapi, asyncio, threads, process, cluster or openflow."
+            " For an embedded storage engine: engine, engine-go or engine-rust."
             " With compose, a workload for the Compose file in this folder.",
             metavar="[KIND]",
         ),
@@ -83,13 +98,13 @@ def init(
         )
     if kind.endswith(".py") and not file:
         kind, file = "actor", kind
-    if kind not in KINDS:
+    if kind not in (*KINDS, *ENGINES):
         raise UsageError(
             f"there is no template {kind!r}",
             where="demi init",
-            remedy=nearest(kind, [*KINDS, "compose"]),
+            remedy=nearest(kind, [*KINDS, *ENGINES, "compose"]),
         )
-    path = _check_file_name(file or f"my_{kind}.py")
+    path = _check_file_name(file or f"my_{kind.partition('-')[0]}.py")
     texts = _fill_templates(kind, path)
     _write_new_files(texts)
     for written in texts:
@@ -105,9 +120,11 @@ def init(
         text = f"pip install {needs}"
         session.writer.emit(Message("note", {"needs": needs}, (Line("needs", text, "warn"),)))
     target = str(path)
+    search, fix = ("explore", "atomic") if kind in ENGINES else ("fuzz", KINDS[kind])
     commands = [
-        command("fuzz", target),
-        command("fuzz", target, "--set", f"{KINDS[kind]}=true"),
+        *filter(None, [_build_command(kind, path)]),
+        command(search, target),
+        command(search, target, "--set", f"{fix}=true"),
         command("targets", target),
     ]
     session.writer.emit(
@@ -212,15 +229,28 @@ def _shadowed_module(path: Path) -> str:
     return f"the installed module {path.stem!r}"
 
 
+def _program_beside(kind: str, path: Path) -> Path:
+    return path.with_name(f"{path.stem}_program{ENGINES.get(kind, _Language()).suffix}")
+
+
+def _build_command(kind: str, path: Path) -> str:
+    """Return the command that compiles the program of a target, or "" if it needs none."""
+    program, compiler = _program_beside(kind, path), ENGINES.get(kind, _Language()).compiler
+    return compiler and f"{compiler} -o {shlex.join([str(program.with_suffix('')), str(program)])}"
+
+
 def _fill_templates(kind: str, path: Path) -> dict[Path, str]:
     """Fill in the templates of a kind, and return their texts by path."""
-    program = path.with_name(f"{path.stem}_program.py")
-    texts = {path: SKELETONS / f"{kind}.txt", program: SKELETONS / f"{kind}_program.txt"}
+    program, build = _program_beside(kind, path), _build_command(kind, path)
+    target = "engine" if kind in ENGINES else kind
+    texts = {path: SKELETONS / f"{target}.txt", program: SKELETONS / f"{kind}_program.txt"}
     filled = {
         "{{name}}": path.stem,
         "{{file}}": str(path),
         "{{program}}": program.name,
         "{{module}}": program.stem,
+        "{{run}}": f"./{program.stem}" if build else f"python3 {program.name}",
+        "{{build}}": build and f" Build it first:\n\n    {build}",
     }
     results = {}
     for where, text in texts.items():

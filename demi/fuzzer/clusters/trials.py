@@ -198,7 +198,7 @@ def run_scenario(subject: Subject, scenario: Scenario, seed: int) -> TrialResult
     flaw = strategy.failure or (
         "" if strategy.executor.has_recovered() else "the cluster did not recover"
     )
-    flaw = flaw or _find_failed_call(session, _list_actions(strategy.executor.recorder.plan()))
+    flaw = flaw or find_failed_call(session, _list_actions(strategy.executor.recorder.plan()))
     return TrialResult(None, flaw, steps=outcome.steps)
 
 
@@ -282,10 +282,10 @@ def _find_flaw(source: FailingRun, session: Session, strategy: FixedOrders) -> s
         return f"{_name_of(event)} was meant for the leader, but none was recognized"
     for name, reason in session.stopped_checks():
         return f"the check {name} gave up: {reason}"
-    return _find_failed_call(session, {*source.successes, *_list_actions(source.plan)} - {"setup"})
+    return find_failed_call(session, {*source.successes, *_list_actions(source.plan)} - {"setup"})
 
 
-def _find_failed_call(session: Session, needed: Iterable[str]) -> str:
+def find_failed_call(session: Session, needed: Iterable[str]) -> str:
     """Name one of some operations and actions that has never succeeded in a run, or return ""."""
     lines: Sequence[str] = ()
     if WORKLOAD_CLIENT in session.world.names:

@@ -97,8 +97,8 @@ class ProcessInspection(ProcessLifecycle):
         self._senders.clear()
         self._code_watcher = None
         for host in self.kernel.hosts:
-            host.on_send = host.on_refusal = host.on_call = host.on_breakpoint = None
-            host.on_signal = None
+            host.on_send = host.on_refusal = host.on_breakpoint = host.on_signal = None
+            host.on_call = host.lasting_on_call
 
     def watch_code(self, query: LineQuery) -> CodeWatcher:
         """Watch which lines the servers run; see `SupportsCodeWatch`."""

@@ -325,6 +325,10 @@ class ProcessWorld(ProcessInspection):
             if host.machine is not None:
                 host.machine.packet = ENDLESS if self.net.whole else PACKET
 
+    def has_delivered(self) -> bool:
+        """Return whether any message has arrived in this run."""
+        return bool(self._arrived)
+
     def has_drawn(self) -> bool:
         """Return whether the start of the programs may have depended on more of the seed than its parity
         and its block of `SEEDS_ALIKE` seeds.

@@ -13,6 +13,7 @@ from demi.core.locations import WORKLOAD_CLIENT
 from demi.core.world import Step, World, due_of, now_of
 from demi.faults.plan import After, AtEvent
 from demi.faults.plan_recorder import PlanRecorder, awaits_repair, classify_line, classify_message
+from demi.faults.points import is_under_way
 from demi.faults.recognize import is_repair
 from demi.faults.roles import Message
 from demi.scheduler.plans.orders import (
@@ -89,8 +90,10 @@ class PlanExecutor:
         return self.recorder.moment.seconds
 
     def is_well(self) -> bool:
-        """Return whether the target's obligations are met."""
-        memory = self.session.memory
+        """Return whether the target's obligations are met, and no fault point still awaits its restart."""
+        memory, faults = self.session.memory, self.session.log.entry.faults
+        if faults and is_under_way(faults):
+            return False
         return all(memory[position] is None for position in self.obligations)
 
     def awaits_repair(self) -> bool:

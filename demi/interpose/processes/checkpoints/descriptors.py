@@ -122,6 +122,12 @@ def restore_open_files(thread: Injector, files: Iterable[OpenFile]) -> None:
             if file.is_shared and not file.flags & os.O_APPEND:
                 raise CheckpointError(f"the replaced file {file.path}, whose position is shared")
             _reopen(thread, file, file.path)
+        elif (
+            file.is_in_run
+            and not file.is_shared
+            and os.readlink(f"/proc/{pid}/fd/{file.number}") == f"{file.path} (deleted)"
+        ):  # The name was made anew from a hard link.
+            _reopen(thread, file, file.path)
         elif file.locks or (file.is_in_run and not file.is_shared):
             _reopen_if_allowed(thread, file)
         if not file.flags & O_PATH:

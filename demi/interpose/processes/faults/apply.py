@@ -15,10 +15,12 @@ from demi.core.errors import TargetError, nearest
 from demi.core.events import External
 from demi.faults import arguments, kinds
 from demi.faults.kinds import FaultKind
+from demi.faults.points import SET, parse_point
 from demi.faults.recognize import is_interrupt
 from demi.interpose.canonical import canonical
 from demi.interpose.processes.faults.accepting import pass_over, workers_of
 from demi.interpose.processes.faults.client_faults import ClientFaults
+from demi.interpose.processes.faults.disk_points import DiskPoint
 from demi.interpose.processes.faults.services import ServiceManager
 from demi.interpose.processes.holds.model import Hold, parse_hold
 from demi.interpose.processes.kernel.node import Delay, ProcessNode, Stall
@@ -32,6 +34,8 @@ class FaultyWorld(Protocol):
     client_faults: ClientFaults
     services: ServiceManager
     actions: Collection[str]
+
+    def boot(self, node: int) -> None: ...
 
     def stop(self, node: int, off: bool = False) -> None: ...
 
@@ -94,6 +98,15 @@ def _speed_disk_up(world: FaultyWorld, host: ProcessNode, fault: External) -> No
     world.wakes_at(host.index, host.earliest())
 
 
+def _set_point(world: FaultyWorld, host: ProcessNode, fault: External) -> None:
+    point = parse_point(fault)
+    host.point = DiskPoint(host, world.services, point)
+    world.report(SET)
+    if point.starts_anew:
+        world.erase_disk(host)
+        world.boot(host.index)
+
+
 def _damage_file(world: FaultyWorld, host: ProcessNode, fault: External) -> None:
     world.damage_disk(host, *arguments.damage_of(fault))
 
@@ -147,6 +160,7 @@ FUNCTIONS: dict[FaultKind, Callable[[FaultyWorld, ProcessNode, External], None]]
     kinds.DISK_WORKS: partial(_fail_writes, error=0),
     kinds.SLOW_DISK: _slow_disk_down,
     kinds.FAST_DISK: _speed_disk_up,
+    kinds.DISK_POINT: _set_point,
     kinds.ERASE_DISK: _erase_disk,
     kinds.EMPTY_DISK: _replace_disk,
     kinds.TERMINATE: _terminate,
@@ -171,6 +185,8 @@ def check_fault(world: FaultyWorld, kind: FaultKind, fault: External) -> None:
         arguments.check_interrupt(fault)
     elif kind is kinds.DAMAGE_FILE:
         arguments.damage_of(fault)
+    elif kind is kinds.DISK_POINT:
+        parse_point(fault)
     elif kind is kinds.SLOW_DISK:
         arguments.quick_syncs_of(fault)
     elif kind is kinds.TERMINATE:

@@ -105,7 +105,7 @@ class ServiceManager:
 
     def _kill(self, host: ProcessNode, when: str) -> None:
         self._world.report(f"{host.name} still runs {when}, and is killed")
-        _kill_processes(host)
+        kill_processes(host)
 
     # ---- actions and members
 
@@ -127,10 +127,14 @@ class ServiceManager:
 
     def excuse_exit(self, host: ProcessNode) -> None:
         """Leave the machine of a server that is no full member up, after its program has ended."""
-        _kill_processes(host)
+        kill_processes(host)
         host.main, host.ended = None, ""
         if self.standing_of(host).is_restarted:
             self._start_after(host, RESTART_SECONDS)
+
+    def start_unless_spare(self, host: ProcessNode) -> None:
+        if self.standing_of(host) is not Standing.SPARE:
+            self._start(host)
 
     def _start_after(self, host: ProcessNode, seconds: float) -> None:
         self._schedule(host, Delay(host.time.now + int(seconds * 1e9), partial(self._start, host)))
@@ -157,7 +161,7 @@ def _behind_wrappers(host: ProcessNode, process: Process, number: int) -> Iterat
         yield process
 
 
-def _kill_processes(host: ProcessNode) -> None:
+def kill_processes(host: ProcessNode) -> None:
     for process in [*host.processes]:
         if process.ended is None:
             end(host, process, signal.SIGKILL)

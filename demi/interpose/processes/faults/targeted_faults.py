@@ -10,6 +10,7 @@ from typing import Any
 
 from demi.core.events import Event, External
 from demi.faults import kinds
+from demi.faults.points import parse_point
 from demi.faults.recognize import is_interrupt, kind_of
 from demi.interpose.network.connection_faults import ConnectionFaults
 from demi.interpose.network.ports import Ports
@@ -32,6 +33,8 @@ class AimedFaults(ConnectionFaults):
         stays disabled until that interrupt has taken effect.
         """
         external = self._all[event[2]]
+        if kind_of(external) is kinds.DISK_POINT:  # On a node that is down, it awaits the restart.
+            return not (parse_point(external).starts_anew and self._world.has_delivered())
         # A pause would hold up the end of the grace period.
         is_stopping = self._world.services.is_stopping(event[1])
         if is_stopping and kind_of(external) in (kinds.PAUSE, kinds.TERMINATE):

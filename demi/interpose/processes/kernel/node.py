@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from typing import Any, Protocol
 
 from demi.confinement.shadow import Shadow
-from demi.core.errors import TargetError
+from demi.core.errors import EndlessStepError, TargetError
 from demi.interpose.network.host import NodeHost, Waitable
 from demi.interpose.processes.assertions import AssertionLog
 from demi.interpose.processes.kernel.clock import ProcessClock, write_clocks
@@ -173,6 +173,8 @@ class ProcessNode(NodeHost):
     """Called with a thread and its connection, if any, after each send, while it is still in that call."""
     on_call: Callable[[Thread], None] | None = None
     """Called before and after every system call, even one that demi does not intercept."""
+    lasting_on_call: Callable[[Thread], None] | None = None
+    """The `on_call` with which each run begins, so that it sees the start of the programs."""
     on_signal: Callable[[Thread, int], None] | None = None
     """Is called before a thread gets a signal."""
     on_breakpoint: Callable[[Thread], bool] | None = None
@@ -181,6 +183,8 @@ class ProcessNode(NodeHost):
     """Is told the thread and the other node of each connection that fails at once or is given up."""
     on_kill: Callable[[Process], None] | None = None
     """Called with each process just before it is removed."""
+    point: Any = None
+    """Its `DiskPoint`, if this run has set one."""
     is_cancelled = False
     """Whether its step must end with `StepCancelled`. Another thread sets this and sends SIGSTOP."""
     saves_syncs = True
@@ -387,8 +391,10 @@ class ProcessNode(NodeHost):
 
     def watches_places(self) -> bool:
         """Return whether threads must stop at every system call, because preemption points are being
-        recorded or a stall or breakpoint is pending.
+        recorded or a stall, breakpoint or fault point is pending.
         """
+        if self.point is not None and self.point.watches_calls:
+            return True
         return (
             self.visits is not None or self.stall is not None or bool(self.breakpoints.visits_left)
         )
@@ -567,7 +573,7 @@ class ProcessNode(NodeHost):
         """Count written bytes; raise TargetError if a program keeps writing without end in one step."""
         self.written += size
         if self.written > FLOOD:
-            raise TargetError(
+            raise EndlessStepError(
                 f"a program of {self.name} wrote more than {FLOOD >> 20} MB in one step without"
                 " stopping",
                 where=self.last,

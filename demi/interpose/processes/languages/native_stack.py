@@ -67,8 +67,9 @@ class _FrameTable:
         self._functions = [(base + entry, base + record - start) for entry, record in pairs]
         layout = DWARFStructs(little_endian=True, dwarf_format=32, address_size=8)
         self._reader: Any = CallFrameInfo(BytesIO(data), len(data), start, layout, True)
+        self.find_rules = lru_cache(4096)(self._decode_rules)
 
-    def find_rules(self, address: int) -> tuple[int, Any] | None:
+    def _decode_rules(self, address: int) -> tuple[int, Any] | None:
         """Return the entry of the function at an address, and how its caller's registers are found."""
         index = bisect_right(self._functions, address, key=lambda function: function[0])
         if not index:

@@ -6,7 +6,7 @@ import re
 import signal
 
 from demi.core.error_lines import without_colours
-from demi.core.errors import TargetError
+from demi.core.errors import EndlessStepError, TargetError
 from demi.core.events import (
     Kind,
 )
@@ -25,6 +25,8 @@ from demi.interpose.processes.output.unsupported import UnsupportedFeatureError
 
 _SUCCESS, FATAL_LINE = "code 0", "a fatal line"  # values of `ProcessNode.ended`
 
+_LOOP_LINES = 20  # that are kept of the output of an endless loop
+
 _PANIC = re.compile(
     r"^(panic|fatal error): | panicked at |\bAssertionError\b|\b[Aa]ssertion\b.* failed|\bPANIC: "
 )
@@ -39,12 +41,19 @@ class NodeExits(NodeCommands):
         return next(iter(self._servers[node].words), "").rpartition("/")[2]
 
     def _accept_exit(self, host: ProcessNode) -> bool:
-        """Handle the end of a program that was asked to stop or is no full member, or else return False."""
+        """Handle the end of a program that was asked to stop, is no full member or has met a fault
+        point, or else return False.
+        """
         output, is_member = (
             self.outputs[host.index],
             self.services.standing_of(host) is Standing.MEMBER,
         )
-        if is_member and (output.fatal or not self.services.has_shut_down(host)):
+        is_at_point = host.point is not None and host.point.excuses_exit
+        if (
+            is_member
+            and not is_at_point
+            and (output.fatal or not self.services.has_shut_down(host))
+        ):
             return False
         self._log.append(f"the program of {host.name} ended: {format_exit(host.ended)}")
         if self.services.is_stopping(host.index):
@@ -52,9 +61,19 @@ class NodeExits(NodeCommands):
             self._outside.refresh()
         else:
             output.fatal = False
+            if is_at_point:
+                host.point.restart_soon()
             self.services.excuse_exit(host)
             self.net.flush()
         return True
+
+    def _end_loop(self, host: ProcessNode, error: EndlessStepError) -> None:
+        """Make a failure of a step that never ends after a fault point. Without it, the server has worked."""
+        program = self._program_of(host.index)
+        self._log[_LOOP_LINES:] = host.stall_notes
+        self.current.failure = Failure(host.name, "an endless loop", program, error.what, program)
+        self.stop(host.index)
+        self._outside.refresh()
 
     def _quote_exit(self, host: ProcessNode) -> str:
         """Return the output that says why a node's program has ended."""

@@ -118,6 +118,8 @@ class ProcessState(ConnectedWorld):
     """The inputs that are no operations of a client's history."""
     replicas: Collection[str] = ()
     """The servers of a ready-made workload, which have private files without asking for them."""
+    data_checks: Collection[str] = ()
+    """The invariants that show lost or wrong data."""
     promises_failover = False
     """Whether they have a deadline even while a fault is in force."""
     held_nodes: Collection[str] = ()
@@ -223,6 +225,9 @@ class ProcessState(ConnectedWorld):
 
     def qualify(self, violation: Violation) -> Violation:
         violation = super().qualify(violation)
+        for host in self.kernel.hosts:
+            if host.point is not None and host.point.is_reached:
+                violation = host.point.qualify(violation, self.data_checks)
         if self._redactor:
             texts = {name: getattr(violation.detail, name) for name in ("text", "rows", "advice")}
             redacted = {name: self._redactor.data(text) for name, text in texts.items()}

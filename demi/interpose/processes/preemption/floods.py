@@ -7,7 +7,7 @@ import time
 from math import inf
 from pathlib import Path
 
-from demi.core.errors import TargetError
+from demi.core.errors import EndlessStepError, TargetError
 from demi.core.real_time import MORE_TIME, SLOWDOWN
 from demi.interpose.processes.kernel.node import ProcessNode
 from demi.interpose.processes.kernel.process import Thread
@@ -70,6 +70,6 @@ class FloodLimit:
 
 
 def _refuse(thread: Thread, what: str, remedy: str = _MUST_WAIT) -> TargetError:
-    return TargetError(
+    return EndlessStepError(
         f"a program of {what} without stopping", where=stack_of(thread), remedy=remedy
     )

@@ -107,6 +107,12 @@ def _read_requests(process: Process, address: int, count: int) -> Iterator[tuple
         yield place, _Request._make(_REQUEST.unpack(process.read(place, _REQUEST.size)))
 
 
+def find_written_file(process: Process, address: int, count: int) -> int | None:
+    """Return the descriptor of the first write among the requests of an `io_submit`."""
+    requests = _read_requests(process, address, count)
+    return next((one.fd for _, one in requests if one.operation in _WRITES), None)
+
+
 def _syncs(request: _Request) -> bool:
     is_synced_write = request.operation in _WRITES and request.write_flags & (RWF_DSYNC | RWF_SYNC)
     return request.operation in _SYNCS or bool(is_synced_write)

@@ -15,7 +15,7 @@ import struct
 from contextlib import suppress
 from time import sleep
 
-from demi.core.errors import TargetError
+from demi.core.errors import EndlessStepError, TargetError
 from demi.core.locations import WORKLOAD_CLIENT
 from demi.core.real_time import MORE_TIME
 from demi.interpose.processes.coverage.reach import meter
@@ -338,7 +338,7 @@ def _handle_spinning(node: ProcessNode, thread: Thread) -> int | None:
             break
         if (status := thread.tracee.go_on()) >> 8 != signal.SIGXCPU:
             return status
-    raise TargetError(
+    raise EndlessStepError(
         f"a program of {node.name} used {BUSY_SECONDS + seconds} s of CPU time without making a system "
         "call that demi intercepts, and never became idle",
         where=stack_of(thread),

@@ -1,0 +1,144 @@
+"""Decide whether a finding that needs a fault point is gone.
+
+A fix adds, removes and reorders calls, so the recorded point alone shows little. A new survey finds today's
+calls, and all that are near the recorded one or its neighbours get its effect.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import suppress
+from dataclasses import dataclass, replace
+
+from demi.core.errors import DemiError
+from demi.core.formatting import plural
+from demi.core.invariant import worst_first
+from demi.engine.cluster_recheck import Calibration, ClusterRecheck, Progress, recheck_cluster
+from demi.engine.points import PointSearch, Pool, start_workers
+from demi.engine.recheck_request import RecheckRequest
+from demi.faults.points import KILL, AtDiskCall, find_point
+from demi.fuzzer.points.causes import Cause, is_same_error
+from demi.fuzzer.points.selection import PointTrial
+from demi.fuzzer.points.trial import read_error, record_trial
+from demi.interpose.processes.syscalls.disk_calls import pattern_of
+from demi.scheduler.execute import Subject
+from demi.trace.model import Trace
+
+
+@dataclass
+class PointRecheck(ClusterRecheck):
+    """`absent_call` is the recorded call, if the program no longer makes it in that phase."""
+
+    absent_call: str = ""
+
+    def describe(self) -> str:
+        if self.violation is not None or self.obstacle:
+            return super().describe()
+        text = f"it did not occur in {plural(self.passes, 'trial')} around its fault point"
+        return f"{text}, but the time ran out before all were made" if self.has_timed_out else text
+
+    def list_remarks(self) -> list[str]:
+        absent = [f"the call `{self.absent_call}` no longer comes"] if self.absent_call else []
+        return [*absent, *super().list_remarks()]
+
+
+def recheck_faults(
+    recorded: Subject,
+    trace: Trace,
+    request: RecheckRequest,
+    progress: Progress = lambda runs, planned: True,
+    *,
+    records_pass: bool = False,
+) -> ClusterRecheck:
+    """Check the trace of a cluster around its fault point or, if it has none, by `recheck_cluster`."""
+    if (point := find_point(trace.entries)) is None:
+        return recheck_cluster(recorded, trace, request, progress, records_pass=records_pass)
+    search = PointSearch(trace.header.seed)
+    result = PointRecheck(Calibration(), is_sample=request.variations > 0)
+    with Subject(
+        replace(recorded.target, machine=0, shared_start=None), recorded.config
+    ) as subject:
+        with start_workers(subject, max(1, request.workers)) as pool:
+            for _ in _search_around(search, pool, point, result):
+                if any(_is_recorded_cause(trace, cause) for cause in search.causes):
+                    break
+                if not progress(len(search.results), len(search.trials)):
+                    result.has_timed_out = True
+                    break
+        failing = _weigh(search, trace, result)
+        with suppress(DemiError):  # The verdict stands without the trace.
+            if failing is not None:
+                result.run = record_trial(subject, failing.task)
+            elif records_pass and result.is_complete:
+                result.run = record_trial(subject, search.task_of(search.trials[0]))
+    return result
+
+
+def _list_calls(point: AtDiskCall) -> set[str]:
+    return {point.call, *map(pattern_of, (*point.before, *point.after))}
+
+
+def _search_around(
+    search: PointSearch, pool: Pool, point: AtDiskCall, result: PointRecheck
+) -> Iterator[None]:
+    try:
+        yield from search.make_survey(pool)
+    except DemiError as error:
+        result.obstacle = error.what
+        return
+    survey, calls = search.survey, _list_calls(point)
+    assert survey is not None
+    if point.phase in survey.left_out or point.phase not in survey.phases:
+        reason = survey.left_out.get(point.phase, "the target no longer gets there")
+        result.obstacle = f"the finding needs {point.phase}, but {reason}"
+        return
+
+    def has_effect(trial: PointTrial) -> bool:
+        return trial.is_kill == (point.effect == KILL)
+
+    def is_near(trial: PointTrial) -> bool:
+        is_alike = has_effect(trial) and trial.point.phase == point.phase
+        return is_alike and not calls.isdisjoint(_list_calls(trial.point))
+
+    if any((one.phase, one.call.pattern) == (point.phase, point.call) for one in survey.visits):
+        search.select(is_near)
+    else:  # Its work may have moved anywhere.
+        result.absent_call = point.call
+        search.select(has_effect)
+    if not search.trials:
+        result.obstacle = "no server that may crash writes a file any more"
+    search.trials.sort(key=lambda trial: (not is_near(trial), trial.point.call != point.call))
+    yield from search.make_trials(pool)
+
+
+def _is_milder(trace: Trace, cause: Cause) -> bool:
+    recorded = trace.violation
+    return recorded is not None and worst_first(cause.violation) > worst_first(recorded)
+
+
+def _is_recorded_cause(trace: Trace, cause: Cause) -> bool:
+    if (recorded := trace.violation) is None:
+        return True
+    if cause.violation.fingerprint != recorded.fingerprint or _is_milder(trace, cause):
+        return False
+    return is_same_error(cause.result.error, read_error(recorded, trace.entries[-1].log))
+
+
+def _weigh(search: PointSearch, trace: Trace, result: PointRecheck) -> Cause | None:
+    """Enter the evidence of a search in the result, and return the failure that decides it, if any."""
+    result.runs, result.planned = len(search.results), len(search.trials)
+    result.passes = len([one for one in search.results if not (one.violation or one.flaw)])
+    for flaw, count in search.count_flaws().most_common(1):
+        result.obstacle = f"{count} of {result.runs} trials do not count: {flaw}"
+    for cause in sorted(search.causes, key=lambda one: not _is_recorded_cause(trace, one)):
+        violation, is_same = cause.violation, _is_recorded_cause(trace, cause)
+        if is_same or (cause.trials and not _is_milder(trace, cause)):
+            result.violation, result.is_still = violation, is_same
+            result.where = (
+                f"a run in which {cause.task.trial}"
+                if cause.needs_point
+                else "a run without a point"
+            )
+            return cause
+        result.unrelated[f"{violation.fingerprint} ({violation.severity.value})"] += 1
+    return None

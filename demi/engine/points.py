@@ -1,0 +1,171 @@
+"""Make the survey and the trials of a target's fault points in workers, and save what is left of them.
+
+Results are taken in the order of the trials, so the findings are the same for any number of workers.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections import Counter
+from collections.abc import Callable, Iterator, Mapping
+from functools import partial
+from pathlib import Path
+
+import msgspec
+
+from demi.core.atomic_write import write
+from demi.core.errors import DivergenceError, TargetError, UsageError
+from demi.core.real_time import SLOWDOWN
+from demi.fuzzer.points.causes import Cause
+from demi.fuzzer.points.selection import PointTrial, list_trials
+from demi.fuzzer.points.survey import Survey
+from demi.fuzzer.points.trial import PointResult, SurveyTask, TrialTask, perform, record_trial
+from demi.scheduler.execute import Subject, usual_causes
+from demi.scheduler.workers import Killed, TaskEngine, Workers
+from demi.trace.model import Trace
+
+TICK_SECONDS = 0.2
+TRIAL_SECONDS, TRIAL_SURVEYS = 60.0 * SLOWDOWN, 2
+"""A run is given up after so long, plus so many times as long as the survey has taken."""
+
+Pool = TaskEngine[SurveyTask | TrialTask, Survey | PointResult]
+
+
+class _Saved(msgspec.Struct):
+    """An unfinished search. `points` is a digest of its trials, whose first ones have `results`."""
+
+    demi: str
+    points: str
+    seed: int
+    results: list[PointResult]
+
+
+def start_workers(subject: Subject, count: int) -> Pool:
+    """Return local workers. Even a single one is a process, so that a time limit can end any step."""
+    return Workers(count, lambda: partial(perform, Subject(subject.target, subject.config)))
+
+
+class PointSearch:
+    """One search. Its generators yield several times a second, and their caller may stop at any of these.
+
+    Attributes:
+        survey: None until it is complete.
+        results: Those of the first trials.
+    """
+
+    def __init__(self, seed: int, saved: Mapping[str, object] | None = None) -> None:
+        try:
+            self._saved = msgspec.convert(saved, _Saved) if saved else None
+        except msgspec.ValidationError as error:
+            what, remedy = f"the saved exploration is damaged: {error}", "delete it to start over"
+            raise UsageError(what, where="--resume", remedy=remedy) from None
+        self.seed = self._saved.seed if self._saved else seed
+        self.survey: Survey | None = None
+        self.trials: list[PointTrial] = []
+        self.results: list[PointResult] = []
+        self.causes: list[Cause] = []
+
+    def make_survey(self, pool: Pool) -> Iterator[None]:
+        pool.submit(SurveyTask(self.seed))
+        while not (answers := pool.answers(TICK_SECONDS)):
+            yield
+        ((_, survey),) = answers
+        if isinstance(survey, Killed):
+            what = f"the process of the survey ended with {survey.text}"
+            raise TargetError(what, remedy="check whether this machine runs out of memory")
+        assert isinstance(survey, Survey)
+        self.survey = survey
+        for failed in {one.violation.fingerprint: one for one in survey.failures[::-1]}.values():
+            task = TrialTask(self.seed, failed.injections, None)
+            self.causes.append(Cause(task, PointResult(failed.violation)))
+
+    def select(self, is_wanted: Callable[[PointTrial], bool] = lambda trial: True) -> None:
+        """List the trials, and take over the saved results."""
+        assert self.survey is not None
+        self.trials = list_trials(self.survey, is_wanted)
+        if self._saved is None:
+            return
+        if self._saved.points != self._digest():
+            raise UsageError(
+                "the saved exploration has other fault points, so the target or its program has changed",
+                where="--resume",
+                remedy="name another file, or delete this one to start over",
+            )
+        for result in self._saved.results[: len(self.trials)]:
+            self._accept(result)
+
+    def make_trials(self, pool: Pool) -> Iterator[None]:
+        arrived: dict[PointTrial | None, PointResult] = {}
+        waiting = iter(self.trials[len(self.results) :])
+        while len(self.results) < len(self.trials):
+            current = self.trials[len(self.results)]
+            if (result := arrived.pop(current, None)) is not None:
+                if not self._accept(result):
+                    pool.submit(self.task_of(current)._replace(examines=True))
+                continue
+            yield
+            while len(pool.tasks) < pool.slots and (trial := next(waiting, None)):
+                pool.submit(self.task_of(trial))
+            for task, answer in pool.answers(TICK_SECONDS):
+                assert isinstance(task, TrialTask) and not isinstance(answer, Survey)
+                arrived[task.trial] = (
+                    PointResult(flaw=f"its process ended with {answer.text}")
+                    if isinstance(answer, Killed)
+                    else answer
+                )
+
+    def task_of(self, trial: PointTrial) -> TrialTask:
+        assert self.survey is not None
+        seconds = TRIAL_SECONDS + TRIAL_SURVEYS * self.survey.seconds
+        return TrialTask(self.seed, self.survey.injections, trial, seconds)
+
+    def _accept(self, result: PointResult) -> bool:
+        """Add the result of the next trial, unless it is a new failure that must first be examined."""
+        trial = self.trials[len(self.results)]
+        if result.violation is not None:
+            cause = next((one for one in self.causes if one.explains(trial, result)), None)
+            if cause is None and not result.is_examined:
+                return False
+            if cause is None:
+                cause = Cause(self.task_of(trial)._replace(control=result.failing_control), result)
+                self.causes.append(cause)
+            cause.trials.append(trial)
+        self.results.append(result)
+        return True
+
+    @property
+    def is_finished(self) -> bool:
+        return self.survey is not None and len(self.results) == len(self.trials)
+
+    def count_flaws(self) -> Counter[str]:
+        """Return how many trials were not judged, for each reason."""
+        return Counter(result.flaw for result in self.results if result.flaw)
+
+    def count_points(self) -> int:
+        return len({point for trial in self.trials for point in trial.covers})
+
+    def count_tried_points(self) -> int:
+        """Return how many points have had a judged kill and, if their call can fail, a judged error."""
+        owed = {(point, trial.is_kill) for trial in self.trials for point in trial.covers}
+        for trial, result in zip(self.trials, self.results, strict=False):
+            if not result.flaw:
+                owed -= {(point, trial.is_kill) for point in trial.covers}
+        return self.count_points() - len({point for point, _ in owed})
+
+    def _digest(self) -> str:
+        return hashlib.blake2b(repr(self.trials).encode(), digest_size=8).hexdigest()
+
+    def save(self, path: Path) -> None:
+        write(path, msgspec.json.encode(_Saved("explore", self._digest(), self.seed, self.results)))
+
+
+def record_cause(subject: Subject, cause: Cause, *, locate: bool = False) -> Trace:
+    """Return the trace of a cause. Raises DivergenceError unless it fails again from a cold start."""
+    trace, expected = record_trial(subject, cause.task, locate=locate), cause.violation.fingerprint
+    if trace.violation is None or trace.violation.fingerprint != expected:
+        raise DivergenceError(
+            f"the run does not repeat: it showed {expected} only during the search",
+            where=str(cause.task.trial or "the survey"),
+            remedy=usual_causes(subject.world),
+        )
+    return trace

@@ -1,0 +1,71 @@
+"""Group the failing trials by their cause.
+
+A server that ends says why, so its error decides. Any other failure has only its place: the trials of one
+operation belong together, if they are all kills or all errors.
+"""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass, field
+
+from demi.core.invariant import Violation, worst_first
+from demi.core.log_lines import without_prefix
+from demi.fuzzer.points.selection import PointTrial
+from demi.fuzzer.points.trial import PointResult, TrialTask
+
+PLACE_FRAMES = 2
+"""The innermost frame is mostly a helper, and the outer ones only say why the operation was needed."""
+_VALUES = re.compile(r"\S*[\d/]\S*|'[^']*'")
+
+
+def is_same_error(first: str, second: str) -> bool:
+    """Return whether two errors differ only in numbers, paths and quoted values."""
+    words = [_VALUES.sub("", without_prefix(error)).split() for error in (first, second)]
+    return words[0] == words[1]
+
+
+@dataclass(slots=True)
+class Cause:
+    """The run that stands for a finding, and all trials that have shown it."""
+
+    task: TrialTask
+    result: PointResult
+    trials: list[PointTrial] = field(default_factory=list)
+
+    @property
+    def violation(self) -> Violation:
+        assert self.result.violation is not None
+        return self.result.violation
+
+    @property
+    def needs_point(self) -> bool:
+        return self.task.trial is not None and self.task.control is None
+
+    def explains(self, trial: PointTrial, result: PointResult) -> bool:
+        own, seen = self.violation, result.violation
+        assert seen is not None
+        if seen.invariant != own.invariant or worst_first(seen) < worst_first(own):
+            return False
+        if result.failing_control is not None:
+            is_same = not self.result.error or is_same_error(result.error, self.result.error)
+            return is_same and not self.needs_point
+        if result.error and is_same_error(result.error, self.result.error):
+            return True
+        alike = [one for one in self.trials if one.is_kill == trial.is_kill]
+        if result.error:
+            return any(one.covers[0] == trial.covers[0] for one in alike)
+        return any(is_same_place(one, trial) for one in alike)
+
+
+def is_same_place(first: PointTrial, second: PointTrial) -> bool:
+    """Return whether two kills, or two errors, hit the same operation of a server."""
+    if first.covers[0] == second.covers[0] or (first.node, first.step) == (
+        second.node,
+        second.step,
+    ):
+        return True
+    if first.point.call != second.point.call:
+        return False
+    # A server mostly handles all errors of one file alike. What a kill leaves depends on the caller.
+    return not first.is_kill or first.stack[:PLACE_FRAMES] == second.stack[:PLACE_FRAMES]

@@ -1,0 +1,313 @@
+"""Take a replicated system through its life in one run, and note each call that changes a server's disk."""
+
+from __future__ import annotations
+
+import time
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from typing import NamedTuple
+
+from demi.core.branching import share_start, starting_cold
+from demi.core.errors import TargetError
+from demi.core.events import BACKGROUND, FIRST_EXTERNAL, Event, External, Kind, number
+from demi.core.invariant import Violation
+from demi.core.locations import WORKLOAD_CLIENT
+from demi.core.phase import set_phase
+from demi.core.target import Profile, offer
+from demi.core.world import Step
+from demi.faults import kinds
+from demi.faults.arguments import is_assumed
+from demi.faults.kinds import FaultKind
+from demi.faults.points import FIRST_START
+from demi.faults.recognize import kind_of
+from demi.fuzzer.clusters.cluster_run import recovery_patience
+from demi.fuzzer.clusters.episode_draws import EpisodeDraws
+from demi.fuzzer.clusters.slow_recovery import MAX_STEPS, follow_recovery
+from demi.fuzzer.clusters.trials import find_failed_call
+from demi.interpose.processes.faults.callers import CallerReader
+from demi.interpose.processes.kernel.process import Thread
+from demi.interpose.processes.syscalls.basic import node_of
+from demi.interpose.processes.syscalls.disk_calls import (
+    CREATE,
+    MAP,
+    RENAME,
+    UNLINK,
+    DiskCall,
+    read_disk_call,
+)
+from demi.interpose.processes.world import processes
+from demi.scheduler.execute import Subject, execute
+from demi.scheduler.plans.executor import PlanStrategy
+from demi.scheduler.plans.orders import FollowItems, Inject, Orders, Proceed, Recover
+from demi.scheduler.plans.roles import Cluster, list_fixed
+from demi.scheduler.strategies.base import Draws
+from demi.scheduler.strategies.long_faults import SAMPLES_PER_CHOICE
+
+BOOT = -1
+"""The step of the calls that precede the first event."""
+STEADY_WORK = "steady work"
+QUIET_SECONDS, QUIET_STEPS = 60.0, 2_500
+"""Steady work ends when no new place has appeared for either of these. Both are guesses."""
+WORK_SECONDS, WORK_STEPS = 300.0, 10_000
+"""It ends after either of these at the latest."""
+SETTLING_SECONDS, ABSENT_SECONDS = 2.0, 10.0
+MAX_PATTERNS = 6
+"""A stack with more patterns of file names than this generates its names."""
+
+Injections = tuple[tuple[int, External], ...]
+"""The external events of a run in the default schedule, each with the number of steps before it."""
+
+
+class Visit(NamedTuple):
+    """One call in the survey. `nth` is as in `AtDiskCall`, for a point that is set just before `step`."""
+
+    phase: str
+    step: int
+    node: str
+    call: DiskCall
+    stack: tuple[str, ...]
+    nth: int
+    is_leader: bool
+
+
+class FailedPhase(NamedTuple):
+    """A run of the survey that has ended in a violation, without any fault point."""
+
+    phase: str
+    injections: Injections
+    violation: Violation
+
+
+@dataclass(slots=True)
+class Survey:
+    """What a survey has seen.
+
+    Attributes:
+        declared: The names of the faults that the target has for each server.
+        left_out: The reason for each phase that is not covered.
+        mapped_files: Those that a server can change without a system call.
+        is_saturated: Whether steady work has ended because nothing new appeared.
+        seconds: The real time that its run has taken.
+    """
+
+    declared: Mapping[str, set[str]]
+    visits: list[Visit] = field(default_factory=list)
+    injections: Injections = ()
+    phases: list[str] = field(default_factory=list)
+    left_out: dict[str, str] = field(default_factory=dict)
+    failures: list[FailedPhase] = field(default_factory=list)
+    mapped_files: set[str] = field(default_factory=set)
+    is_saturated: bool = True
+    seconds: float = 0.0
+
+    def may_kill(self, server: str) -> bool:
+        stops = kinds.CRASH, kinds.POWER_LOSS, kinds.TORN_WRITE
+        return any(kind.name in self.declared[server] for kind in stops)
+
+    def list_growing_files(self) -> list[str]:
+        """Return the patterns of which a server has created several files at work, and removed none."""
+        created, removed = Counter[tuple[str, str]](), set[str]()
+        for visit in self.visits:
+            if visit.call.kind in (CREATE, RENAME, UNLINK):
+                file = visit.call.pattern.partition(" ")[2].partition(" to ")[0]
+                if visit.call.kind != CREATE:
+                    removed.add(file)
+                elif visit.phase == STEADY_WORK:
+                    created[visit.node, file] += 1
+        return sorted({file for (_, file), count in created.items() if count > 1} - removed)
+
+
+def make_survey(subject: Subject, seed: int) -> Survey:
+    """Make the survey. If a phase fails by itself, it begins again without that one. Raises DemiError."""
+    left_out, failures = dict[str, str](), list[FailedPhase]()
+    while True:
+        run = _SurveyRun(subject, seed, left_out)
+        flaw, violation = run.make()
+        survey, phase = run.survey, run.phase
+        if violation is not None:
+            failures.append(FailedPhase(phase, survey.injections, violation))
+        if flaw:
+            left_out[phase] = flaw
+        # The clients work in every phase, so none can pass if these do not.
+        if not flaw or phase in (FIRST_START, STEADY_WORK):
+            visits = [] if flaw else survey.visits
+            return replace(
+                survey, visits=visits, left_out=survey.left_out | left_out, failures=failures
+            )
+
+
+def _list_declared(profile: Profile, names: Sequence[str]) -> dict[str, set[str]]:
+    declared, below = {name: set[str]() for name in names}, Draws(0).below
+    for choice in profile.choices:
+        for _ in range(SAMPLES_PER_CHOICE):
+            events = offer(choice, below, names, 0)
+            has_restart = kinds.RESTART in map(kind_of, events)
+            for event in events:
+                kind = kind_of(event)
+                if kind and not is_assumed(event) and (has_restart or not kind.stops_node):
+                    for node in event.nodes:
+                        declared[node].add(kind.family.name)
+    return declared
+
+
+class _SurveyRun(PlanStrategy):
+    def __init__(self, subject: Subject, seed: int, skipped: Mapping[str, str]) -> None:
+        profile, world = subject.target.profile(subject.config), subject.world
+        super().__init__(subject.session(seed), Cluster(list_fixed(profile)))
+        assert profile.steady_clients is not None
+        self._subject, self._profile, self._clients = subject, profile, profile.steady_clients
+        self._skipped = skipped
+        self.survey, self.phase = Survey(_list_declared(profile, world.names)), FIRST_START
+        self._draws = EpisodeDraws(world, profile.choices, Draws(seed), True, True)
+        self._step, self._counts = BOOT, Counter[tuple[str, str]]()
+        self._callers = CallerReader()
+        self._patterns = defaultdict[tuple[str, ...], set[str]](set)
+        self._has_news = self._is_complete = False
+
+    def make(self) -> tuple[str, Violation | None]:
+        """Make the run. Return why its last phase has not passed, if so, and the violation."""
+        subject, session, began = self._subject, self._session, time.monotonic()
+        world = processes(subject.world)
+        assert world is not None
+        servers = [host for host in world.kernel.hosts if host.name in self._clients.servers]
+        share_start(world, None)
+        try:
+            for server in servers:
+                server.lasting_on_call = self._note_call
+            with starting_cold(world):
+                outcome = execute(subject, self, session.seed, steps=MAX_STEPS, session=session)
+        except TargetError as error:
+            if self.phase in (FIRST_START, STEADY_WORK):
+                raise
+            return error.what, None
+        finally:
+            set_phase("")
+            for server in servers:
+                server.on_call = server.lasting_on_call = None
+        self.survey.seconds = time.monotonic() - began
+        if violation := follow_recovery(subject, self._profile, session, outcome).violation:
+            return f"it shows {violation.fingerprint} without any fault point", violation
+        return "" if self._is_complete else "the servers did not recover in time", None
+
+    def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
+        event, self._step = super().choose(enabled, last), self._session.steps
+        self._counts.clear()
+        if event is not None and event[0] >= FIRST_EXTERNAL:
+            self.survey.injections += ((self._step, self._session.world.external(event)),)
+        return event
+
+    def _note_call(self, thread: Thread) -> None:
+        if (call := read_disk_call(thread)) is None:
+            return
+        if call.kind == MAP:
+            self.survey.mapped_files.add(call.pattern.partition(" ")[2])
+            return
+        node, stack, is_boot = node_of(thread).name, self._callers.read(thread), self._step == BOOT
+        counted = node, call.kind if is_boot else call.pattern
+        self._counts[counted] += 1
+        is_leader = not is_boot and self.executor.recorder.tracker.leader_name == node
+        self.survey.visits.append(
+            Visit(self.phase, self._step, node, call, stack, self._counts[counted], is_leader)
+        )
+        known = self._patterns[call.kind, *stack]
+        if call.pattern not in known and len(known) < MAX_PATTERNS:
+            known.add(call.pattern)
+            self._has_news = True
+
+    # ---- the phases
+
+    def orders(self) -> Orders[None]:
+        for phase, orders in self._list_phases():
+            if phase in self._skipped:
+                continue
+            self.phase = phase
+            set_phase(phase)
+            yield from orders
+            if phase != FIRST_START and not (yield self._recover()):
+                return
+            self.survey.phases.append(phase)
+        self._is_complete = True
+
+    def _list_phases(self) -> Iterator[tuple[str, Orders[None]]]:
+        """Yield each phase when its turn has come, since its victims depend on who leads then."""
+        yield FIRST_START, self._start()
+        yield STEADY_WORK, self._work_steadily()
+        for action in self._clients.actions or ():
+            yield f"the action {action}", self._administer(action)
+        if not self.survey.visits:  # There is no point, and any restart would only lose everything.
+            return
+        if len(self._rank()) > 1:
+            yield "an absence and catching up", self._stay_away(self._rank()[-1], has_actions=True)
+            yield "a change of leader", self._stay_away(self._rank()[0], has_actions=False)
+        if servers := self._rank():
+            yield "the recovery after a crash", self._restart(kinds.CRASH, servers)
+        if servers := self._list_having(kinds.TERMINATE):
+            yield "an orderly stop and restart", self._restart(kinds.TERMINATE, servers[:1])
+        if servers := self._list_having(kinds.EMPTY_DISK):
+            yield "a start on an empty disk", self._restart(kinds.EMPTY_DISK, servers[-1:])
+
+    def _recover(self) -> Recover:
+        return Recover(SETTLING_SECONDS, recovery_patience(self._session))
+
+    def _rank(self) -> list[str]:
+        """Return the servers that may crash, with the leader first, and without idle spares."""
+        clients, active = self._clients, self.executor.recorder.tracker.roles().rank()
+        members = [name for name in clients.servers if name not in clients.spares]
+        return [*filter(self.survey.may_kill, dict.fromkeys([*active, *members]))]
+
+    def _list_having(self, kind: FaultKind) -> list[str]:
+        return [name for name in self._rank() if kind.name in self.survey.declared[name]]
+
+    def _start(self) -> Orders[None]:
+        yield FollowItems(number(self._profile.prefix), self._subject.target)
+
+    def _work_steadily(self) -> Orders[None]:
+        for name in self._clients.background:
+            yield Inject(External(Kind.INJECT, (WORKLOAD_CLIENT,), BACKGROUND, {"name": name}))
+        executor, session, draws = self.executor, self._session, self._draws
+        news_seconds, news_step = executor.seconds, session.steps
+        end_seconds, end_step = news_seconds + WORK_SECONDS, news_step + WORK_STEPS
+        while executor.seconds < end_seconds and session.steps < end_step:
+            request = draws.draw_input(self._clients.servers[0]) if draws.inputs else ()
+            for event in draws.with_unused_number(request):
+                yield Inject(event)
+            yield Proceed(SETTLING_SECONDS)
+            if self._has_news:
+                self._has_news, news_seconds, news_step = False, executor.seconds, session.steps
+            self.survey.is_saturated = (
+                executor.seconds > news_seconds + QUIET_SECONDS
+                or session.steps > news_step + QUIET_STEPS
+            )
+            if self.survey.is_saturated and not self.survey.list_growing_files():
+                return
+
+    def _begin_action(self, action: str, server: str) -> Orders[None]:
+        for event in self._draws.aim_action(action, server):
+            yield Inject(event)
+
+    def _administer(self, action: str) -> Orders[None]:
+        """Perform an action on the leader and on a follower. A single server gets it twice."""
+        servers = self._rank() or self._clients.servers
+        for server in servers[0], servers[-1]:
+            yield from self._begin_action(action, server)
+            yield self._recover()
+        if flaw := find_failed_call(self._session, [action]):
+            self.survey.left_out[self.phase] = flaw
+
+    def _stay_away(self, server: str, *, has_actions: bool) -> Orders[None]:
+        group = f"fault#{len(self.survey.injections) + 1}"
+        yield Inject(kinds.CRASH.at(server, group=group))
+        yield Proceed(ABSENT_SECONDS)
+        # After a compaction, the server needs a snapshot to catch up.
+        for action in (self._clients.actions or ()) if has_actions else ():
+            if f"the action {action}" not in self._skipped:
+                yield from self._begin_action(action, self._rank()[0])
+                yield Proceed(SETTLING_SECONDS)
+        yield Inject(kinds.RESTART.at(server, group=group))
+
+    def _restart(self, stop: FaultKind, servers: Sequence[str]) -> Orders[None]:
+        first = len(self.survey.injections) + 1
+        for kind in stop, kinds.RESTART:
+            for serial, server in enumerate(servers, first):
+                yield Inject(kind.at(server, group=f"fault#{serial}"))

@@ -1,0 +1,271 @@
+"""Try one fault point: repeat the survey up to its call, apply its effect, and wait for the checks."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from enum import Enum
+from math import inf
+from typing import NamedTuple
+
+from demi.core.branching import SupportsBranching, mark_branch_point, starting_cold
+from demi.core.error_lines import find_first_error
+from demi.core.errors import DemiError, TargetError
+from demi.core.events import Event, External, Kind, number
+from demi.core.invariant import AVAILABLE, CRASH, Violation
+from demi.core.target import EPISODES
+from demi.core.world import Step, supports
+from demi.faults import kinds
+from demi.faults.arguments import action_of
+from demi.faults.points import DAMAGED_VALUE, FIRST_START, REACHED, has_remark
+from demi.faults.recognize import is_repair
+from demi.fuzzer.clusters.cluster_run import recovery_patience
+from demi.fuzzer.clusters.slow_recovery import MAX_STEPS, follow_recovery
+from demi.fuzzer.points.selection import PointTrial
+from demi.fuzzer.points.survey import BOOT, Injections, Survey, make_survey
+from demi.scheduler.execute import Recording, Subject, execute
+from demi.scheduler.outcome import Observer, Outcome
+from demi.scheduler.plans.executor import PlanStrategy
+from demi.scheduler.plans.orders import Branch, FollowItems, Inject, Orders, Proceed, Recover
+from demi.scheduler.plans.roles import Cluster, list_fixed
+from demi.trace.model import Trace
+
+MISSED = "its call never came"
+CALL_SECONDS = 2.0
+"""For so long a trial waits for a call that has not come in its own step."""
+WORK_SECONDS = 1.0
+
+
+class Control(Enum):
+    """A run with a plain crash in the place of the point."""
+
+    AFTER_STEP = "after"
+    BEFORE_STEP = "before"
+
+
+class SurveyTask(NamedTuple):
+    seed: int
+
+
+class TrialTask(NamedTuple):
+    """All that a worker needs for a run. Without a `trial`, that is the survey's run up to its violation.
+
+    Attributes:
+        seconds: The real time after which a run is given up.
+        examines: A failure also gets time for a slow recovery, a second start, and the controls.
+    """
+
+    seed: int
+    injections: Injections
+    trial: PointTrial | None
+    seconds: float = inf
+    examines: bool = False
+    control: Control | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class PointResult:
+    """How a trial has ended.
+
+    Attributes:
+        flaw: Why it was not judged.
+        error: What a server has logged when it ended.
+        failing_control: The control that fails too. The violation is then that run's.
+        control_flaw: Why a control was not judged.
+        second_start_helps: For a server that is down or does not serve, and otherwise None.
+    """
+
+    violation: Violation | None = None
+    flaw: str = ""
+    error: str = ""
+    is_examined: bool = False
+    failing_control: Control | None = None
+    control_flaw: str = ""
+    second_start_helps: bool | None = None
+
+
+def perform(subject: Subject, task: SurveyTask | TrialTask) -> Survey | PointResult:
+    """Do a task in a worker."""
+    if supports(subject.world, SupportsBranching):
+        subject.world.expect_power_loss(False)
+    if isinstance(task, SurveyTask):
+        return make_survey(subject, task.seed)
+    result = _judge(subject, task)
+    if task.examines and result.violation is not None:
+        result = _with_controls(subject, task, result)
+    return replace(result, is_examined=task.examines)
+
+
+def record_trial(subject: Subject, task: TrialTask, *, locate: bool = False) -> Trace:
+    """Make a run from a cold start, and return its trace."""
+    recording = Recording(subject, locate)
+    with starting_cold(subject.world):
+        outcome = _TrialRun(subject, task._replace(seconds=inf)).make(recording)
+    return recording.trace(outcome, task.seed, EPISODES)
+
+
+def read_error(violation: Violation, last_lines: Sequence[str]) -> str:
+    """Return the error with which a server has ended, given the log of the last step, or ""."""
+    if violation.invariant != CRASH:
+        return ""
+    return find_first_error(last_lines) or violation.detail.text.rpartition(" / ")[2]
+
+
+def _judge(subject: Subject, task: TrialTask) -> PointResult:
+    try:
+        return _TrialRun(subject, task).judge()
+    except DemiError as error:
+        return PointResult(flaw=error.what)
+
+
+def _with_controls(subject: Subject, task: TrialTask, result: PointResult) -> PointResult:
+    assert result.violation is not None
+    for control in Control:
+        found = _judge(subject, task._replace(control=control))
+        if found.violation is not None and found.violation.invariant == result.violation.invariant:
+            return replace(found, failing_control=control)
+        flaw = f"it shows {found.violation.fingerprint}" if found.violation else found.flaw
+        if flaw and result.violation.detail.key == DAMAGED_VALUE:
+            return PointResult(flaw=flaw)  # The operation may return errors instead of raising.
+        if flaw:
+            return replace(result, control_flaw=flaw)
+    return result
+
+
+class _TrialRun(PlanStrategy):
+    def __init__(self, subject: Subject, task: TrialTask) -> None:
+        self._profile = profile = subject.target.profile(subject.config)
+        super().__init__(subject.session(task.seed), Cluster(list_fixed(profile)))
+        self._subject, self._task = subject, task
+        self._deadline = time.monotonic() + task.seconds
+        self._pending = dict(task.injections)
+        self._repeated: list[External] = []
+        self._is_reached = False
+        self._flaw = "the servers neither recovered nor failed a check"
+
+    def make(self, observer: Observer | None = None) -> Outcome:
+        session, world = self._session, self._subject.world
+        if supports(world, SupportsBranching):
+            world.shared_start = None
+            world.expect_repeats(session.seed)
+        return execute(
+            self._subject, self, session.seed, steps=MAX_STEPS, observer=observer, session=session
+        )
+
+    def judge(self) -> PointResult:
+        session, outcome = self._session, self.make()
+        if (violation := outcome.violation) is None:
+            stopped = (f"the check {name} gave up: {why}" for name, why in session.stopped_checks())
+            return PointResult(flaw=self._flaw or next(stopped, ""))
+        result = PointResult(violation, error=read_error(violation, session.log.entry.lines))
+        if not self._task.examines:
+            return result
+        if not follow_recovery(self._subject, self._profile, session, outcome).violation:
+            return PointResult()
+        if violation.invariant in (CRASH, AVAILABLE) and violation.detail.nodes:
+            with suppress(DemiError):
+                return replace(result, second_start_helps=self._start_again(violation))
+        return result
+
+    def _start_again(self, violation: Violation) -> bool:
+        """Continue a failed run with one more start, and return whether it then recovers."""
+        session, world = self._session, self._subject.world
+        assert self._task.trial is not None
+        is_crash = violation.invariant == CRASH
+        node = violation.detail.nodes[0] if is_crash else self._task.trial.node
+
+        def orders() -> Orders[None]:
+            yield Inject(kinds.CRASH.at(node, group="again"))
+            yield Inject(kinds.RESTART.at(node, group="again"))
+            yield from self._repair()
+            yield self._recover()
+
+        pending = Step((int(Kind.START), -1, -1, 0))
+        pending.sent = [event for event in world.enabled() if event[0] == Kind.DELIVER]
+        session.violation, session.invariants = None, self._subject.invariants
+        self._deadline = time.monotonic() + self._task.seconds
+        self.begin(world, session.seed, pending)
+        self.executor.follow(orders())
+        return self.make().violation is None and self.executor.has_recovered()
+
+    def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
+        if time.monotonic() > self._deadline:
+            raise TargetError(f"it took more than {self._task.seconds:.0f} s")
+        if last is not None and last.remarks and has_remark(last.remarks, REACHED):
+            self._is_reached = True
+        return super().choose(enabled, last)
+
+    def orders(self) -> Orders[None]:
+        if (trial := self._task.trial) is None:
+            yield from self._repeat(0, MAX_STEPS)
+            return
+        if trial.checkpoint_step is not None:
+            yield from self._repeat(0, trial.checkpoint_step)
+            mark_branch_point(self._subject.world)
+        yield from self._repeat(self._session.steps, trial.step)
+        yield Branch(is_last=True)
+        if not (yield from self._disturb(trial)):
+            self._flaw = MISSED
+            return
+        yield from self._repair()
+        if (yield self._recover()) and (yield from self._use_again(trial)):
+            self._flaw = ""
+
+    def _repeat(self, first: int, end: int) -> Orders[None]:
+        """Repeat some steps of the survey."""
+        session = self._session
+        shift = session.steps - first
+
+        def is_due() -> bool:
+            return session.steps - shift >= end or session.steps - shift in self._pending
+
+        while (step := session.steps - shift) < end:
+            if event := self._pending.pop(step, None):
+                self._repeated.append(event)
+            if not (yield Inject(event, is_recorded=True) if event else Proceed(until=is_due)):
+                raise TargetError("the run of the survey does not repeat; try demi check")
+
+    def _disturb(self, trial: PointTrial) -> Orders[bool]:
+        """Apply the point or the control, and return whether that has happened."""
+        control = self._task.control
+        if control is None:
+            yield Inject(trial.point.at(trial.node))
+        if control is not Control.BEFORE_STEP and trial.step != BOOT:
+            yield from self._repeat(trial.step, trial.step + 1)
+        if control is not None:
+            yield from self._crash(trial.node, "control")
+            return True
+        return self._is_reached or (yield Proceed(CALL_SECONDS, lambda: self._is_reached))
+
+    def _crash(self, node: str, group: str) -> Orders[None]:
+        if (yield Inject(kinds.CRASH.at(node, group=group))):
+            yield Inject(kinds.RESTART.at(node, group=group))
+
+    def _repair(self) -> Orders[None]:
+        """End the survey's faults, and finish an interrupted start."""
+        groups = {event.group for event in self._repeated}
+        for event in self._pending.values():
+            if is_repair(event) and event.group in groups:
+                yield Inject(event)
+        if self._task.trial is not None and self._task.trial.point.phase == FIRST_START:
+            done, items = {event.id for event in self._repeated}, number(self._profile.prefix)
+            rest = [one for one in items if not (isinstance(one, External) and one.id in done)]
+            yield FollowItems(rest, self._subject.target)
+
+    def _recover(self) -> Recover:
+        return Recover(WORK_SECONDS, recovery_patience(self._session))
+
+    def _use_again(self, trial: PointTrial) -> Orders[bool]:
+        """Repeat an interrupted action, and restart once more. Leftovers may harm only the next use."""
+        for event in self._repeated[-1:]:
+            if action_of(event):
+                yield Inject(event)
+                yield self._recover()
+        yield from self._crash(trial.node, "restart")
+        if postfix := self._profile.postfix:
+            yield self._recover()
+            items = number((*self._profile.prefix, *postfix))
+            yield FollowItems(items[-len(postfix) :], self._subject.target)
+        return (yield self._recover())

@@ -1,0 +1,61 @@
+"""Name the callers of a system call exactly, so that equal stacks mean the same place in a program."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from functools import lru_cache
+from itertools import islice
+
+from demi.interpose.processes.holds.program_lines import demangle
+from demi.interpose.processes.kernel.process import Mapping, Thread, mapped
+from demi.interpose.processes.languages.elf import ElfFile
+from demi.interpose.processes.languages.native_stack import Module, list_modules, unwind
+from demi.interpose.processes.languages.stacks import is_standard_library, runtime_of
+
+MAX_FRAMES = 12
+_C_LIBRARIES = "libc.", "libpthread.", "ld-musl"
+_INTERPRETERS = "python", "libpython"
+
+
+class CallerReader:
+    """Remembers the libraries of the processes that it has seen."""
+
+    def __init__(self) -> None:
+        self._modules: dict[tuple[Mapping, ...], list[Module]] = {}
+
+    def read(self, thread: Thread) -> tuple[str, ...]:
+        """Return the frames of a stopped thread, innermost first, without the standard library."""
+        runtime = runtime_of(thread.process)
+        points = runtime.stack(thread) if runtime else []
+        own = [point for point in points if not is_standard_library(point)][:MAX_FRAMES]
+        lines = tuple(
+            f"{one.function.rpartition('/')[2]} ({os.path.basename(one.path)}:{one.line})"
+            for one in own
+        )
+        if own and own[0].path.endswith((".go", ".java")):
+            return lines
+        # Below Python there may be an embedded engine.
+        return *islice(self._read_native(thread), MAX_FRAMES), *lines
+
+    def _read_native(self, thread: Thread) -> Iterator[str]:
+        process, site = thread.process, thread.tracee.call_site
+        code = tuple(one for one in mapped(process.pid, "xp ") if one.inode)
+        if code not in self._modules:
+            self._modules[code] = list_modules(process)
+        for frame in unwind(thread, process.sites.get(site, site), self._modules[code]):
+            file = os.path.basename(frame.module.path)
+            if file.startswith(_INTERPRETERS):
+                return
+            if file.startswith(_C_LIBRARIES):
+                continue
+            name = demangle(_list_symbols(frame.module.elf).get(frame.entry, ""))
+            if not name:
+                yield f"{file}+{frame.address:#x}"
+            elif not name.startswith(("std::", "core::")):
+                yield f"{name}+{frame.address - frame.entry} ({file})"
+
+
+@lru_cache(32)
+def _list_symbols(elf: ElfFile) -> dict[int, str]:
+    return {entry: symbol for symbol, entry in elf.functions().items()}

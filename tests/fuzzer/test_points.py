@@ -1,0 +1,240 @@
+"""Fault points find the planted defects of `points/store.py`, and pass its correct twin."""
+
+import io
+import json
+import shutil
+import sys
+from contextlib import redirect_stdout
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from demi.cli.main import perform
+from demi.core.errors import TargetError
+from demi.engine import points as engine
+from demi.faults import kinds
+from demi.faults.points import FIRST_START, KILL, NO_SPACE, AtDiskCall, parse_point
+from demi.fuzzer.points import survey
+from demi.fuzzer.points.causes import is_same_error, is_same_place
+from demi.fuzzer.points.selection import list_trials, number_points
+from demi.fuzzer.points.survey import STEADY_WORK, Survey, Visit
+from demi.fuzzer.points.trial import MISSED
+from demi.interpose.processes.syscalls.disk_calls import DiskCall
+
+SOURCES = Path(__file__).parent / "points"
+ACTION = "the action compact"
+TARGET = """import demi
+target = demi.replicated(
+    "store", {{"n1": "python3 -S store.py defects"}}, add="operations.py:add", read="operations.py:read",
+    admin={{"compact": "operations.py:compact"}}, faults={faults}, recovery=5,
+)
+"""
+
+
+def runs_servers(test):
+    return pytest.mark.slow(pytest.mark.needs("ptrace")(test))
+
+
+class Store:
+    def __init__(self, monkeypatch):
+        self._monkeypatch = monkeypatch
+
+    def plant(self, defects, faults=("crash", "terminate")):
+        Path("defects").write_text(defects)
+        Path("target.py").write_text(TARGET.format(faults=[*faults]))
+
+    def select(self, phase, effect, call="", **changes):
+        """Keep only some of the trials that the search lists, to save time."""
+
+        def list_some(*arguments):
+            return [
+                replace(one, point=replace(one.point, **changes))
+                for one in list_trials(*arguments)
+                if (one.point.phase, one.point.effect) == (phase, effect) and call in one.point.call
+            ][:4]
+
+        self._monkeypatch.setattr(engine, "list_trials", list_some)
+
+    def demi(self, line):
+        with redirect_stdout(io.StringIO()) as output:
+            code = perform(["--json", *line.split()])
+        self.text = output.getvalue()
+        self.messages = [json.loads(row) for row in self.text.splitlines()]
+        self.summary = self.messages[-1]
+        return code
+
+    def explore(self, options=""):
+        return self.demi(f"explore target.py --no-minimize --max-time 0 {options}")
+
+    def only(self, kind):
+        found = [one for one in self.messages if one["type"] == kind]
+        assert len(found) == 1, self.text
+        return found[0]
+
+
+@pytest.fixture
+def store(tmp_path, monkeypatch):
+    shutil.copytree(SOURCES, tmp_path, dirs_exist_ok=True)
+    monkeypatch.setattr(sys, "path", [*sys.path])
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(survey, "QUIET_SECONDS", 3.0)
+    return Store(monkeypatch)
+
+
+@runs_servers
+def test_the_correct_twin_passes_every_trial_across_a_resume(store):
+    store.plant("mapped")
+    assert store.explore("--max-executions 2 --resume rest.json --require-complete") == 5
+    assert store.summary["points_tried"] < store.summary["points"]
+    assert store.explore("--resume rest.json --require-complete --strict -j 2") == 0, store.text
+    assert store.summary["points_tried"] == store.summary["points"] > 20
+    assert any("mmap" in note and "identity" in note for note in store.summary["notes"])
+    assert not Path("rest.json").exists()
+
+
+@runs_servers
+@pytest.mark.parametrize(
+    ("defect", "phase", "effect", "call", "invariant"),
+    [
+        ("steady_work", STEADY_WORK, KILL, "write table", "nothing_lost"),
+        ("recovery", "the recovery after a crash", KILL, "write table", "nothing_lost"),
+        ("orderly_stop", "an orderly stop and restart", KILL, "write table", "nothing_lost"),
+        ("swallowed_error", STEADY_WORK, NO_SPACE, "next", "nothing_lost"),
+        ("zeroed_record", STEADY_WORK, KILL, "truncate log", "damaged value"),
+    ],
+)
+def test_lost_or_damaged_data_is_one_violation(store, defect, phase, effect, call, invariant):
+    store.plant(defect)
+    store.select(phase, effect, call)
+    assert store.explore() == 1, store.text
+    assert invariant in store.only("violation")["fingerprint"]
+    assert store.only("point")["controls_pass"]
+
+
+@runs_servers
+def test_a_failure_of_the_first_start_is_possible_and_minimizes(store):
+    store.plant("first_start")
+    store.select(FIRST_START, KILL, "identity")
+    assert store.demi("explore target.py --max-time 0") == 0, store.text
+    found = store.only("advisory")
+    assert "first start" in found["only_if"] and "the identity is empty" in found["text"]
+    assert found["minimized"]["externals"] == 1
+    assert store.only("point")["second_start_helps"] is False
+
+
+@runs_servers
+@pytest.mark.parametrize(("faults", "kind"), [([], "advisory"), (["disk_full"], "violation")])
+def test_a_failed_restart_is_certain_only_after_a_declared_error(store, faults, kind):
+    store.plant("poisoned", ["crash", *faults])
+    store.select(ACTION, NO_SPACE, "next")
+    store.explore()
+    assert store.only(kind)["invariant"] == "crash"
+    assert store.only("point")["second_start_helps"] is True
+
+
+@runs_servers
+def test_an_endless_loop_is_a_finding_that_replays(store, monkeypatch):
+    monkeypatch.setattr("demi.interpose.processes.faults.disk_points.FLOOD", 2000)
+    store.plant("endless_loop", ["crash", "disk_full"])
+    store.select(ACTION, NO_SPACE, "write next")
+    assert store.explore() == 1, store.text
+    assert "endless loop" in store.only("violation")["fingerprint"]
+    assert store.demi("replay 1") == 1, store.text
+
+
+@runs_servers
+def test_a_finding_is_gone_only_if_the_calls_around_it_pass(store):
+    store.plant("action")
+    store.select(ACTION, KILL, "write table")
+    assert store.explore() == 1
+    assert "compact (store.py:" in store.only("violation")["advice"]
+    assert store.demi("replay 1") == 1
+    store.select(ACTION, KILL, "rename")
+    store.plant("")
+    program, rename = Path("store.py").read_text(), "    os.rename(draft, name)"
+    removal = f"    if os.path.exists(name):\n        os.unlink(name)\n{rename}"
+    Path("store.py").write_text(program.replace(rename, removal))
+    assert store.demi("again 1") == 1, store.text
+    Path("store.py").write_text(program)
+    assert store.demi("again 1") == 0, store.text
+    assert "gone" in store.text
+
+
+@runs_servers
+def test_a_point_is_not_blamed_for_what_a_plain_crash_does(store):
+    store.plant("")
+    Path("store.py").write_text(Path("store.py").read_text().replace('get("table") | ', ""))
+    store.select(ACTION, KILL, "rename")
+    assert store.explore() == 1
+    causes = [one for one in store.messages if one["type"] == "point"]
+    assert all(one["point"] is None for one in causes) and any(one["trials"] for one in causes)
+
+
+@runs_servers
+def test_a_call_that_never_comes_is_missed(store):
+    store.plant("")
+    store.select(ACTION, KILL, "write next", nth=1000)
+    assert store.explore() == 5
+    assert [*store.summary["unjudged"]] == [MISSED] and not store.summary["points_tried"]
+
+
+@runs_servers
+def test_a_target_without_crashes_tests_nothing(store):
+    store.plant("", ["pause"])
+    assert store.explore() == 5 and "lacks faults" in store.summary["why"]
+
+
+@runs_servers
+def test_servers_without_files_test_nothing(store):
+    store.plant("no_files")
+    assert store.explore() == 5 and "write no file" in store.summary["why"]
+
+
+def visits_of(*calls):
+    return [
+        Visit(STEADY_WORK, 5, "n1", DiskCall(*call.split(" ", 1)), ("save",), 1, False)
+        for call in calls
+    ]
+
+
+@pytest.mark.parametrize("files", [20, 200])
+def test_more_files_give_no_more_points(files):
+    names = ["".join(chr(110 + int(digit)) for digit in str(at)) for at in range(files)]
+    calls = [f"create {name}.sst" for name in names] + [f"write log.{at:x}" for at in range(files)]
+    assert {*number_points(visits_of(*calls))} == {0, 1}
+
+
+def test_trials_alternate_begin_at_a_rename_and_share_the_kill_at_a_sync():
+    visits = visits_of("write a", "sync a", "rename a to b")
+    trials = list_trials(Survey({"n1": {"crash"}}, visits))
+    assert [(one.is_kill, one.covers) for one in trials if not one.point.stops_early] == [
+        *((True, (2, 1)), (False, (2,)), (True, (0,)), (False, (0,)), (False, (1,)))
+    ]
+
+
+def test_files_that_are_never_removed_are_named():
+    visits = visits_of("create log.1", "create log.2", "create t1", "create t2", "unlink t1")
+    assert Survey({}, visits).list_growing_files() == ["log.#"]
+
+
+def test_kills_are_at_one_place_whoever_has_asked_for_the_operation():
+    kill, *_ = list_trials(Survey({"n1": {"crash"}}, visits_of("write log")))
+    stacks = ("put", "append", "add"), ("put", "append", "migrate"), ("put", "rotate", "add")
+    adding, migrating, rotating = (
+        replace(kill, step=at, covers=(at,), stack=stack) for at, stack in enumerate(stacks)
+    )
+    assert is_same_place(adding, migrating) and not is_same_place(adding, rotating)
+
+
+def test_errors_differ_by_their_words_alone():
+    assert is_same_error("bad record 17 in data/a", "bad record 4 in data/b")
+    assert not is_same_error("bad record 17", "bad header 17")
+
+
+@pytest.mark.parametrize("args", [None, {"call": "x", "nth": 0}, {"call": "x", "effect": "EBADF"}])
+def test_invalid_arguments_are_refused(args):
+    point = AtDiskCall("write log", before=("sync log",))
+    assert parse_point(point.at("n1")) == point
+    with pytest.raises(TargetError):
+        parse_point(kinds.DISK_POINT.at("n1", args=args))
