@@ -64,8 +64,8 @@ PLAIN_PAIRS, RETIMINGS = 5, 8
 """How many pairs of long faults, and how many new timings of one episode, a round tries."""
 MAX_RETIMED_INJECTIONS = 8
 MAX_ROUNDS = 6
-SMALL_INJECTIONS = 4
-"""Only a larger run gets rounds, and a second one even if the first has gained nothing."""
+SMALL_INJECTIONS, SMALL_GROUPS = 4, 2
+"""Only a run with more of both gets rounds, and a second one even if the first has gained nothing."""
 MAX_ORIGINAL_SUBSETS = 24
 """A result with replaced faults is compared with so many smaller subsets of the original's faults."""
 EXTRA_STEPS = 3000
@@ -188,6 +188,12 @@ class _Rebuilder:
     def _is_plain(self) -> bool:
         return all(len(groups_of(episode.injections)) == 1 for episode in self._episodes)
 
+    def _is_small(self) -> bool:
+        """Return whether two long faults in the place of the run's own would be no fewer."""
+        is_short = self._size <= SMALL_INJECTIONS
+        has_few = len(groups_of(self._injections)) <= SMALL_GROUPS
+        return (is_short or has_few) and is_scripted(self._problem)
+
     def rebuild(self) -> Questioning[None]:
         """Remove faults in place, and then move and replace those that remain."""
         if not is_scripted(self._problem):  # Its deviations may be needless.
@@ -195,10 +201,13 @@ class _Rebuilder:
         if is_scripted(self._problem):
             yield from self._remove_in_place()
             self._in_place = self._problem.best
-        if self._size <= SMALL_INJECTIONS and is_scripted(self._problem):
-            yield from self._try_single_faults()
-        else:
+        if not self._is_small():
             yield from self._make_rounds()
+        if self._is_small():
+            yield from self._try_single_faults()
+            for index in reversed(range(len(self._episodes))):
+                if self._size > SMALL_INJECTIONS and index < len(self._episodes):
+                    yield from self._narrow(index)
         # With a single group, the certificate makes the run without any fault.
         if len(groups_of(self._injections)) > 1:
             yield from self._ask([[Until(After(self._episodes[-1].end))]])
@@ -238,7 +247,8 @@ class _Rebuilder:
         for self._round in range(MAX_ROUNDS):
             size = self._size
             yield from self._make_round()
-            if self._size <= SMALL_INJECTIONS or (self._round and self._size == size):
+            is_done = self._size <= SMALL_INJECTIONS or self._is_small()
+            if is_done or (self._round and self._size == size):
                 break
 
     def _make_round(self) -> Questioning[None]:
@@ -250,10 +260,14 @@ class _Rebuilder:
             if not was_removed:
                 index += 1
         yield from self._try_single_faults()
+        if self._is_small():
+            return
         if len(self._episodes) > 1 and (self._round or not self._is_plain()):
             yield from self._try_plain_pairs()
         done = 0
         while done < len(self._episodes):
+            if self._is_small() and self._is_plain():
+                return
             has_changed = yield from self._improve(len(self._episodes) - 1 - done)
             if not has_changed:
                 done += 1
@@ -425,6 +439,13 @@ class _Rebuilder:
             return True
         return (yield from self._thin(index))
 
+    def _narrow(self, index: int) -> Questioning[None]:
+        """Replace a fault of several nodes or links by that of one node, or else leave some of them out."""
+        for injections in islice(self._summarize(self._episodes[index]), 1):
+            if (yield from self._attempt(index, injections, is_replaced=True)):
+                return
+        yield from self._thin(index)
+
     def _is_new(self, *attempt: object) -> bool:
         """Return True once in each round."""
         key = self._round, attempt
@@ -563,6 +584,8 @@ class _Rebuilder:
 
     def _try_single_faults(self) -> Questioning[None]:
         """Replace the whole run by one long fault."""
+        if not self._is_new("single"):
+            return
         faults = [fault for fault in self._find_plain_faults() if fault.size[0] < self._size]
         scripts = [
             [Until(self._healthy), *self._hold(fault, self._round, self._draw_seconds())]
