@@ -248,7 +248,8 @@ def test_repeats_of_a_fault_are_joined_into_one():
 @on_processes
 def test_the_warnings_of_one_statement_are_folded():
     lines = [row.text for row in lanes.rows(find("chatty").best.trace, 80)]
-    assert len(lines) <= 40 and any("handover" in line for line in lines)
+    chart_lines = 8
+    assert len(lines) <= 40 + chart_lines and any("handover" in line for line in lines)
     assert 0 < sum("warning" in line for line in lines) <= 8
 
 

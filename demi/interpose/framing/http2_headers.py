@@ -16,12 +16,21 @@ DECODING = SimpleNamespace(is_on=True)
 
 
 def has_raw_headers(event_ids: Iterable[str]) -> bool:
-    """Return whether a client of HTTP/2 has sent a request that is named after its frames."""
-    clients: set[tuple[str, str]] = set()
-    for name in (parse_id(one) for one in event_ids if "preface" in one or "headers" in one):
-        frames = name.label.split("+") if name.kind == Kind.DELIVER else []
-        if "preface" in frames:
-            clients.add((name.peer, name.node))
-        if "headers" in frames and (name.peer, name.node) in clients:
+    """Return whether the first request of HTTP/2 between two nodes is named after its frames.
+
+    Later messages prove nothing, since the response to a cancelled request always has such a name.
+    """
+    with_settings: set[frozenset[str]] = set()
+    with_path: set[frozenset[str]] = set()
+    relevant = (one for one in event_ids if "/" in one or "settings" in one or "headers" in one)
+    for name in map(parse_id, relevant):
+        if name.kind != Kind.DELIVER:
+            continue
+        link, frames = frozenset((name.peer, name.node)), name.label.split("+")
+        if "/" in name.label:
+            with_path.add(link)
+        if "settings" in frames:
+            with_settings.add(link)
+        if "headers" in frames and link in with_settings - with_path:
             return True
     return False
