@@ -105,9 +105,7 @@ Out = Annotated[str | None, typer.Option(help=f"The directory for traces [{DEFAU
 
 On = Annotated[
     str | None,
-    typer.Option(
-        "--on", help="Use the cluster whose scheduler has this address.", metavar="ADDRESS"
-    ),
+    typer.Option("--on", help="Use the Dask scheduler at this address.", metavar="ADDRESS"),
 ]
 
 FullScreen = Annotated[

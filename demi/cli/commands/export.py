@@ -66,18 +66,18 @@ def export(
     junit and sarif also take a directory of traces, or .demi for all findings.
 
     \b
-    shiviz   a log for ShiViz; its first two lines are the expressions to enter
-    mermaid  a sequence diagram for Markdown and wikis (at most 150 events)
-    html     one page with a clickable space-time diagram, readable offline
-    svg      the space-time diagram as a picture (at most 400 events)
-    chrome   a timeline for Perfetto and chrome://tracing, in logical time
-    otlp     OpenTelemetry spans as one JSON line; causality as links
-    dot      the reduced happens-before graph for Graphviz
-    text     the lanes, as demi view --plain prints them
-    junit    one test result for CI services
-    sarif    a finding for code scanning services
-    scenario a cluster's faults as a Python generator, to be edited
-    native   a folder that repeats a cluster's finding on the real kernel
+    shiviz    a log for ShiViz; its first two lines are the expressions to use
+    mermaid   a sequence diagram for Markdown and wikis (at most 150 events)
+    html      one page with a clickable space-time diagram, readable offline
+    svg       the space-time diagram as a picture (at most 400 events)
+    chrome    a timeline for Perfetto and chrome://tracing, in logical time
+    otlp      OpenTelemetry spans as one JSON line; causality as links
+    dot       the reduced happens-before graph for Graphviz
+    text      the lanes, as demi view --plain prints them
+    junit     one test result for CI services
+    sarif     a finding for code scanning services
+    scenario  a cluster's faults as a Python generator, to be edited
+    native    a folder that repeats a cluster's finding on the real kernel
 
     \b
     Examples:

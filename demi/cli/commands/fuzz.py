@@ -77,7 +77,7 @@ def fuzz(
     ] = None,
     minimize: Minimize = None,
     steps: Annotated[
-        int | None, typer.Option(help="End each run after this many events [the target's].")
+        int | None, typer.Option(help="The most events in one run [the target's].")
     ] = None,
     min_events: Annotated[
         int | None, typer.Option(help="Ignore violations in runs with fewer events [0].")
@@ -93,15 +93,15 @@ def fuzz(
     ignore: Ignored = None,
     each: Annotated[
         bool,
-        typer.Option("--each", help="Make all runs, and keep one violation of each kind."),
+        typer.Option("--each", help="Make all runs, and keep each kind of violation."),
     ] = False,
     on: On = None,
     new_only: Annotated[
-        bool, typer.Option("--new-only", help="Skip violations that earlier searches have found.")
+        bool, typer.Option("--new-only", help="Skip what earlier searches have found.")
     ] = False,
     resume: Annotated[
         bool,
-        typer.Option("--resume", help="Continue the last interrupted search with these options."),
+        typer.Option("--resume", help="Continue this search where it was interrupted."),
     ] = False,
     nightly: Annotated[
         bool,
@@ -111,7 +111,7 @@ def fuzz(
         ),
     ] = False,
     coverage: Annotated[
-        bool, typer.Option(help="Measure which lines a cluster's servers execute.")
+        bool, typer.Option(help="Measure the lines that servers execute [yes].", show_default=False)
     ] = True,
     lcov: Annotated[
         str, typer.Option(help="Write those lines to this file, for genhtml.", metavar="FILE")

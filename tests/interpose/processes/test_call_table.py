@@ -17,8 +17,9 @@ def test_each_handler_has_a_row_and_no_rival() -> None:
 
 
 def test_the_traits_say_which_calls_have_a_handler() -> None:
-    # These two are trapped only for a file with O_DSYNC.
+    # These are trapped only for a file with O_DSYNC.
     assert HANDLED.keys() & {*names_with(Trait.IN_KERNEL), *names_with(Trait.ABSENT)} == {
+        "copy_file_range",
         "pwrite64",
         "pwritev",
     }
