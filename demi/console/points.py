@@ -10,8 +10,9 @@ from pathlib import Path
 from demi.console.messages import command, summary
 from demi.console.writer import Line, Message
 from demi.core.formatting import count, plural
+from demi.core.invariant import Verdict
 from demi.engine.points import PointSearch
-from demi.engine.verdict import Decision, completed_runs, decide
+from demi.engine.verdict import Decision, HuntVerdict, completed_runs, decide
 from demi.fuzzer.points.causes import Cause
 from demi.fuzzer.points.trial import MISSED
 
@@ -95,7 +96,9 @@ class PointSummary:
             return "no trial was judged"
         if not any(map(survey.may_kill, self.servers)):
             return 'every trial kills a server, and the target lacks faults=["crash", ...]'
-        if survey.left_out and not survey.visits:
+        if survey.visits:
+            return "only servers that may not crash write files"
+        if survey.left_out:
             return "the servers fail without any fault"
         return "the servers write no file while they start or work; switch their persistence on"
 
@@ -146,8 +149,9 @@ class PointSummary:
             commands.insert(
                 0, command(*sys.argv[1:], *(() if resumes else ("--resume", self.rest)))
             )
+        verdict = self.decision.verdict
         return summary(
-            self.decision.verdict.value,
+            (Verdict.NOT_FOUND if verdict is HuntVerdict.NOT_FOUND else verdict).value,
             self.decision.exit_code,
             lines,
             commands,

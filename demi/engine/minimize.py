@@ -364,7 +364,10 @@ def _write_scenario_test(loaded: LoadedTarget, subject: Subject, trace: Trace, p
     from demi.engine.recheck_request import TEST_VARIATIONS
     from demi.engine.scenarios import calibrate_scenario, export_scenario
     from demi.export.regression import Import, scenario_test
+    from demi.faults.points import find_point
 
+    if find_point(trace.entries):
+        return ""
     assert trace.violation is not None
     defaults, scenario = loaded.target.defaults, export_scenario(subject, trace)
     settings = {

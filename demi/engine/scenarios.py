@@ -21,6 +21,7 @@ from demi.engine.project import Project, make_subject
 from demi.engine.recheck import Reproduction
 from demi.engine.recheck_request import TEST_VARIATIONS
 from demi.export.scenario import SCENARIO, write_scenario
+from demi.faults.points import find_point
 from demi.fuzzer.clusters.trials import read_failing_run, run_scenario
 from demi.scheduler.execute import Subject
 from demi.store.findings import STILL, UNCLEAR
@@ -31,6 +32,9 @@ from demi.trace.model import Trace
 def export_scenario(subject: Subject, trace: Trace) -> str:
     """Return the source of the scenario that has a trace's faults. Raise UsageError for other targets."""
     _require_cluster(subject)
+    if find_point(trace.entries):  # It would pass whenever its call does not come.
+        remedy = "demi minimize --emit-test writes a test that tries the calls around it"
+        raise UsageError("a scenario cannot have a fault point", remedy=remedy)
     source = read_failing_run(subject, mask_trace(trace), subject.config)
     return write_scenario(source.plan, source.watch_seconds)
 

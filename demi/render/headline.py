@@ -9,7 +9,7 @@ from demi.core.formatting import count, plural
 from demi.core.invariant import CRASH, HANG, Violation
 from demi.core.locations import is_of_transport_library
 from demi.core.log_lines import without_prefix
-from demi.faults.points import read_fact
+from demi.faults.points import OVER, has_remark, read_fact
 from demi.render.chart.faults import count_in_words, find_faults, list_inputs
 from demi.render.chart.model import Chart, list_servers
 from demi.render.client_story import describe_exit
@@ -64,6 +64,8 @@ def _describe_crash(trace: Trace, violation: Violation) -> str:
         return ""
     log = trace.entries[-1].log
     error = find_first_error(log) or next((line for line in log if "error" in line.lower()), "")
+    if not error and has_remark(log, OVER):  # A start that fails says why in its last line.
+        error = violation.detail.text.rpartition(" / ")[2]
     nodes = ", ".join(violation.detail.nodes)
     return f"{nodes} ends with {status}: {without_prefix(error)}" if error else ""
 

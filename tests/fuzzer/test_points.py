@@ -48,11 +48,12 @@ class Store:
         """Keep only some of the trials that the search lists, to save time."""
 
         def list_some(*arguments):
-            return [
+            some = [
                 replace(one, point=replace(one.point, **changes))
                 for one in list_trials(*arguments)
                 if (one.point.phase, one.point.effect) == (phase, effect) and call in one.point.call
-            ][:4]
+            ]
+            return [*dict.fromkeys(some)][:4]
 
         self._monkeypatch.setattr(engine, "list_trials", list_some)
 
@@ -113,6 +114,27 @@ def test_lost_or_damaged_data_is_one_violation(store, defect, phase, effect, cal
 
 
 @runs_servers
+@pytest.mark.parametrize(("defect", "code"), [("ignores_short_writes", 1), ("", 0)])
+def test_a_full_disk_cuts_a_write_at_the_end_of_a_block(store, defect, code):
+    store.plant(f"long_records {defect}")
+    store.select(STEADY_WORK, NO_SPACE, "write log", stops_early=True)
+    assert store.explore("--strict --require-complete") == code, store.text
+    assert store.summary["outcome"] == ("violated" if code else "not found")
+
+
+@runs_servers
+@pytest.mark.parametrize(("defect", "code"), [("catching_up", 1), ("", 0)])
+def test_a_replica_is_killed_while_it_catches_up(store, defect, code):
+    store.plant(defect, ["crash"])
+    replica = 'defects", "n2": "python3 -S store.py defects {n1}"}, endpoints=["n1"]'
+    Path("target.py").write_text(Path("target.py").read_text().replace('defects"}', replica))
+    # The replica begins every exchange, so it is taken for the leader.
+    store.select("a change of leader", KILL, "identity")
+    assert store.explore("--strict --require-complete") == code, store.text
+    assert not code or store.only("point")["point"]["call"] == "write identity"
+
+
+@runs_servers
 def test_a_failure_of_the_first_start_is_possible_and_minimizes(store):
     store.plant("first_start")
     store.select(FIRST_START, KILL, "identity")
@@ -150,6 +172,7 @@ def test_a_finding_is_gone_only_if_the_calls_around_it_pass(store):
     assert store.explore() == 1
     assert "compact (store.py:" in store.only("violation")["advice"]
     assert store.demi("replay 1") == 1
+    assert store.demi("export 1 --to scenario") == 2
     store.select(ACTION, KILL, "rename")
     store.plant("")
     program, rename = Path("store.py").read_text(), "    os.rename(draft, name)"

@@ -35,6 +35,8 @@ from demi.trace.model import Trace
 MISSED = "its call never came"
 CALL_SECONDS = 2.0
 """For so long a trial waits for a call that has not come in its own step."""
+NEW_START_SECONDS = 30.0
+"""A server that starts anew finds its peers listening, and may wait for them before it gets to the call."""
 WORK_SECONDS = 1.0
 
 
@@ -237,7 +239,8 @@ class _TrialRun(PlanStrategy):
         if control is not None:
             yield from self._crash(trial.node, "control")
             return True
-        return self._is_reached or (yield Proceed(CALL_SECONDS, lambda: self._is_reached))
+        seconds = NEW_START_SECONDS if trial.point.starts_anew else CALL_SECONDS
+        return self._is_reached or (yield Proceed(seconds, lambda: self._is_reached))
 
     def _crash(self, node: str, group: str) -> Orders[None]:
         if (yield Inject(kinds.CRASH.at(node, group=group))):

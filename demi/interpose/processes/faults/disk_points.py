@@ -76,6 +76,9 @@ class DiskPoint:
         node, tracee, effect = self._node, thread.tracee, self._point.effect
         if not self.is_reached:
             self._stage, self._stack = _Stage.FAILED, CallerReader().read(thread)
+            self._point = replace(
+                self._point, call=call.pattern
+            )  # A new start may have other names.
             remark = REACHED + self._point.describe(node.name, str(call))
             is_cut = effect == NO_SPACE and call.fitting_bytes > 0
             node.stall_notes.append(
