@@ -1,4 +1,4 @@
-"""A project with the three servers of `fuzzer/incidents/store.py`, for tests that use the command line."""
+"""A project with the three servers of `fuzzer/incidents/project`, for tests that use the command line."""
 
 import json
 import os
@@ -10,7 +10,7 @@ from pathlib import Path
 
 from starter import run_demi
 
-SOURCES = Path(__file__).parent / "fuzzer" / "incidents"
+SOURCES = Path(__file__).parent / "fuzzer" / "incidents" / "project"
 ENVIRONMENT = {
     name: value for name, value in os.environ.items() if not name.startswith(("DEMI_", "PYTEST_"))
 } | {

@@ -237,7 +237,7 @@ def test_view_fits_and_is_plain(demi: Demi, recorded: Path) -> None:
         done = demi("view", recorded, "--plain", "--width", width)
         assert done.code == 0
         assert max(map(len, done.out.splitlines())) <= width
-        assert "id        MutualExclusion" in done.out
+        assert "VIOLATED MutualExclusion" in done.out
         assert "\x1b" not in done.out
     assert demi("view", recorded, "--ascii").out.isascii()
     assert demi("view", recorded, PYTHONIOENCODING="ascii").out.isascii()

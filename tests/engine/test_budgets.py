@@ -21,7 +21,9 @@ def test_again_reports_its_first_replay_before_it_tries_other_orders() -> None:
     toy.write_text(toy.read_text("utf-8").replace("if self.forgetful", "if False"), "utf-8")
     done = run_json("again", "--max-time", "0.000001")
     (replayed,), (result,) = done.all("note"), done.all("again")
-    assert (replayed["about"], result["outcome"]) == ("replayed", "gone")
+    # The fix leaves out some recorded events, so the answer needs more runs than that time allows.
+    assert (replayed["about"], result["outcome"]) == ("replayed", "unclear")
+    assert run_json("again").all("again")[0]["outcome"] == "gone"
     assert done.text.index('"replayed"') < done.text.index('"again"')
     limited = run_json("replay", "--lenient", "--orders", 200, "--max-time", "0.000001")
     orders = next(note for note in limited.all("note") if note["about"] == "orders")

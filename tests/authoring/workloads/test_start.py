@@ -87,13 +87,15 @@ int main(void) {
 
 
 @pytest.mark.needs("cc")
-def test_a_server_that_polls_the_clock_is_named(tmp_path, monkeypatch):
+def test_a_server_that_polls_the_clock_starts_but_was_refused_by_older_rules(tmp_path, monkeypatch):
     for module in ("programs.launch", "syscalls.stops"):
         monkeypatch.setattr(f"demi.interpose.processes.{module}.BUSY_SECONDS", 1)
     server = str(tmp_path / "server")
     subprocess.run(["gcc", "-xc", "-o", server, "-"], input=POLLS_CLOCK, text=True, check=True)
     world = ProcessWorld({"n1": demi.Server([server])})
     try:
+        world.reset(0)
+        use_machine(world, 6)
         with pytest.raises(demi.TargetError, match="reads the clock in a loop"):
             world.reset(0)
     finally:
