@@ -85,10 +85,9 @@ def test_a_trace_is_listed_while_its_minimization_has_not_finished(
 
     monkeypatch.setattr(findings, "_minimize", list_then_minimize)
     run_json(*FUZZ)
-    assert listed[0].summary["findings"] == 1
-    *_, command = listed[0].summary["next"]
-    assert run_json(*shlex.split(command)[1:]).summary["after"] == 8
-    assert not run_json("findings").all("note")
+    (early,), (final,) = listed[0].all("finding"), run_json("findings").all("finding")
+    assert early["id"] == final["id"] == 1
+    assert early["events"] > final["events"] == 8
 
 
 def test_only_file_paths_are_rebased() -> None:
