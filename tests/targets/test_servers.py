@@ -61,7 +61,7 @@ def test_the_known_violation_is_found(target, programs, options, finds, tmp_path
     hunt = run_demi(["fuzz", target, *options, "-j", "1", "--no-minimize"], tmp_path, environment)
     if "is not installed" in hunt.stderr:
         pytest.skip(hunt.stderr)
-    assert hunt.returncode == 1 and f"VIOLATED {finds}" in hunt.stdout, hunt.stdout + hunt.stderr
+    assert hunt.returncode == 1 and f"id        {finds}" in hunt.stdout, hunt.stdout + hunt.stderr
 
 
 @pytest.mark.soak
