@@ -30,8 +30,11 @@ def test_it_opens_on_its_cause_or_says_that_it_knows_none(
 ) -> None:
     monkeypatch.chdir(tmp_path)
     trace = load(path)
-    deciding = Explanation(thread_trace(trace) or trace).deciding
+    explanation = Explanation(thread_trace(trace) or trace)
+    deciding = explanation.deciding
     cause = f"{deciding.when}: " if deciding else UNKNOWN_CAUSE
+    if explanation.chart:  # A cluster opens on its chart, with the faults that it needs.
+        deciding, cause = None, "needs"
     expected = [trace.violation.severity.label, cause] if trace.violation else []
 
     async def play(session: Session) -> None:
