@@ -13,15 +13,11 @@ from demi.core.errors import TargetError
 from demi.core.events import External
 from demi.core.invariant import Fault
 from demi.faults import kinds
+from demi.faults.point_remarks import OVER, REACHED, has_remark
 from demi.faults.recognize import StoredEvent, kind_of_entry
 
 KILL, IO_ERROR, NO_SPACE = "kill", "EIO", "ENOSPC"
 FIRST_START = "the first start"
-REMARK = "fault point "
-SET, REACHED, OVER = f"{REMARK}set", f"{REMARK}reached: ", f"{REMARK}over: "
-"""The beginnings of the lines that the machine logs."""
-DAMAGED_VALUE = "damaged value"
-"""The key of a violation in which a server returns, after a point, what is no value at all."""
 FACT_LABELS = "point", "callers", "follows", "precedes"
 MAX_SECONDS = 60.0
 """A point that has been reached is over long before this."""
@@ -95,10 +91,6 @@ def read_fact(line: str) -> tuple[str, str] | None:
     """Return the label and the text of a line of advice, if it comes from `list_facts`."""
     label, _, text = line.partition(": ")
     return (label, text) if label in FACT_LABELS else None
-
-
-def has_remark(lines: Iterable[str], beginning: str = REMARK) -> bool:
-    return any(line.startswith(beginning) for line in lines)
 
 
 def is_under_way(faults: Iterable[Fault]) -> bool:

@@ -9,7 +9,8 @@ from demi.core.formatting import count, plural
 from demi.core.invariant import CRASH, HANG, Violation
 from demi.core.locations import is_of_transport_library
 from demi.core.log_lines import without_prefix
-from demi.faults.points import OVER, has_remark, read_fact
+from demi.faults.point_remarks import OVER, has_remark
+from demi.faults.points import read_fact
 from demi.render.chart.faults import count_in_words, find_faults, list_inputs
 from demi.render.chart.model import Chart, list_servers
 from demi.render.client_story import describe_exit

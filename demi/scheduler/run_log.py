@@ -22,7 +22,8 @@ from demi.core.world import (
 )
 from demi.faults import kinds
 from demi.faults.in_force import faults_after
-from demi.faults.points import faults_after_remarks, has_remark
+from demi.faults.point_remarks import has_remark
+from demi.faults.points import faults_after_remarks
 from demi.faults.recognize import is_disturbance
 
 

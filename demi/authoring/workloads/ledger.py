@@ -25,7 +25,7 @@ from demi.authoring.workloads.replicas import ReplicaStates
 from demi.core.invariant import Detail, View
 from demi.core.locations import WORKLOAD_CLIENT
 from demi.core.membership import Standing, parse_standing
-from demi.faults.points import DAMAGED_VALUE, OVER, has_remark
+from demi.faults.point_remarks import DAMAGED_VALUE, OVER, has_remark
 
 _LINE = re.compile(r"(\S+) (\w+)\((.*?)\) (begins|ok|fails|unknown|malformed)(?:: (.*))?")
 _NOT_THE_LEADER = re.compile(

@@ -19,7 +19,8 @@ from demi.core.target import EPISODES
 from demi.core.world import Step, supports
 from demi.faults import kinds
 from demi.faults.arguments import action_of
-from demi.faults.points import DAMAGED_VALUE, FIRST_START, REACHED, has_remark
+from demi.faults.point_remarks import DAMAGED_VALUE, REACHED, has_remark
+from demi.faults.points import FIRST_START
 from demi.faults.recognize import is_repair
 from demi.fuzzer.clusters.cluster_run import recovery_patience
 from demi.fuzzer.clusters.slow_recovery import MAX_STEPS, follow_recovery

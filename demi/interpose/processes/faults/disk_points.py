@@ -13,7 +13,8 @@ from enum import Enum, auto
 from demi.core.errors import EndlessStepError
 from demi.core.invariant import Violation
 from demi.core.membership import RESTART_SECONDS
-from demi.faults.points import FIRST_START, KILL, NO_SPACE, OVER, REACHED, AtDiskCall
+from demi.faults.point_remarks import OVER, REACHED
+from demi.faults.points import FIRST_START, KILL, NO_SPACE, AtDiskCall
 from demi.interpose.processes.faults.callers import CallerReader
 from demi.interpose.processes.faults.services import ServiceManager, kill_processes
 from demi.interpose.processes.kernel.node import Delay, ProcessNode

@@ -1,0 +1,18 @@
+"""Name the lines that the machine logs about a fault point.
+
+The checkers of a native export read them too, so this module needs only the standard library.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+REMARK = "fault point "
+SET, REACHED, OVER = f"{REMARK}set", f"{REMARK}reached: ", f"{REMARK}over: "
+"""The beginnings of the lines that the machine logs."""
+DAMAGED_VALUE = "damaged value"
+"""The key of a violation in which a server returns, after a point, what is no value at all."""
+
+
+def has_remark(lines: Iterable[str], beginning: str = REMARK) -> bool:
+    return any(line.startswith(beginning) for line in lines)
