@@ -62,6 +62,8 @@ class Rules:
     """A held goroutine keeps the reason of its last wait, so `testing/synctest` takes it for blocked."""
     kafka_in_chunks: bool = False
     """Kafka's protocol is not recognized, so each write is a message."""
+    blames_stops_on_disk_faults: bool = False
+    """A server that ends after `disk_full` or `disk_error` has failed one of its calls counts as crashed."""
 
     # ---- the behaviour of versions 1 to 5
 
@@ -271,6 +273,7 @@ _VERSION_6 = Rules(
     misreads_amqp_flags=True,
     holds_keep_wait_reasons=True,
     kafka_in_chunks=True,
+    blames_stops_on_disk_faults=True,
 )
 _VERSION_5 = replace(
     _VERSION_6,

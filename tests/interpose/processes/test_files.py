@@ -212,14 +212,14 @@ def test_a_redis_whose_disk_fails_acknowledges_one_write_or_ends(
         for external in externals:
             event = world.offer([external])[0]
             while event is not None:
-                ended.append(world.take(event).failure)
+                ended.extend(line for line in world.take(event).log if "ended" in line)
                 event = next((one for one in world.enabled() if one[0] == Kind.DELIVER), None)
 
     try:
         world.reset(0)
         give(demi.input("r", "disk_error"), demi.input("c", "ask", "sadd x a"))
         if left is None:
-            assert [one.error for one in ended if one] == ["exit 1"]
+            assert ended == ["the program of r ended: exit 1"]
             return
         give(demi.crash("r"), demi.restart("r"), demi.input("c", "ask", "scard x"))
         assert [one.value for one in world.observe()["c"].history if one.type == "ok"] == [1, left]

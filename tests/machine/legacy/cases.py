@@ -91,6 +91,11 @@ def kafka_request():
     return send(struct.pack(">ihhih", 11, 18, 0, 1, 1) + b"c", write_jar)
 
 
+def stop_on_full_disk():
+    server = "sh -c 'sleep 1; echo data >log && sleep 100'"
+    return demi.processes("stop", {"a": server}, prefix=[kinds.DISK_FULL.at("a")], items=(0, 0))
+
+
 REBOOT = demi.power_loss("a"), demi.restart("a")
 AMQP_NACK = b"AMQP\0\0\x09\x01" + struct.pack(">BHIHHQBB", 1, 1, 13, 60, 120, 7, 0b10, 0xCE)
 CASES = {
@@ -131,6 +136,7 @@ CASES = {
         servers={"a": {"ends": True, "shows": {"line": "(.+)"}, "environment": {"B": "too"}}},
     ),
     "kafka_in_chunks": kafka_request,
+    "blames_stops_on_disk_faults": stop_on_full_disk,
     "misreads_amqp_flags": lambda: send(AMQP_NACK),
 }
 

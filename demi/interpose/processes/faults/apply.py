@@ -116,6 +116,7 @@ def _fail_writes(world: FaultyWorld, host: ProcessNode, fault: External, *, erro
     host.disk_fails = error
     for process in host.processes:
         process.limit_writes(error)
+    world.services.start_if_repaired(host)
 
 
 def _disturb_connections(world: FaultyWorld, host: ProcessNode, fault: External) -> None:

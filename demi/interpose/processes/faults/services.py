@@ -53,6 +53,7 @@ class ServiceManager:
         self._world, self._servers = world, servers
         self._standings = dict.fromkeys(spares, Standing.SPARE)
         self._terminated: dict[int, Process] = {}
+        self._awaiting_disk: set[int] = set()
 
     def standing_of(self, host: ProcessNode) -> Standing:
         return self._standings.get(host.name, Standing.MEMBER)
@@ -107,6 +108,19 @@ class ServiceManager:
         self._world.report(f"{host.name} still runs {when}, and is killed")
         kill_processes(host)
 
+    # ---- stops on a faulty disk
+
+    def await_disk(self, host: ProcessNode) -> None:
+        """Start a program that has stopped on a disk fault again, as soon as that is repaired."""
+        self._awaiting_disk.add(host.index)
+        self.start_if_repaired(host)
+
+    def start_if_repaired(self, host: ProcessNode) -> None:
+        if host.index in self._awaiting_disk and not host.disk_fails:
+            self._awaiting_disk.remove(host.index)
+            if host.up and self.standing_of(host) is Standing.MEMBER:
+                self._start_after(host, RESTART_SECONDS)
+
     # ---- actions and members
 
     def tell_client(self, order: str) -> None:
@@ -126,9 +140,9 @@ class ServiceManager:
                 self._start_after(host, 0.0)
 
     def excuse_exit(self, host: ProcessNode) -> None:
-        """Leave the machine of a server that is no full member up, after its program has ended."""
+        """Leave the machine of a server up, after its program has ended with an excuse."""
         kill_processes(host)
-        host.main, host.ended = None, ""
+        host.main, host.ended, host.has_met_disk_fault = None, "", False
         if self.standing_of(host).is_restarted:
             self._start_after(host, RESTART_SECONDS)
 

@@ -292,6 +292,7 @@ class ProcessNode(NodeHost):
         ] = {}  # The current content of each file that replaces one in `/proc`.
         self.tells: dict[str, None] = {}  # files that it read and that describe the host
         self.skew = 0
+        self.has_met_disk_fault = False  # whether its program has been told of one
         self.has_slow_disk = False
         self.quick_syncs = 0  # those that still return although the disk is slow
         self.part: dict[tuple[int, int], bytes] = {}  # unfinished lines, by process and stream
@@ -355,6 +356,12 @@ class ProcessNode(NodeHost):
         """Continue as if the run had begun with this seed; the node must not have drawn anything."""
         self._seed, self.random = seed, Stream(stream_seed(seed, self.name))
         self.reserve_random(self._reserved_bytes)
+
+    def meet_disk_fault(self, only: int = 0) -> int:
+        """Return the errno with which a call now fails, or 0. With `only`, no other affects this call."""
+        error = self.disk_fails if only in (0, self.disk_fails) else 0
+        self.has_met_disk_fault |= bool(error)
+        return error
 
     def waits_for_disk(self, thread: Thread) -> bool:
         """Return whether a thread's sync has to wait for a slow disk, and if so name its wait."""

@@ -41,19 +41,17 @@ class NodeExits(NodeCommands):
         return next(iter(self._servers[node].words), "").rpartition("/")[2]
 
     def _accept_exit(self, host: ProcessNode) -> bool:
-        """Handle the end of a program that was asked to stop, is no full member or has met a fault
-        point, or else return False.
+        """Handle the end of a program that was asked to stop, is no full member, or has met a fault
+        point or a faulty disk, or else return False.
         """
-        output, is_member = (
-            self.outputs[host.index],
-            self.services.standing_of(host) is Standing.MEMBER,
-        )
+        output = self.outputs[host.index]
+        is_member = self.services.standing_of(host) is Standing.MEMBER
         is_at_point = host.point is not None and host.point.excuses_exit
-        if (
-            is_member
-            and not is_at_point
-            and (output.fatal or not self.services.has_shut_down(host))
-        ):
+        is_at_disk_fault = host.has_met_disk_fault and not (
+            self.legacy.blames_stops_on_disk_faults or self._servers[host.index].ends
+        )
+        has_shut_down = self.services.has_shut_down(host) and not output.fatal
+        if is_member and not (is_at_point or is_at_disk_fault or has_shut_down):
             return False
         self._log.append(f"the program of {host.name} ended: {format_exit(host.ended)}")
         if self.services.is_stopping(host.index):
@@ -63,6 +61,8 @@ class NodeExits(NodeCommands):
             output.fatal = False
             if is_at_point:
                 host.point.restart_soon()
+            elif is_at_disk_fault:
+                self.services.await_disk(host)
             self.services.excuse_exit(host)
             self.net.flush()
         return True

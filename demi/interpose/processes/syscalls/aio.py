@@ -137,8 +137,8 @@ def _carry_out(thread: Thread, request: _Request) -> int:
     """Read, write or sync a file, and return the result for the completion."""
     if request.operation in _SYNCS:
         return fsync(thread, request.fd)
-    is_write, error = request.operation in _WRITES, node_of(thread).disk_fails
-    if is_write and error:
+    is_write = request.operation in _WRITES
+    if is_write and (error := node_of(thread).meet_disk_fault()):
         return -error
     call = (_WRITES if is_write else _READS)[request.operation]
     result = thread.tracee.make(call, request.fd, request.buffer, request.size, request.offset, 0)

@@ -225,7 +225,7 @@ def statfs(thread: Thread, what: int, address: int, *_: int) -> int:
     """Answer `statfs` with a fixed disk size, half of it free unless the disk is simulated as full."""
     result = thread.tracee.perform()
     if not result:
-        free = 0 if node_of(thread).disk_fails == errno.ENOSPC else _BLOCKS // 2
+        free = 0 if node_of(thread).meet_disk_fault(errno.ENOSPC) else _BLOCKS // 2
         figures = (
             EXT4_SUPER_MAGIC,
             4096,

@@ -148,7 +148,7 @@ def after_stop(node: ProcessNode, thread: Thread, status: int) -> int | None:
     if number == signal.SIGXFSZ and node.disk_fails:
         result = _retry_write(thread) if node.disk_fails == errno.ENOSPC else None
         process.limit_writes(node.disk_fails)
-        tracee.result = -node.disk_fails if result is None else result
+        tracee.result = -node.meet_disk_fault() if result is None else result
         return tracee.go_on(changed=True)
     if node.debugger is not None:
         went_on = node.debugger.signalled(thread, number)

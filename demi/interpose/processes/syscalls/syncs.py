@@ -36,7 +36,7 @@ def fsync(thread: Thread, fd: int, *_: int) -> int:
         inode = os.stat(place).st_ino
     except FileNotFoundError:
         return -errno.EBADF
-    if node.disk_fails == errno.EIO:
+    if node.meet_disk_fault(errno.EIO):
         node.synced.fail(inode, node.born)
         return -errno.EIO
     if node.saves_syncs:
@@ -75,7 +75,7 @@ def write_file(thread: Thread, fd: int, offset: int = -1) -> int | None:
         return None
     if node.legacy.syncs_whole_files:
         return PASS
-    return -node.disk_fails or save_write(thread, fd, offset, thread.tracee.perform())
+    return -node.meet_disk_fault() or save_write(thread, fd, offset, thread.tracee.perform())
 
 
 def write_at(thread: Thread, fd: int, data: int, size: int, offset: int, *_: int) -> int | None:
@@ -98,7 +98,7 @@ def write_and_sync(
         return write_file(thread, fd, offset)
     if node_of(thread).waits_for_disk(thread):
         return None
-    if error := node_of(thread).disk_fails:
+    if error := node_of(thread).meet_disk_fault():
         return -error
     return save_write(
         thread, fd, offset, thread.tracee.perform(), appends=bool(flags & os.RWF_APPEND)
@@ -153,7 +153,7 @@ def msync(thread: Thread, address: int, size: int, flags: int, *_: int) -> int |
         return 0
     if node.waits_for_disk(thread):
         return None
-    if node.disk_fails == errno.EIO:
+    if node.meet_disk_fault(errno.EIO):
         return -errno.EIO
     for mapping in mapped(thread.process.pid) if node.saves_syncs else ():
         start, end = max(address, mapping.first), min(address + size, mapping.last)
