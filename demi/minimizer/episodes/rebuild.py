@@ -68,6 +68,8 @@ SMALL_INJECTIONS, SMALL_GROUPS = 4, 2
 """Only a run with more of both gets rounds, and a second one even if the first has gained nothing."""
 MAX_ORIGINAL_SUBSETS = 24
 """A result with replaced faults is compared with so many smaller subsets of the original's faults."""
+LEAST_IDLE_SHARE = 0.15
+"""If a run spends more of its time where its first faults used to be, the rest is moved forward."""
 EXTRA_STEPS = 3000
 """A candidate may take so many steps more than twice the original."""
 
@@ -200,6 +202,7 @@ class _Rebuilder:
             yield from self._ask([exactly(self._injections)])
         if is_scripted(self._problem):
             yield from self._remove_in_place()
+            yield from self._move_to_start()
             self._in_place = self._problem.best
         if not self._is_small():
             yield from self._make_rounds()
@@ -224,16 +227,31 @@ class _Rebuilder:
                 yield from self._ask([self._leave_out(groups[start:end])])
                 end = start
 
+    def _move_to_start(self) -> Questioning[None]:
+        """Close the gap that removed faults have left at the start, which every later run would pay for."""
+        summary = self._problem.best.course
+        if summary is None or not self._episodes:
+            return
+        first = self._episodes[0]
+        if first.start - self._healthy.seconds > LEAST_IDLE_SHARE * summary.plan.end:
+            moved = _repeat_by_role(self._list_movable(), first.start)
+            yield from self._ask(
+                [Until(self._healthy), Branch(), AssignRoles(first, probe), *moved]
+                for probe in range(PROBES)
+            )
+
+    def _list_movable(self) -> list[Injection]:
+        """Return the injections. The first of an episode follows a routine message, and loses its trigger."""
+        return [
+            injection if position else replace(injection, trigger=None)
+            for episode in self._episodes
+            for position, injection in enumerate(episode.injections)
+        ]
+
     def _leave_out(self, groups: Sequence[Group]) -> list[Order]:
         gone, first = {injection.name for group in groups for injection in group}, groups[0][0]
         before = [*takewhile(lambda injection: injection.name not in gone, self._injections)]
-        # The first injection of an episode follows a routine message, which is no reason to move it.
-        openers = {episode.injections[0].name for episode in self._episodes}
-        after = (
-            replace(injection, trigger=None) if injection.name in openers else injection
-            for injection in self._injections[len(before) :]
-            if injection.name not in gone
-        )
+        after = (one for one in self._list_movable()[len(before) :] if one.name not in gone)
         script = [
             *exactly(before),
             Until(first.moment),
