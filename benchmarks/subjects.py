@@ -1,0 +1,172 @@
+"""The real findings of `known_bugs.py` and `rechecks.py`, with their fixes and with edits that fix nothing."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+
+
+@dataclass(frozen=True)
+class Edit:
+    """A change of a project: texts that are replaced in its files, or another release of its server."""
+
+    texts: Mapping[str, str] = field(default_factory=dict)
+    release: str = ""
+
+
+@dataclass(frozen=True)
+class Subject:
+    """A bug in a real system.
+
+    Attributes:
+        files: The target, and then the files beside it.
+        affected: The release with the bug. "" stands for Debian 12's, or the one of demi's own environment.
+        mark: A regular expression that the trace of this bug matches.
+        options: Further arguments of `demi fuzz`.
+    """
+
+    files: tuple[str, ...]
+    edits: Mapping[str, Edit]
+    affected: str = ""
+    mark: str = ""
+    options: tuple[str, ...] = ()
+    fix: Edit | None = None
+    partial_fix: Edit | None = None
+
+
+def replacing(old: str, new: str) -> Edit:
+    return Edit({old: new})
+
+
+OTHER_ORDER = replacing('NAMES = "n1", "n2", "n3"', 'NAMES = "n3", "n1", "n2"')
+NATS_EDITS = {
+    "logging": replacing("-js", "-D -js"),
+    "names": replacing("-n {name}", "-n server-{name}"),
+    "timers": replacing("period=2", "period=3"),
+    "first leader": OTHER_ORDER,
+}
+ETCD_EDITS = {
+    "logging": replacing("--data-dir", "--logger zap --log-level debug --data-dir"),
+    "names": replacing("--data-dir data", "--data-dir state --initial-cluster-token production"),
+    "timers": replacing(
+        "--data-dir", "--heartbeat-interval 250 --election-timeout 2500 --data-dir"
+    ),
+    "first leader": OTHER_ORDER,
+    "release": Edit(release="etcd-3.4.16"),
+}
+RAFT_FILES = "benchmarks/known/raft_node.py", "targets/hashicorp_raft/node.go"
+RAFT_SETTINGS = "config.CommitTimeout = 200 * time.Millisecond"
+RAFT_EDITS = {
+    "logging": replacing('"INFO"', '"DEBUG"'),
+    "names": replacing('"raft.db"', '"a-longer-name-for-the-log.db"'),
+    "timers": replacing(RAFT_SETTINGS, RAFT_SETTINGS.replace("200", "130")),
+    "first leader": replacing(
+        RAFT_SETTINGS,
+        f'{RAFT_SETTINGS}\nif name == "n2" {{ config.HeartbeatTimeout = 600 * time.Millisecond }}',
+    ),
+    "release": Edit(release="raft-1.3.11"),
+}
+SYNCOBJ_CALL = "values.add(request)"
+
+REPORTS = {
+    "redis-12761": Subject(
+        ("benchmarks/known/redis_12761.py",),
+        affected="redis-7.2.3",
+        mark="corrupted cluster config",
+        edits={
+            "logging": replacing("--appendonly", "--loglevel debug --appendonly"),
+            "names": replacing("--appendonly", "--cluster-config-file members.conf --appendonly"),
+            "timers": replacing("--appendonly", "--hz 5 --cluster-node-timeout 8000 --appendonly"),
+            "clients": replacing("faults=", "period=3, faults="),
+            "release": Edit(release="redis-7.2.4"),
+        },
+        fix=Edit(release="redis-7.2.11"),
+    ),
+    "nats-5644": Subject(
+        ("examples/jetstream_bucket.py",),
+        affected="nats-2.10.18",
+        # The replicas also differ if one has deleted its stream as an orphan, which is another bug.
+        mark=r"(?s)\A(?!.*orphaned stream).*replicas_agree/",
+        edits={**NATS_EDITS, "release": Edit(release="nats-2.10.16")},
+        fix=Edit(release="nats-2.10.19"),
+    ),
+    "patroni-3403": Subject(
+        ("benchmarks/known/patroni_3403.py",),
+        affected="patroni-4.0.5",
+        mark="(?s)_load_machines_cache.*Demoting self",
+        edits={
+            "logging": replacing('"scope"', '"log": {"level": "DEBUG"}, "scope"'),
+            "names": replacing('"demo"', '"production"'),
+            "timers": replacing('"failsafe_mode"', '"loop_wait": 7, "failsafe_mode"'),
+            "release": Edit(release="patroni-4.0.4"),
+        },
+        fix=Edit(release="patroni-4.0.7"),
+    ),
+}
+"""The bugs that have a public report, and an affected and a fixed release."""
+
+RECHECKS = {
+    "etcd-stale-read": Subject(
+        ("benchmarks/known/etcd_reads.py",),
+        ETCD_EDITS,
+        fix=replacing("serializable=True", "serializable=False"),
+        partial_fix=replacing("serializable=True", "serializable=leads(host)"),
+    ),
+    "etcd-no-fsync": Subject(
+        ("benchmarks/known/etcd_no_fsync.py",),
+        ETCD_EDITS,
+        fix=replacing("UNSAFE = NAMES", "UNSAFE = ()"),
+        partial_fix=replacing("UNSAFE = NAMES", 'UNSAFE = "n2", "n3"'),
+    ),
+    "redis-everysec": Subject(
+        ("benchmarks/known/redis_everysec.py",),
+        {
+            "logging": replacing("--appendonly", "--loglevel debug --appendonly"),
+            "names": replacing("--appendonly", "--appenddirname journal --appendonly"),
+            "timers": replacing("--appendonly", "--hz 25 --appendonly"),
+            "clients": replacing("faults=", "period=3, faults="),
+            "release": Edit(release="redis-8.6.2"),
+        },
+    ),
+    "sentinel": Subject(
+        ("benchmarks/sentinel.py",),
+        {
+            "logging": replacing('REDIS = "', 'REDIS = "loglevel debug\\n'),
+            "names": replacing(" main ", " production "),
+            "timers": replacing("main 2000", "main 3500"),
+            "first leader": Edit(
+                {"{r1}": "{r2}", '"r1": REDIS, "r2": REPLICA': '"r1": REPLICA, "r2": REDIS'}
+            ),
+            "release": Edit(release="redis-7.2.11"),
+        },
+        partial_fix=replacing('REDIS = "', 'REDIS = "min-replicas-to-write 1\\n'),
+    ),
+    "syncobj-early-reply": Subject(
+        ("benchmarks/known/syncobj_early_reply.py", "benchmarks/known/syncobj_store.py"),
+        {
+            "logging": replacing(
+                "values = ReplSet()",
+                "import logging\nlogging.basicConfig(level=10)\nvalues = ReplSet()",
+            ),
+            "names": replacing(":7000", ":4321"),
+            "timers": replacing("Period=0.1", "Period=0.07, appendEntriesPeriod=0.13"),
+            "first leader": OTHER_ORDER,
+            "release": Edit(release="pysyncobj-0.3.12"),
+        },
+        fix=replacing(SYNCOBJ_CALL, "values.add(request, sync=True, timeout=5)"),
+        partial_fix=replacing(SYNCOBJ_CALL, f"assert member.hasQuorum; {SYNCOBJ_CALL}"),
+    ),
+    "redis-12761": REPORTS["redis-12761"],
+    "nats-5644": REPORTS["nats-5644"],
+    # Fewer than one in ten runs of the default search show each of the last three.
+    "nats-lost-write": Subject(
+        ("examples/jetstream.py",), {**NATS_EDITS, "release": Edit(release="nats-2.9.14")}
+    ),
+    "raft-snapshot-loop": Subject(
+        RAFT_FILES,
+        RAFT_EDITS,
+        options=("--invariant=catches_up",),
+        partial_fix=replacing("time.Second, 4, 2", "time.Second, 4, 16"),
+    ),
+    "raft-stuck-transfer": Subject(RAFT_FILES, RAFT_EDITS, options=("--invariant=commits",)),
+}
