@@ -1,4 +1,4 @@
-"""The real findings of `known_bugs.py` and `rechecks.py`, with their fixes and with edits that fix nothing."""
+"""The real findings of `known_bugs.py` and `rechecks.py`, with their fixes and edits that fix nothing."""
 
 from __future__ import annotations
 
