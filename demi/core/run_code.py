@@ -46,6 +46,10 @@ class RunCode(NamedTuple):
         # A crash that stands in for a pause or a cut adds the code of a start.
         return self.covers(other) if self.has_restart else other.covers(self)
 
+    def may_show(self, minimized: RunCode) -> bool:
+        """Return whether this run may fail through the bug of a minimized one, whatever else it executes."""
+        return self.covers(minimized) or self.is_same_bug(minimized)
+
     def find_missing(self, wanted: Iterable[RunLine]) -> set[RunLine]:
         """Return the wanted lines that this run lacks, except in functions that were edited since."""
         shapes = {(line.file, line.function): line.shape for line in self.lines}
@@ -81,9 +85,7 @@ class FindingCode(NamedTuple):
 
     def explains(self, original: RunCode) -> bool:
         """Return whether a run executes the lines of this bug, and little that its runs have not."""
-        familiar = self.incidental.union(*(own.lines for own in self.minimized))
-        has_news = not _is_noise(original.reaction - familiar, original.reaction)
-        return not has_news and any(map(original.covers, self.minimized))
+        return not has_new_lines(original, [self]) and any(map(original.covers, self.minimized))
 
     def joined(self, later: FindingCode) -> FindingCode:
         """Return what is known after a further run has been minimized to this bug."""
@@ -91,3 +93,11 @@ class FindingCode(NamedTuple):
         incidental = self.incidental | (self.seen_once & later.seen_once)
         seen_once = (self.seen_once | later.seen_once) - incidental
         return FindingCode(minimized[-MAX_MINIMIZED_RUNS:], seen_once, incidental)
+
+
+def has_new_lines(run: RunCode, findings: Iterable[FindingCode]) -> bool:
+    """Return whether the faults of a run set off lines that the runs of some findings lack, beyond noise."""
+    new = run.reaction
+    for finding in findings:
+        new = new.difference(finding.incidental, *(own.lines for own in finding.minimized))
+    return not _is_noise(new, run.reaction)

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import re
+import time
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -12,7 +14,7 @@ from demi.core.errors import DemiError, DivergenceError, TraceError
 from demi.core.identity import identify
 from demi.core.invariant import CRASH
 from demi.core.locations import RAISED
-from demi.core.run_code import FindingCode
+from demi.core.run_code import FindingCode, RunCode
 from demi.core.target import EPISODES
 from demi.engine.drivers import driver_for
 from demi.engine.events import FindingMatch, Listener, MinimizedViolation, Notice, ignore_event
@@ -21,7 +23,7 @@ from demi.engine.loader import LoadedTarget
 from demi.engine.prepare import PreparedHunt, worker_count
 from demi.engine.project import Project
 from demi.engine.settings import Settings
-from demi.engine.triage import Triage
+from demi.engine.triage import Triage, find_explanation, separate_from_known
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.run import ends_process
 from demi.scheduler.execute import Subject, record, with_config
@@ -112,26 +114,23 @@ def process_violation(
     is_deadly = ends_process(trace.violation)  # replaying it would end this process, too
     in_memory = prepared.mode.in_memory
     violation, seed = finding.violation, trace.header.seed
-    seconds, lines = prepared.settings.max_time, None
+    seconds = prepared.settings.max_time
+    other_bugs: Sequence[RunCode] = ()
     may_be_known = False
     if triage is not None and not is_deadly:
         if recorded := store.find_recorded(seed):
             return _as_recorded(finding, recorded)
         may_be_known = bool(triage.list_known(violation))
     if triage is not None and may_be_known and minimize:
-        try:
-            with with_config(prepared.subject, trace.header.config) as subject:
-                lines = watch_trace(subject, trace)
-        except KeyboardInterrupt:
-            finding = replace(finding, interrupted=True)
-        if lines and (known := triage.find_explanation(violation, lines)):
-            finding = replace(finding, match=store.add_sighting(known, seed, violation))
-            _keep_original(store, finding)
+        began = time.monotonic()
+        finding, other_bugs = _compare_with_known(prepared, store, triage, finding)
+        if finding.match is not None:
             return finding
-        seconds = min(seconds, triage.minimizing_seconds)
-        minimize = triage.minimizing_seconds > 0 and not finding.interrupted
+        left = triage.minimizing_seconds - (time.monotonic() - began)
+        seconds = min(seconds, left)
+        minimize = left > 0 and not finding.interrupted
     if minimize and not is_deadly and (prepared.subject.world.capabilities.exact or not in_memory):
-        finding = _minimize(prepared, listener, finding, seconds)
+        finding = _minimize(prepared, listener, finding, seconds, other_bugs)
         is_final = finding.report is not None and not finding.interrupted
     else:
         is_final = minimize or already_minimal
@@ -159,6 +158,38 @@ def process_violation(
         )
     except KeyboardInterrupt:
         return replace(finding, interrupted=True)
+
+
+def _compare_with_known(
+    prepared: PreparedHunt, store: HuntStore, triage: Triage, finding: MinimizedViolation
+) -> tuple[MinimizedViolation, Sequence[RunCode]]:
+    """Count a run for the known finding that explains its lines, which becomes its `match`.
+
+    Otherwise return the run to minimize, with the known bugs that it lacks and must not turn into.
+    """
+    trace, violation = finding.original, finding.violation
+    known = triage.list_known_code(violation)
+    codes = [one.code for one in known]
+    try:
+        with with_config(prepared.subject, trace.header.config) as subject:
+            lines = watch_trace(subject, trace) if known else None
+            if lines is None:
+                return finding, ()
+            if explanation := find_explanation(known, lines):
+                match = store.add_sighting(explanation, trace.header.seed, violation)
+                finding = replace(finding, match=match)
+                _keep_original(store, finding)
+                return finding, ()
+            seconds = triage.minimizing_seconds / 2
+            separate = separate_from_known(subject, trace, lines, codes, seconds)
+    except KeyboardInterrupt:
+        return replace(finding, interrupted=True), ()
+    if separate is None:
+        return finding, ()
+    if separate is not trace:
+        path = save_violation(prepared.settings, separate)
+        finding = MinimizedViolation(path, separate, path, separate)
+    return finding, [own for code in codes for own in code.minimized]
 
 
 def _has_minimal_faults(finding: MinimizedViolation) -> bool:
@@ -208,7 +239,11 @@ def _keep_original(store: HuntStore, finding: MinimizedViolation) -> None:
 
 
 def _minimize(
-    prepared: PreparedHunt, listener: Listener, finding: MinimizedViolation, seconds: float
+    prepared: PreparedHunt,
+    listener: Listener,
+    finding: MinimizedViolation,
+    seconds: float,
+    other_bugs: Sequence[RunCode],
 ) -> MinimizedViolation:
     """Minimize a saved violation within the budget, and return it with the result or the error."""
     from demi.engine.minimize import OutOfTime, minimize_trace
@@ -231,6 +266,7 @@ def _minimize(
                 workers=workers,
                 records_others=not is_cluster,
                 tests_all_steps=False,
+                other_bugs=other_bugs,
             )
     except OutOfTime:
         return finding

@@ -33,6 +33,7 @@ from demi.engine.loader import LoadedTarget
 from demi.trace.codec import load, save, sibling_path, stem
 
 if TYPE_CHECKING:
+    from demi.core.run_code import RunCode
     from demi.minimizer.driver import Report
     from demi.minimizer.model import Budget, OracleLevel
     from demi.minimizer.oracles import Around, Rate
@@ -239,6 +240,7 @@ def minimize_trace(
     workers: int = 1,
     records_others: bool = True,
     tests_all_steps: bool = True,
+    other_bugs: Sequence[RunCode] = (),
 ) -> Minimization:
     """Minimize a trace within a budget, and write the result to `path` unless that is None.
 
@@ -284,6 +286,7 @@ def minimize_trace(
                 workers=workers,
                 records_others=records_others,
                 tests_all_steps=tests_all_steps,
+                other_bugs=other_bugs,
             )
     if limit.has_passed and report.interrupted:  # by the timer, not by the user
         report = replace(report, interrupted=False, exhausted=True)

@@ -8,20 +8,37 @@ explains it. Once the known failures have had their share of the time, further o
 from __future__ import annotations
 
 import math
-from typing import TYPE_CHECKING
+import time
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import replace
+from itertools import count, islice
+from typing import TYPE_CHECKING, NamedTuple
 
+from demi.core.errors import DemiError
 from demi.core.invariant import Violation
-from demi.core.run_code import RunCode
+from demi.core.run_code import FindingCode, RunCode, has_new_lines
 from demi.engine.events import FindingMatch
 from demi.engine.hunt_store import HuntStore
 from demi.engine.prepare import PreparedHunt
 
 if TYPE_CHECKING:
     from demi.fuzzer.results import FoundRun
+    from demi.scheduler.execute import Subject
     from demi.store.findings import Finding
+    from demi.trace.model import Trace
 
 KNOWN_SHARE = 0.2
 """Of a search's time limit, for rechecking findings and for runs that turn out to show them."""
+SEPARATING_VARIATIONS = 12
+"""So many variations try to fail without a known bug that the run also has. The number is a guess."""
+
+
+class KnownCode(NamedTuple):
+    """The lines of a finding, or of one that was merged into it."""
+
+    finding: Finding
+    code: FindingCode
 
 
 class Triage:
@@ -79,16 +96,59 @@ class Triage:
             self._store.add_sighting(known[0], found.seed, found.violation)
         return bool(known)
 
-    def find_explanation(self, violation: Violation, code: RunCode) -> Finding | None:
-        """Return the known finding that accounts for the lines of a failing run, if there is one."""
+    def list_known_code(self, violation: Violation) -> list[KnownCode]:
+        """Return the lines of the known findings that have a violation's symptom."""
         from demi.store.finding_code import load_code
 
-        stored = [
-            (finding, own)
+        return [
+            KnownCode(finding, own)
             for finding in self.list_known(violation)
             for number in (finding.id, *finding.members)
             if (own := load_code(finding.trace.parent, number)) is not None
         ]
-        explaining = [(finding, own) for finding, own in stored if own.explains(code)]
-        best = min(explaining, key=lambda pair: pair[1].distance_to(code), default=None)
-        return best[0] if best else None
+
+
+def find_explanation(known: Sequence[KnownCode], run: RunCode) -> Finding | None:
+    """Return the known finding that accounts for the lines of a failing run, if there is one."""
+    explaining = [one for one in known if one.code.explains(run)]
+    best = min(explaining, key=lambda one: one.code.distance_to(run), default=None)
+    return best.finding if best else None
+
+
+def separate_from_known(
+    subject: Subject, trace: Trace, lines: RunCode, known: Sequence[FindingCode], seconds: float
+) -> Trace | None:
+    """Return a run that fails like `trace` without the lines of any known finding, if one is found in time.
+
+    That is `trace` itself if it lacks them. If it has new lines as well, it may fail through two bugs, and
+    minimizing would keep the one that needs fewer faults. So its faults are repeated with other delays.
+    """
+    from demi.fuzzer.clusters.trials import Variation, read_failing_run, record_trial, run_trial
+    from demi.scheduler.plans.variations import TIMED_INTERVAL
+    from demi.scheduler.run_code import watch_trace
+
+    def is_separate(run: RunCode) -> bool:
+        return not any(run.may_show(own) for finding in known for own in finding.minimized)
+
+    if is_separate(lines):
+        return trace
+    if not has_new_lines(lines, known):
+        return None
+    assert trace.violation is not None
+    end, wanted = time.monotonic() + seconds, trace.violation
+    source = read_failing_run(subject, trace, subject.config)
+    # Only these ignore the triggers, which would hit the moment of the known bug again.
+    for number in islice(count(TIMED_INTERVAL, TIMED_INTERVAL), SEPARATING_VARIATIONS):
+        if time.monotonic() > end:
+            break
+        # The store knows the run by its seed, so the variation keeps that.
+        variation = Variation(replace(source, seed=source.seed - number), number)
+        seen = run_trial(subject, variation, follows=False).violation
+        if not seen or (seen.fingerprint, seen.severity) != (wanted.fingerprint, wanted.severity):
+            continue
+        with suppress(DemiError):
+            varied = record_trial(subject, variation)
+            own = watch_trace(subject, varied) if varied.violation else None
+            if own and lines.covers(own) and is_separate(own) and has_new_lines(own, known):
+                return varied
+    return None

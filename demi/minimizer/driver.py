@@ -11,6 +11,7 @@ from functools import partial
 from demi.core.branching import SupportsBranching, share_start, starting_cold
 from demi.core.errors import DivergenceError, UsageError
 from demi.core.invariant import same_bug
+from demi.core.run_code import RunCode
 from demi.core.target import EPISODES
 from demi.core.world import redactor_of, supports
 from demi.minimizer.certificate import (
@@ -22,6 +23,7 @@ from demi.minimizer.certificate import (
 )
 from demi.minimizer.engine import Engine, Pass
 from demi.minimizer.episodes.rebuild import is_scripted, profile_of
+from demi.minimizer.episodes.same_cause import shows_any
 from demi.minimizer.episodes.selection import select_sequence
 from demi.minimizer.episodes.steps import Findings, StepTester
 from demi.minimizer.model import Budget, BudgetSpent, OracleLevel, ShorterRun, Stage, homes_of
@@ -117,6 +119,7 @@ def minimize(
     workers: int = 1,
     records_others: bool = True,
     tests_all_steps: bool = True,
+    other_bugs: Sequence[RunCode] = (),
 ) -> Report:
     """Reduce a failing trace to a minimal one with the same violation.
 
@@ -130,6 +133,7 @@ def minimize(
         workers: The number of processes for slow replays. It does not change the result.
         records_others: Return the other violations that candidates have shown, which costs a run each.
         tests_all_steps: Test every step of a cluster's causal sequence, and not only the likeliest.
+        other_bugs: The lines of bugs with the same symptom, into which the run must not be reduced.
 
     Raises:
         UsageError: If the trace has no violation.
@@ -145,6 +149,7 @@ def minimize(
     first = first_run(subject, trace)
     problem = Problem(subject, trace, first, budget or Budget(), progress, chosen.oracle)
     problem.prove, problem.levels = prove, levels
+    problem.is_other_bug = partial(shows_any, problem, other_bugs)
     recorder = RecordedRun(problem, trace, keep)
     problem.keep = recorder.record_improvement if keep is not None else None
     engine = Engine(problem, workers)

@@ -86,6 +86,7 @@ class Problem:
         levels: Further oracles, tried in order when lenient replay finds no violation (`oracles.py`).
         accepted: How many candidates each oracle level has accepted.
         keep: A function that receives every better run.
+        is_other_bug: Says whether a smaller run with the original's violation has another cause.
         known: Results that passes leave for later passes.
         races: The races that the certificate names.
         notes: Free storage for the passes and oracles of plug-ins.
@@ -125,6 +126,7 @@ class Problem:
         self._progress = progress
         self._oracle = oracle or lenient
         self.keep: Keep | None = None
+        self.is_other_bug: Callable[[ShorterRun], bool] = lambda run: False
         self.levels: Sequence[OracleLevel[Problem]] = ()
         self.accepted: dict[str, int] = {}
         self.elsewhere: ReplayPool | None = None
@@ -354,6 +356,8 @@ class Problem:
         if run is not None and not self.is_wanted(run.violation):
             if self.subject is self.home and run.violation.fingerprint != self.fingerprint:
                 self._note_other(run)
+            run = None
+        if run is not None and run.size < self.best.size and self.is_other_bug(run):
             run = None
         return Trial(
             run,

@@ -1,10 +1,12 @@
 """Keep the minimizer from turning one bug into an easier one with the same symptom.
 
 Removing faults in place seldom does that, but moving and replacing them often does. So the two results are
-compared by the lines that their servers execute.
+compared by the lines that their servers execute. Where the easier bug is a known finding, each candidate is.
 """
 
 from __future__ import annotations
+
+from collections.abc import Sequence
 
 from demi.core.events import REST
 from demi.core.run_code import RunCode
@@ -29,6 +31,12 @@ def should_return_to(problem: Problem, in_place: ShorterRun) -> bool:
     if before is None or after is None:
         return False
     return not (before.covers(after) and before.is_same_bug(after))
+
+
+def shows_any(problem: Problem, bugs: Sequence[RunCode], run: ShorterRun) -> bool:
+    """Return whether a failing run executes the lines of one of some minimized runs."""
+    code = _watch(problem, run) if bugs else None
+    return code is not None and any(map(code.may_show, bugs))
 
 
 def _count_faults(run: ShorterRun) -> int:
