@@ -1,0 +1,64 @@
+"""Minimizing does not turn one bug into another with its symptom, and a known bug masks no other."""
+
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from demi.core.run_code import FindingCode
+from demi.core.target import configure
+from demi.engine.loader import load_target
+from demi.engine.settings import read_configuration
+from demi.engine.triage import separate_from_known
+from demi.fuzzer.clusters.trials import read_failing_run
+from demi.fuzzer.plan import make_plan
+from demi.fuzzer.record import record_run
+from demi.minimizer.driver import first_run, minimize
+from demi.minimizer.episodes.same_cause import should_return_to
+from demi.minimizer.model import Budget
+from demi.minimizer.problem import Problem
+from demi.scheduler.execute import Subject, with_config
+from demi.scheduler.run_code import watch_trace
+
+pytestmark = [pytest.mark.slow, pytest.mark.needs("ptrace")]
+
+FOLDER = Path(__file__).with_name("two_defects")
+
+
+@pytest.fixture
+def subject():
+    target = load_target(str(FOLDER / "target.py"), read_configuration(FOLDER)).target
+    with Subject(target, configure(target)) as opened:
+        yield opened
+
+
+def record(subject, scenario):
+    with with_config(subject, configure(subject.target, settings={"scenario": scenario})) as own:
+        plan = make_plan(own.target, own.config, (), "", 3, 0, seed=0)
+        return record_run(own, plan, 0, confirms=False, locate=False)
+
+
+def read_run(subject, trace):
+    faults = read_failing_run(subject, trace, subject.config).plan.injections
+    return replace(first_run(subject, trace), moments=tuple(faults))
+
+
+@pytest.mark.parametrize(("smaller", "returns"), [("full_block", True), ("after_pause", False)])
+def test_a_result_with_other_code_gives_way_to_the_original_faults(subject, smaller, returns):
+    original = record(subject, "after_pause")
+    in_place = read_run(subject, original)
+    problem = Problem(subject, original, in_place, Budget())
+    problem.better(read_run(subject, record(subject, smaller)))
+    assert should_return_to(problem, in_place) is returns
+
+
+def test_a_run_with_two_bugs_is_reduced_to_the_one_that_is_not_known(subject):
+    easy, both = record(subject, "full_block"), record(subject, "both")
+    assert easy.violation.fingerprint == both.violation.fingerprint
+    known = watch_trace(subject, easy)
+    findings = [FindingCode((known,))]
+    assert separate_from_known(subject, easy, known, findings, 600) is None
+    separate = separate_from_known(subject, both, watch_trace(subject, both), findings, 600)
+    result = minimize(subject, separate, other_bugs=[known], tests_all_steps=False).trace
+    assert (result.externals, result.header.seed) == (4, both.header.seed)
+    assert not watch_trace(subject, result).may_show(known)
