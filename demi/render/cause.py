@@ -31,6 +31,7 @@ from demi.core.locations import (
     TIMED_OUT,
     UNREACHED,
     WAITING,
+    WORKLOAD_CLIENT,
     WORKLOAD_FILE,
 )
 from demi.databases.statements import written_tables
@@ -44,6 +45,7 @@ from demi.history.patterns import (
 )
 from demi.history.report_rows import RACE, REQUEST, TEXT_MAX
 from demi.render.cells import brief, safe
+from demi.render.chart.operations import read_operations
 from demi.render.client_story import (
     describe_message,
     disturbances,
@@ -296,6 +298,9 @@ def _race_in_messages(trace: Trace, violation: Violation) -> Cause:
     steps = RaceFinder(entries, conversations).racing_steps(delayed)
     activities = [*dict.fromkeys(map(conversations.sender, steps))]
     senders = {conversations.sender(step): entries[step - 1].name.peer for step in steps}
+    # The clients of a workload conflict on purpose, and are not under test.
+    if {*senders.values()} == {WORKLOAD_CLIENT} and read_operations(trace):
+        return Cause(None, ())
     sites, statements = [], []
     for step in steps:
         entry, activity = entries[step - 1], conversations.sender(step)

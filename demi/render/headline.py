@@ -21,6 +21,7 @@ from demi.trace.sequence import sequence_of
 
 PLACE_CELLS = 42
 _NO_PROGRESS = re.compile(r"; no progress for (\S+) virtual seconds$")
+_FAILURE = re.compile(r"error\b|\bcrashed\b", re.I)
 _SENTENCES = {
     r"packets (\S+) > (\S+) vanish at (.+) \(way: [^()]*\) \(persistent\)": (
         r"Packets from \1 to \2 are lost for good at \3"
@@ -64,7 +65,7 @@ def _describe_crash(trace: Trace, violation: Violation) -> str:
     if violation != trace.violation or not (trace.entries and status.startswith(("exit ", "SIG"))):
         return ""
     log = trace.entries[-1].log
-    error = find_first_error(log) or next((line for line in log if "error" in line.lower()), "")
+    error = find_first_error(log) or next(filter(_FAILURE.search, log), "")
     if not error and has_remark(log, OVER):  # A start that fails says why in its last line.
         error = violation.detail.text.rpartition(" / ")[2]
     nodes = ", ".join(violation.detail.nodes)

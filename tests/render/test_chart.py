@@ -1,5 +1,6 @@
 """The chart and the story of a cluster: what they say, and that they fit and stay text."""
 
+from dataclasses import replace
 from pathlib import Path
 from xml.etree import ElementTree
 
@@ -11,6 +12,7 @@ from demi.core.invariant import Detail, Verdict, Violation
 from demi.export.chart_svg import draw_chart
 from demi.export.report import report
 from demi.export.steps import Source
+from demi.render.cause import find_sites
 from demi.render.chart.drawing import ChartDrawing
 from demi.render.chart.model import chart_of
 from demi.render.chart.story import format_story, tell_story
@@ -150,6 +152,27 @@ def test_the_error_of_a_crash_is_not_cut_out():
     trace = run([f"n1> {line}"], "crash", "starting / " * 40 + line, "exit 1@server")
     assert state_violation(trace, trace.violation).startswith("n1 ends with exit 1: Unrecoverable")
     assert "Unrecoverable error" in screen(trace)
+
+
+def test_a_crash_report_is_quoted_by_its_signal_and_not_by_its_statistics():
+    trace = run(["n1> "], "crash", "see above", "SIGSEGV@server")
+    log = "crashed by signal: 11", "unexpected_error_replies:0"
+    trace = replace(trace, entries=(Entry("n1!clock#1", log=log),))
+    assert state_violation(trace, trace.violation) == f"n1 ends with SIGSEGV: {log[0]}"
+
+
+@pytest.mark.parametrize(("log", "is_race"), [((), True), (("n1 add(1) ok",), False)])
+def test_the_clients_of_a_workload_are_not_the_cause(log, is_race):
+    frames = [{"file": "target.py", "line": 3, "function": "add"}]
+    extra = {"locations": [{"kind": "sent", "node": "client", "task": "", "frames": frames}]}
+    entries = [Entry("client!clock#1", log=log)]
+    for number, (sender, verb) in enumerate([(1, "GET"), (2, "GET"), (1, "SET"), (2, "SET")], 1):
+        cause = f"n1>client:reply#{number - 2}" if verb == "SET" else f"client!timer{sender}#1"
+        request = f"client>n1:{verb}#{number}"
+        entries.append(Entry(request, cause=cause, msg=[verb, "key"], extra=extra))
+        entries.append(Entry(f"n1>client:reply#{number}", cause=request, msg="1"))
+    trace = replace(run(["n1> "] * len(entries)), entries=tuple(entries))
+    assert bool(find_sites(trace).sites) is is_race
 
 
 def test_a_rare_line_is_told_and_stays_text():
