@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import ClassVar
 
 from demi.authoring.properties import PropertyInvariant
-from demi.core.error_lines import find_first_error
+from demi.core.error_lines import OTHER_USER, find_start_error, refuses_root
 from demi.core.errors import NotReadyError, TargetError
 from demi.core.events import Wait
 from demi.core.invariant import Detail, Failure, Memory, View
@@ -31,7 +31,7 @@ def quote_last_output(view: View) -> str:
             continue
         lines = [line.strip() for line in view.printed(name) if line.strip(" ^~")]
         last = lines[-QUOTED_LINES:]
-        first = find_first_error(lines)
+        first = find_start_error(lines)
         errors = [first] if first else [line for line in lines if _ERROR.search(line)][-1:]
         shown = [line for line in errors if line not in last] + last
         output = " | ".join(line[:LINE_CHARACTERS] for line in shown)
@@ -71,13 +71,23 @@ class Readiness(PropertyInvariant):
     def start(self) -> Memory:
         return False
 
-    def explain_crash(self, failure: Failure, memory: Memory) -> None:
+    def explain_crash(self, failure: Failure, memory: Memory, view: View) -> None:
         """Raise TargetError if a program has ended before the system was ever ready."""
         if not memory:
+            first = find_start_error(view.printed(failure.node))
+            is_quoted = all(part in failure.message for part in first.split(" / "))
+            # The lines between the two are mostly those of a stack.
+            output = (
+                failure.message
+                if is_quoted
+                else f"{first} ... {failure.message.rpartition(' / ')[2]}"
+            )
             raise TargetError(
                 f"{failure.node} ended ({failure.error}) before the system was ready",
-                where=f"{failure.where}: {failure.message}",
-                remedy="run its command by hand, and correct it",
+                where=f"{failure.where}: {output}",
+                remedy=OTHER_USER
+                if refuses_root(output)
+                else "run its command by hand, and correct it",
             )
 
     def check(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Sequence
 from string import ascii_letters
@@ -15,7 +16,12 @@ _EXCEPTION = re.compile(
     r"\w(Error|Exception): |^Exception in |(?i:failed.{0,9}assert|assert.{0,200}failed)|what\(\):"
     r"| panicked at "
 )
+_OF_COMMAND = re.compile(r"[\w./-]+: (error|fatal|cannot|can't|could not|unable|failed)\b")
+_AS_ROOT = re.compile(
+    r"""\b(as|by|user|the) ["']?root\b(?![/.])|\broot["']? (execution|user|priv)""", re.I
+)
 _CHARACTERS = 400
+OTHER_USER = 'give it another user: demi.Server("...", user="NAME")'
 
 
 def without_colours(text: str) -> str:
@@ -38,3 +44,14 @@ def find_first_error(lines: Sequence[str]) -> str:
                     text if len(text) <= _CHARACTERS else text[:_CHARACTERS].rstrip(ascii_letters)
                 )
     return ""
+
+
+def find_start_error(lines: Sequence[str]) -> str:
+    """Return why a server has not started. That may be the error of a command that it has run."""
+    of_command = (line[:_CHARACTERS] for line in lines if _OF_COMMAND.match(without_colours(line)))
+    return next(of_command, "") or find_first_error(lines)
+
+
+def refuses_root(text: str) -> bool:
+    """Return whether a program's error says that it does not run as root, which demi does."""
+    return _AS_ROOT.search(text) is not None and not os.getuid()

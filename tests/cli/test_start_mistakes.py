@@ -44,3 +44,25 @@ def test_a_mistake_in_an_address_is_named(demi, first, second, said):
     demi.write("peers.py", TARGET % {"n1": first, "n2": second})
     done = demi("fuzz", "peers.py", "--seed", 1, "-n", 1, "-j", 1, "--no-minimize")
     assert said in " ".join(done.text.split())
+
+
+FAILING_START = """
+import os, demi
+%s
+script = "sleep 1; echo 'initdb: error: no locale'; seq 9; echo giving up; exit 1"
+server = demi.Server(["sh", "-c", script])
+target = demi.replicated("start", {"n1": server}, add=lambda value: 1 / 0, read=lambda: [])
+"""
+
+
+@pytest.mark.parametrize(
+    ("statement", "said"),
+    [
+        ("", "initdb: error: no locale"),
+        ("os.environ['PYTEST_VERSION']", "without your environment variables"),
+    ],
+)
+def test_a_program_that_ends_at_the_start_says_why(demi, statement, said):
+    demi.write("start.py", FAILING_START % statement)
+    done = demi("fuzz", "start.py", "--seed", 1, "-n", 1, "-j", 1)
+    assert done.code == 2 and said in " ".join(done.text.split())

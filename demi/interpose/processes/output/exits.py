@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import os
 import re
 import shlex
 from collections.abc import Sequence
 from pathlib import Path
 
-from demi.core.error_lines import find_first_error
+from demi.core.error_lines import OTHER_USER, find_first_error, refuses_root
 from demi.interpose.processes.kernel.node import ProcessNode
 from demi.interpose.processes.programs.program import INSTALLS, Server
 
@@ -16,14 +15,16 @@ _MISSING_FILE = re.compile(r"No module named|was not found|No such file|Cannot f
 _JAVA_FRAME = re.compile(r"(\t|\\t)(at \S+\(.*\)|\.\.\. \d+ more)$")
 _GO_PANIC, _GO_STACK = re.compile(r"panic: |fatal error: "), re.compile(r"goroutine \d+ ")
 _SHOWN_LINES = 5  # the output lines that are quoted when a program ends
-_AS_ROOT = re.compile(
-    r"""\b(as|by|user|the) ["']?root\b(?![/.])|\broot["']? (execution|user|priv)""", re.I
-)
 _ABSENT = re.compile(r"(?:exec: |: )?([\w./+-]+): (?:command )?not found")  # the error of a shell
 _NO_LIBRARY = re.compile(r"loading shared libraries: ([^\s:]+): cannot open")
 _HINT_LIBRARY_PATH = (
     "install it, or name its folder, since your own variables are not passed on: "
     'demi.Server(..., environment={"LD_LIBRARY_PATH": "FOLDER"})'
+)
+_HINT_CLIENT = (
+    "the client imports the file of the operations again, in a folder of its own and without your"
+    " environment variables; give a variable a default, as in os.environ.get(NAME, DEFAULT), and pass"
+    " what an operation needs as a setting"
 )
 
 
@@ -51,8 +52,8 @@ def _without_frames(lines: Sequence[str]) -> list[str]:
 
 def diagnose_start(server: Server, last: str) -> tuple[str, str]:
     """Return (reason, remedy) if a program's last output shows why it did not start, else empty strings."""
-    if _AS_ROOT.search(last) and not os.getuid() and not server.user:
-        return "it refuses root", 'give it another user: demi.Server("...", user="NAME")'
+    if refuses_root(last) and not server.user:
+        return "it refuses root", OTHER_USER
     if library := _NO_LIBRARY.search(last):
         return f"it does not find {library[1]}", _HINT_LIBRARY_PATH
     absent = _ABSENT.search(last)
@@ -67,6 +68,8 @@ def advise_start(host: ProcessNode, server: Server, output: str, beside: Path) -
     has_succeeded, advice = host.ended == "code 0", []
     if server.image:
         return f"check that {server.image} starts in a container with the same command, variables and volumes"
+    if host.runs_workload:
+        return _HINT_CLIENT
     if has_succeeded and host.processes:
         return "it moved to the background, but a server must run in the foreground"
     if (
