@@ -14,6 +14,7 @@ from demi.core.events import Wait
 from demi.core.invariant import Detail, Failure, Memory, View
 from demi.core.locations import WORKLOAD_CLIENT
 from demi.core.phase import STARTING, set_phase
+from demi.faults.point_remarks import NEVER_READY
 from demi.faults.points import is_under_way
 
 START_SECONDS = 60.0
@@ -106,7 +107,7 @@ class Readiness(PropertyInvariant):
         set_phase("")
         if memory:
             text = f"the system never becomes ready: {self.describe_missing(view)}"
-            return memory, Detail((), text, "never ready")
+            return memory, Detail((), text, NEVER_READY)
         raise NotReadyError(
             f"the system was not ready within {self.seconds:g} virtual seconds:"
             f" {self.describe_missing(view)}",

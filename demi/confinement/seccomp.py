@@ -74,6 +74,11 @@ class Rule:
     conditions: Sequence[_Equals] = ()
 
 
+def has_flag(argument: int, flag: int) -> _Equals:
+    """Return the condition that an argument has a flag."""
+    return _Equals(argument, flag, flag)
+
+
 def _fail(code: int) -> int:
     """Return the seccomp action that fails a call with this errno."""
     return SECCOMP_RET_ERRNO | code

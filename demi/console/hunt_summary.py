@@ -44,7 +44,7 @@ from demi.engine.settings import format_runs
 from demi.engine.unreached import summarize_reach
 from demi.fuzzer.bounds import describe_bounds, missing_settings, races_timers
 from demi.fuzzer.plan import FuzzPlan
-from demi.fuzzer.results import REFUSED_MAX, Advisory, HuntResult
+from demi.fuzzer.results import REFUSED_MAX, Advisory, HuntResult, ShareState
 from demi.fuzzer.tactics import TACTICS, Dimension
 from demi.scheduler.outcome import ExitReason
 
@@ -300,6 +300,7 @@ def _coverage_lines(prepared: PreparedHunt, finished: HuntFinished) -> list[Line
     rows = {
         "tried": driver.describe_coverage(prepared.config, plan, result, finished.job.runs),
         "tactics": _describe_tactics(result.activity.tactics) if driver.seeds_select_runs else "",
+        "points": _describe_points(result.share),
         "given": _untested_races(prepared.subject.world.capabilities, result.activity),
         "bounds": describe_bounds(prepared.subject, plan, result.activity)
         if driver.seeds_select_runs
@@ -318,6 +319,13 @@ def _coverage_lines(prepared: PreparedHunt, finished: HuntFinished) -> list[Line
     if (clients := plan.profile.steady_clients) is not None and clients.actions == ():
         rows["untested"] = NO_ACTIONS
     return [Line(head, text) for head, text in rows.items() if text]
+
+
+def _describe_points(share: ShareState) -> str:
+    if not share.listed:
+        return ""
+    text = f"{count(share.trials - share.unjudged)} of {plural(share.listed, 'trial')} at disk operations"
+    return f"{text}; demi explore makes all, also with errors that the target does not declare"
 
 
 def _describe_tactics(runs: Mapping[str, int]) -> str:

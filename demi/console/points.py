@@ -34,15 +34,9 @@ def _list_some(items: Sequence[str]) -> str:
 def cause_message(cause: Cause) -> Message:
     """Say what the further runs of a finding have shown."""
     result, trial = cause.result, cause.task.trial
-    control = "a plain crash passes, both before and after that step"
-    if not cause.needs_point:
-        control = "this failure needs no fault point"
-    elif result.control_flaw:
-        control = f"it may not need the point; with a plain crash, {result.control_flaw}"
-    lines = [Line("control", control)]
-    if result.second_start_helps is not None:
-        verb = "helps" if result.second_start_helps else "does not help"
-        lines.append(Line("restart", f"a second start {verb}"))
+    lines = [Line("control", cause.describe_controls())]
+    if second_start := cause.describe_second_start():
+        lines.append(Line("restart", second_start))
     others = [*dict.fromkeys(map(str, cause.trials))][1:] if cause.needs_point else []
     if others:
         lines.append(Line("also if", _list_some(others)))

@@ -24,6 +24,7 @@ from demi.engine.prepare import PreparedHunt, worker_count
 from demi.engine.project import Project
 from demi.engine.settings import Settings
 from demi.engine.triage import Triage, find_explanation, separate_from_known
+from demi.faults.points import find_point
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.run import ends_process
 from demi.scheduler.execute import Subject, record, with_config
@@ -118,7 +119,8 @@ def process_violation(
     other_bugs: Sequence[RunCode] = ()
     may_be_known = False
     if triage is not None and not is_deadly:
-        if recorded := store.find_recorded(seed):
+        # All trials of fault points have one seed.
+        if not find_point(trace.entries) and (recorded := store.find_recorded(seed)):
             return _as_recorded(finding, recorded)
         may_be_known = bool(triage.list_known(violation))
     if triage is not None and may_be_known and minimize:

@@ -15,9 +15,10 @@ from demi.authoring.workloads.replicas import REPLICAS_AGREE
 from demi.core.errors import DivergenceError, UsageError
 from demi.core.invariant import CRASH, Violation
 from demi.core.world import now_of
-from demi.export.native.faults import TimedFault, require_native_faults, timetable
+from demi.export.native.faults import TimedFault, describe_point, require_native_faults, timetable
 from demi.export.native.folder import SHARED_DISK, write_nodes, write_plan
 from demi.export.native.likeness import describe_crash
+from demi.faults.point_remarks import ENDLESS_LOOP, NEVER_READY
 from demi.interpose.processes.programs.program import STARTED
 from demi.interpose.processes.world import ProcessWorld
 from demi.scheduler.execute import Subject
@@ -77,6 +78,7 @@ def export_native(
         "seconds": round(max(times, default=0.0), 3),
         "recovery": max(limits),
         "folders": folders,
+        "point": describe_point(trace),
     }
     faults = timetable(trace, times)
     try:
@@ -129,7 +131,11 @@ def _require_workload(subject: Subject, trace: Trace) -> Consistency:
         raise UsageError("only findings of demi.replicated can run natively", remedy=remedy)
     if trace.violation is None:
         raise UsageError("this trace has no violation", remedy="export that of a finding")
-    if trace.violation.invariant not in (check.name, CRASH, FAILOVER, *_RECOVERIES):
+    if trace.violation.detail.key.startswith(ENDLESS_LOOP):
+        remedy = "share the output of demi report, which has the loop's stack"
+        raise UsageError("only the simulation recognizes an endless loop", remedy=remedy)
+    is_known = trace.violation.invariant in (check.name, CRASH, FAILOVER, *_RECOVERIES)
+    if not (is_known or trace.violation.detail.key == NEVER_READY):
         raise UsageError(
             f"the invariant {trace.violation.invariant} needs demi, so it cannot be checked natively",
             remedy="export a finding of the workload's own checks",

@@ -20,7 +20,7 @@ from demi.faults.points import KILL, AtDiskCall, find_point
 from demi.fuzzer.points.causes import Cause, is_same_error
 from demi.fuzzer.points.selection import PointTrial
 from demi.fuzzer.points.trial import read_error, record_trial
-from demi.interpose.processes.syscalls.disk_calls import pattern_of
+from demi.linux.disk_calls import pattern_of
 from demi.scheduler.execute import Subject
 from demi.trace.model import Trace
 

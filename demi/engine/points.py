@@ -14,7 +14,7 @@ from pathlib import Path
 import msgspec
 
 from demi.core.atomic_write import write
-from demi.core.errors import DivergenceError, TargetError, UsageError
+from demi.core.errors import DemiError, DivergenceError, TargetError, UsageError
 from demi.core.real_time import SLOWDOWN
 from demi.fuzzer.points.causes import Cause
 from demi.fuzzer.points.selection import PointTrial, list_trials
@@ -28,7 +28,7 @@ TICK_SECONDS = 0.2
 TRIAL_SECONDS, TRIAL_SURVEYS = 60.0 * SLOWDOWN, 2
 """A run is given up after so long, plus so many times as long as the survey has taken."""
 
-Pool = TaskEngine[SurveyTask | TrialTask, Survey | PointResult]
+Pool = TaskEngine[SurveyTask | TrialTask, Survey | PointResult | DemiError | None]
 
 
 class _Saved(msgspec.Struct):
@@ -65,19 +65,28 @@ class PointSearch:
         self.results: list[PointResult] = []
         self.causes: list[Cause] = []
 
-    def make_survey(self, pool: Pool) -> Iterator[None]:
-        pool.submit(SurveyTask(self.seed))
+    def make_survey(self, pool: Pool, max_calls: int = 0) -> Iterator[None]:
+        """Set `survey`, unless that takes more than a positive `max_calls` system calls."""
+        pool.submit(SurveyTask(self.seed, max_calls))
         while not (answers := pool.answers(TICK_SECONDS)):
             yield
         ((_, survey),) = answers
         if isinstance(survey, Killed):
             what = f"the process of the survey ended with {survey.text}"
             raise TargetError(what, remedy="check whether this machine runs out of memory")
-        assert isinstance(survey, Survey)
+        if isinstance(survey, DemiError):
+            raise survey
+        assert not isinstance(survey, PointResult)
+        if survey is None:
+            return
         self.survey = survey
         for failed in {one.violation.fingerprint: one for one in survey.failures[::-1]}.values():
             task = TrialTask(self.seed, failed.injections, None)
             self.causes.append(Cause(task, PointResult(failed.violation)))
+
+    def list_survey_causes(self) -> list[Cause]:
+        """Return the failures of the survey itself."""
+        return [cause for cause in self.causes if cause.task.trial is None]
 
     def select(self, is_wanted: Callable[[PointTrial], bool] = lambda trial: True) -> None:
         """List the trials, and take over the saved results."""
@@ -107,7 +116,7 @@ class PointSearch:
             while len(pool.tasks) < pool.slots and (trial := next(waiting, None)):
                 pool.submit(self.task_of(trial))
             for task, answer in pool.answers(TICK_SECONDS):
-                assert isinstance(task, TrialTask) and not isinstance(answer, Survey)
+                assert isinstance(task, TrialTask) and isinstance(answer, PointResult | Killed)
                 arrived[task.trial] = (
                     PointResult(flaw=f"its process ended with {answer.text}")
                     if isinstance(answer, Killed)

@@ -41,6 +41,7 @@ from demi.fuzzer.results import (
     HuntResult,
 )
 from demi.fuzzer.run import RunSpan, ends_process, search
+from demi.fuzzer.share import FIRST_TURN, Share
 from demi.fuzzer.warm_up import offering_other_seeds
 from demi.scheduler.execute import Subject, with_config
 
@@ -134,9 +135,11 @@ def hunt(
     old_failure = (yield from _retry_old_failures(job, memory)) if retry and memory else None
     job = old_failure[0] if old_failure else job
     collector = FindingCollector(job, minimize, save, listener, triage)
-    result = (
-        old_failure[1] if old_failure else (yield from _begin_runs(job, memory, before, collector))
-    )
+    share = _make_share(job)
+    if old_failure:
+        result = old_failure[1]
+    else:
+        result = yield from _begin_runs(job, memory, before, collector, share)
     while True:
         skipped_before = collector.skipped
         result = yield from collector.collect(result)
@@ -160,7 +163,7 @@ def hunt(
         plan = replace(job.plan, reported=frozenset(collector.reported))
         rest = replace(job, plan=plan, seconds=seconds_left if job.seconds else 0.0, began=None)
         try:
-            result = yield from _make_runs(rest, memory, result, collector)
+            result = yield from _make_runs(rest, memory, result, collector, share)
         except DemiError:
             yield from collector.process_postponed(result, minimize=False)
             raise
@@ -193,8 +196,22 @@ def hunt(
     )
 
 
+def _make_share(job: HuntJob) -> Share | None:
+    if job.runs <= FIRST_TURN or job.plan.profile.steady_clients is None:
+        return None
+    if job.subject.world.capabilities.how != "processes":
+        return None
+    from demi.engine.point_share import make_share  # Only Linux has it.
+
+    return make_share(job)
+
+
 def _begin_runs(
-    job: HuntJob, memory: HuntMemory | None, before: HuntResult | None, collector: FindingCollector
+    job: HuntJob,
+    memory: HuntMemory | None,
+    before: HuntResult | None,
+    collector: FindingCollector,
+    share: Share | None,
 ) -> Generator[HuntEvent, None, HuntResult]:
     """Make the runs up to the first pause."""
     if job.plan.streams_failures and before is not None:
@@ -203,7 +220,7 @@ def _begin_runs(
     elif job.plan.streams_failures and memory is not None and job.saves_checkpoints:
         memory.save_checkpoint(NOTHING)  # It may be killed in its first minimization.
     with offering_other_seeds(job.may_change_seeds):
-        return (yield from _make_runs(job, memory, before, collector))
+        return (yield from _make_runs(job, memory, before, collector, share))
 
 
 def _make_runs(
@@ -211,6 +228,7 @@ def _make_runs(
     memory: HuntMemory | None,
     before: HuntResult | None,
     collector: FindingCollector | None = None,
+    share: Share | None = None,
 ) -> Generator[HuntEvent, None, HuntResult]:
     """Make runs until enough violations are found or the budget is spent."""
     from demi.fuzzer.record import draft_in_worker, records_in_workers
@@ -246,6 +264,7 @@ def _make_runs(
         if records_in_workers(subject)
         else None,
         engine=workers,
+        share=share,
         before=before or NOTHING,
         settled=save_checkpoint if memory is not None and job.saves_checkpoints else None,
     )

@@ -391,7 +391,7 @@ ERASE_DISK = add(  # Only the control of a search has it; see `fuzzer/clusters/c
         name="erase_disk", sentence="{node} loses all its files", repair=RESTART, stops_node=True
     )
 )
-DISK_POINT = add(FaultKind(name="disk_point"))  # See `points.py`.
+DISK_POINT = add(FaultKind(name="disk_point", native="disk_point"))  # See `points.py`.
 CONNECTION_FAULT = add(
     FaultKind(
         name="connection_fault",

@@ -10,6 +10,12 @@ from collections.abc import Iterable
 REMARK = "fault point "
 SET, REACHED, OVER = f"{REMARK}set", f"{REMARK}reached: ", f"{REMARK}over: "
 """The beginnings of the lines that the machine logs."""
+CUT = " bytes"
+"""The end of the line with `REACHED`, if a part of the write has succeeded."""
+ENDLESS_LOOP = "an endless loop"
+"""How a server has failed whose step never ends after a point."""
+NEVER_READY = "never ready"
+"""The key of a violation in which the servers do not get through their first start after a point."""
 DAMAGED_VALUE = "damaged value"
 """The key of a violation in which a server returns, after a point, what is no value at all."""
 

@@ -19,6 +19,9 @@ from demi.faults.recognize import StoredEvent, kind_of_entry
 KILL, IO_ERROR, NO_SPACE = "kill", "EIO", "ENOSPC"
 FIRST_START = "the first start"
 FACT_LABELS = "point", "callers", "follows", "precedes"
+AFTER_ERROR_SECONDS = 3.0
+"""For so long a server goes on after an error, and may acknowledge writes that its restart will lose."""
+EARLY_STOP_SECONDS = 0.1
 MAX_SECONDS = 60.0
 """A point that has been reached is over long before this."""
 
@@ -48,6 +51,10 @@ class AtDiskCall:
     stops_early: bool = False
     before: tuple[str, ...] = ()
     after: tuple[str, ...] = ()
+
+    @property
+    def seconds_after_error(self) -> float:
+        return EARLY_STOP_SECONDS if self.stops_early else AFTER_ERROR_SECONDS
 
     def at(self, node: str) -> External:
         fields = asdict(self) | {"before": [*self.before], "after": [*self.after]}

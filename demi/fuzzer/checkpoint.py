@@ -13,8 +13,9 @@ from demi.core.invariant import violation_from_json, violation_to_json
 from demi.core.reach import Reach
 from demi.core.world import Reply
 from demi.faults.kinds import BY_LABEL, Role
-from demi.fuzzer.results import Advisory, FoundRun, HuntResult, RefusedRuns
+from demi.fuzzer.results import Advisory, FoundRun, HuntResult, RefusedRuns, ShareState
 from demi.interpose.python.call_sites import EscapeError, MissingError
+from demi.trace.codec import encode, loads
 
 _ERRORS = {
     kind.__name__: kind
@@ -49,6 +50,8 @@ def to_data(result: HuntResult) -> dict[str, object]:
         ],
         "exercise": result.activity.to_saved(),
         "reach": msgspec.json.encode(result.reach).decode(),
+        "work": result.work,
+        "share": msgspec.to_builtins(result.share),
     }
 
 
@@ -62,6 +65,8 @@ def from_data(data: Mapping[str, Any]) -> HuntResult:
             dict(data["others"]),
             refused=tuple(map(_read_refused_runs, data["refused"])),
             reach=msgspec.json.decode(data.get("reach", "{}"), type=Reach),
+            work=int(data.get("work", 0)),
+            share=msgspec.convert(data.get("share", {}), ShareState),
             notices=tuple(data["notices"]),
             ends=dict(data["ends"]),
             advisories=tuple(
@@ -112,7 +117,10 @@ def _read_former_activity(activity: Mapping[str, Any]) -> Exercise:
 
 def _found_to_data(found: FoundRun) -> dict[str, object]:
     """Convert a violating run's number, seed, length and violation to JSON data."""
+    # No seed repeats the run of a turn.
+    trace = {"trace": encode(found.trace).decode()} if found.trace and found.is_of_turn else {}
     return {
+        **trace,
         "number": found.number,
         "seed": found.seed,
         "steps": found.steps,
@@ -123,7 +131,9 @@ def _found_to_data(found: FoundRun) -> dict[str, object]:
 def _read_found_run(data: Mapping[str, Any]) -> FoundRun:
     """Rebuild a `FoundRun` from its JSON data."""
     violation = violation_from_json(data["violation"])
-    return FoundRun(int(data["number"]), int(data["seed"]), violation, int(data["steps"]))
+    trace = loads(data["trace"].encode()) if "trace" in data else None
+    number, seed, steps = int(data["number"]), int(data["seed"]), int(data["steps"])
+    return FoundRun(number, seed, violation, steps, trace, is_of_turn=trace is not None)
 
 
 def _read_refused_runs(data: Mapping[str, Any]) -> RefusedRuns:

@@ -34,7 +34,8 @@ class FoundSchedule:
 class FoundRun:
     """A violating run of a search, with its number, seed and violation.
 
-    `trace` is set if the run was replayed from an earlier search instead of generated from its number.
+    `trace` is set if the run was replayed from an earlier search instead of generated from its number,
+    or if it `is_of_turn`; see `share.py`.
     """
 
     number: int
@@ -45,6 +46,7 @@ class FoundRun:
     draft: Trace | None = field(default=None, compare=False, repr=False)
     """The recording of a worker, which has yet to be confirmed from a cold start."""
     schedule: FoundSchedule | None = field(default=None, compare=False, repr=False)
+    is_of_turn: bool = False
 
     @property
     def kind(self) -> tuple[str, Severity]:
@@ -88,6 +90,28 @@ def merge_advisories(advisories: Iterable[Advisory]) -> tuple[Advisory, ...]:
     return tuple(sorted(merged.values(), key=lambda entry: worst_first(entry.first.violation)))
 
 
+@dataclass(frozen=True, slots=True)
+class ShareState:
+    """How far the fault points have come with their share of a search. Work is counted in system calls.
+
+    Attributes:
+        needed: The work that must be available before the survey is tried again.
+        furthest: The work of the survey's run up to the latest point that has had a trial.
+        survey_findings: How many failures of the survey itself have been handed over.
+        trials: How many of the `listed` ones have been made, including the `unjudged`.
+    """
+
+    spent: int = 0
+    needed: int = 0
+    furthest: int = 0
+    has_survey: bool = False
+    survey_findings: int = 0
+    trials: int = 0
+    unjudged: int = 0
+    listed: int = 0
+    is_over: bool = False
+
+
 @dataclass(slots=True)
 class Block:
     """The outcome of a batch of runs, numbered `first` to `last - 1`, of which those below `done` finished.
@@ -109,6 +133,9 @@ class Block:
         tactics: The number of a run with the name of a tactic, for each tactic of each run.
         failures: The violating runs, if the plan streams them.
         reach: The lines that are new to this process.
+        work: The number and the system calls of each run of a workload.
+        share: What a turn has left, if the block is one.
+        answer: The result of a turn's task, if the block is only that.
     """
 
     first: int
@@ -131,6 +158,9 @@ class Block:
     tactics: list[tuple[int, str]] = field(default_factory=list)
     failures: list[FoundRun] = field(default_factory=list)
     reach: list[Reach] = field(default_factory=list)
+    work: list[tuple[int, int]] = field(default_factory=list)
+    share: ShareState | None = None
+    answer: object = None
 
     def add_advisory(self, found: FoundRun) -> None:
         """Count a run whose violation does not stop the search."""
@@ -221,6 +251,9 @@ class HuntResult:
     """The runs that had missed a limit, and were still being followed when the search ended."""
     excuses_refusals: bool = False
     """Whether a few runs that break the runtime's rules count as odd, and not as an error."""
+    work: int = field(default=0, compare=False)
+    """The system calls of a workload's ordinary runs."""
+    share: ShareState = ShareState()
 
     @property
     def blind(self) -> Inconclusive | None:
@@ -357,6 +390,17 @@ class BlockTally:
             self.ran, self.steps, found, classes, states, self._start_notices, self._first_run
         )
 
+    @property
+    def made(self) -> int:
+        """The number of the first run that has not ended."""
+        return self._made
+
+    def count_work(self, limit: int) -> tuple[int, ShareState]:
+        """Return the work of the ordinary runs below `limit`, and what the turns among them have left."""
+        work = sum(calls for block in self.blocks for run, calls in block.work if run < limit)
+        states = [block.share for block in self.blocks if block.share and block.first < limit]
+        return self._before.work + work, states[-1] if states else self._before.share
+
     def limit(self) -> int:
         """Return the first run number that can no longer change the result."""
         return self._limit
@@ -410,6 +454,7 @@ class BlockTally:
             for number, text in block.notices
             if number < limit or (number == block.done and block.error)
         }
+        work, share = self.count_work(limit)
         later = HuntResult(
             limit,
             steps,
@@ -424,6 +469,8 @@ class BlockTally:
             activity=activity,
             advisories=self._advisories(limit),
             reach=self._reach.up_to(limit),
+            work=work,
+            share=share,
         )
         return join_results(self._before, later) if self._before.runs else later
 

@@ -58,6 +58,7 @@ from demi.fuzzer.results import (
 )
 from demi.fuzzer.script_faults import count_combination, follow_faults
 from demi.fuzzer.scripts import ScriptAwaiter, ends_with_scripts
+from demi.fuzzer.share import Share, TurnTask, count_system_calls
 from demi.fuzzer.survey import INPUT_SPREAD_STEPS, prepare_run
 from demi.fuzzer.tactics import CONNECTION, RECOVERY, Terrain
 from demi.fuzzer.warm_up import execute_from_start, start_of
@@ -97,6 +98,8 @@ class RunSpan(NamedTuple):
     longest: float = math.inf
     found: FoundRun | None = None
     """If given, the task is not to search, but to record this run once more."""
+    of_turn: TurnTask | None = None
+    """If given, it is this task of the fault points instead; see `share.py`."""
 
 
 def drain_events(
@@ -148,6 +151,7 @@ def search(
     settled: Callable[[HuntResult], None] | None = None,
     look: bool = False,
     draft: Draft | None = None,
+    share: Share | None = None,
 ) -> Generator[HuntProgress, None, HuntResult]:
     """Execute runs 0 to `runs - 1` of a random search, yielding progress and returning the result.
 
@@ -167,6 +171,7 @@ def search(
             `before`.
         look: End early if the first runs show that more of them cannot find anything.
         draft: With it, the local workers record what they have found, since they have the checkpoints.
+        share: Takes the place of some runs.
     """
     set_phase(STARTING)
     campaign = BlockTally(
@@ -176,12 +181,15 @@ def search(
     died: DemiError | None = None
     saved = time.monotonic()
     following: list[tuple[int, Violation]] = []
+    if share is not None:
+        share.begin()
     if engine is None and workers <= 1 and inline:
-        working = _run_in_process(make, plan, campaign, seconds, cover)
+        working = _run_in_process(make, plan, campaign, seconds, cover, share)
     else:
         here = engine or Workers(workers, lambda: blocks(make(), plan, keep, cover, draft))
         following = here.interim if isinstance(here, Workers) else []
-        working = _run_in_workers(here, plan, campaign, seconds, bool(draft) and engine is None)
+        records = bool(draft) and engine is None
+        working = _run_in_workers(here, plan, campaign, seconds, records, share)
     try:
         with closing(working):
             for now in working:
@@ -226,23 +234,34 @@ def _is_enough(block: Block, keep: int, further_runs: int) -> bool:
 
 
 def _run_in_process(
-    make: Callable[[], Subject], plan: FuzzPlan, campaign: BlockTally, seconds: float, cover: bool
+    make: Callable[[], Subject],
+    plan: FuzzPlan,
+    campaign: BlockTally,
+    seconds: float,
+    cover: bool,
+    share: Share | None,
 ) -> Generator[HuntProgress]:
     """Execute the blocks of a search in this process, yielding progress after each."""
     with make() as subject:  # a slow start leaves time for runs
         deadline = time.monotonic() + seconds if seconds else math.inf
         coverage = Coverage(subject.world) if cover else None
-        next_number = campaign.next
-        while next_number < campaign.limit():
+        while campaign.made < campaign.limit():
             if time.monotonic() >= deadline:
                 campaign.late = True
                 return
-            block = Block(next_number, min(next_number + BLOCK_RUNS, campaign.limit()), next_number)
+            first = campaign.made
+            if share and share.has_turn(first) and not [*share.advance(campaign)]:
+                while share.relay.unsent:
+                    task = share.relay.unsent.pop(0)
+                    share.relay.put_answer(task, task.perform(subject))
+                yield campaign.so_far()
+                continue
+            first = campaign.made
+            block = Block(first, min(first + (1 if share else BLOCK_RUNS), campaign.limit()), first)
             try:
                 fill_block(subject, plan, block, campaign.keep, coverage, Workers.task_seconds)
             finally:  # Ctrl-C in the middle of a block loses nothing
                 campaign.add(block)
-            next_number = block.done
             yield campaign.so_far()
 
 
@@ -252,6 +271,7 @@ def _run_in_workers(
     campaign: BlockTally,
     seconds: float,
     records: bool,
+    share: Share | None,
 ) -> Generator[HuntProgress]:
     """Distribute the blocks of a search over workers, yielding progress as results arrive."""
     deadline = time.monotonic() + seconds if seconds else math.inf
@@ -263,19 +283,28 @@ def _run_in_workers(
     with engine as pool:
         while True:
             late = time.monotonic() - deadline
+            if share is not None and late < 0:
+                _submit_for_turn(share, pool, campaign, todo)
             while len(pool.tasks) < pool.slots and late < 0:
-                following = _next_span(campaign, todo, runs)
+                following = _next_span(campaign, todo, 1 if share else runs, share)
                 if following is None:
                     break
                 longest = LATE_SECONDS - late - TOLD_SECONDS
                 span_seconds = -late if is_in_order else min(pool.task_seconds, -late)
                 pool.submit(RunSpan(*following, span_seconds, longest))
-            if late > LATE_SECONDS or all(task.first >= campaign.limit() for task in pool.tasks):
+            # A task of a turn may belong to a later one, which is never due.
+            is_in_turn = share is not None and late < 0 and campaign.made < campaign.limit()
+            awaited = (task for task in pool.tasks if task.of_turn is None)
+            is_done = not is_in_turn and all(task.first >= campaign.limit() for task in awaited)
+            if late > LATE_SECONDS or is_done:
                 campaign.late = late >= 0
                 if records:
                     yield from _record_in_workers(pool, campaign)
                 return
             for span, answer in pool.answers(TICK_SECONDS):
+                if share is not None and span.of_turn is not None:
+                    share.relay.put_answer(span.of_turn, answer)
+                    continue
                 block = killed_block(plan, span, answer) if isinstance(answer, Killed) else answer
                 campaign.add(block)
                 if current_phase() == STARTING:
@@ -289,12 +318,25 @@ def _run_in_workers(
             yield campaign.so_far()
 
 
+def _submit_for_turn(
+    share: Share,
+    pool: TaskEngine[RunSpan, Block],
+    campaign: BlockTally,
+    todo: list[tuple[int, int]],
+) -> None:
+    """Continue the turn that is due. Its tasks precede all runs, since those count only after it."""
+    share.relay.slots = max(1, pool.slots)
+    todo[:0] = [(number, number + 1) for number in share.advance(campaign)]
+    while share.relay.unsent and len(pool.tasks) < pool.slots:
+        pool.submit(RunSpan(campaign.made, campaign.made, 0.0, of_turn=share.relay.unsent.pop(0)))
+
+
 def _record_in_workers(
     pool: TaskEngine[RunSpan, Block], campaign: BlockTally
 ) -> Generator[HuntProgress]:
     """Have the violating runs recorded. The coordinator does that itself for any that fails here."""
     for found in campaign.so_far().found:
-        if found.number >= campaign.first and not ends_process(found.violation):
+        if found.number >= campaign.first and not (found.trace or ends_process(found.violation)):
             pool.submit(RunSpan(found.number, found.number + 1, 0.0, found=found))
     while any(task.found is not None for task in pool.tasks):
         yield campaign.so_far()
@@ -313,13 +355,15 @@ def _remaining_spans(block: Block, alone: bool) -> list[tuple[int, int]]:
 
 
 def _next_span(
-    campaign: BlockTally, todo: list[tuple[int, int]], runs: int
+    campaign: BlockTally, todo: list[tuple[int, int]], runs: int, share: Share | None
 ) -> tuple[int, int] | None:
     """Return the next range of run numbers to execute, unfinished ones first, or None if there is none."""
     limit = campaign.limit()
     if todo and todo[0][0] < limit:
         first, last = todo.pop(0)
         return first, min(last, limit)
+    while share is not None and share.has_turn(campaign.next):
+        campaign.next += 1
     first = campaign.next
     if first >= limit:
         return None
@@ -335,6 +379,8 @@ def blocks(
 
     def work(span: RunSpan) -> Block:
         """Execute a range of runs, and return their block of results."""
+        if span.of_turn is not None:
+            return span.of_turn.perform(subject)
         block = Block(span.first, span.last, span.first)
         if span.found is None or draft is None:
             fill_block(subject, plan, block, keep, coverage, span.seconds, span.longest)
@@ -482,14 +528,21 @@ def _add_run_to_block(
     if choices is not None and found and found[-1].number == number:
         schedule = FoundSchedule(choices.taken, subject.config, shared_start_of(subject.world))
         found[-1] = replace(found[-1], schedule=schedule)
-    block.sizes.append(outcome.steps)
     block.tactics += [(number, name) for name in recipe.tactics]
+    _add_end(subject, plan, block, number, outcome)
+    return True
+
+
+def _add_end(subject: Subject, plan: FuzzPlan, block: Block, number: int, outcome: Outcome) -> None:
+    """Add to a block what a run has cost, and why it has ended."""
+    block.sizes.append(outcome.steps)
+    if plan.profile.steady_clients is not None:
+        block.work.append((number, count_system_calls(subject.world)))
     late = (
         outcome.reason is ExitReason.QUIESCENCE
         and diagnostics_of(subject.world).timers_past_horizon
     )
     block.ends.append(ExitReason.TIME if late else outcome.reason)
-    return True
 
 
 def _add_checks(

@@ -3,6 +3,7 @@
 import io
 import json
 import shutil
+import subprocess
 import sys
 from contextlib import redirect_stdout
 from dataclasses import replace
@@ -13,6 +14,7 @@ import pytest
 from demi.cli.main import perform
 from demi.core.errors import TargetError
 from demi.engine import points as engine
+from demi.export.native.namespaces import find_obstacle
 from demi.faults import kinds
 from demi.faults.points import FIRST_START, KILL, NO_SPACE, AtDiskCall, parse_point
 from demi.fuzzer.points import survey
@@ -20,7 +22,7 @@ from demi.fuzzer.points.causes import is_same_error, is_same_place
 from demi.fuzzer.points.selection import list_trials, number_points
 from demi.fuzzer.points.survey import STEADY_WORK, Survey, Visit
 from demi.fuzzer.points.trial import MISSED
-from demi.interpose.processes.syscalls.disk_calls import DiskCall
+from demi.linux.disk_calls import DiskCall
 
 SOURCES = Path(__file__).parent / "points"
 ACTION = "the action compact"
@@ -123,15 +125,49 @@ def test_a_full_disk_cuts_a_write_at_the_end_of_a_block(store, defect, code):
 
 
 @runs_servers
-@pytest.mark.parametrize(("defect", "code"), [("catching_up", 1), ("", 0)])
-def test_a_replica_is_killed_while_it_catches_up(store, defect, code):
-    store.plant(defect, ["crash"])
-    replica = 'defects", "n2": "python3 -S store.py defects {n1}"}, endpoints=["n1"]'
-    Path("target.py").write_text(Path("target.py").read_text().replace('defects"}', replica))
-    # The replica begins every exchange, so it is taken for the leader.
-    store.select("a change of leader", KILL, "identity")
-    assert store.explore("--strict --require-complete") == code, store.text
-    assert not code or store.only("point")["point"]["call"] == "write identity"
+@pytest.mark.parametrize("is_planted", [True, False])
+@pytest.mark.parametrize(
+    ("defect", "phase"),
+    [
+        ("joining", "the action admit"),
+        ("catching_up", "an absence and catching up"),
+        ("new_leader", "a change of leader"),
+    ],
+)
+def test_a_replica_is_killed_in_each_phase_of_a_cluster(store, defect, phase, is_planted):
+    joins = defect == "joining"
+    store.plant(" ".join([defect] * is_planted + ["forwards"] * joins), ["crash"])
+    options = '"n2": "python3 -S store.py defects {n1}"}, endpoints=["n1"]'
+    text = Path("target.py").read_text().replace('defects"}', f'defects", {options}')
+    if joins:
+        text = text.replace(', endpoints=["n1"]', "")
+        admit = '{"admit": demi.Action("true", adds="n2")}, spares=["n2"]'
+        text = text.replace('{"compact": "operations.py:compact"}', admit)
+    Path("target.py").write_text(text)
+    store.select(phase, KILL, "identity")
+    assert store.explore("--strict --require-complete") == is_planted, store.text
+    assert not is_planted or store.only("point")["point"]["call"] == "write identity"
+
+
+@runs_servers
+@pytest.mark.parametrize(
+    ("defect", "phase", "effect", "call"),
+    [
+        ("recovery", "the recovery after a crash", KILL, "write table"),
+        ("first_start", FIRST_START, KILL, "identity"),
+        ("never_compacts long_records ignores_short_writes", STEADY_WORK, NO_SPACE, "write log"),
+    ],
+)
+def test_a_finding_repeats_on_the_real_kernel(store, defect, phase, effect, call):
+    if obstacle := find_obstacle():
+        pytest.skip(obstacle)
+    store.plant(defect)
+    store.select(phase, effect, call, stops_early=effect != KILL)
+    assert store.explore("--strict") == 1
+    assert store.demi("export 1 --to native -o native") == 0, store.text
+    script = [sys.executable, "-I", "-S", "native/run.py", "-n", "1"]  # It cannot import demi.
+    done = subprocess.run(script, capture_output=True, text=True, check=False)
+    assert "reproduced in 1 of 1 attempts; the control without faults passes" in done.stdout, done
 
 
 @runs_servers
@@ -163,6 +199,7 @@ def test_an_endless_loop_is_a_finding_that_replays(store, monkeypatch):
     assert store.explore() == 1, store.text
     assert "endless loop" in store.only("violation")["fingerprint"]
     assert store.demi("replay 1") == 1, store.text
+    assert store.demi("export 1 --to native -o native") == 2
 
 
 @runs_servers

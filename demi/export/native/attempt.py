@@ -36,10 +36,17 @@ from demi.export.native.disks import Disk
 from demi.export.native.files import SCRATCH_FOLDERS, enter_own_disk, protect_files
 from demi.export.native.likeness import is_same_crash
 from demi.export.native.namespaces import PATH, NamespaceError, Network, tool
+from demi.export.native.points import Point
+from demi.faults.point_remarks import NEVER_READY
 from demi.linux.calls import IS_SUPPORTED
 from demi.linux.constants import CRASH_SIGNALS
 
 PASSES, NOT_READY, ANOTHER = "passes", "not ready", "another failure"
+MISSED = "missed"
+"""The verdict of an attempt in which the call of its fault point has not come."""
+SET_POINT, AWAIT_POINT = "disk_point", "await_point"
+POINT_LEAD_SECONDS = 1.0
+"""A point is set so much earlier than recorded, but not before the preceding fault."""
 CALM_SECONDS = 12.0
 """An attempt passes after so long without a loss or an outage."""
 ROLE_SECONDS = 2.0
@@ -61,6 +68,8 @@ ACTIONS = (
     "restart",
     ADMIN,
     BACKGROUND,
+    SET_POINT,
+    AWAIT_POINT,
     *_OF_DISKS,
     *_OF_LINKS,
 )
@@ -108,10 +117,19 @@ def _search_path() -> str:
 
 
 class Attempt:
-    """One run of a plan in the scratch folder `work`, with `pace` times the period of its clients."""
+    """One run of a plan in the scratch folder `work`, with `pace` times the period of its clients.
+
+    `number` counts the attempts from 0.
+    """
 
     def __init__(
-        self, plan: dict[str, Any], folder: Path, work: str, pace: float, has_faults: bool
+        self,
+        plan: dict[str, Any],
+        folder: Path,
+        work: str,
+        pace: float,
+        has_faults: bool,
+        number: int,
     ) -> None:
         self._plan, self._folder, self._work = plan, folder, Path(work)
         self._pace, self._has_faults = pace, has_faults
@@ -128,6 +146,8 @@ class Attempt:
         self._start_times: dict[str, float] = {}
         self._victim = ""
         self._disks: dict[str, Disk] = {}
+        recorded = plan.get("point") if has_faults else None
+        self._point = Point(recorded, work, number) if recorded else None
         self._selector = selectors.DefaultSelector()
         self._roles = {name: name for name in self._nodes}
         """The server that plays the part of each recorded one."""
@@ -178,8 +198,18 @@ class Attempt:
         promises = Promises(**self._plan["promises"])
         self._ledger = CHECKERS[workload["kind"]](workload["endpoints"], promises)
         self._selector.register(sys.stdin, selectors.EVENT_READ)
+        if self._point is not None:
+            self._point.node = self._find_early_victim()
         for name in self._nodes:
             self._start(name)
+
+    def _find_early_victim(self) -> str:
+        """Return the server of a point whose call may come before the servers are ready, or ""."""
+        first, *_ = faults = self._plan["faults"]
+        (node,) = next(fault["nodes"] for fault in faults if fault["do"] == SET_POINT)
+        is_soon = first["do"] == SET_POINT and first["at"] < ROLE_SECONDS + POINT_LEAD_SECONDS
+        is_early = self._plan["point"]["in_first_start"] or (is_soon and not first["busiest"])
+        return str(node) if is_early else ""
 
     def _start(self, name: str) -> None:
         """Start a node's program as the user who has started the script, without any right to its mounts."""
@@ -197,7 +227,9 @@ class Attempt:
         user, group = self._owner
         as_owner = tool("unshare"), f"--map-user={user}", f"--map-group={group}"
         command = [*as_owner, find_program(node, folder), *node["command"][1:]]
-        disk = Disk() if any(fault["do"] in _OF_DISKS for fault in self._plan["faults"]) else None
+        point = self._point if self._point and not self._point.is_over else None
+        needs_disk = point or any(fault["do"] in _OF_DISKS for fault in self._plan["faults"])
+        disk = Disk(name, point) if needs_disk and name != WORKLOAD_CLIENT else None
         process = self._running[name] = subprocess.Popen(
             self._network.on(name, command),
             cwd=folder,
@@ -220,10 +252,10 @@ class Attempt:
         own = self._work / f"{node.get('disk', name)}.disk"
         enter_own_disk(own, self._own_folders, self._work / f"{name}.hosts")
         os.chdir(os.getcwd())  # The folder may now be reached through another mount.
-        if disk is not None:
-            disk.trap_syncs()
         if not ctypes.CDLL(None).unshare(_NEW_HOST_NAME):
             socket.sethostname(node.get("hostname", name))
+        if disk is not None:
+            disk.trap_calls()
 
     # ---- the parts of a run
 
@@ -232,8 +264,13 @@ class Attempt:
         try:
             self._wait_until(deadline, lambda: not self._ledger.find_unready())
         except _Crashed as crash:
+            if self._point and self._point.hit:
+                raise
             raise _Over(NOT_READY, crash.args[1]) from None
         if why := self._ledger.find_unready():
+            if self._point and self._point.hit:
+                is_same = self._plan["key"] == NEVER_READY
+                raise _Over(self._plan["invariant"] if is_same else ANOTHER, why)
             raise _Over(NOT_READY, why)
 
     def _inject_faults(self) -> None:
@@ -243,8 +280,17 @@ class Attempt:
             self._wait_until(max(time.monotonic(), self._began + self._plan["seconds"]))
             return
         zero = max(self._began, time.monotonic() + ROLE_SECONDS - faults[0]["at"])
+        previous = 0.0
         for fault in faults:
-            self._wait_until(zero + fault["at"])
+            if fault["do"] == AWAIT_POINT:
+                self._await_point(zero + fault["at"])
+                zero = time.monotonic() - fault["at"]
+                continue
+            at = fault["at"]
+            if fault["do"] == SET_POINT:  # Faster clients get to its call sooner.
+                at = previous + self._pace * (at - previous) - POINT_LEAD_SECONDS
+            previous = at
+            self._wait_until(zero + at)
             self._cast(fault["busiest"])
             nodes = [self._roles[name] for name in fault["nodes"]]
             self._hit.update(nodes)
@@ -261,6 +307,20 @@ class Attempt:
                     zero += time.monotonic() - began
             self._victim = self._roles.get(fault.get("victim", ""), "")
             self._ledger.note_fault()
+
+    def _await_point(self, recorded: float) -> None:
+        """Wait until the server is started again. Its call may come much later than at the recorded time."""
+        if (point := self._point) is None:
+            return
+        patience = max(recorded, time.monotonic()) + self._plan["recovery"] + CALM_SECONDS
+        self._wait_until(patience, lambda: bool(point.hit))
+        if not point.hit:
+            raise _Over(MISSED, f"{point.node} has not made the call {self._plan['point']['call']}")
+        self._wait_until(inf, lambda: point.is_over)
+        self._wait_until(
+            time.monotonic() + 2 * RESTART_SECONDS, lambda: point.node in self._running
+        )
+        self._ledger.note_point(is_over=True)
 
     def _cast(self, recorded: str) -> None:
         """Give the part of the server that was the busiest to the one that is now, if the two are alike."""
@@ -299,18 +359,26 @@ class Attempt:
         elif word == "restart":
             self._wait_until(inf, lambda: name not in self._kill_times)
             self._down.discard(name)
-            self._start(name)
+            if name not in self._running:
+                self._start(name)
         elif word in (ADMIN, BACKGROUND):
             orders = self._running[WORKLOAD_CLIENT].stdin
             assert orders is not None
             order = f"{name} {ADMIN}" if word == ADMIN else BACKGROUND
             os.write(orders.fileno(), f"{order} {fault['action']}\n".encode())
+        elif word in _OF_LINKS:
+            self._change_link(word, nodes)
+        else:
+            self._change_disk(fault, name)
+
+    def _change_disk(self, fault: Mapping[str, Any], name: str) -> None:
+        word, disk = fault["do"], self._disks.get(name)
+        if word == SET_POINT and self._point is not None:
+            self._point.node = self._point.node or name
         elif word == "slow_disk" and disk is not None:
             disk.slow_down(fault.get("after", 0))
         elif word == "fast_disk" and disk is not None:
             disk.speed_up()
-        elif word in _OF_LINKS:
-            self._change_link(word, nodes)
 
     def _change_link(self, word: str, nodes: Sequence[str]) -> None:
         if word == "reset":
@@ -384,9 +452,17 @@ class Attempt:
     def _supervise(self, name: str) -> None:
         """Start a server that joins, end an orderly stop, and fail if a member's program has ended."""
         process, standing, now = self._running.get(name), self._standings[name], time.monotonic()
-        if process is None:
+        point = self._point if self._point and self._point.node == name else None
+        if point and point.excuses_exit:
+            has_ended = process is None or process.poll() is not None or name in self._fatal_lines
+            if has_ended or now >= point.kill_time:
+                self._note("FAULT", f"{name} is down after its fault point at {point.hit}")
+                self._kill(name)
+                point.is_over, self._start_times[name] = True, now
+        elif process is None:
             is_due = now > self._start_times.get(name, -inf) + RESTART_SECONDS
-            if standing.is_restarted and is_due and name not in self._down:
+            is_restarted = standing.is_restarted or bool(point and standing is Standing.MEMBER)
+            if is_restarted and is_due and name not in self._down:
                 self._fatal_lines.pop(name, None)
                 self._start(name)
         elif (code := process.poll()) is not None or name in self._fatal_lines:
@@ -423,7 +499,7 @@ class Attempt:
 
     def _read(self, key: selectors.SelectorKey) -> None:
         if isinstance(key.data, Disk):
-            key.data.take_sync()
+            key.data.take_call()
             return
         name, pending = key.data
         data = os.read(key.fd, 1 << 16)

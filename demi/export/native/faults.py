@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections import Counter
 from collections.abc import Sequence
 from math import inf
@@ -12,13 +13,16 @@ from demi.core.errors import UsageError
 from demi.core.events import BACKGROUND, REST
 from demi.core.invariant import Fault
 from demi.core.locations import WORKLOAD_CLIENT
-from demi.export.native.attempt import CALM_SECONDS, find_busiest
+from demi.export.native.attempt import AWAIT_POINT, CALM_SECONDS, find_busiest
 from demi.faults import kinds
 from demi.faults.arguments import action_of, arguments_of, grace_of, quick_syncs_of
 from demi.faults.in_force import faults_after, find_sole_victim
 from demi.faults.plan_recorder import read_plan
+from demi.faults.point_remarks import CUT, OVER, REACHED, has_remark
+from demi.faults.points import FIRST_START, find_point
 from demi.faults.recognize import kind_of, kind_of_entry
 from demi.faults.roles import Roles
+from demi.linux.disk_calls import pattern_of
 from demi.machine.damage import NO_SECOND_DISK
 from demi.trace.model import Trace
 
@@ -67,6 +71,8 @@ def timetable(trace: Trace, times: Sequence[float]) -> list[TimedFault]:
     # A server that has no second disk to start with has only crashed.
     crashes = {entry.id for entry in trace if entry.is_external and NO_SECOND_DISK in entry.log}
     faults: list[TimedFault] = []
+    steps: list[int] = []
+    step_of = {entry.id: step for step, entry in enumerate(trace) if entry.is_external}
     in_force: tuple[Fault, ...] = ()
     for episode in plan.with_repairs(CALM_SECONDS, restarts_all=True).episodes:
         for injection in episode.injections:
@@ -76,6 +82,7 @@ def timetable(trace: Trace, times: Sequence[float]) -> list[TimedFault]:
                 faults.append(
                     TimedFault(round(now, 3), client.BACKGROUND, external.nodes, action=name)
                 )
+                steps.append(step_of[injection.name])
             if (kind := kinds.CRASH if injection.name in crashes else kind_of(external)) is None:
                 continue
             is_healthy = all(fault.until < inf for fault in in_force)
@@ -93,7 +100,42 @@ def timetable(trace: Trace, times: Sequence[float]) -> list[TimedFault]:
                 after=quick_syncs_of(external) if kind is kinds.SLOW_DISK else 0,
             )
             faults.append(timed)
-    return faults
+            steps.append(step_of.get(injection.name, len(trace)))
+    return _with_end_of_point(trace, times, faults, steps)
+
+
+def _with_end_of_point(
+    trace: Trace, times: Sequence[float], faults: list[TimedFault], steps: Sequence[int]
+) -> list[TimedFault]:
+    """Let the faults that followed the restart after a point wait for that. `steps` has the step of each."""
+    nodes = next((one.nodes for one in faults if one.do == kinds.DISK_POINT.native), None)
+    if nodes is None:
+        return faults
+    ends = (step for step, entry in enumerate(trace) if has_remark(entry.log, OVER))
+    end = next(ends, len(times) - 1)
+    position = bisect_right(steps, end)
+    return [
+        *faults[:position],
+        TimedFault(round(times[end], 3), AWAIT_POINT, nodes),
+        *faults[position:],
+    ]
+
+
+def describe_point(trace: Trace) -> dict[str, object] | None:
+    """Return what `points.py` needs to know about the fault point of a trace, if it has one."""
+    if (point := find_point(trace.entries)) is None:
+        return None
+    remarks = [line for one in trace for line in one.log if line.startswith(REACHED)]
+    return {
+        "call": point.call,
+        "effect": point.effect,
+        "before": [*map(pattern_of, point.before)],
+        "nth": point.nth,
+        "starts_anew": point.starts_anew,
+        "in_first_start": point.phase == FIRST_START,
+        "is_cut": any(line.endswith(CUT) for line in remarks),
+        "seconds": point.seconds_after_error,
+    }
 
 
 def _find_busiest(roles: Roles) -> str:

@@ -62,7 +62,8 @@ and with 2 if it cannot run. The merged output of each attempt is kept in `logs/
 
 If a fault has hit the busiest server, which is usually the leader, it hits the one that is the busiest in
 the attempt. To hit the recorded servers instead, set each `busiest` in `plan.json` to `""`.
-`drop` loses packets silently, and `reset` ends connections at once.
+`drop` loses packets silently, and `reset` ends connections at once. `disk_point` kills a server before one
+of its file operations or fails that, and `await_point` waits until the server has been started again.
 
 A failure here needs no trust in the simulation. **A pass refutes nothing,** because real time may not meet
 the order of events that the failure needs.
@@ -131,6 +132,9 @@ def write_plan(
     rows = [
         f"{one.at:8.3f} s  {one.do} {' '.join(one.nodes)} {one.action}".rstrip() for one in faults
     ]
+    if point := finding.get("point"):
+        rows += "", f"The point is {point['effect']} at: {point['call']}"
+        rows.append(f"It follows: {'; '.join(point['before']) or 'no other call'}")
     readme = _README.format(
         finding=_as_block([f"{finding['invariant']}: {finding['text']}"]),
         faults=_as_block(rows or ["(It needs no fault.)"]),

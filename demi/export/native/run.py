@@ -18,7 +18,15 @@ import traceback
 from pathlib import Path
 from typing import Any
 
-from demi.export.native.attempt import ACTIONS, ANOTHER, NOT_READY, PASSES, Attempt, find_program
+from demi.export.native.attempt import (
+    ACTIONS,
+    ANOTHER,
+    MISSED,
+    NOT_READY,
+    PASSES,
+    Attempt,
+    find_program,
+)
 from demi.export.native.namespaces import NamespaceError, find_obstacle, isolated
 
 PLAN_FILE = "plan.json"
@@ -85,15 +93,17 @@ def _repeat(plan: dict[str, Any], folder: Path, attempts: int) -> int:
     expected, verdicts = plan["invariant"], []
     for number in range(1, attempts + 1):
         pace = PACES[(number - 1) % len(PACES)]
-        verdicts.append(_attempt(folder, f"attempt-{number}", pace, has_faults=True))
+        verdicts.append(_attempt(folder, f"attempt-{number}", pace, number - 1, has_faults=True))
     hits, ready = verdicts.count(expected), attempts - verdicts.count(NOT_READY)
     summary = f"{expected}: reproduced in {hits} of {ready} attempts"
     if ready < attempts:
         summary += f"; in {attempts - ready} more the servers never became ready"
+    if missed := verdicts.count(MISSED):
+        summary += f"; in {missed} of them the call of the fault point never came"
     if others := verdicts.count(ANOTHER):
         summary += f"; {others} ended with another failure, which is quoted above"
     if plan["faults"] and ready:
-        control = _attempt(folder, "control", PACES[0], has_faults=False)
+        control = _attempt(folder, "control", PACES[0], 0, has_faults=False)
         result = "passes" if control == PASSES else f"ends with {control}, so it is no comparison"
         summary += f"; the control without faults {result}"
     print(f"{summary}.")
@@ -101,14 +111,14 @@ def _repeat(plan: dict[str, Any], folder: Path, attempts: int) -> int:
         print(
             "A pass refutes nothing: real time may not have met the order that the failure needs."
         )
-    return REPRODUCED if hits else 0 if ready and not others else INCONCLUSIVE
+    return REPRODUCED if hits else 0 if ready > missed and not others else INCONCLUSIVE
 
 
-def _attempt(folder: Path, title: str, pace: float, has_faults: bool) -> str:
+def _attempt(folder: Path, title: str, pace: float, number: int, has_faults: bool) -> str:
     """Make one attempt in a scratch folder, keep its log, and return its verdict."""
     work = tempfile.mkdtemp(prefix="running-", dir=folder)
     try:
-        given = json.dumps({"work": work, "pace": pace, "has_faults": has_faults})
+        given = json.dumps({"work": work, "pace": pace, "has_faults": has_faults, "number": number})
         command = isolated([sys.executable, "-B", str(folder / "run.py"), "--inside", given])
         # However this block ends, it closes the attempt's input, which ends that with all its processes.
         pipe = subprocess.PIPE

@@ -140,10 +140,6 @@ class ClusterRun:
         quick_syncs = self.draws.choice(QUICK_SYNCS)
         for node in nodes:
             yield Inject(make_slow_disk(node, quick_syncs))
-        yield from self.await_sync(last_step)
-
-    def await_sync(self, last_step: float) -> Orders[bool]:
-        """Go on until a sync on a slow disk has been under way for a moment. Return whether one is."""
 
         def is_syncing() -> bool:
             return SYNC_WAITS in self.executor.last_step.log
@@ -152,11 +148,9 @@ class ClusterRun:
             return self.session.steps >= last_step
 
         yield from self.work(AWAIT_SYNC_SECONDS, lambda: is_syncing() or is_late())
-        if not is_syncing():
-            return False
-        # The next timer may be far away, and the sync would then have hung for that long.
-        yield Proceed(self.draws.choice(SYNC_SECONDS), is_late, is_limit=True)
-        return True
+        if is_syncing():
+            # The next timer may be far away, and the sync would then have hung for that long.
+            yield Proceed(self.draws.choice(SYNC_SECONDS), is_late, is_limit=True)
 
     def await_shutdown(self, restart: External) -> Orders[None]:
         """Go on until the program that is to be restarted has ended."""

@@ -38,8 +38,6 @@ whole cluster, any two faults on the leader, any two faults on any nodes, and `S
 share is a guess."""
 ACTION_RUN_WEIGHTS = {True: 1, False: 2}
 """If the target has actions, the shares of the runs with a script around those, and of all others."""
-INTERRUPTION_WEIGHTS = {False: 2, True: 1}
-"""Of those, the shares of the scripts with several actions, and of those that interrupt a single one."""
 MAX_SMALLEST_FAULTS = 3
 """A script of the first list has at most so many faults before its last."""
 FAULTS_WITH_ACTION = 2
@@ -65,15 +63,6 @@ class ScriptedFault(NamedTuple):
 
 class LoneAction(NamedTuple):
     """An administrative action on a healthy cluster."""
-
-    action: str
-
-
-class InterruptedAction(NamedTuple):
-    """An administrative action is repeated, and each time its server crashes during another of its syncs.
-
-    An action often takes a single step, so no other fault falls into it.
-    """
 
     action: str
 
@@ -106,7 +95,7 @@ class StaleMajority(NamedTuple):
     loss: str
 
 
-Part = ScriptedFault | LoneAction | InterruptedAction | RollingRestart | FullRestart | StaleMajority
+Part = ScriptedFault | LoneAction | RollingRestart | FullRestart | StaleMajority
 
 
 def waits_until_ready(profile: Profile) -> bool:
@@ -207,13 +196,7 @@ def _list_restarts(kinds: Sequence[LongFault]) -> list[list[Part]]:
 def _choose_around_actions(
     kinds: Sequence[LongFault], actions: Sequence[str], turn: int
 ) -> list[Part]:
-    """Return faults that each have an action, then every action alone, and then a last fault. If the target
-    has the faults for it, some scripts interrupt one action instead.
-    """
-    if {table.CRASH.name, table.SLOW_DISK.name} <= {fault.kind for fault in kinds}:
-        is_interrupted, turn = deal("interrupted action", INTERRUPTION_WEIGHTS, turn, opens=True)
-        if is_interrupted:
-            return [InterruptedAction(pick_in_turn(actions, turn)), _choose_last(kinds)]
+    """Return faults that each have an action, then every action alone, and then a last fault."""
     alone = [
         LoneAction(pick_in_turn(actions, len(actions) * turn + at)) for at in range(len(actions))
     ]

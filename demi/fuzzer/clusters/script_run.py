@@ -8,12 +8,10 @@ from typing import TypeVar
 
 from demi.core.events import External
 from demi.faults import kinds
-from demi.faults.arguments import make_slow_disk
 from demi.faults.recognize import kind_of
 from demi.fuzzer.clusters.cluster_run import LAST_EPISODE_AT, ClusterRun
 from demi.fuzzer.clusters.plain_scripts import (
     FullRestart,
-    InterruptedAction,
     LoneAction,
     Part,
     RollingRestart,
@@ -43,8 +41,6 @@ INPUT_GAP_SECONDS = 0.2, 2.0
 NEAR_STEPS = 2, 32
 """How many steps a server takes from an action to the fault after it, or from its repair to the action.
 Receiving a request takes two."""
-MAX_SYNCS = 12
-"""An action is interrupted during each of its server's first so many syncs."""
 
 _Item = TypeVar("_Item")
 
@@ -72,8 +68,6 @@ class ScriptRun:
                     yield from self._hold(scripted)
                 case LoneAction(action):
                     yield from self._administer(action, self._choose_node(self._toss()))
-                case InterruptedAction(action):
-                    yield from self._interrupt(action)
                 case RollingRestart(kind):
                     yield from self._restart_each(kind)
                 case FullRestart(kind):
@@ -105,25 +99,6 @@ class ScriptRun:
         if scripted.timing is Timing.WHILE_CATCHING_UP:
             yield from self._take_some_steps(node)
             yield from self._administer(scripted.action, node if self._toss() else other)
-
-    def _interrupt(self, action: str) -> Orders[None]:
-        run, slowed = self._run, self._list_faults(kinds.SLOW_DISK.name)
-        crashes = {fault.begin[0].nodes: fault for fault in self._list_faults(kinds.CRASH.name)}
-        # The order is random, since an action such as a change of members works only once.
-        counts = self._shuffle(range(MAX_SYNCS))
-        while counts and self._has_room():
-            quick_syncs, node = counts.pop(), self._choose_node(self._toss())
-            crash = crashes.get((node,))
-            if crash is None or not any(node in fault.begin[0].nodes for fault in slowed):
-                continue
-            yield Inject(make_slow_disk(node, quick_syncs))
-            yield from self._administer(action, node)
-            if not (yield from run.await_sync(LAST_EPISODE_AT * self._limit)):
-                counts = [count for count in counts if count < quick_syncs]
-            repairs = yield from self._begin_all([crash])
-            yield from self._repair(repairs or [kinds.FAST_DISK.at(node)])
-            yield from self._work(SETTLING_SECONDS)
-            yield from run.recover()
 
     def _restart_each(self, kind: str) -> Orders[None]:
         for fault in self._list_faults(kind):

@@ -42,6 +42,18 @@ class Cause:
     def needs_point(self) -> bool:
         return self.task.trial is not None and self.task.control is None
 
+    def describe_controls(self) -> str:
+        if not self.needs_point:
+            return "this failure needs no fault point"
+        if self.result.control_flaw:
+            return f"it may not need the point; with a plain crash, {self.result.control_flaw}"
+        return "a plain crash passes, both before and after that step"
+
+    def describe_second_start(self) -> str:
+        if self.result.second_start_helps is None:
+            return ""
+        return f"a second start {'helps' if self.result.second_start_helps else 'does not help'}"
+
     def explains(self, trial: PointTrial, result: PointResult) -> bool:
         own, seen = self.violation, result.violation
         assert seen is not None

@@ -12,7 +12,14 @@ from typing import NamedTuple
 from demi.faults import kinds
 from demi.faults.points import FIRST_START, IO_ERROR, KILL, NO_SPACE, AtDiskCall
 from demi.fuzzer.points.survey import BOOT, MAX_PATTERNS, Survey, Visit
-from demi.interpose.processes.syscalls.disk_calls import CREATE, RENAME, SYNC, TRUNCATE, UNLINK
+from demi.linux.disk_calls import (
+    CREATE,
+    RENAME,
+    SYNC,
+    TRUNCATE,
+    UNLINK,
+    DiskCall,
+)
 
 NEIGHBOURS = 3
 """A finding shows so many calls before its own, and after it."""
@@ -131,10 +138,8 @@ def _list_candidates(
         trial = PointTrial(visit.node, visit.step, point, (points[at],), visit.stack)
         candidate = _Candidate(trial, visit, is_near, (visit.step, call.file) in scratch)
         if call.can_fail:
-            error, fault = (
-                (NO_SPACE, kinds.DISK_FULL) if call.needs_room else (IO_ERROR, kinds.DISK_ERROR)
-            )
-            failing = replace(point, effect=error, assumed=fault.name not in declared)
+            error, is_declared = _choose_error(call, declared)
+            failing = replace(point, effect=error, assumed=not is_declared)
             goal = error, points[at], call.fitting_bytes > 0
             yield goal, candidate._replace(trial=replace(trial, point=failing))
         # A kill leaves the same disk before and after a sync.
@@ -147,6 +152,14 @@ def _list_candidates(
         if last_change is not None:
             yield ("after", points[last_change]), candidate
         syncs, last_change = [], None if call.kind == SYNC else at
+
+
+def _choose_error(call: DiskCall, declared: set[str]) -> tuple[str, bool]:
+    """Return the error of a call, and whether the target has declared it. A declared one is preferred."""
+    has_io_errors = kinds.DISK_ERROR.name in declared
+    if call.needs_room and kinds.DISK_FULL.name in declared:
+        return NO_SPACE, True
+    return (IO_ERROR if has_io_errors or not call.needs_room else NO_SPACE), has_io_errors
 
 
 def _find_scratch_files(visits: Sequence[Visit]) -> set[tuple[int, str]]:

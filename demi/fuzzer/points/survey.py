@@ -6,6 +6,7 @@ import time
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from math import inf
 from typing import NamedTuple
 
 from demi.core.branching import share_start, starting_cold
@@ -25,18 +26,19 @@ from demi.fuzzer.clusters.cluster_run import recovery_patience
 from demi.fuzzer.clusters.episode_draws import EpisodeDraws
 from demi.fuzzer.clusters.slow_recovery import MAX_STEPS, follow_recovery
 from demi.fuzzer.clusters.trials import find_failed_call
+from demi.fuzzer.share import count_system_calls
 from demi.interpose.processes.faults.callers import CallerReader
 from demi.interpose.processes.kernel.process import Thread
 from demi.interpose.processes.syscalls.basic import node_of
-from demi.interpose.processes.syscalls.disk_calls import (
+from demi.interpose.processes.syscalls.disk_calls import read_disk_call
+from demi.interpose.processes.world import processes
+from demi.linux.disk_calls import (
     CREATE,
     MAP,
     RENAME,
     UNLINK,
     DiskCall,
-    read_disk_call,
 )
-from demi.interpose.processes.world import processes
 from demi.scheduler.execute import Subject, execute
 from demi.scheduler.plans.executor import PlanStrategy
 from demi.scheduler.plans.orders import FollowItems, Inject, Orders, Proceed, Recover
@@ -60,7 +62,15 @@ Injections = tuple[tuple[int, External], ...]
 
 
 class Visit(NamedTuple):
-    """One call in the survey. `nth` is as in `AtDiskCall`, for a point that is set just before `step`."""
+    """One call that a server has made in the survey.
+
+    Attributes:
+        step: The number of steps before the call, or `BOOT`.
+        stack: Its callers, innermost first.
+        nth: Its position among the server's calls with this pattern in the step, from 1. During the boot, all
+            calls of its kind count.
+        is_leader: Whether the server led at that moment.
+    """
 
     phase: str
     step: int
@@ -89,6 +99,7 @@ class Survey:
         mapped_files: Those that a server can change without a system call.
         is_saturated: Whether steady work has ended because nothing new appeared.
         seconds: The real time that its run has taken.
+        calls: The system calls of all its runs, a measure of its cost that repeats.
     """
 
     declared: Mapping[str, set[str]]
@@ -100,6 +111,7 @@ class Survey:
     mapped_files: set[str] = field(default_factory=set)
     is_saturated: bool = True
     seconds: float = 0.0
+    calls: int = 0
 
     def may_kill(self, server: str) -> bool:
         stops = kinds.CRASH, kinds.POWER_LOSS, kinds.TORN_WRITE
@@ -118,12 +130,19 @@ class Survey:
         return sorted({file for (_, file), count in created.items() if count > 1} - removed)
 
 
-def make_survey(subject: Subject, seed: int) -> Survey:
-    """Make the survey. If a phase fails by itself, it begins again without that one. Raises DemiError."""
-    left_out, failures = dict[str, str](), list[FailedPhase]()
+def make_survey(subject: Subject, seed: int, max_calls: int = 0) -> Survey | None:
+    """Make the survey. If a phase fails by itself, it begins again without that one. Raises DemiError.
+
+    Return None as soon as it has taken more than a positive `max_calls` system calls.
+    """
+    left_out, failures, calls = dict[str, str](), list[FailedPhase](), 0
     while True:
-        run = _SurveyRun(subject, seed, left_out)
-        flaw, violation = run.make()
+        run = _SurveyRun(subject, seed, left_out, max_calls - calls if max_calls else inf)
+        try:
+            flaw, violation = run.make()
+        except _OutOfCalls:
+            return None
+        calls += count_system_calls(subject.world)
         survey, phase = run.survey, run.phase
         if violation is not None:
             failures.append(FailedPhase(phase, survey.injections, violation))
@@ -132,12 +151,12 @@ def make_survey(subject: Subject, seed: int) -> Survey:
         # The clients work in every phase, so none can pass if these do not.
         if not flaw or phase in (FIRST_START, STEADY_WORK):
             visits = [] if flaw else survey.visits
-            return replace(
-                survey, visits=visits, left_out=survey.left_out | left_out, failures=failures
-            )
+            left_out = survey.left_out | left_out
+            return replace(survey, visits=visits, left_out=left_out, failures=failures, calls=calls)
 
 
-def _list_declared(profile: Profile, names: Sequence[str]) -> dict[str, set[str]]:
+def list_declared(profile: Profile, names: Sequence[str]) -> dict[str, set[str]]:
+    """Return the names of the faults that a target has for each node, without those that demi assumes."""
     declared, below = {name: set[str]() for name in names}, Draws(0).below
     for choice in profile.choices:
         for _ in range(SAMPLES_PER_CHOICE):
@@ -151,14 +170,20 @@ def _list_declared(profile: Profile, names: Sequence[str]) -> dict[str, set[str]
     return declared
 
 
+class _OutOfCalls(Exception):
+    """The survey costs more than it may."""
+
+
 class _SurveyRun(PlanStrategy):
-    def __init__(self, subject: Subject, seed: int, skipped: Mapping[str, str]) -> None:
+    def __init__(
+        self, subject: Subject, seed: int, skipped: Mapping[str, str], max_calls: float
+    ) -> None:
         profile, world = subject.target.profile(subject.config), subject.world
         super().__init__(subject.session(seed), Cluster(list_fixed(profile)))
         assert profile.steady_clients is not None
         self._subject, self._profile, self._clients = subject, profile, profile.steady_clients
-        self._skipped = skipped
-        self.survey, self.phase = Survey(_list_declared(profile, world.names)), FIRST_START
+        self._skipped, self._max_calls = skipped, max_calls
+        self.survey, self.phase = Survey(list_declared(profile, world.names)), FIRST_START
         self._draws = EpisodeDraws(world, profile.choices, Draws(seed), True, True)
         self._step, self._counts = BOOT, Counter[tuple[str, str]]()
         self._callers = CallerReader()
@@ -191,6 +216,8 @@ class _SurveyRun(PlanStrategy):
         return "" if self._is_complete else "the servers did not recover in time", None
 
     def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
+        if count_system_calls(self._session.world) > self._max_calls:
+            raise _OutOfCalls
         event, self._step = super().choose(enabled, last), self._session.steps
         self._counts.clear()
         if event is not None and event[0] >= FIRST_EXTERNAL:

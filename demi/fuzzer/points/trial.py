@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Sequence
 from contextlib import suppress
+from copy import copy
 from dataclasses import dataclass, replace
 from enum import Enum
 from math import inf
@@ -26,6 +27,7 @@ from demi.fuzzer.clusters.cluster_run import recovery_patience
 from demi.fuzzer.clusters.slow_recovery import MAX_STEPS, follow_recovery
 from demi.fuzzer.points.selection import PointTrial
 from demi.fuzzer.points.survey import BOOT, Injections, Survey, make_survey
+from demi.fuzzer.share import count_system_calls
 from demi.scheduler.execute import Recording, Subject, execute
 from demi.scheduler.outcome import Observer, Outcome
 from demi.scheduler.plans.executor import PlanStrategy
@@ -50,6 +52,7 @@ class Control(Enum):
 
 class SurveyTask(NamedTuple):
     seed: int
+    max_calls: int = 0
 
 
 class TrialTask(NamedTuple):
@@ -78,6 +81,8 @@ class PointResult:
         failing_control: The control that fails too. The violation is then that run's.
         control_flaw: Why a control was not judged.
         second_start_helps: For a server that is down or does not serve, and otherwise None.
+        calls_before: The system calls of the survey's run before the point.
+        calls: Those that the trial and its controls have added, in so many `steps`.
     """
 
     violation: Violation | None = None
@@ -87,18 +92,33 @@ class PointResult:
     failing_control: Control | None = None
     control_flaw: str = ""
     second_start_helps: bool | None = None
+    calls_before: int = 0
+    calls: int = 0
+    steps: int = 0
 
 
-def perform(subject: Subject, task: SurveyTask | TrialTask) -> Survey | PointResult:
-    """Do a task in a worker."""
+def perform(
+    subject: Subject, task: SurveyTask | TrialTask
+) -> Survey | PointResult | DemiError | None:
+    """Do a task in a worker. A survey's error is returned, since the worker may have other work."""
     if supports(subject.world, SupportsBranching):
         subject.world.expect_power_loss(False)
     if isinstance(task, SurveyTask):
-        return make_survey(subject, task.seed)
-    result = _judge(subject, task)
+        try:
+            return make_survey(subject, task.seed, task.max_calls)
+        except DemiError as error:
+            return copy(error)  # Its traceback would keep the whole run.
+    result = first = _judge(subject, task)
     if task.examines and result.violation is not None:
         result = _with_controls(subject, task, result)
-    return replace(result, is_examined=task.examines)
+    runs = 2 + len(Control) if task.examines else 1  # An examination repeats the trial.
+    return replace(
+        result,
+        is_examined=task.examines,
+        calls_before=first.calls_before,
+        calls=runs * first.calls,
+        steps=runs * first.steps,
+    )
 
 
 def record_trial(subject: Subject, task: TrialTask, *, locate: bool = False) -> Trace:
@@ -117,8 +137,9 @@ def read_error(violation: Violation, last_lines: Sequence[str]) -> str:
 
 
 def _judge(subject: Subject, task: TrialTask) -> PointResult:
+    run = _TrialRun(subject, task)
     try:
-        return _TrialRun(subject, task).judge()
+        return run.with_cost(run.judge())
     except DemiError as error:
         return PointResult(flaw=error.what)
 
@@ -146,6 +167,7 @@ class _TrialRun(PlanStrategy):
         self._pending = dict(task.injections)
         self._repeated: list[External] = []
         self._is_reached = False
+        self._calls_before = self._steps_before = 0
         self._flaw = "the servers neither recovered nor failed a check"
 
     def make(self, observer: Observer | None = None) -> Outcome:
@@ -171,6 +193,14 @@ class _TrialRun(PlanStrategy):
             with suppress(DemiError):
                 return replace(result, second_start_helps=self._start_again(violation))
         return result
+
+    def with_cost(self, result: PointResult) -> PointResult:
+        return replace(
+            result,
+            calls_before=self._calls_before,
+            calls=count_system_calls(self._subject.world) - self._calls_before,
+            steps=self._session.steps - self._steps_before,
+        )
 
     def _start_again(self, violation: Violation) -> bool:
         """Continue a failed run with one more start, and return whether it then recovers."""
@@ -209,6 +239,8 @@ class _TrialRun(PlanStrategy):
             mark_branch_point(self._subject.world)
         yield from self._repeat(self._session.steps, trial.step)
         yield Branch(is_last=True)
+        self._calls_before = count_system_calls(self._subject.world)
+        self._steps_before = self._session.steps
         if not (yield from self._disturb(trial)):
             self._flaw = MISSED
             return

@@ -13,19 +13,17 @@ from enum import Enum, auto
 from demi.core.errors import EndlessStepError
 from demi.core.invariant import Violation
 from demi.core.membership import RESTART_SECONDS
-from demi.faults.point_remarks import OVER, REACHED
+from demi.faults.point_remarks import CUT, OVER, REACHED
 from demi.faults.points import FIRST_START, KILL, NO_SPACE, AtDiskCall
 from demi.interpose.processes.faults.callers import CallerReader
 from demi.interpose.processes.faults.services import ServiceManager, kill_processes
 from demi.interpose.processes.kernel.node import Delay, ProcessNode
 from demi.interpose.processes.kernel.process import Thread
 from demi.interpose.processes.preemption.floods import FLOOD
-from demi.interpose.processes.syscalls.disk_calls import DiskCall, read_disk_call
+from demi.interpose.processes.syscalls.disk_calls import read_disk_call
 from demi.linux.calls import NAMES
+from demi.linux.disk_calls import DiskCall
 
-AFTER_ERROR_SECONDS = 3.0
-"""For so long a server goes on after an error, and may acknowledge writes that its restart will lose."""
-EARLY_STOP_SECONDS = 0.1
 FRAMES_SHOWN = 6
 _IN_FIRST_START = "a server is meant to recover from a fault in its very first start"
 
@@ -83,12 +81,12 @@ class DiskPoint:
             remark = REACHED + self._point.describe(node.name, str(call))
             is_cut = effect == NO_SPACE and call.fitting_bytes > 0
             node.stall_notes.append(
-                f"{remark}, after {call.fitting_bytes} bytes" if is_cut else remark
+                f"{remark}, after {call.fitting_bytes}{CUT}" if is_cut else remark
             )
             if effect == KILL:
                 self._kill()
                 return None
-            seconds = EARLY_STOP_SECONDS if self._point.stops_early else AFTER_ERROR_SECONDS
+            seconds = self._point.seconds_after_error
             node.alarms.append(Delay(node.time.now + int(seconds * 1e9), self._kill))
             if is_cut:  # Linux returns a short count, and only the next write gets the error.
                 self._cut_write = str(call)

@@ -13,6 +13,7 @@ from demi.core.events import (
 from demi.core.invariant import Failure
 from demi.core.membership import Standing
 from demi.core.secrets import mask_text
+from demi.faults.point_remarks import ENDLESS_LOOP
 from demi.interpose.processes.kernel.node import ProcessNode
 from demi.interpose.processes.nodes.commands import NodeCommands
 from demi.interpose.processes.output.exits import (
@@ -71,7 +72,7 @@ class NodeExits(NodeCommands):
         """Make a failure of a step that never ends after a fault point. Without it, the server has worked."""
         program = self._program_of(host.index)
         self._log[_LOOP_LINES:] = host.stall_notes
-        self.current.failure = Failure(host.name, "an endless loop", program, error.what, program)
+        self.current.failure = Failure(host.name, ENDLESS_LOOP, program, error.what, program)
         self.stop(host.index)
         self._outside.refresh()
 

@@ -31,12 +31,6 @@ CHANGES = {
 DEFECTS = {
     # the defect: its servers, the options that find it, those that do not, and the violation
     "compacts in place": ("n1", {"admin": COMPACT}, {"faults": ["crash"]}, "nothing_lost/"),
-    "removes before it renames": (
-        "n1",
-        {"faults": ["crash", "slow_disk"]},
-        {"admin": {"rewrite": "gossip.py:rewrite"}, "faults": ["crash"]},
-        "nothing_lost/",
-    ),
     "sends no history": (
         "n1 spare",
         {"admin": {"admit": CHANGES["admit"]}, "spares": ["spare"]},
@@ -121,7 +115,6 @@ def test_its_corrected_twin_passes(defect):
     [
         ("compacts in place", ["admin", "crash", "restart"]),
         ("saves only news", ["terminate", "restart"] * 2),
-        ("removes before it renames", ["slow_disk", "admin", "crash", "restart"]),
         ("needs all", ["pause"]),
     ],
 )
@@ -314,23 +307,19 @@ def test_an_action_in_toml_is_shown_and_repeated_natively(run, tmp_path):
     assert "reproduced in 1 of 1" in run("native/run.py", "-n", "1").stdout
 
 
-INTERRUPTED = """
-faults = ["crash", "slow_disk"]
-[servers.n1]
-command = "python3 -S gossip.py 'removes before it renames'"
-[workload]
-add = "gossip.py:add"
-read = "gossip.py:read"
-recovery = 5
-period = 2
-[workload.admin]
-rewrite = "gossip.py:rewrite"
+INTERRUPTED = """import demi
+faults = demi.slow_disk("n1", after=2), demi.admin("n1", "rewrite"), demi.Wait(seconds=0.5), demi.crash("n1")
+target = demi.replicated(
+    "gossip", {"n1": "python3 -S gossip.py 'removes before it renames'"},
+    add="gossip.py:add", read="gossip.py:read", admin={"rewrite": "gossip.py:rewrite"},
+    faults=[], prefix=[demi.Wait(seconds=2.5), *faults, demi.restart("n1")], recovery=5, period=2,
+)
 """
 
 
 def test_a_crash_between_two_syncs_is_shown_and_repeated_natively(run, tmp_path):
-    (tmp_path / "store.toml").write_text(INTERRUPTED)
-    assert run("-m", "demi", "fuzz", "store.toml", "--seed", "1", "-j", "1").returncode == 1
+    (tmp_path / "store.py").write_text(INTERRUPTED)
+    assert run("-m", "demi", "fuzz", "store.py", "--seed", "1", "-j", "1").returncode == 1
     assert "more, the syncs of n1 hang" in run("-m", "demi", "view").stdout
     assert run("-m", "demi", "export", "--to", "native", "-o", "native").returncode == 0
     # In real time, a client's write can come between the fault and the action.
