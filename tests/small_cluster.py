@@ -33,7 +33,7 @@ class SmallCluster:
     def plant(self, defects):
         (self.folder / "defects").write_text(defects)
 
-    def write_target(self, defects="", body="", **given):
+    def write_target(self, defects="", body="", order=tuple(SERVERS), **given):
         """An option that is a string is the source of its value, in which `ops` has the operations."""
         options = {
             "add": "ops.add",
@@ -44,9 +44,10 @@ class SmallCluster:
         }
         options = {"period": 2, "timeout": 1, **options}
         arguments = ", ".join(f"{name}={value}" for name, value in options.items())
+        servers = {name: SERVERS[name] for name in order}
         (self.folder / "target.py").write_text(
             "import demi\nimport operations as ops\n"
-            f"target = demi.replicated('store', {SERVERS}, {arguments})\n{textwrap.dedent(body)}"
+            f"target = demi.replicated('store', {servers}, {arguments})\n{textwrap.dedent(body)}"
         )
         self.plant(defects)
 

@@ -183,7 +183,7 @@ class CommandSession:
         return given or (self.reference.target if self.reference else "")
 
     def load_recorded_target(
-        self, trace: Trace, given: str, sets: Sequence[str] = ()
+        self, trace: Trace, given: str, sets: Sequence[str] = (), *, is_lenient: bool = False
     ) -> tuple[LoadedTarget, Subject]:
         """Load the target of a trace and build its world, given `--target` and each `--set`."""
         from demi.trace.model import RECORDING
@@ -202,7 +202,9 @@ class CommandSession:
         loaded = self.project.load_recorded(trace.header, self.stored_target(given))
         self.target = loaded.spec
         chosen = parse_sets(loaded.target, sets)
-        return loaded, make_recorded_subject(loaded.target, trace, chosen, self.trace)
+        return loaded, make_recorded_subject(
+            loaded.target, trace, chosen, self.trace, is_lenient=is_lenient
+        )
 
     def trace_arguments(self, loaded: LoadedTarget, trace: Trace) -> list[str]:
         """Return the arguments by which another command names this command's trace and target."""

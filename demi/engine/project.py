@@ -166,7 +166,12 @@ def make_subject(target: Target, config: dict[str, object]) -> Subject:
 
 
 def make_recorded_subject(
-    target: Target, trace: Trace, chosen: Mapping[str, object], location: str = ""
+    target: Target,
+    trace: Trace,
+    chosen: Mapping[str, object],
+    location: str = "",
+    *,
+    is_lenient: bool = False,
 ) -> Subject:
     """Build the world of a trace. Raise TargetError if the trace does not fit the target.
 
@@ -175,6 +180,7 @@ def make_recorded_subject(
         trace: The recorded run.
         chosen: Settings that replace the recorded ones.
         location: The trace's path, for error messages.
+        is_lenient: The target may list the nodes in another order, which changes their addresses.
     """
     from demi.scheduler.client_shift import with_client_shift
     from demi.scheduler.execute import with_recorded_framing
@@ -187,13 +193,16 @@ def make_recorded_subject(
         raise TargetError(error.what, where=location, remedy=remedy) from None
     subject = make_subject(target, config)
     nodes = tuple(subject.world.names)
-    if nodes != trace.header.nodes:
+    has_same_nodes = {*nodes} == {*trace.header.nodes}
+    if not (has_same_nodes if is_lenient else nodes == trace.header.nodes):
         subject.world.close()
         raise TargetError(
             f"the trace has the nodes {', '.join(trace.header.nodes)},"
             f" but {target.name} has {', '.join(nodes)}",
             where=location,
-            remedy="check that it is the same target, in the same version",
+            remedy="restore their order, or use demi replay --lenient"
+            if has_same_nodes
+            else "check that it is the same target, in the same version",
         )
     return with_client_shift(subject, trace)
 

@@ -133,7 +133,7 @@ def replay(
     if context.args:
         named = session.project.load_recorded(run.header, session.stored_target(target))
         sets += parse_target_options(context, named.target)
-    loaded, subject = session.load_recorded_target(run, target, sets)
+    loaded, subject = session.load_recorded_target(run, target, sets, is_lenient=lenient)
     subject.check_expected(expect)
     job = ReplayJob(session, loaded, subject, run, sets)
     is_strict = session.settings(loaded.spec, {"strict": strict}).strict

@@ -40,6 +40,16 @@ def test_an_edit_that_fixes_nothing_is_still_there_with_its_run(cluster, defects
     assert cluster.demi(f"replay {saved} --target target.py") == 1
 
 
+def test_servers_may_change_their_order_but_not_their_names(cluster):
+    cluster.write_target("gives_up", read="ops.dump", steps=600, order=("n3", "n1", "n2"))
+    assert cluster.demi("again -j 1") == 1
+    assert cluster.demi("replay 1") == 2 and "--lenient" in cluster.last("error")["remedy"]
+    target = cluster.folder / "target.py"
+    target.write_text(target.read_text().replace("n3", "n4"))
+    assert cluster.demi("again -j 1") == 5
+    assert "has the nodes n1, n2, n3" in cluster.last("again")["reason"]
+
+
 def test_a_fix_for_one_kind_of_fault_is_still_there(cluster):
     assert again(cluster, "gives_up asks_at_start", faults=["crash", "isolate"]) == (1, "still")
     faults = [
