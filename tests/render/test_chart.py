@@ -136,6 +136,14 @@ def test_two_servers_that_keep_accepting_writes_both_lead(between, leaders):
     )
 
 
+def test_a_leader_is_not_drawn_while_no_write_succeeds():
+    steps = ["n1> became leader at term 2", "n1 add(1) unknown", "n2 add(2) ok", "n3> tick"]
+    steps += ["n1 add(3) unknown", "n1 add(4) fails", "ext:pause(n1)", "n2 add(5) ok", "n3> tick"]
+    chart = chart_of(run(steps))
+    assert [(span.start, span.end) for span in chart.list_spans()[:2]] == [(1, 5), (8, 9)]
+    assert "n1 (last leader) is paused" in [event.text for event in tell_story(chart)]
+
+
 def test_the_cuts_of_an_isolation_are_one_fault():
     isolation = ["ext:cut(n1,n2)", "ext:cut(n1,n3)", "ext:heal(n1,n2)", "ext:heal(n1,n3)"]
     small = run([*isolation, "ext:crash(n2)", "ext:crash(n3)"])

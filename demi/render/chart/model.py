@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from enum import Enum
+from operator import attrgetter
 from typing import NamedTuple
 
 from demi.core.locations import WORKLOAD_CLIENT
 from demi.core.target import EPISODES
 from demi.faults import kinds
 from demi.faults.kinds import Scope
-from demi.faults.leader_terms import Term, find_terms
+from demi.faults.leader_terms import SHOWS_ROLE, Term, find_terms
 from demi.render.chart.faults import FaultPeriod, find_faults
 from demi.render.chart.operations import (
     OK,
@@ -26,6 +28,9 @@ from demi.trace.sequence import SEQUENCE
 MARGIN_SHARE = 0.25
 """Of the time from the first fault to the failure, so much is shown before the one and after the other."""
 MIN_MARGIN_SECONDS = 5.0
+WRITES = "add", "remove", "append", "write", "enqueue", "acquire", "release", "transact"
+DOUBTFUL_FAILURES = 2
+"""A single write may fail at a leader for many reasons, such as a connection that a fault has broken."""
 
 
 class State(Enum):
@@ -62,6 +67,8 @@ class Chart:
     faults: Sequence[FaultPeriod]
     operations: Sequence[Operation]
     wrong: WrongResult | None
+    confirmed: Sequence[Term]
+    """The parts of the terms in which nothing speaks against their leaders. Only those are drawn."""
 
     @property
     def failing_step(self) -> int:
@@ -85,9 +92,10 @@ class Chart:
         start = float(int(first - margin)) if self.faults and first > 2 * margin else 0.0
         return start, max(min(last + margin, self.times[-1]), start + 0.001)
 
-    def list_leaders(self, step: int) -> list[str]:
-        """Return who leads just before a step."""
-        return [term.node for term in self.terms if term.first < step - 1 <= term.end]
+    def list_leaders(self, step: int, *, with_doubtful: bool = False) -> list[str]:
+        """Return who leads just before a step, or else was the last to lead."""
+        terms = self.terms if with_doubtful else self.confirmed
+        return [term.node for term in terms if term.first < step - 1 <= term.end]
 
     def list_spans(self) -> list[Span]:
         """Return the periods of all servers, in the order in which they are drawn."""
@@ -96,7 +104,7 @@ class Chart:
 
     def _make_spans(self) -> Iterator[Span]:
         times = self.times
-        for term in self.terms:
+        for term in self.confirmed:
             step, end = term.first + 1, times[min(term.end + 1, len(self.trace))]
             text = f"{term.node} leads: it {term.evidence}"
             yield Span(term.node, State.LEADS, times[step], end, step, text)
@@ -157,4 +165,25 @@ def _make_chart(trace: Trace) -> Chart | None:
     # Whoever has led before anything worked has led something else, such as the cluster's metadata.
     ready = next((one.step for one in operations if one.status == OK), 0)
     terms = [term for term in find_terms(trace.entries, trace.header.nodes) if term.end >= ready]
-    return Chart(trace, servers, times, terms, faults, operations, wrong)
+    writes = [one for one in operations if one.name in WRITES]
+    confirmed = [part for term in terms for part in _split_at_outages(term, writes)]
+    return Chart(trace, servers, times, terms, faults, operations, wrong, confirmed)
+
+
+def _split_at_outages(term: Term, writes: Sequence[Operation]) -> Iterator[Term]:
+    """Yield a term without the periods in which its leader keeps failing writes, and no server accepts one.
+
+    It may have stepped down then, which few servers log in words that demi could know.
+    """
+    start, end = (bisect_right(writes, at, key=attrgetter("step")) for at in (term.first, term.end))
+    first, failed = term.first, list[Operation]()
+    for write in writes[start:end] if term.evidence != SHOWS_ROLE else ():
+        if write.status == OK:
+            if len(failed) >= DOUBTFUL_FAILURES:
+                yield term._replace(first=first, end=failed[0].step - 1)
+                first = write.step - 1
+            failed.clear()
+        elif write.server == term.node and write.first_step > term.first:
+            failed.append(write)
+    is_doubtful = len(failed) >= DOUBTFUL_FAILURES
+    yield term._replace(first=first, end=failed[0].step - 1 if is_doubtful else term.end)

@@ -98,6 +98,8 @@ def _name_with_role(chart: Chart, node: str, step: int, *, names_followers: bool
     leaders = chart.list_leaders(step)
     if node in leaders:
         return f"{node} (leader)"
+    if node in chart.list_leaders(step, with_doubtful=True):
+        return f"{node} (last leader)"
     is_member = any(one.server == node for one in chart.operations)
     return f"{node} (follower)" if leaders and is_member and names_followers else node
 
