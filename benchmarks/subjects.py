@@ -86,7 +86,7 @@ REPORTS = {
         ("examples/jetstream_bucket.py",),
         affected="nats-2.10.18",
         # The replicas also differ if one has deleted its stream as an orphan, which is another bug.
-        mark=r"(?s)\A(?!.*orphaned stream).*replicas_agree/",
+        mark=r'(?s)\A(?!.*orphaned stream).*"invariant":"replicas_agree"',
         edits={**NATS_EDITS, "release": Edit(release="nats-2.10.16")},
         fix=Edit(release="nats-2.10.19"),
     ),
