@@ -6,6 +6,7 @@ the server's restart, so no part of it can be removed or moved alone. It logs bo
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Sequence
 from dataclasses import asdict, dataclass
 
@@ -98,6 +99,13 @@ def read_fact(line: str) -> tuple[str, str] | None:
     """Return the label and the text of a line of advice, if it comes from `list_facts`."""
     label, _, text = line.partition(": ")
     return (label, text) if label in FACT_LABELS else None
+
+
+def read_callers(advice: str) -> list[tuple[str, int, str]]:
+    """Return the file, line and function of those callers of a point that have a line, innermost first."""
+    facts = dict(filter(None, map(read_fact, advice.splitlines())))
+    frames = re.findall(r"(\S+) \((\S+):(\d+)\)", facts.get("callers", ""))
+    return [(file, int(line), function) for function, file, line in frames]
 
 
 def is_under_way(faults: Iterable[Fault]) -> bool:

@@ -48,7 +48,7 @@ class Relay:
     task_seconds = 0.0
 
     def __init__(self, function: Callable[[Subject, Any], object]) -> None:
-        self._function, self.slots = function, 1
+        self.function, self.slots = function, 1
         self.tasks: list[Any] = []
         self.unsent: list[TurnTask] = []
         self.arrived: list[tuple[Any, Any]] = []
@@ -60,10 +60,10 @@ class Relay:
 
     def submit(self, task: object) -> None:
         self.tasks.append(task)
-        self.unsent.append(TurnTask(self._function, task))
+        self.unsent.append(TurnTask(self.function, task))
 
     def send_again(self) -> None:
-        self.unsent = [TurnTask(self._function, task) for task in self.tasks]
+        self.unsent = [TurnTask(self.function, task) for task in self.tasks]
 
     def put_answer(self, sent: TurnTask, block: Block | Killed) -> None:
         self.tasks.remove(sent.task)

@@ -63,7 +63,8 @@ class Rules:
     kafka_in_chunks: bool = False
     """Kafka's protocol is not recognized, so each write is a message."""
     blames_stops_on_disk_faults: bool = False
-    """A server that ends after `disk_full` or `disk_error` has failed one of its calls counts as crashed."""
+    """A server that ends after `disk_full` or `disk_error` has failed one of its calls counts as crashed.
+    Only the disk of a running node can be repaired."""
 
     # ---- the behaviour of versions 1 to 5
 

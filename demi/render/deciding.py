@@ -23,6 +23,8 @@ from demi.core.locations import (
     UNREACHED,
     WORKLOAD_CLIENT,
 )
+from demi.faults.point_remarks import REACHED
+from demi.faults.points import read_callers
 from demi.faults.sentences import held_place
 from demi.render.cells import brief
 from demi.render.client_story import disturbances, has_connection_fault
@@ -71,6 +73,7 @@ def choose_deciding_step(trace: Trace, sites: Sequence[Site]) -> DecidingStep | 
         lambda: _held_line(trace),
         lambda: _racing_write(trace, sites),
         lambda: _exception(trace, sites),
+        lambda: _fault_point(trace),
         lambda: _network_message(trace),
         lambda: _measured_step(trace),
         lambda: _failed_send(trace),
@@ -120,6 +123,16 @@ def _held_line(trace: Trace) -> DecidingStep | None:
                 frames = next((one.frames for one in stops if one.frames[0].line == line), ())
                 frames = frames or (SourceLine(str(file), line, str(hold.get("function", ""))),)
                 return DecidingStep(step, later.id, "held", said, entry.name.node, frames)
+    return None
+
+
+def _fault_point(trace: Trace) -> DecidingStep | None:
+    """A server was killed before a call that changes its disk, or that call has failed."""
+    advice = trace.violation.detail.advice if trace.violation else ""
+    for step, entry in enumerate(trace.entries, 1):
+        for said in (text.removeprefix(REACHED) for text in entry.log if text.startswith(REACHED)):
+            frames = tuple(SourceLine(*caller) for caller in read_callers(advice))
+            return DecidingStep(step, entry.id, "disturbed", said, said.split()[0], frames)
     return None
 
 

@@ -26,6 +26,7 @@ def search(defects, *faults):
         recovery=5,
     )
     hunt = demi.fuzz(target, seed=1, runs=1, minimize=False)
+    assert hunt.violations or hunt.activity.inconclusive is None
     return [found.violation.invariant for found in hunt.violations]
 
 
@@ -34,8 +35,9 @@ def search(defects, *faults):
     [
         [kinds.DISK_ERROR, kinds.DISK_WORKS],
         [kinds.DISK_FULL, kinds.CRASH, kinds.RESTART, kinds.DISK_WORKS],
+        [kinds.DISK_FULL, kinds.CRASH, kinds.DISK_WORKS, kinds.RESTART],
     ],
-    ids=["stays down", "starts on the faulty disk"],
+    ids=["stays down", "starts on the faulty disk", "is down at the repair"],
 )
 def test_a_server_that_stops_and_then_works_passes(faults):
     assert not search("", *faults)

@@ -210,6 +210,7 @@ def test_a_finding_is_gone_only_if_the_calls_around_it_pass(store):
     assert "compact (store.py:" in store.only("violation")["advice"]
     assert store.demi("replay 1") == 1
     assert store.demi("export 1 --to scenario") == 2
+    assert store.demi("debug 1 --do where") == 0 and "compact" in store.only("debug")["text"]
     store.select(ACTION, KILL, "rename")
     store.plant("")
     program, rename = Path("store.py").read_text(), "    os.rename(draft, name)"
@@ -271,6 +272,13 @@ def test_trials_alternate_begin_at_a_rename_and_share_the_kill_at_a_sync():
     assert [(one.is_kill, one.covers) for one in trials if not one.point.stops_early] == [
         *((True, (2, 1)), (False, (2,)), (True, (0,)), (False, (0,)), (False, (1,)))
     ]
+
+
+def test_a_call_after_a_truncation_precedes_its_like_elsewhere():
+    appending, *rewriting = visits_of("write log", "truncate log", "write log")
+    visits = [appending, *(one._replace(step=9, stack=("compact",)) for one in rewriting)]
+    kills = [one for one in list_trials(Survey({"n1": {"crash"}}, visits)) if one.is_kill]
+    assert [one.step for one in kills] == [9, 9, 5]
 
 
 def test_files_that_are_never_removed_are_named():

@@ -411,23 +411,26 @@ class Attempt:
 
     def _await_recovery(self) -> None:
         """Fail if the same loss or outage lasts for the whole limit. Replication that lags is no loss."""
-        limit, text = self._plan["recovery"], ""
-        repaired = serving_since = since = time.monotonic()
+        limit, lasting = self._plan["recovery"], dict[str, tuple[str, float]]()
+        repaired = serving_since = time.monotonic()
         while (now := time.monotonic()) < repaired + 3 * limit + CALM_SECONDS:
-            outage = self._ledger.find_outage()
             troubles = {
-                "available": outage,
+                "available": self._ledger.find_outage(),
                 "nothing_lost": self._ledger.find_loss(),
                 REPLICAS_AGREE: self._ledger.replicas.find_difference(),
             }
-            invariant = next((name for name, found in troubles.items() if found), "")
-            trouble = troubles.get(invariant)
-            if (trouble.text if trouble else "") != text:
-                text, since = trouble.text if trouble else "", now
-            if trouble and now > since + limit:
+            # Each has its own clock, so that an operation which fails now and then hides no loss.
+            lasting = {
+                name: lasting[name] if one.text in lasting.get(name, ()) else (one.text, now)
+                for name, one in troubles.items()
+                if one
+            }
+            invariant = next(iter(lasting), "")
+            since = lasting[invariant][1] if lasting else now
+            if (trouble := troubles.get(invariant)) and now > since + limit:
                 raise self._judge(invariant, trouble)
-            serving_since = now if outage else serving_since
-            if (since if text else now) > serving_since + CALM_SECONDS:
+            serving_since = now if "available" in lasting else serving_since
+            if since > serving_since + CALM_SECONDS:
                 return
             self._wait_until(now + _TICK_SECONDS)
 

@@ -98,13 +98,13 @@ def list_trials(
             if is_wanted(candidate.trial):
                 by_goal[goal].append(candidate)
     ranks: dict[PointTrial, int] = {}
-    alike = Counter[tuple[str, str]]()
+    alike = Counter[tuple[str, str, bool]]()
     for candidates in by_goal.values():
         first, *further = _choose_visits(candidates)
         if not (first.trial.is_kill or first.visit.phase == FIRST_START):
             early = replace(first.trial.point, stops_early=True)
             further.append(first._replace(trial=replace(first.trial, point=early)))
-        likeness = first.trial.point.effect, first.trial.point.call
+        likeness = first.trial.point.effect, first.trial.point.call, first.is_near_removal
         delay = min(alike[likeness], MAX_LIKENESS_RANK)
         if first.trial not in ranks:
             alike[likeness] += 1

@@ -16,6 +16,7 @@ from demi.core.error_lines import find_first_error
 from demi.core.errors import DemiError, TargetError
 from demi.core.events import Event, External, Kind, number
 from demi.core.invariant import AVAILABLE, CRASH, Violation
+from demi.core.phase import set_phase
 from demi.core.target import EPISODES
 from demi.core.world import Step, supports
 from demi.faults import kinds
@@ -142,6 +143,8 @@ def _judge(subject: Subject, task: TrialTask) -> PointResult:
         return run.with_cost(run.judge())
     except DemiError as error:
         return PointResult(flaw=error.what)
+    finally:
+        set_phase("")
 
 
 def _with_controls(subject: Subject, task: TrialTask, result: PointResult) -> PointResult:

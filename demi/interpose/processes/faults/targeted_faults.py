@@ -35,6 +35,11 @@ class AimedFaults(ConnectionFaults):
         external = self._all[event[2]]
         if kind_of(external) is kinds.DISK_POINT:  # On a node that is down, it awaits the restart.
             return not (parse_point(external).starts_anew and self._world.has_delivered())
+        if (
+            kind_of(external) is kinds.DISK_WORKS
+            and not self._world.legacy.blames_stops_on_disk_faults
+        ):
+            return True  # A disk can be repaired while its node is down or paused.
         # A pause would hold up the end of the grace period.
         is_stopping = self._world.services.is_stopping(event[1])
         if is_stopping and kind_of(external) in (kinds.PAUSE, kinds.TERMINATE):
