@@ -7,6 +7,7 @@ code 3, with a report to send).
 
 from __future__ import annotations
 
+import gc
 import os
 import re
 import signal
@@ -232,6 +233,8 @@ def _install_commands(error: DemiError, target: str) -> list[str]:
 
 
 INTERRUPTED = 130  # `ExitCode.INTERRUPTED`, before it can be imported
+YOUNG_OBJECTS = 20_000
+"""Allocations between collections. With Python's 700, they took a tenth of a short command's time."""
 
 
 def run() -> None:
@@ -242,6 +245,7 @@ def run() -> None:
     for number in (signal.SIGTERM, signal.SIGHUP):
         if signal.getsignal(number) is signal.SIG_DFL:  # nohup ignores it on purpose
             signal.signal(number, signal.default_int_handler)
+    gc.set_threshold(YOUNG_OBJECTS)
     own_process()
     orphans.allow_adoption()
     try:
@@ -250,6 +254,7 @@ def run() -> None:
         code = INTERRUPTED
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # a second Ctrl-C must not interrupt the cleanup
     orphans.reap()
+    gc.freeze()  # Python would look through all objects several times while it exits.
     sys.exit(code)
 
 
