@@ -27,7 +27,10 @@ class Lock(NamedTuple):
     def build_call(
         self, fd: int, put: Callable[[bytes], int], *, releases: bool = False
     ) -> tuple[str, int, int, int]:
-        """Return the system call that takes or releases it. `put` stores data in the process."""
+        """Return the name and arguments of the system call that takes or releases this lock on `fd`.
+
+        `put` copies bytes into the memory of the process and returns their address. The call never blocks.
+        """
         if self.family == "FLOCK":
             operation = fcntl.LOCK_EX if self.is_exclusive else fcntl.LOCK_SH
             return "flock", fd, fcntl.LOCK_UN if releases else operation | fcntl.LOCK_NB, 0

@@ -7,9 +7,7 @@ import signal
 
 from demi.core.error_lines import without_colours
 from demi.core.errors import EndlessStepError, TargetError
-from demi.core.events import (
-    Kind,
-)
+from demi.core.events import Kind
 from demi.core.invariant import Failure
 from demi.core.membership import Standing
 from demi.core.secrets import mask_text
@@ -113,7 +111,7 @@ class NodeExits(NodeCommands):
             if self.current.event[0] == Kind.START and not (server.ends and ended == FATAL_LINE):
                 why, remedy = diagnose_start(server, last)
                 if not why:
-                    why = format_exit(ended) + f", without {lacks}" * bool(lacks)
+                    why = f"{format_exit(ended)}, without {lacks}" if lacks else format_exit(ended)
                     remedy = advise_start(host, server, last, self._beside)
                 raise TargetError(
                     f"the program of {host.name} exited while starting: {why}",
