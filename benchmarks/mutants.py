@@ -123,8 +123,8 @@ MUTANTS = (
     Mutant(
         "oracle: another violation is accepted",
         "minimizer/problem.py",
-        " and run.violation.fingerprint != self.fingerprint:",
-        " and False:",
+        "return violation.fingerprint == self.fingerprint and not is_milder",
+        "return not is_milder",
         "tests/minimizer/test_minimize.py",
     ),
     Mutant(
