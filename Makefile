@@ -26,8 +26,8 @@ UNRECORDED += $(SHARD:%=--shard=%)
 # Each run records which modules its tests execute, for `make changed`.
 PARALLEL := -p tests.executed $(UNRECORDED) $(if $(COSTS),--record-costs)
 # uv writes no bytecode, and the tests may not.  It is compiled once, except for what few or no tests import.
-TOOLS := mypy|mypyc|debugpy|pip|setuptools|babel|z3|mkdocs\w*|material|pymdownx|griffe|backrefs|paramiko|invoke
-UNUSED_PARTS := _?tests?|testing|locale|gis|mssql|oracle|dask/(array|bag|dataframe)|os_ken/services|dashboard
+TOOLS := mypy|mypyc|debugpy|setuptools|babel|z3|paramiko|invoke
+UNUSED_PARTS := _?tests|locale|gis|mssql|oracle|dask/(array|bag|dataframe)|os_ken/services|dashboard
 NOT_IMPORTED := /($(TOOLS)|$(UNUSED_PARTS))/|/pygments/lexers/(?!__init__|_mapping|python|c_cpp|go|javascript)
 PYSYNCOBJ_VERSIONS := 0.3.11 0.3.12 0.3.17
 PYTHONS := 3.11 3.12 3.13 3.14

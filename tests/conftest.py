@@ -28,6 +28,7 @@ import rotation
 from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
 
+from demi.cli.main import YOUNG_OBJECTS
 from demi.confinement import clients, scope
 from demi.core.world import World
 from demi.interpose.python.process_setup import SilentFinalizers
@@ -59,6 +60,7 @@ clients.can_connect = lambda library: "/psycopg_binary" not in library and _can_
 # Bytes until all is looked through after all; the modules of a controller take 40 MB.
 GROWTH = 100 * 2**20
 unfreeze, gc.unfreeze = gc.unfreeze, lambda: None
+gc.set_threshold(YOUNG_OBJECTS)
 used = [0]  # bytes, when that was done last
 
 

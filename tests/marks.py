@@ -32,3 +32,8 @@ def one_in(count: int, names: Iterable[Any]) -> list[Any]:
                 pytest.param(*(name if isinstance(name, tuple) else (name,)), marks=slow)
             )
     return examples
+
+
+def short_and_long(short: int, long: int) -> list[Any]:
+    """Parameters of a sweep or a search: its usual size, and its long form for the soak."""
+    return [short, pytest.param(long, marks=pytest.mark.soak)]

@@ -63,6 +63,29 @@ def run_demi(
         return subprocess.CompletedProcess(words, code, _text(out), _text(err))
 
 
+def run_python(
+    arguments: Sequence[object],
+    folder: Path,
+    environment: Mapping[str, str] = os.environ,
+    python: str = sys.executable,
+) -> subprocess.CompletedProcess[str]:
+    """`python ARGUMENTS` in a folder, as a fork if it runs demi or pytest. Prints the output."""
+    words = [*map(str, arguments)]
+    if python == sys.executable and words[:2] in (["-m", "demi"], ["-m", "pytest"]):
+        done = run_demi(words[2:], folder, environment, module=words[1])
+    else:
+        done = subprocess.run(
+            [python, *words],
+            cwd=folder,
+            env=environment,
+            capture_output=True,
+            text=True,
+            check=False,
+        )
+    print(done.stdout, done.stderr)
+    return done
+
+
 class OnTerminal:
     """`demi WORDS` on a terminal, as a `subprocess.Popen`.  slave: the path of its end of the terminal."""
 
@@ -161,6 +184,7 @@ def _become(request: dict[str, Any]) -> None:
     os.chdir(request["folder"])
     os.environ.clear()
     os.environ.update(request["environment"])
+    tempfile.tempdir = None
     sys.orig_argv[:] = [sys.executable, "-m", request["module"], *request["words"]]
     sys.argv[:] = [request["module"], *request["words"]]
     sys.path[0] = request["folder"]
@@ -178,17 +202,18 @@ def _become(request: dict[str, Any]) -> None:
             os.dup2(file.fileno(), number)
 
 
-PRELOADED_PACKAGES = ("console", "engine", "export", "minimizer", "render", "scheduler", "store")
+PRELOADED_PACKAGES = (
+    *("cli", "console", "engine", "export", "minimizer", "racing", "render", "scheduler", "store"),
+    *("webapp.inprocess", "webapp.multiprocess"),
+)
 PRELOADED_MODULES = (
     "demi.authoring.builder",
-    "demi.cli.commands.fuzz",
-    "demi.cli.commands.replay",
-    "demi.cli.main",
     "demi.debugger.expressions",
     "demi.dpor.explore",
     "demi.fuzzer.checkpoint",
     "demi.fuzzer.record",
     "demi.interpose.actors.world",
+    "demi.interpose.asyncio.world",
     "demi.interpose.network.world",
     "demi.testing",
     "importlib.metadata",
@@ -196,7 +221,7 @@ PRELOADED_MODULES = (
     "psutil",
     "ssl",
 )
-_NOT_PRELOADED = ("demi.engine.races",)  # slow to import, and few commands need it
+_NOT_PRELOADED = ("demi.engine.races", "demi.cli.mcp_server")  # slow to import, and seldom needed
 
 
 def _preload() -> None:

@@ -10,6 +10,7 @@ from html.parser import HTMLParser
 from pathlib import Path
 
 import pytest
+from prepared import build_once
 
 import demi
 
@@ -65,8 +66,11 @@ class Article(HTMLParser):
 
 @pytest.fixture(scope="module")
 def site(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """Build the site as `make docs` does, and return its directory."""
-    folder = tmp_path_factory.mktemp("docs") / "site"
+    """Return the directory of the site, as `make docs` builds it."""
+    return build_once(tmp_path_factory, "site", build_site)
+
+
+def build_site(folder: Path) -> None:
     words = ["-m", "mkdocs", "build", "--strict", "--site-dir", folder]
     done = subprocess.run(
         [sys.executable, *map(str, words)],
@@ -78,7 +82,6 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Path:
     )
     assert done.returncode == 0, done.stderr
     assert "WARNING" not in done.stderr
-    return folder
 
 
 @pytest.mark.slow

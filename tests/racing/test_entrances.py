@@ -6,7 +6,6 @@ import json
 import os
 import runpy
 import shutil
-import subprocess
 import sys
 from contextlib import ExitStack
 from pathlib import Path
@@ -14,6 +13,7 @@ from unittest import mock
 
 import pytest
 from scratch_servers import scratch_server
+from starter import run_python
 
 from demi.trace.codec import load
 
@@ -77,17 +77,7 @@ def run(folder, url, names, *arguments):
     source = f"from applications import build\n\nURL = {url!r}\napp = build(URL, {names!r})\n"
     (folder / "app.py").write_text(source)
     plugins = {"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", "PYTEST_ADDOPTS": "-p demi.pytest_plugin"}
-    done = subprocess.run(
-        [sys.executable, *arguments],
-        cwd=folder,
-        env=os.environ | plugins,
-        capture_output=True,
-        text=True,
-        timeout=1800,
-        check=False,
-    )
-    print(done.stdout, done.stderr)
-    return done
+    return run_python(arguments, folder, os.environ | plugins)
 
 
 def grade_of(group):

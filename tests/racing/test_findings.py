@@ -9,6 +9,8 @@ import subprocess
 import sys
 
 import pytest
+from prepared import install_libraries
+from starter import run_python
 
 from demi.core.invariant import Detail
 from demi.history.report_rows import RACE
@@ -102,16 +104,7 @@ class Bank:
             "PYTHONDONTWRITEBYTECODE": "1",
             "PATHS": self.paths,
         }
-        done = subprocess.run(
-            [sys.executable, "-m", *command.split()],
-            cwd=self.folder,
-            env=os.environ | variables,
-            capture_output=True,
-            text=True,
-            check=False,
-        )
-        print(done.stdout, done.stderr)
-        return done
+        return run_python(["-m", *command.split()], self.folder, os.environ | variables)
 
     def findings(self):
         """Return the saved violations by their headline without its digest."""
@@ -324,24 +317,8 @@ def test_sessions_logs_and_nested_caches_are_searched_and_give_no_more_than_a_no
 ):
     pytest.importorskip("flask")
     (tmp_path / "app.py").write_text(ONLY_NOTES % line)
-    command = [
-        sys.executable,
-        "-m",
-        "demi",
-        "--json",
-        "fuzz",
-        "app:app",
-        "-n",
-        "16",
-        "-j",
-        "1",
-        "--seed",
-        "1",
-        "--no-minimize",
-    ]
-    done = subprocess.run(
-        command, cwd=tmp_path, capture_output=True, text=True, timeout=900, check=False
-    )
+    search = "fuzz app:app -n 16 -j 1 --seed 1 --no-minimize"
+    done = run_python(["-m", "demi", "--json", *search.split()], tmp_path)
     notes = [
         entry["group"] for entry in map(json.loads, done.stdout.splitlines()) if "group" in entry
     ]
@@ -368,17 +345,7 @@ def test_pay():
 
 @pytest.mark.needs("install")
 def test_the_requests_of_falcons_client_are_raced(tmp_path):
-    install = [
-        "pip",
-        "install",
-        "--quiet",
-        "--python",
-        sys.executable,
-        "--target",
-        "libraries",
-        "falcon",
-    ]
-    subprocess.run([sys.executable, "-m", "uv", *install], cwd=tmp_path, check=True, timeout=900)
+    install_libraries(tmp_path / "libraries", "falcon")
     (tmp_path / "bank.py").write_text(BANK)
     (tmp_path / "test_bank.py").write_text(FALCON)
     command = [sys.executable, "-m", "pytest", "--demi-races", "test_bank.py"]

@@ -8,6 +8,7 @@ from random import Random
 
 import pytest
 from jsonschema import Draft202012Validator
+from marks import short_and_long
 
 from demi.core.errors import DemiError, TraceError
 from demi.importers.api_document import read_api_document
@@ -307,7 +308,7 @@ def mutate(document, random):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("count", [150, 3000])
+@pytest.mark.parametrize("count", short_and_long(150, 3000))
 def test_a_mutated_document_gives_requests_or_a_clear_error(count, tmp_path):
     path, outcomes = tmp_path / "api.json", set()
     for seed in range(count):

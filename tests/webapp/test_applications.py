@@ -8,6 +8,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
+from marks import short_and_long
 
 import demi
 from demi.core.errors import TargetError
@@ -300,7 +301,7 @@ def test_a_planted_race_is_found_and_repeats(source, key, last, tmp_path, monkey
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("runs", [20, 200])
+@pytest.mark.parametrize("runs", short_and_long(20, 200))
 @pytest.mark.parametrize(
     "source",
     [

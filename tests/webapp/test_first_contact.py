@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import json
 import os
-import subprocess
 import sys
 from pathlib import Path
 
 import pytest
+from starter import run_python
 
 from demi.render.outline import outline
 from demi.trace.codec import load
@@ -20,16 +20,8 @@ needs_redis = pytest.mark.needs("redis")
 
 def demi(folder: Path, *arguments: str, python: str = sys.executable, **variables: str):
     """Run a command, and return its exit code and its records."""
-    done = subprocess.run(
-        [python, "-m", "demi", *arguments, "--json"],
-        cwd=folder,
-        env={**os.environ, **variables},
-        capture_output=True,
-        text=True,
-        timeout=900,
-        check=False,
-    )
-    print(done.stdout, done.stderr)
+    words = ["-m", "demi", *arguments, "--json"]
+    done = run_python(words, folder, os.environ | variables, python)
     return done.returncode, [json.loads(line) for line in done.stdout.splitlines()]
 
 

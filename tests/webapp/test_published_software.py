@@ -11,6 +11,7 @@ import sys
 from pathlib import Path
 
 import pytest
+from prepared import build_once, compile_libraries
 
 from demi.core.errors import ExitCode
 
@@ -25,18 +26,9 @@ def install(folder: Path, *packages: str) -> Path:
     """Install demi beside some packages, as a user would, and return the folder of their programs."""
     uv, programs = [sys.executable, "-m", "uv", "--quiet"], folder / "environment/bin"
     subprocess.run([*uv, "venv", "--python", sys.executable, programs.parent], check=True)
-    command = [
-        *uv,
-        "pip",
-        "install",
-        "--compile-bytecode",
-        "--python",
-        programs / "python",
-        "-e",
-        REPOSITORY,
-        *packages,
-    ]
+    command = [*uv, "pip", "install", "--python", programs / "python", "-e", REPOSITORY, *packages]
     subprocess.run(command, check=True)
+    compile_libraries(next(programs.parent.glob("lib/*/site-packages")))
     return programs
 
 
@@ -139,7 +131,8 @@ def frameworks(tmp_path_factory) -> Path:
         "aiohttp==3.14.5 bottle==0.13.5 falcon==4.4.0 litestar==2.25.0 quart==0.22.0 sanic==25.12.1"
         " cherrypy==18.10.0 tornado==6.6.2 web.py==0.76 werkzeug==3.1.9"
     )
-    return install(tmp_path_factory.mktemp("frameworks"), *pins.split())
+    folder = build_once(tmp_path_factory, "frameworks", lambda new: install(new, *pins.split()))
+    return folder / "environment/bin"
 
 
 @pytest.mark.parametrize("name", sorted(path.stem for path in FRAMEWORKS.glob("with_*.py")))

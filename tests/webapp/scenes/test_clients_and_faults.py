@@ -1,9 +1,9 @@
 """Second clients, tasks, faults, the baseline and the selection of tests, on the projects in `projects/`."""
 
 import subprocess
-import sys
 
 import pytest
+from prepared import build_once, install_libraries
 from scratch_servers import run_client, scratch_server
 from test_races import Project, postgres_folder
 
@@ -192,11 +192,10 @@ def test_a_replica_of_django_uses_the_copy_of_its_primary(tmp_path, test):
 @pytest.fixture(scope="module")
 def queues(tmp_path_factory):
     """Return a folder for PYTHONPATH with the task queues, which demi does not depend on."""
-    folder = tmp_path_factory.mktemp("queues")
-    command = [sys.executable, "-m", "uv", "--quiet", "pip", "install", "--python", sys.executable]
     packages = [*QUEUES.split(), "fakeredis==2.42.0", "django~=5.2.0"]
-    subprocess.run([*command, "--target", folder, *packages], check=True, timeout=1200)
-    return str(folder)
+    return str(
+        build_once(tmp_path_factory, "queues", lambda new: install_libraries(new, *packages))
+    )
 
 
 def bookings(folder, queues, **variables):

@@ -18,6 +18,7 @@ import psutil
 import pytest
 from imitations import like_docker, macos_environment
 from scratch_servers import run_client, scratch_server
+from starter import run_python
 
 from demi import pytest_plugin
 from demi.core.errors import ExitCode
@@ -44,17 +45,8 @@ class Project:
         }
 
     def run(self, *arguments, wrap=list):
-        command = wrap([sys.executable, *arguments])
-        done = subprocess.run(
-            command,
-            cwd=self.folder,
-            env=self.environment,
-            capture_output=True,
-            text=True,
-            check=False,
-        )
-        print(done.stdout, done.stderr)
-        return done
+        program, *words = wrap([sys.executable, *arguments])
+        return run_python(words, self.folder, self.environment, program)
 
     def race(self, *arguments, wrap=list):
         return self.run("-m", "pytest", "-q", "--demi-races", *arguments, wrap=wrap)

@@ -20,6 +20,7 @@ import psutil
 import pytest
 from imitations import like_docker, macos_environment
 from scratch_servers import run_client, scratch_server
+from starter import run_python
 
 from demi.confinement.child import available_enforcement
 from demi.core.errors import UsageError
@@ -48,12 +49,8 @@ def shop(tmp_path):
 
 def demi(folder, *arguments, wrap=list, env=None):
     """Return the summary, the headlines of the failures, and all messages."""
-    command = wrap([*DEMI, *map(str, arguments)])
-    done = subprocess.run(
-        command, cwd=folder, env=env, capture_output=True, text=True, timeout=TIMEOUT, check=False
-    )
-    print(done.stdout, done.stderr)
-    return read(done.stdout)
+    program, *words = wrap([*DEMI, *map(str, arguments)])
+    return read(run_python(words, folder, env or os.environ, program).stdout)
 
 
 def read(output):
