@@ -2,6 +2,8 @@
 
 `PAIRS` has a row for each invariant and runtime, and `ELSEWHERE` names the tests that have such a pair
 already. The wrong programs fail in most runs, so no row needs its seed.
+
+POX is not packaged, so its rows run on a stub, and also on a checkout if `POX_HOME` names one.
 """
 
 import functools
@@ -15,7 +17,7 @@ from typing import NamedTuple
 
 import pytest
 from costs import is_defined
-from needs import require
+from needs import POX_HOME, require
 
 from tests.starter import run_demi
 from tests.targets.sdn.test_pox import write_checkout
@@ -25,17 +27,16 @@ RING = "sdn --topology ring:3 --inputs ping:1 --count 3"
 RUNTIMES = {
     "os-ken": f"{RING} --app with_os_ken.py",
     "Ryu": f"{RING} --app with_ryu.py",
-    "POX": f"{RING} --app checkout/pox.py --options with_pox",
-    "built-in controller": "sdn",
+    "POX": f"{RING} --app {shlex.quote(str(POX_HOME / 'pox.py'))} --options with_pox",
+    "stub of POX": f"{RING} --app checkout/pox.py --options with_pox",
     **{name: f"shops.py:{name}" for name in ("actors", "services", "threads", "processes")},
 }
-CONTROLLERS = "os-ken", "Ryu", "POX"
+CONTROLLERS = "os-ken", "Ryu", "POX", "stub of POX"
 SERVERS = "services", "threads", "processes"
-BUILT_IN = ("built-in controller",)
 
 
 class Pair(NamedTuple):
-    """`wrong` and `correct` are variants of the files in `programs`, or options that select a program."""
+    """`wrong` and `correct` are variants of the files in `programs`."""
 
     invariant: str
     runtimes: tuple[str, ...]
@@ -46,8 +47,6 @@ class Pair(NamedTuple):
 
 ISOLATE = """--policy '{"reach": [["h1", "h2"]], "isolate": [["h1", "h3"]]}'"""
 WAYPOINT = """--policy '{"waypoint": [["h1", "h3", "s2"]]}'"""
-ORDERS = "--app pairs --topology 'ring:4 without h2,h4' --inputs cut:1 --count 2 --replay-orders 3"
-HEARD, SORTED = "--options '--order heard'", "--options '--order sorted'"
 PAIRS = [
     Pair("crash", ("actors", *SERVERS), "crashes", "correct"),
     Pair("answered/deadlock", ("actors",), "stalls", "correct"),
@@ -58,22 +57,22 @@ PAIRS = [
     Pair("errors_have_causes", SERVERS, "fails", "correct"),
     Pair("compensated", SERVERS, "forgets", "correct"),
     Pair("conserved", SERVERS, "forgets", "correct", "--ignore compensated"),
-    Pair("crash", CONTROLLERS, "unknown switch hub", "tree hub", "--exceptions fail"),
+    Pair("crash", CONTROLLERS, "unknown switch, hub", "tree, hub", "--exceptions fail"),
     # With so many pings, the responses to circling packets keep any single one from getting far.
-    Pair("BroadcastStorm", CONTROLLERS, "ring hub", "tree hub", "--count 20"),
+    Pair("BroadcastStorm", CONTROLLERS, "ring, hub", "tree, hub", "--count 20"),
     Pair("ForwardingLoop", CONTROLLERS, "ring", "tree"),
     Pair("BlackHole", CONTROLLERS, "dead port", "tree"),
     Pair("Reachability", CONTROLLERS, "wall", "tree", "--policy {} --ignore BlackHole"),
-    Pair("Ping", CONTROLLERS, "wall hub", "tree hub", "--policy {}"),
+    Pair("Ping", CONTROLLERS, "wall, hub", "tree, hub", "--policy {}"),
     Pair("Isolation", CONTROLLERS, "tree", "wall", ISOLATE),
     Pair("Waypoint", CONTROLLERS, "shortcut", "tree", WAYPOINT),
     Pair("EveryPacket", CONTROLLERS, "ring", "tree", "--headers --invariant EveryPacket"),
-    Pair("Discovery", BUILT_IN, "", "--variant mended", "--bug R4"),
-    Pair("ControllerMap", BUILT_IN, "", "--variant mended", "--bug ghost-switch"),
-    Pair("Correspondence", BUILT_IN, "", "--set variant=", "--bug thread-race"),
-    Pair("MemoryGrowth", BUILT_IN, "", "--set variant=", "--bug memory-leak"),
-    Pair("OrderDependent", BUILT_IN, HEARD, SORTED, ORDERS),
-    Pair("Churn", BUILT_IN, HEARD, SORTED, "--bug tug-of-war"),
+    Pair("Discovery", CONTROLLERS, "tree", "tree, probes", "--probes 2 --settle 3 --count 1"),
+    Pair("ControllerMap", CONTROLLERS, "tree, forgets a link", "tree", "--maps 1 --settle 3"),
+    Pair("Correspondence", CONTROLLERS, "tree, miscounts", "tree", "--believes"),
+    Pair("MemoryGrowth", CONTROLLERS, "tree, hub, leaks", "tree, hub", "--memory 300"),
+    Pair("OrderDependent", CONTROLLERS, "tree, prefers the first", "tree", "--replay-orders 3"),
+    Pair("Churn", CONTROLLERS, "tree, wavers", "tree", "--eventual 5 --count 1"),
 ]
 WORKLOADS = "authoring/workloads/test_workloads.py"
 STORE = (
@@ -83,6 +82,9 @@ STORE = (
 ELSEWHERE = {
     **dict.fromkeys(
         ("available", "nothing_lost", "consistent", "Linearizability", "Transactions"), STORE
+    ),
+    "replicas_agree": (
+        "fuzzer/incidents/test_replicas.py::test_only_its_own_state_shows_that_a_backup_is_wrong",
     ),
     "failover": (
         "authoring/workloads/test_actions.py::test_a_failover_is_late_only_in_a_cluster_that_was_well",
@@ -139,8 +141,7 @@ def run_fuzz(folders, runtime, program, options):
     shutil.copytree(Path(__file__).with_name("programs"), folder)
     write_checkout(folder)
     (folder / "chosen.py").write_text(f"NAME = {program!r}\n")
-    selection = program if runtime in BUILT_IN else ""
-    line = f"--json fuzz {RUNTIMES[runtime]} {options} {selection} --seed 1 -j 1 --no-minimize"
+    line = f"--json fuzz {RUNTIMES[runtime]} {options} --seed 1 -j 1 --no-minimize"
     environment = {name: text for name, text in os.environ.items() if not name.startswith("DEMI_")}
     return run_demi(shlex.split(line), folder, environment)
 
@@ -154,6 +155,8 @@ def run_fuzz(folders, runtime, program, options):
 def test_it_fires_and_its_twin_passes(pair, runtime, fuzz):
     if runtime == "processes":
         require("ptrace")
+    if runtime == "POX":
+        require("pox")
     if RUNTIMES[runtime].startswith("sdn"):
         pytest.importorskip("os_ken")
     wrong = fuzz(runtime, pair.wrong, f"{pair.options} -n 10")

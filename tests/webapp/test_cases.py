@@ -70,15 +70,8 @@ def check(done, grade):
 @pytest.mark.parametrize(("case", "grade"), IN_PROCESS.items())
 def test_an_application_in_process(project, case, grade):
     project.use_case(case)
-    check(project.fuzz("-n", 16 if grade in (NOTE, CLEAN) else 160), grade)
+    check(project.fuzz("-n", 64 if grade in (NOTE, CLEAN) else 160), grade)
     assert not [*project.folder.glob("*.db")]
-
-
-@pytest.mark.soak
-@pytest.mark.parametrize("case", [case for case in IN_PROCESS if IN_PROCESS[case] in (NOTE, CLEAN)])
-def test_a_longer_search_raises_no_alarm_either(project, case):
-    project.use_case(case)
-    check(project.fuzz("-n", 64), IN_PROCESS[case])
 
 
 @pytest.mark.parametrize("case", WITH_SERVER)
@@ -98,7 +91,7 @@ def test_the_printed_entry_accepts_an_intended_anomaly(project, case, grade):
     check(done, grade)
     advice = findings(done)[0]["advice"]
     project.write("pyproject.toml", advice[advice.index("[[") :])
-    accepted = project.fuzz("-n", done.last("summary")["runs"] + 8, "--strict")
+    accepted = project.fuzz("-n", 64, "--strict")
     assert accepted.code == 0, accepted.text
     assert "pyproject.toml:1 matched nothing" not in accepted.text
 

@@ -7,10 +7,10 @@ import inspect
 import json
 import pkgutil
 import re
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
-from types import GeneratorType
+from types import GeneratorType, ModuleType
 
 from demi.core.errors import TargetError
 from demi.interpose.threads.host import CURRENT
@@ -49,6 +49,11 @@ class _Pox(InProcess):
                         task.close()
             finally:
                 CURRENT.dying = False
+
+
+def _find_components(modules: Mapping[str, ModuleType]) -> Mapping[str, object]:
+    """Return the objects that are registered with POX's `core`, by their names."""
+    return dict(getattr(getattr(modules.get("pox.core"), "core", None), "components", {}))
 
 
 def _modules_of_a_run(root: Path) -> list[str]:
@@ -100,5 +105,10 @@ def in_process(name: str, launcher: Path, arguments: Sequence[str]) -> InProcess
     port = re.search(r"openflow\.of_01(?: --\S+)*? --port=(\d+)", " ".join(arguments))
     anew = *_modules_of_a_run(root), *components
     return _Pox(
-        name, program, int(port[1]) if port else PORT, imported_in_runs=anew, logs_errors=True
+        name,
+        program,
+        int(port[1]) if port else PORT,
+        apps=_find_components,
+        imported_in_runs=anew,
+        logs_errors=True,
     )

@@ -1,27 +1,38 @@
-"""The controller of `forwarding.py` for os-ken, under OpenFlow 1.3."""
+"""The controller of `ring_controller.py` for os-ken, under OpenFlow 1.3."""
 
-from forwarding import IS_HUB, PORTS
 from os_ken.base.app_manager import OSKenApp
 from os_ken.controller import handler, ofp_event
 from os_ken.ofproto import ofproto_v1_3 as of
 from os_ken.ofproto import ofproto_v1_3_parser as parser
+from ring_controller import HABITS, Forwarding
 
 
-class Controller(OSKenApp):
+def encode_actions(ports):
+    return [parser.OFPActionOutput(port, of.OFPCML_NO_BUFFER) for port in ports]
+
+
+class Controller(OSKenApp, Forwarding):
     OFP_VERSIONS = (of.OFP_VERSION,)
+
+    def __init__(self, *args, **kwargs):
+        super().__init__(*args, **kwargs)
+        self.prepare()
 
     @handler.set_ev_cls(ofp_event.EventOFPSwitchFeatures, handler.CONFIG_DISPATCHER)
     def connected(self, event):
-        switch = event.msg.datapath
-        ports = [of.OFPP_CONTROLLER] if IS_HUB else PORTS[event.msg.datapath_id]
-        actions = [parser.OFPActionOutput(port, of.OFPCML_NO_BUFFER) for port in ports]
-        apply = parser.OFPInstructionActions(of.OFPIT_APPLY_ACTIONS, actions)
-        switch.send_msg(parser.OFPFlowMod(switch, instructions=[apply]))
+        if "hub" in HABITS:
+            self.install(event.msg.datapath, [of.OFPP_CONTROLLER])
+        self.add_switch(event.msg.datapath_id, event.msg.datapath)
 
     @handler.set_ev_cls(ofp_event.EventOFPPacketIn, handler.MAIN_DISPATCHER)
     def packet_in(self, event):
-        got, switch = event.msg, event.msg.datapath
-        actions = [parser.OFPActionOutput(port) for port in PORTS[switch.id]]
+        self.forward(event.msg.datapath.id, event.msg.match["in_port"], event.msg.data)
+
+    def install(self, switch, ports):
+        apply = parser.OFPInstructionActions(of.OFPIT_APPLY_ACTIONS, encode_actions(ports))
+        switch.send_msg(parser.OFPFlowMod(switch, instructions=[apply]))
+
+    def send_packet(self, switch, port, ports, frame):
         switch.send_msg(
-            parser.OFPPacketOut(switch, got.buffer_id, got.match["in_port"], actions, got.data)
+            parser.OFPPacketOut(switch, of.OFP_NO_BUFFER, port, encode_actions(ports), frame)
         )

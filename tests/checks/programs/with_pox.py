@@ -1,32 +1,42 @@
-"""The controller of `forwarding.py` for the stub of POX in `tests/targets/sdn/test_pox.py`."""
+"""The controller of `ring_controller.py` for POX. It packs its messages, so that a stub can run it too."""
 
 import struct
 
-from forwarding import IS_HUB, PORTS
-from pox.boot import send
 from pox.core import core
+from ring_controller import Forwarding
 
-PACKET_OUT, FLOW_MOD = 13, 14
-ADD_FOR_ALL_PACKETS = struct.pack("!I36x14xHIHH", 0x3FFFFF, 1, 2**32 - 1, 0xFFFF, 0)
-switches = {}
-
-
-def encode_actions(peer):
-    return b"".join(struct.pack("!HHHH", 0, 8, port, 0) for port in PORTS[switches[peer]])
+PACKET_OUT, FLOW_MOD, NO_BUFFER = 13, 14, 2**32 - 1
+ADD_FOR_ALL_PACKETS = struct.pack("!I36x14xHIHH", 0x3FFFFF, 1, NO_BUFFER, 0xFFFF, 0)
 
 
-def connected(peer, message):
-    switches[peer] = int.from_bytes(message[8:16])
-    if not IS_HUB:
-        send(peer, FLOW_MOD, ADD_FOR_ALL_PACKETS + encode_actions(peer))
+def send(connection, kind, body):
+    connection.send(struct.pack("!BBHI", 1, kind, 8 + len(body), 0) + body)
 
 
-def packet_in(peer, message):
-    buffer, _, port = struct.unpack_from("!IHH", message, 8)
-    actions = encode_actions(peer)
-    send(peer, PACKET_OUT, struct.pack("!IHH", buffer, port, len(actions)) + actions + message[18:])
+def encode_actions(ports):
+    return b"".join(struct.pack("!HHHH", 0, 8, port, 0) for port in ports)
+
+
+class Controller(Forwarding):
+    def connected(self, event):
+        self.add_switch(event.dpid, event.connection)
+
+    def packet_in(self, event):
+        self.forward(event.dpid, event.port, event.data)
+
+    def install(self, switch, ports):
+        send(switch, FLOW_MOD, ADD_FOR_ALL_PACKETS + encode_actions(ports))
+
+    def send_packet(self, switch, port, ports, frame):
+        actions = encode_actions(ports)
+        send(
+            switch, PACKET_OUT, struct.pack("!IHH", NO_BUFFER, port, len(actions)) + actions + frame
+        )
 
 
 def launch():
-    core.connected.append(connected)
-    core.handlers.append(packet_in)
+    controller = Controller()
+    controller.prepare()
+    core.register("controller", controller)
+    core.openflow.addListenerByName("ConnectionUp", controller.connected)
+    core.openflow.addListenerByName("PacketIn", controller.packet_in)

@@ -1,24 +1,37 @@
-"""The controller of `forwarding.py` for Ryu, under OpenFlow 1.0."""
+"""The controller of `ring_controller.py` for Ryu, under OpenFlow 1.0."""
 
-from forwarding import IS_HUB, PORTS
+from ring_controller import Forwarding
 from ryu.base.app_manager import RyuApp
 from ryu.controller import handler, ofp_event
 from ryu.ofproto import ofproto_v1_0 as of
 from ryu.ofproto import ofproto_v1_0_parser as parser
 
 
-class Controller(RyuApp):
+def encode_actions(ports):
+    return [parser.OFPActionOutput(port) for port in ports]
+
+
+class Controller(RyuApp, Forwarding):
     OFP_VERSIONS = (of.OFP_VERSION,)
+
+    def __init__(self, *args, **kwargs):
+        super().__init__(*args, **kwargs)
+        self.prepare()
 
     @handler.set_ev_cls(ofp_event.EventOFPSwitchFeatures, handler.CONFIG_DISPATCHER)
     def connected(self, event):
-        if not IS_HUB:
-            switch = event.msg.datapath
-            actions = [parser.OFPActionOutput(port) for port in PORTS[event.msg.datapath_id]]
-            switch.send_msg(parser.OFPFlowMod(switch, parser.OFPMatch(), 0, 0, actions=actions))
+        self.add_switch(event.msg.datapath_id, event.msg.datapath)
 
     @handler.set_ev_cls(ofp_event.EventOFPPacketIn, handler.MAIN_DISPATCHER)
     def packet_in(self, event):
-        got, switch = event.msg, event.msg.datapath
-        actions = [parser.OFPActionOutput(port) for port in PORTS[switch.id]]
-        switch.send_msg(parser.OFPPacketOut(switch, got.buffer_id, got.in_port, actions, got.data))
+        self.forward(event.msg.datapath.id, event.msg.in_port, event.msg.data)
+
+    def install(self, switch, ports):
+        switch.send_msg(
+            parser.OFPFlowMod(switch, parser.OFPMatch(), 0, 0, actions=encode_actions(ports))
+        )
+
+    def send_packet(self, switch, port, ports, frame):
+        switch.send_msg(
+            parser.OFPPacketOut(switch, of.OFP_NO_BUFFER, port, encode_actions(ports), frame)
+        )

@@ -1,4 +1,4 @@
-"""The way in which demi runs POX, tried on a stand-in with its layout, since POX cannot be installed."""
+"""The way in which demi runs POX, tried on a stand-in with its layout, since no package index has POX."""
 
 from __future__ import annotations
 
@@ -48,7 +48,27 @@ def boot(argv):
                     except Exception:
                         logging.getLogger("core").exception("a handler has failed")
 """
-CORE = "import types\ncore = types.SimpleNamespace(running=True, connected=[], handlers=[])\n"
+CORE = """
+import struct
+from types import SimpleNamespace
+
+dpids = {}
+
+def listen(name, handler):
+    def connected(peer, message):
+        dpids[peer] = int.from_bytes(message[8:16])
+        handler(SimpleNamespace(connection=peer, dpid=dpids[peer]))
+
+    def packet_in(peer, message):
+        port = struct.unpack_from("!H", message, 14)[0]
+        handler(SimpleNamespace(connection=peer, dpid=dpids[peer], port=port, data=message[18:]))
+
+    core.connected.append(connected) if name == "ConnectionUp" else core.handlers.append(packet_in)
+
+openflow = SimpleNamespace(addListenerByName=listen)
+core = SimpleNamespace(running=True, connected=[], handlers=[], openflow=openflow, components={})
+core.register = core.components.__setitem__
+"""
 LEARNING = """
 import struct
 from pox.boot import send
