@@ -1,17 +1,20 @@
 """Each switch of version 6 keeps a trace of release 0.6.0 replaying, which diverges without it."""
 
 import runpy
+import shutil
 from dataclasses import asdict, replace
 from pathlib import Path
 
 import pytest
 
 import demi
+from demi.cli.main import perform
+from demi.core.errors import ExitCode
 from demi.machine import rules
 
 FOLDER = Path(__file__).with_name("legacy")
 SWITCHES = [name for name, value in asdict(rules.rules_of(6)).items() if value is True]
-SWITCHES.remove("holds_keep_wait_reasons")  # Such a trace replays only with one build of Go.
+HOLDS = "holds_keep_wait_reasons"
 
 
 def test_every_switch_is_off_in_a_new_run():
@@ -20,7 +23,7 @@ def test_every_switch_is_off_in_a_new_run():
 
 @pytest.mark.needs("ptrace")
 @pytest.mark.slow
-@pytest.mark.parametrize("switch", SWITCHES)
+@pytest.mark.parametrize("switch", [name for name in SWITCHES if name != HOLDS])
 def test_an_old_trace_needs_its_switch(switch, monkeypatch, tmp_path):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
@@ -29,3 +32,22 @@ def test_an_old_trace_needs_its_switch(switch, monkeypatch, tmp_path):
     assert not demi.replay(trace, target).divergence
     monkeypatch.setitem(rules._RULES, 6, replace(rules.rules_of(6), **{switch: False}))
     assert demi.replay(trace, target).divergence
+
+
+@pytest.mark.needs("ptrace", "synctest")
+@pytest.mark.slow
+def test_an_old_trace_of_a_go_test_needs_its_switch(monkeypatch, tmp_path):
+    """`demi test -- go test -run TestSum` of release 0.6.0 took this correct test for a flaky one."""
+    monkeypatch.chdir(tmp_path)
+    shutil.copy(FOLDER.parents[1] / "flaky" / "cases" / "bubble_test.go", tmp_path)
+    Path("go.mod").write_text("module example\n\ngo 1.25\n")
+    replay = [
+        "replay",
+        str(FOLDER / f"{HOLDS}.jsonl.gz"),
+        "--strict",
+        "--target",
+        "tests: go test -run TestSum",
+    ]
+    assert perform(replay) == ExitCode.VIOLATION
+    monkeypatch.setitem(rules._RULES, 6, replace(rules.rules_of(6), **{HOLDS: False}))
+    assert perform(replay) == ExitCode.DIVERGED
