@@ -4,7 +4,7 @@
 Each need is also a marker, so `-m postgres` selects the tests that need PostgreSQL. A fixture that is named
 like a need implies it. A helper or a single case calls `require` instead.
 
-Under `--require-needs`, an absent need fails the test. So does any other skip for something that is not
+Under `--require-needs`, an absent need fails the test, as does any other skip for something that is not
 installed, unless `OPTIONAL` lists it.
 
 On arm64, a test of processes is skipped unless `arm64.txt` lists it as having passed there.
@@ -29,6 +29,7 @@ from demi.linux.calls import IS_ARM64
 from demi.servers.installed import installed
 
 KAFKA_HOME = Path(os.environ.get("KAFKA_HOME") or Path(__file__).parents[1] / ".venvs" / "kafka")
+POX_HOME = Path(os.environ.get("POX_HOME") or Path(__file__).parents[1] / ".venvs" / "pox")
 
 
 def _program(*names: str) -> Callable[[], str]:
@@ -45,6 +46,19 @@ def _go_raft() -> str:
     return "Go or HashiCorp's Raft library is not installed" if find_missing() else ""
 
 
+def _synctest() -> str:
+    done = subprocess.run(
+        "go doc testing/synctest.Test", shell=True, capture_output=True, check=False
+    )
+    return "Go 1.25 or later is not installed" if done.returncode else ""
+
+
+def _namespaces() -> str:
+    from demi.export.native.namespaces import find_obstacle
+
+    return find_obstacle()
+
+
 def _rust() -> str:
     # rustup's commands exist even for a user who has no toolchain.
     failed = subprocess.run("cargo -V", shell=True, capture_output=True, check=False).returncode
@@ -53,16 +67,19 @@ def _rust() -> str:
 
 NEEDS: dict[str, Callable[[], str]] = {
     "ptrace": lambda: missing()[0],
+    "namespaces": _namespaces,
     "postgres": _program("postgres"),
     "mariadb": _program("mariadbd"),
     "redis": _program("redis-server"),
     "kafka": lambda: "" if any(KAFKA_HOME.rglob("kafka_*.jar")) else "Kafka is not installed",
+    "pox": lambda: "" if (POX_HOME / "pox.py").is_file() else "POX is not installed",
     "openvswitch": _program("ovs-vswitchd"),
     "cc": _program("cc", "gcc"),
     "cxx": _command("c++"),
     "perl": _command("perl"),
     "go": _command("go"),
     "go_raft": _go_raft,
+    "synctest": _synctest,
     "rust": _rust,
     "java": _command("javac"),
     "gdb": _command("gdb"),
@@ -78,18 +95,22 @@ NEEDS: dict[str, Callable[[], str]] = {
 
 OPTIONAL = (
     # Servers that `.ci/install-servers` leaves out, because Debian lacks them or they take minutes.
-    *("consul", "mongod", "mysqld", "nginx", "patroni", "rabbitmq", "Spark"),
+    *("consul", "mongod", "mysqld", "nginx", "patroni", "POX", "rabbitmq", "Spark"),
     # Libraries that are not among the development tools.
     *("MySQLdb", "numpy", "protobuf", "pymongo"),
-    # Other Pythons, cross compilers, and the release whose exact output the README shows.
-    *("Python 3.", "-linux-gnu-", "nats-server=2.9.10"),
+    # Other Pythons, cross compilers, a newer Go than Debian's, and the release that the README shows.
+    *("Python 3.", "Go 1.25", "-linux-gnu-", "nats-server=2.9.10"),
 )
 """What may be absent in CI, as the reason of a skip names it."""
 
 
+def is_optional(reason: str) -> bool:
+    return any(name.lower() in reason.lower() for name in OPTIONAL)
+
+
 def is_forbidden_skip(reason: str) -> bool:
     absent = re.search(r".*(not installed|no program|because they need).*", reason)
-    return absent is not None and not any(name.lower() in absent[0].lower() for name in OPTIONAL)
+    return absent is not None and not is_optional(absent[0])
 
 
 @pytest.hookimpl(wrapper=True)
@@ -113,9 +134,12 @@ _when_absent = [pytest.skip]
 
 
 def require(*needs: str) -> None:
-    """Skip the current test if one of these needs is absent, or fail it under `--require-needs`."""
+    """Skip the current test if one of these needs is absent.
+
+    Under `--require-needs`, fail it unless that need is optional.
+    """
     for reason in filter(None, map(why_absent, needs)):
-        _when_absent[0](reason)
+        (pytest.skip if is_optional(reason) else _when_absent[0])(reason)
 
 
 def require_program(program: str) -> None:

@@ -205,7 +205,7 @@ def test_an_exploration_has_the_same_classes(tmp_path: Path, address: str) -> No
 
 @pytest.mark.slow
 def test_a_worker_that_is_killed_changes_nothing(tmp_path: Path, address: str) -> None:
-    words = ("fuzz", "raft", "--bug", "none", "--seed", "3", "-n", "300")
+    words = ("fuzz", "raft", "--bug", "none", "--seed", "3", "-n", "300", "--steps", "100")
     here = answer(tmp_path, *words, "-j", "2")
     hunt = demi("--json", *words, "--on", address, cwd=tmp_path)
     assert hunt.stdout is not None

@@ -13,6 +13,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 import pytest
+from prepared import compile_libraries
 
 import demi
 
@@ -56,8 +57,10 @@ def wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
 def installed(wheel: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The folder of programs of an environment with the wheel and what it depends on."""
     folder = tmp_path_factory.mktemp("environment")
-    run([sys.executable, "-m", "venv", folder], folder)
-    run([folder / "bin" / "python", "-m", "pip", "install", "--quiet", wheel], folder)
+    uv = [sys.executable, "-m", "uv", "--quiet"]
+    run([*uv, "venv", "--python", sys.executable, folder], folder)
+    run([*uv, "pip", "install", "--python", folder / "bin" / "python", wheel], folder)
+    compile_libraries(next(folder.glob("lib/*/site-packages")))
     return folder / "bin"
 
 
@@ -119,6 +122,6 @@ def test_each_skeleton_is_found_shrunk_and_viewed(
 def test_types_reach_the_user(installed: Path, tmp_path: Path) -> None:
     example = tmp_path / "two_phase_commit.py"
     example.write_text((ROOT / "examples" / "two_phase_commit.py").read_text("utf-8"), "utf-8")
-    run([installed / "python", "-m", "pip", "install", "--quiet", "mypy"], tmp_path)
-    checked = run([installed / "python", "-m", "mypy", "--strict", example], tmp_path)
+    mypy = [sys.executable, "-m", "mypy", "--python-executable", installed / "python"]
+    checked = run([*mypy, "--strict", example], tmp_path)
     assert "Success: no issues found" in checked

@@ -74,7 +74,9 @@ def test_processes_fall_back_to_a_black_box_without_privileged_ports(tmp_path):
 def test_processes_run_under_dockers_profile_and_replay_leniently(tmp_path):
     folder = tmp_path / "project"
     target = start_project("process", folder)
-    result = run(like_docker([*DEMI, "fuzz", target, "--seed", "1", "-j", "1"]), folder)
+    result = run(
+        like_docker([*DEMI, "fuzz", target, "--seed", "1", "-j", "1", "--no-minimize"]), folder
+    )
     assert result.returncode == 1, result.stdout + result.stderr
     assert "personality" in result.stdout + result.stderr
     replay = [*DEMI, "replay", f"traces/{traces(folder)[0]}", "--target", target, "--lenient"]

@@ -86,7 +86,7 @@ def test_minimal_runs_replay_under_other_hash_seeds() -> None:
     assert len({replayed_under(seed) for seed in range(3)}) == 1
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_minimal_runs_replay_twenty_times_out_of_twenty() -> None:
     outputs = [replayed_under(seed) for seed in range(20)]
     assert len(outputs) == 20 and len(set(outputs)) == 1
@@ -183,6 +183,9 @@ def test_each_worked_case_has_its_trace() -> None:
 
 
 @pytest.mark.slow
-def test_networks_replay_under_other_hash_seeds() -> None:
+@pytest.mark.parametrize("hash_seed", [3, pytest.param(0, marks=pytest.mark.soak)])
+def test_networks_replay_under_other_hash_seeds(hash_seed: int) -> None:
     recorded_on_this_os_ken("R1")
-    assert len({networks_replayed_under(seed, SDN_TRACES) for seed in (0, 3)}) == 1
+    recorded = (load(TRACES / "sdn" / f"{bug}.min.jsonl").violation for bug in SDN_TRACES)
+    expected = [f"{bug} {one.fingerprint}" for bug, one in zip(SDN_TRACES, recorded, strict=True)]
+    assert networks_replayed_under(hash_seed, SDN_TRACES).splitlines() == expected

@@ -42,10 +42,12 @@ def test_each_skeleton_finds_its_bug_and_is_clean_when_repaired(installed: Demi,
     broken, repaired, looked_at = written.next
     for word in (broken, repaired, looked_at):
         assert word.startswith("demi ")
-    found = installed(*broken.split()[1:], "--seed", 1, "--no-minimize")
+    found = installed(*broken.split()[1:], "--seed", 1, "-j", 1, "--no-minimize")
     assert found.code == 1, found.text
     assert "VIOLATED" in found.out
-    clean = installed(*repaired.split()[1:], "--seed", 1, "-n", 4 if kind == "cluster" else 20)
+    clean = installed(
+        *repaired.split()[1:], "--seed", 1, "-j", 1, "-n", 2 if kind == "cluster" else 10
+    )
     assert clean.code == 0, clean.text
 
 

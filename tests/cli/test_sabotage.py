@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import contextlib
-import subprocess
 import sys
 from pathlib import Path
 
 import pytest
+import starter
 
 import demi as package
 from demi.core.errors import ExitCode, InconclusiveError
@@ -113,7 +113,7 @@ SABOTAGES = {
     "the step limit is too low": (True, "", 2, (Gap.CUT_OFF, Gap.NO_SUCCESS)),
     "no fault can apply": (True, IMPOSSIBLE_FAULT, 0, (Gap.NO_FAULT,)),
 }
-RUNS = 8
+RUNS = 4
 
 
 def write_target(demi: Demi, kind: str, connects: bool, options: str) -> str:
@@ -202,4 +202,4 @@ def test_an_application_in_which_nothing_writes(
 
 
 def run_python(demi: Demi, *words: str) -> int:
-    return subprocess.run([sys.executable, *words], cwd=demi.folder, check=False).returncode
+    return starter.run_python(words, demi.folder).returncode

@@ -12,6 +12,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from needs import require
 from starter import run_demi
 
 from demi.core.errors import UsageError
@@ -19,7 +20,6 @@ from demi.export.native import namespaces, run
 from demi.export.native.attempt import choose_leader, find_busiest
 from demi.export.native.faults import require_native_faults, timetable
 from demi.export.native.likeness import describe_crash, is_same_crash
-from demi.export.native.namespaces import find_obstacle
 from demi.trace.codec import load
 from demi.trace.model import Entry
 
@@ -78,8 +78,7 @@ def native(tmp_path_factory):
 
 
 def script(native, *words):
-    if obstacle := find_obstacle():
-        pytest.skip(obstacle)
+    require("namespaces")
     return [sys.executable, "-I", "-S", str(native / "run.py"), *words]  # It cannot import demi.
 
 

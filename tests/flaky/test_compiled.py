@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import subprocess
 
 import pytest
 from needs import require
@@ -152,13 +151,9 @@ def test_no_hold_lies_in_the_wrapper_of_a_deferred_call(project: Project, seed: 
     assert [sleep["line"] for sleep in answer.finding["sleeps"]] == [19]
 
 
-@pytest.mark.needs("go")
+@pytest.mark.needs("synctest")
 @pytest.mark.parametrize("has_race", [False, True])
 def test_a_held_goroutine_is_not_blocked_for_synctest(project: Project, has_race: bool) -> None:
-    if subprocess.run(
-        ["go", "doc", "testing/synctest.Test"], capture_output=True, check=False
-    ).returncode:
-        pytest.skip("testing/synctest needs Go 1.25")
     project.add("bubble_test.go")
     project.environment["GO111MODULE"] = "on"  # Otherwise timers work as in Go 1.20.
     (project.folder / "go.mod").write_text("module example\n\ngo 1.25\n")

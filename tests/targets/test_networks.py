@@ -88,7 +88,7 @@ def test_each_bug_is_found_and_minimized(name: str, bug: str) -> None:
     assert papers.smallest(BUILDERS[name], bug) == BUGS[name, bug]
 
 
-@pytest.mark.parametrize("runs", [40, pytest.param(300, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("runs", [40, pytest.param(300, marks=pytest.mark.soak)])
 @pytest.mark.parametrize("builder", [*BUILDERS.values(), packets], ids=lambda one: one.name)
 def test_without_a_bug_nothing_breaks(builder: TargetBuilder, runs: int) -> None:
     assert not demi.fuzz(builder, runs=runs, seed=1)

@@ -8,6 +8,7 @@ import shutil
 from pathlib import Path
 
 import pytest
+from needs import NEEDS, require
 
 from demi.interpose.processes.programs.launch import missing
 from tests.starter import run_demi
@@ -57,10 +58,9 @@ SHORT_SEARCHES = [
 @pytest.mark.parametrize(("target", "programs", "options", "finds"), SHORT_SEARCHES)
 def test_the_known_violation_is_found(target, programs, options, finds, tmp_path):
     need(programs)
+    require(*{target} & NEEDS.keys())
     environment = {name: text for name, text in os.environ.items() if not name.startswith("DEMI_")}
     hunt = run_demi(["fuzz", target, *options, "-j", "1", "--no-minimize"], tmp_path, environment)
-    if "is not installed" in hunt.stderr:
-        pytest.skip(hunt.stderr)
     assert hunt.returncode == 1 and f"id        {finds}" in hunt.stdout, hunt.stdout + hunt.stderr
 
 
@@ -92,9 +92,9 @@ def test_a_small_server_of_each_language_sells_its_seat_twice_or_looks_again(
 ) -> None:
     need([COMPILERS[language]])
     environment = {name: text for name, text in os.environ.items() if not name.startswith("DEMI_")}
-    hunt = ["fuzz", "seats", "--seed", "1", "--runs", "12", "--out", "t"]
-    found = run_demi([*hunt, "--bug", language], tmp_path, environment, 300)
+    hunt = ["fuzz", "seats", "--seed", "1", "-j", "1", "--no-minimize"]
+    found = run_demi([*hunt, "-n", "60", "--bug", language], tmp_path, environment, 300)
     assert "VIOLATED n1 sold its seat 2 times" in found.stdout, found.stderr
     settings = ["--set", f"language={language}", "--set", "careful=true"]
-    clean = run_demi([*hunt, *settings], tmp_path, environment, 300)
+    clean = run_demi([*hunt, "-n", "12", *settings], tmp_path, environment, 300)
     assert clean.returncode == 0 and "not found in 12 runs" in clean.stdout, clean.stdout

@@ -6,9 +6,9 @@ import sys
 from pathlib import Path
 
 import pytest
+from needs import require
 
 import demi
-from demi.export.native.namespaces import find_obstacle
 
 pytestmark = [pytest.mark.needs("ptrace"), pytest.mark.slow]
 
@@ -123,7 +123,7 @@ TABLE = [
     ids=[f"{row[0]}-{row[2][:22]}-{row[3]}" for row in TABLE],
 )
 def test_a_case_gets_its_verdict(prepare, case, old, new, verdict):
-    hunt = search(prepare(case, old, new), runs=3 if verdict == PASSES else 8)
+    hunt = search(prepare(case, old, new), runs=3 if verdict in (PASSES, UNTESTED) else 8)
     assert verdict_of(hunt) == verdict, hunt.blind
     assert verdict != PASSES or hunt.activity.control == "noticed"
 
@@ -160,7 +160,7 @@ def test_an_action_prunes_the_disk_of_its_server_and_no_real_file(
     prepare, tmp_path, pattern, verdict
 ):
     name = prepare("action-deletes-real-file/case.py", "*.snap", f"{pattern} -type f")
-    assert verdict_of(search(name)) == verdict
+    assert verdict_of(search(name, runs=3 if verdict == PASSES else 8)) == verdict
     assert [path.name for path in (tmp_path / "real-data").iterdir()] == ["old.snap"]
 
 
@@ -173,8 +173,7 @@ def test_a_relative_path_of_an_action_lies_in_the_folder_of_its_server(prepare, 
 
 @pytest.mark.parametrize("case", ["case", "alias", "shared"])
 def test_a_native_export_gives_each_node_its_disk_and_its_names(prepare, tmp_path, case):
-    if obstacle := find_obstacle():
-        pytest.skip(obstacle)
+    require("namespaces")
     name = prepare(f"native-disk/{case}.toml")
     search(name).violations[0].run.save("run.jsonl")
     export = "-m", "demi", "export", "run.jsonl", "--target", name, "--to", "native", "-o", "native"

@@ -5,9 +5,10 @@ import sys
 from pathlib import Path
 
 import pytest
+from needs import require
 
 import demi
-from demi.export.native.namespaces import find_obstacle, isolated
+from demi.export.native.namespaces import isolated
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("ptrace")]
 PROGRAM = str(Path(__file__).with_name("silent_link.py"))
@@ -85,8 +86,7 @@ def test_the_table_holds_under_demi(ways):
 
 @pytest.mark.parametrize("ways", CUTS)
 def test_the_table_holds_on_the_real_kernel(ways):
-    if obstacle := find_obstacle():
-        pytest.skip(obstacle)
+    require("namespaces")
     during = sum(outcome.endswith("during") for outcome in TABLE.values())
     command = isolated([sys.executable, PROGRAM, "native", ways, str(during), str(len(TABLE))])
     done = subprocess.run(command, capture_output=True, text=True, timeout=300, check=True)

@@ -522,15 +522,18 @@ HAPPENS = {
 def test_every_kind_of_input_is_drawn_and_happens(name: str) -> None:
     topology, service = find_topology("line:3"), "10.0.0.99"
     assert set(HAPPENS) == set(known_inputs(topology, service))
-    drawn = profile(topology, {name: 2, "send": 1}, (30, 30), (0, 3), service)
+    drawn = profile(topology, {name: 2, "send": 1}, (8, 8), (0, 3), service)
     target = dataclasses.replace(
         toy_target(), invariants=lambda config: [], profile=lambda config: drawn
     )
     plan = FuzzPlan(drawn, "random", seed=1, steps=3000)
-    trace = record_run(Subject(target, {}), plan, 0)
-    happened = {entry.id.partition("(")[0] for entry in trace if entry.is_external}
-    wanted = {f"ext:{word}" for word in HAPPENS[name].split()}
-    assert wanted <= happened
+    missing = {f"ext:{word}" for word in HAPPENS[name].split()}
+    for number in range(10):
+        trace = record_run(Subject(target, {}), plan, number)
+        missing -= {entry.id.partition("(")[0] for entry in trace if entry.is_external}
+        if not missing:
+            break
+    assert not missing
 
 
 def test_one_event_touches_what_it_names() -> None:

@@ -7,10 +7,11 @@ import sys
 from pathlib import Path
 
 import pytest
+from marks import short_and_long
+from needs import require
 
 import demi
 from demi.core.exercise import ACTION, FAULT
-from demi.export.native.namespaces import find_obstacle
 from demi.fuzzer.clusters import episodes
 from demi.fuzzer.clusters.plain_scripts import (
     FullRestart,
@@ -94,16 +95,18 @@ def test_a_defect_is_found(defect):
 
 
 @pytest.mark.parametrize("defect", DEFECTS)
-def test_it_is_not_found_without_its_feature(defect):
+@pytest.mark.parametrize("runs", short_and_long(2, 4))
+def test_it_is_not_found_without_its_feature(runs, defect):
     servers, _, usual, _ = DEFECTS[defect]
     target = store(servers.replace("spare", "n2"), defect, **usual)
-    assert not demi.fuzz(target, seed=2, runs=4, minimize=False).violations
+    assert not demi.fuzz(target, seed=2, runs=runs, minimize=False).violations
 
 
 @pytest.mark.parametrize("defect", DEFECTS)
-def test_its_corrected_twin_passes(defect):
+@pytest.mark.parametrize("runs", short_and_long(3, 8))
+def test_its_corrected_twin_passes(runs, defect):
     servers, feature, usual, _ = DEFECTS[defect]
-    hunt = demi.fuzz(store(servers, **usual | feature), seed=1, runs=8, minimize=False)
+    hunt = demi.fuzz(store(servers, **usual | feature), seed=1, runs=runs, minimize=False)
     assert not [found.violation for found in hunt.violations]
     assert hunt.activity.inconclusive is None
     assert sorted(hunt.activity.count_effects(FAULT)) == (usual | feature)["faults"]
@@ -282,8 +285,7 @@ admit = { run = "gossip.py:admit", adds = "spare" }
 
 @pytest.fixture
 def run(tmp_path):
-    if obstacle := find_obstacle():
-        pytest.skip(obstacle)
+    require("namespaces")
     shutil.copy(Path(__file__).with_name("gossip.py"), tmp_path)
 
     def run(*words):
