@@ -43,10 +43,12 @@ def pack(folder):
 
 
 def is_same(real, simulated):
-    """A call with two paths or with `..` may fail for another reason, if it has several."""
-    if simulated.endswith(
-        "read: Is a directory"
-    ):  # ext4 differs from tmpfs once it has been listed.
+    """Return whether two results agree, apart from the errors that differ on purpose.
+
+    A call with two paths or with `..` may fail for another reason, if it has several. At the end of a
+    listing, ext4 gives a folder the largest offset, so that reading it overflows before it is refused.
+    """
+    if simulated.endswith("read: Is a directory"):
         real = real.replace("Invalid argument", "Is a directory")
     has_several = re.search(r"\] (link|rename): |\.\./", real)
     return real == simulated or bool(has_several and ": ok" not in real + simulated)
