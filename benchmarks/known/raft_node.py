@@ -15,3 +15,4 @@ RELEASE = Path(os.environ["PATH"].partition(os.pathsep)[0])
 if (LIBRARY := RELEASE / "src/github.com/hashicorp/raft").is_dir():
     build.DEBIAN_GOPATH = Path(f"{RELEASE}{os.pathsep}{build.DEBIAN_GOPATH}")
     build._LIBRARY = LIBRARY
+build.compile_node.cache_clear()  # Importing the target has compiled its own program.
