@@ -80,7 +80,8 @@ def rank_leads(trace: Trace, code: CodeFacts, tested: Collection[int]) -> list[L
         weight = phase * LATER_STEP ** earlier[entry.name.node, since]
         weight *= CONNECTING if is_plumbing(entry) else TESTED if position in tested else 1
         weight *= CRASHING if entry.fail else 1
-        earlier[entry.name.node, since] += not is_plumbing(entry)
+        if not is_plumbing(entry):
+            earlier[entry.name.node, since] += 1
         writes = (one for one in code.found[position] if one.kind == WRITES)
         writing = {line.function for one in writes for line in one.stack if line in code.unusual}
         weighted, is_restart = [], entry.name.kind == Kind.RESTART

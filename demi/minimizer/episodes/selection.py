@@ -153,7 +153,7 @@ class _Selector:
             return -2.0  # demi's own note says that a stall has caught a thread.
         is_symptom = self._effect_votes[fact.kind] < 0
         if at in self._deciding:
-            return share - 1 + is_symptom
+            return share if is_symptom else share - 1
         if at in self._effective and not is_plumbing(entry):
             if any(self._roots[at] == self._roots[other] for other in self._deciding):
                 return share - 0.5
