@@ -112,8 +112,18 @@ APPEND, READ = (
             ("available", "n1 does not serve read", "hang"),
             4,
         ),
+        (
+            ['n2 write("a", 700001) ok', 'n1 read("b") ok: null', 'n1 read("a") ok: null'],
+            ("nothing_lost", LOST, "never read/hang"),
+            3,
+        ),
+        (
+            ['n1 read("a") ok: null', 'n2 read("a") ok: 1', *['n1 read("a") ok: 2'] * 2],
+            ("nothing_lost", "the servers disagree on a, which", "servers disagree/hang"),
+            3,
+        ),
     ],
-    ids=["set", "queue", "transactions", "lock", "outage"],
+    ids=["set", "queue", "transactions", "lock", "outage", "keys", "disagreement"],
 )
 def test_the_first_wrong_result_of_each_workload(steps, violation, wrong):
     chart = chart_of(run(steps, *violation))
@@ -134,6 +144,14 @@ def test_two_servers_that_keep_accepting_writes_both_lead(between, leaders):
     assert (
         chart_of(run([*start, "n2 add(5) ok", between, "n1 add(7) ok"])).list_leaders(6) == leaders
     )
+
+
+def test_the_story_of_two_holders_has_both_grants():
+    trace = run([f"n{number} acquire() ok: true" for number in (1, 1, 2)], nodes=("n1", "n2"))
+    rows = ("holds", "n1 acquire()", "granted"), ("then", "n2 acquire()", "granted")
+    violation = replace(trace.violation, detail=replace(trace.violation.detail, rows=rows))
+    trace = replace(trace, footer=replace(trace.footer, violation=violation))
+    assert [event.step for event in tell_story(chart_of(trace))] == [2, 3]
 
 
 def test_a_leader_is_not_drawn_while_no_write_succeeds():

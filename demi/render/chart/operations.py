@@ -20,6 +20,7 @@ FAILOVER = "failover"
 MAX_VALUES_NAMED = 3
 _LINE = re.compile(r"(\S+?)(\+?) (\w+)\((.*?)\) (begins|ok|fails|unknown)(?:: (.*))?")
 _VALUE = re.compile(r"\b\d{6,18}\b")
+_DISPUTED_KEY = re.compile(r"the servers disagree on (\w+)")
 _RANGE = re.compile(r"(\d{1,18})(?:-(\d{1,18}))?")
 
 
@@ -38,6 +39,11 @@ class Operation(NamedTuple):
     @property
     def call(self) -> str:
         return f"{self.name}({self.arguments})".replace('"', "")
+
+    @property
+    def key(self) -> str:
+        """The key of a register's read or write."""
+        return self.arguments.partition(",")[0].strip('"')
 
 
 class WrongResult(NamedTuple):
@@ -69,11 +75,21 @@ def read_operations(trace: Trace) -> list[Operation]:
 
 
 def find_writes(violation: Violation, operations: Sequence[Operation]) -> list[Operation]:
-    """Return the operations that have written or removed the values which a violation names."""
+    """Return the operations that have written or removed the values or the key which a violation names."""
+    if key := _DISPUTED_KEY.match(violation.detail.text):
+        return [one for one in operations if one.name == "write" and one.key == key[1]]
     values = set(_VALUE.findall(violation.detail.text))
     if violation.invariant == CRASH or not values:
         return []
     return [one for one in operations if values.intersection(_VALUE.findall(one.arguments))]
+
+
+def find_holder(violation: Violation, operations: Sequence[Operation]) -> Operation | None:
+    """Return the grant of a lock that was still held when it was granted again."""
+    calls = [call for label, call, _ in violation.detail.rows if label == "holds"]
+    grants = (one for one in operations if (one.status, one.detail) == (OK, "true"))
+    earlier = [*grants][-2::-1] if calls else []
+    return next((one for one in earlier if f"{one.server} {one.call}" in calls), None)
 
 
 def find_wrong_result(
@@ -83,6 +99,8 @@ def find_wrong_result(
     own = [one for one in operations if one.server in violation.detail.nodes[:1]]
     if violation.invariant in (AVAILABLE, FAILOVER):
         return _find_outage(violation, own or operations, last_fault_step)
+    if key := _DISPUTED_KEY.match(violation.detail.text):
+        return _find_disagreement(violation, operations, key[1])
     if violation.detail.key.endswith(HANG):
         return _find_lasting_difference(violation, operations)
     ending = [one for one in operations if one.step == violation.step + 1]
@@ -117,10 +135,28 @@ def _find_outage(
     return WrongResult(failed[0], [f"fails{later}", *errors])
 
 
+def _find_disagreement(
+    violation: Violation, operations: Sequence[Operation], key: str
+) -> WrongResult | None:
+    """Return the read from which on a server returns another value for a key than some other server."""
+    reads = [one for one in operations if (one.name, one.key, one.status) == ("read", key, OK)]
+    own = [one for one in reads if one.server in violation.detail.nodes]
+    latest = {one.server: one for one in reads}.values()
+    other = next((one for one in latest if own and one.detail != own[-1].detail), None)
+    if other is None:
+        return None
+    first, *later = _final_series(own, lambda one: one.detail == own[-1].detail)
+    again = f" ({len(later) + 1} reads in a row)" if later else ""
+    difference = f"- {other.detail}  on {other.server}", f"+ {first.detail}  returned{again}"
+    return WrongResult(first, difference)
+
+
 def _ranges_read(operation: Operation, write: Operation, value: int) -> list[range] | None:
     """Return what a read has found where a value belongs, or None if it has not looked there."""
     text = operation.detail
     if operation.status != OK or operation.name not in ("read", "transact"):
+        return None
+    if write.name == "write" and operation.key != write.key:
         return None
     if operation.name == "transact":
         try:

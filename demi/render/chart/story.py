@@ -19,7 +19,7 @@ from demi.faults.plan_recorder import RARE_COUNT, classify_line
 from demi.render.cells import Row, clip, join_rows, safe, styled_row
 from demi.render.chart.faults import FaultPeriod, join_words
 from demi.render.chart.model import Chart
-from demi.render.chart.operations import OK, Operation, find_writes
+from demi.render.chart.operations import OK, Operation, find_holder, find_writes
 from demi.render.value_story import find_unsynced
 from demi.trace.sequence import sequence_of
 
@@ -57,6 +57,7 @@ def tell_story(chart: Chart) -> list[StoryEvent]:
     writes = [one for one in writes if not chart.wrong or one != chart.wrong.operation][
         -MAX_WRITES:
     ]
+    writes += filter(None, [find_holder(chart.trace.violation, chart.operations)])
     events = [
         *_tell_leaders(chart),
         *_tell_faults(chart),
@@ -140,7 +141,8 @@ def _tell_write(chart: Chart, write: Operation) -> StoryEvent:
     outcome = "is refused" if write.status == "fails" else "has an unknown outcome"
     text = f"{write.call} at {write.server} {outcome}"
     if write.status == OK:
-        text = f"{write.server} acknowledges {write.call}"
+        verb = "grants" if write.name == "acquire" else "acknowledges"
+        text = f"{write.server} {verb} {write.call}"
     if chart.wrong is not None and (read := chart.wrong.last_right) is not None:
         text += f"; {read.server} still reads it at {chart.times[read.step]:.1f} s"
     return StoryEvent(write.step, Rank.WRITE, text)
@@ -209,7 +211,8 @@ def _tell_failure(chart: Chart) -> StoryEvent:
             for node in violation.detail.nodes
         ]
         return StoryEvent(step, Rank.FAILURE, f"{join_words(names) or 'a program'} fails by itself")
-    return StoryEvent(step, Rank.FAILURE, f"{violation.invariant} is violated")
+    rows = ["  ".join(row) for row in violation.detail.rows[-ERROR_ROWS:]]
+    return StoryEvent(step, Rank.FAILURE, f"{violation.invariant} is violated", rows)
 
 
 def shorten_story(events: Sequence[StoryEvent], rows: int) -> tuple[list[StoryEvent], str]:
