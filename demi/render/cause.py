@@ -291,15 +291,16 @@ def _race_in_messages(trace: Trace, violation: Violation) -> Cause:
     """Return the racing statements among the messages between programs and their data stores."""
     first = max(0, len(trace) - STEPS_MAX)
     entries, chosen = trace.entries[first:], set(trace.chosen or ())
-    if not any(any(data_access(entry)) for entry in entries):
+    stores = {entry.name.node for entry in entries if any(data_access(entry))}
+    if not stores:
         return Cause(None, ())
     conversations = Conversations(entries)
     delayed = [step for step, entry in enumerate(entries, 1) if entry.id in chosen]
     steps = RaceFinder(entries, conversations).racing_steps(delayed)
     activities = [*dict.fromkeys(map(conversations.sender, steps))]
     senders = {conversations.sender(step): entries[step - 1].name.peer for step in steps}
-    # The clients of a workload conflict on purpose, and are not under test.
-    if {*senders.values()} == {WORKLOAD_CLIENT} and read_operations(trace):
+    # A workload's clients conflict on purpose, and a store only passes their commands on to replicas.
+    if {*senders.values()} <= {WORKLOAD_CLIENT, *stores} and read_operations(trace):
         return Cause(None, ())
     sites, statements = [], []
     for step in steps:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 
 from demi.core.error_lines import find_first_error
+from demi.core.events import BACKGROUND
 from demi.core.formatting import count, plural
 from demi.core.invariant import CRASH, HANG, Violation
 from demi.core.locations import is_of_transport_library
@@ -80,7 +81,8 @@ def describe_needs(trace: Trace, original: Trace | None = None, *, is_minimal: b
         if not faults:
             return "no fault"
         return f"not known until it is minimized; this run has {plural(len(faults), 'fault')}"
-    nouns = [*(fault.noun for fault in faults), *(f"{label} input" for label in inputs)]
+    nouns = [fault.noun for fault in faults]
+    nouns += ("background operation" if one == BACKGROUND else f"{one} input" for one in inputs)
     text = count_in_words(nouns) or "no fault"
     sequence = sequence_of(trace)
     if sequence is not None:
