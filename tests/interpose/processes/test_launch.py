@@ -36,3 +36,22 @@ def test_a_program_has_no_terminal_and_its_own_group_in_the_same_session():
     )
     assert own_terminal != "0" == terminal
     assert (group != own_group, session) == (True, own_session)
+
+
+WITH_MANY_DESCRIPTORS = """
+import os
+from demi.interpose.processes.programs.launch import PAGE_FD, Command, launch
+
+page = os.memfd_create("page")
+while (last := os.dup(page)) < PAGE_FD:
+    if last > PAGE_FD - 8:
+        pid, _ = launch(Command(("/bin/true",), "/", writable="/tmp"), lambda pid: pid, page)
+        print(*(os.readlink(f"/proc/{pid}/fd/{number}")[:5] for number in (0, 1, PAGE_FD)))
+os._exit(0)
+"""
+
+
+@pytest.mark.needs("ptrace")
+def test_a_program_starts_whichever_descriptors_are_free():
+    output = subprocess.check_output([sys.executable, "-u", "-c", WITH_MANY_DESCRIPTORS], text=True)
+    assert {*output.splitlines()} == {"pipe: /dev/ /memf"}

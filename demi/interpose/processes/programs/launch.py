@@ -294,7 +294,6 @@ def _startup_calls(command: Command, page: int, kept: _LaunchResources) -> list[
         *mounts,
         (NUMBERS["chdir"], put(os.fsencode(command.working_folder or folder))),
         *[(NUMBERS["close"], descriptor) for descriptor in _inheritable_descriptors()],
-        *([_inherit(page, PAGE_FD)] if page >= 0 else []),
         _inherit(kept.ends[0], 0),  # without a position, so that shells do not read ahead
         _inherit(kept.nothing, 1),
         _inherit(kept.nothing, 2),
@@ -319,6 +318,8 @@ def _startup_calls(command: Command, page: int, kept: _LaunchResources) -> list[
         *([(NUMBERS["personality"], ADDR_NO_RANDOMIZE)] if can_fix_addresses() else []),
         (NUMBERS["prctl"], PR_SET_NO_NEW_PRIVS, 1),
         *_restrict_files(command.writable, command.readable, kept),
+        # In a long search, one of the descriptors above may have this very number.
+        *([_inherit(page, PAGE_FD)] if page >= 0 else []),
         *(drop_privileges() if command.readable else []),
         (NUMBERS["ptrace"], PTRACE_TRACEME),
         (NUMBERS["kill"], ptrace.OWN, signal.SIGSTOP),
