@@ -67,6 +67,8 @@ def _describe_crash(trace: Trace, violation: Violation) -> str:
         return ""
     log = trace.entries[-1].log
     error = find_first_error(log) or next(filter(_FAILURE.search, log), "")
+    # A program with threads may end some steps after its error.
+    error = error or find_first_error(violation.detail.text.split(" / ")[1:])
     if not error and has_remark(log, OVER):  # A start that fails says why in its last line.
         error = violation.detail.text.rpartition(" / ")[2]
     nodes = ", ".join(violation.detail.nodes)

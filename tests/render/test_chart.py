@@ -180,6 +180,11 @@ def test_the_error_of_a_crash_is_not_cut_out():
     assert "Unrecoverable error" in screen(trace)
 
 
+def test_a_crash_is_stated_without_the_stack_that_an_earlier_step_has_printed():
+    trace = run(["n1> "], "crash", 'n1 raised: File "a.py" / OSError: in use', "exit 1@python3")
+    assert state_violation(trace, trace.violation) == "n1 ends with exit 1: OSError: in use"
+
+
 def test_a_crash_report_is_quoted_by_its_signal_and_not_by_its_statistics():
     trace = run(["n1> "], "crash", "see above", "SIGSEGV@server")
     log = "crashed by signal: 11", "unexpected_error_replies:0"
