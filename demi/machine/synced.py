@@ -498,7 +498,8 @@ class SyncedFiles:
                     continue
                 before = self._content.get(inode, _EMPTY)
                 self._sync(path, inode)
-                self._content[inode] = torn_content(before, self._content[inode], draw)
+                if inode in self._content:  # Otherwise it is a new folder.
+                    self._content[inode] = torn_content(before, self._content[inode], draw)
         losses = [*islice(self._find_losses(), LOSSES_MAX)]
         restored: dict[int, str] = {}
         for folder in self.folders:

@@ -172,7 +172,7 @@ def test_a_finding_repeats_on_the_real_kernel(store, defect, phase, effect, call
 
 @runs_servers
 def test_a_failure_of_the_first_start_is_possible_and_minimizes(store):
-    store.plant("first_start")
+    store.plant("first_start has_timer")
     store.select(FIRST_START, KILL, "identity")
     assert store.demi("explore target.py --max-time 0") == 0, store.text
     found = store.only("advisory")

@@ -29,6 +29,14 @@ def test_a_power_loss_names_what_it_has_taken(tmp_path):
     )
 
 
+def test_a_torn_write_may_keep_a_new_folder(tmp_path):
+    (folder := tmp_path / "node").mkdir()
+    synced = SyncedFiles(str(folder))
+    (folder / "new").mkdir()
+    synced.lose_power(lambda bound: bound - 1)
+    assert [path.name for path in folder.iterdir()] in ([], ["new"])
+
+
 class Model:
     """What is certain to survive, by identities that are never reused."""
 

@@ -249,7 +249,12 @@ class ProcessState(ConnectedWorld):
                 self.current.cancelled = [*self.current.cancelled, before]
         elif before is None:
             event = self._clocks[node] = self.timer(node, self._rung[node])
-            self.current.armed = sorted([*self.current.armed, event])
+            step = self.current
+            # A point in the first start stops a node and boots it in one step, so its timer stays.
+            if event in step.cancelled and self.kernel.hosts[node].point is not None:
+                step.cancelled = [other for other in step.cancelled if other != event]
+            else:
+                step.armed = sorted([*step.armed, event])
 
     def update_tcp_timers(self) -> None:
         """Arm or cancel the TCP timers of all nodes, after a link or a machine has gone or come back."""
