@@ -21,13 +21,14 @@ from typing import Any, NamedTuple, TypeVar
 
 from demi.core.branching import shared_start_of
 from demi.core.connection_effects import CONNECTION_FAULT
-from demi.core.errors import ContractError, DemiError, EngineGone, TargetError
-from demi.core.events import Event
+from demi.core.errors import ContractError, DemiError, EndlessStepError, EngineGone, TargetError
+from demi.core.events import Event, External
 from demi.core.exercise import END, WHOLE_CHECK, Exercise
 from demi.core.invariant import CRASH, Detail, Severity, Violation
 from demi.core.phase import current_phase, in_phase, set_phase
 from demi.core.target import EPISODES
 from demi.core.world import CALLS, Step, diagnostics_of
+from demi.faults.recognize import is_disturbance
 from demi.fuzzer.clusters.slow_recovery import follow_recovery
 from demi.fuzzer.coverage import Coverage
 from demi.fuzzer.diagnostics import ActivityWatch, coverage_of, in_sample
@@ -497,7 +498,8 @@ def _add_run_to_block(
         outcome = execute_recipe(subject, recipe, terrain, observer, follows=True)
     except (ContractError, TargetError) as error:
         # A target that cannot work at all shows that in its first run.
-        if isinstance(error, TargetError) and not (number and plan.strategy == EPISODES):
+        can_work = number or _is_stuck_after_fault(error, choices)
+        if isinstance(error, TargetError) and not (can_work and plan.strategy == EPISODES):
             raise
         error.__traceback__ = error.__context__ = error.__cause__ = None  # it holds a whole run
         if isinstance(error, TargetError):
@@ -531,6 +533,12 @@ def _add_run_to_block(
     block.tactics += [(number, name) for name in recipe.tactics]
     _add_end(subject, plan, block, number, outcome)
     return True
+
+
+def _is_stuck_after_fault(error: DemiError, choices: Choices | None) -> bool:
+    """Return whether a server has entered an endless step after a fault, and so had worked before."""
+    events = choices.taken if choices is not None and isinstance(error, EndlessStepError) else ()
+    return any(isinstance(event, External) and is_disturbance(event) for event in events)
 
 
 def _add_end(subject: Subject, plan: FuzzPlan, block: Block, number: int, outcome: Outcome) -> None:
