@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 
 from demi.core.error_lines import find_first_error
-from demi.core.events import BACKGROUND
+from demi.core.events import BACKGROUND, Kind
 from demi.core.formatting import count, plural
 from demi.core.invariant import CRASH, HANG, Violation
 from demi.core.locations import is_of_transport_library
@@ -88,7 +88,12 @@ def describe_needs(trace: Trace, original: Trace | None = None, *, is_minimal: b
     text = count_in_words(nouns) or "no fault"
     sequence = sequence_of(trace)
     if sequence is not None:
-        is_minimal = all(row.evidence != "untested" for row in sequence.rows)
+        untested = (
+            trace.entries[row.step - 1] for row in sequence.rows if row.evidence == "untested"
+        )
+        is_minimal = all(
+            entry.name.kind == Kind.START for entry in untested
+        )  # A start is no fault.
     if nouns and not is_minimal:
         text = f"at most {text}"
     if original is not None:
