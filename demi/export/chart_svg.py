@@ -26,6 +26,7 @@ _STYLE = """<style>
 .timechart .action rect, .timechart .ok text { fill: var(--input, #1a7f37); }
 .timechart rect + text, .timechart circle + text { fill: var(--paper, #fff); font-weight: 700; }
 .timechart circle { fill: var(--bad, #c4231a); }
+.timechart a { stroke: none; }
 .timechart a:hover, .timechart a:focus { opacity: 0.7; }
 </style>"""
 
