@@ -114,7 +114,7 @@ def has_earned_place(deciding: DecidingStep | None) -> bool:
     """
     if deciding is None or deciding.line is None or is_of_transport_library(deciding.line.file):
         return False
-    return deciding.basis in (*CODE_LEADS, "tested") or deciding.basis not in LEADS
+    return deciding.basis in CODE_LEADS or deciding.basis not in LEADS
 
 
 def describe_lead(chart: Chart, deciding: DecidingStep | None) -> str:

@@ -223,6 +223,7 @@ def test_a_rare_line_is_told_and_stays_text():
         ("unusual", "raft.py", True),
         ("unusual", "grpc/_server.py", False),
         ("answered", "raft.py", False),
+        ("tested", "raft.py", False),
     ],
 )
 def test_a_lead_must_earn_its_place(basis, file, is_shown):
