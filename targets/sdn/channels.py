@@ -17,9 +17,10 @@ from demi.targets.sdn.check.fates import islands
 from demi.targets.sdn.clock import CLOCK, RECONNECT, Clock
 from demi.targets.sdn.controllers.call_sites import Stack
 from demi.targets.sdn.controllers.interface import Between, Controller, Talks, Trouble
+from demi.targets.sdn.controllers.observed import Informed
 from demi.targets.sdn.controllers.wrapped import sender_of
 from demi.targets.sdn.flight import control_link
-from demi.targets.sdn.network.switch import AS_OPEN_VSWITCH
+from demi.targets.sdn.network.switch import AS_OPEN_VSWITCH, CHECKS_GROUPS
 from demi.targets.sdn.openflow import v1_0
 from demi.targets.sdn.openflow.wire import VERSION, Malformed, NotSimulated, Type, pack, split
 from demi.targets.sdn.reading import Reading
@@ -266,6 +267,11 @@ class Channels(Reading):
         """Choose the version of a connection from the controller's hello. Raises TargetError if it fails."""
         version, is_hello = message[0], message[1] == Type.HELLO
         if is_hello and version == v1_0.VERSION:
+            if self.model >= CHECKS_GROUPS and isinstance(self.controllers[node], Informed):
+                raise TargetError(
+                    f"{self.names[node]} speaks OpenFlow 1.0, but --replay-orders and --eventual need 1.3",
+                    remedy="remove that option, or let the controller offer 1.3",
+                )
             self.translators[node, switch] = v1_0.Translator(
                 self.wiring.table_size, self.model, self.has_buffers
             )

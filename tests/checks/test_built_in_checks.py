@@ -27,11 +27,13 @@ RING = "sdn --topology ring:3 --inputs ping:1 --count 3"
 RUNTIMES = {
     "os-ken": f"{RING} --app with_os_ken.py",
     "Ryu": f"{RING} --app with_ryu.py",
+    "Ryu under 1.3": f"{RING} --app with_ryu_1_3.py",
     "POX": f"{RING} --app {shlex.quote(str(POX_HOME / 'pox.py'))} --options with_pox",
     "stub of POX": f"{RING} --app checkout/pox.py --options with_pox",
     **{name: f"shops.py:{name}" for name in ("actors", "services", "threads", "processes")},
 }
 CONTROLLERS = "os-ken", "Ryu", "POX", "stub of POX"
+UNDER_1_3 = "os-ken", "Ryu under 1.3"
 SERVERS = "services", "threads", "processes"
 
 
@@ -71,8 +73,8 @@ PAIRS = [
     Pair("ControllerMap", CONTROLLERS, "tree, forgets a link", "tree", "--maps 1 --settle 3"),
     Pair("Correspondence", CONTROLLERS, "tree, miscounts", "tree", "--believes"),
     Pair("MemoryGrowth", CONTROLLERS, "tree, hub, leaks", "tree, hub", "--memory 300"),
-    Pair("OrderDependent", CONTROLLERS, "tree, prefers the first", "tree", "--replay-orders 3"),
-    Pair("Churn", CONTROLLERS, "tree, wavers", "tree", "--eventual 5 --count 1"),
+    Pair("OrderDependent", UNDER_1_3, "tree, prefers the first", "tree", "--replay-orders 3"),
+    Pair("Churn", UNDER_1_3, "tree, wavers", "tree", "--eventual 5 --count 1"),
 ]
 WORKLOADS = "authoring/workloads/test_workloads.py"
 STORE = (
@@ -140,6 +142,10 @@ def run_fuzz(folders, runtime, program, options):
     folder = folders.mktemp("check") / "project"
     shutil.copytree(Path(__file__).with_name("programs"), folder)
     write_checkout(folder)
+    as_ryu = (
+        (folder / "with_os_ken.py").read_text().replace("os_ken", "ryu").replace("OSKen", "Ryu")
+    )
+    (folder / "with_ryu_1_3.py").write_text(as_ryu)
     (folder / "chosen.py").write_text(f"NAME = {program!r}\n")
     line = f"--json fuzz {RUNTIMES[runtime]} {options} --seed 1 -j 1 --no-minimize"
     environment = {name: text for name, text in os.environ.items() if not name.startswith("DEMI_")}
@@ -165,6 +171,15 @@ def test_it_fires_and_its_twin_passes(pair, runtime, fuzz):
     assert wrong.returncode == 1
     correct = fuzz(runtime, pair.correct, f"{pair.options} -n 2")
     assert correct.returncode == 0, correct.stdout + correct.stderr
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("option", ["--replay-orders 3", "--eventual 5"])
+@pytest.mark.parametrize("runtime", ["Ryu", "stub of POX"])
+def test_a_check_that_cannot_read_openflow_1_0_is_refused(runtime, option, fuzz):
+    pytest.importorskip("os_ken")
+    done = fuzz(runtime, "tree", f"{option} -n 1")
+    assert done.returncode == 2 and "speaks OpenFlow 1.0" in done.stdout, done.stdout
 
 
 def test_no_built_in_invariant_lacks_a_row():
