@@ -132,10 +132,10 @@ def test_options_win_over_the_test_and_the_profile_over_the_file(project: Projec
 @pytest.mark.slow
 def test_a_seed_that_failed_anywhere_is_tried_first(project: Project) -> None:
     project.write("test_hunt.py", HUNT.replace("runs=50", "runs=1"))
-    run_demi(["fuzz", "lock.py", "--seed", "2", "-n", "1"], project.folder, ENVIRONMENT)
+    first = run_demi(["fuzz", "lock.py", "--seed", "2", "-n", "1"], project.folder, ENVIRONMENT)
     code, said = project.pytest()
     assert code == 1
-    assert "(seed 2, step " in said
+    assert re.search(r"\(seed 2, step \d+ of \d+", first.stdout)[0] in said
     assert "\nknown     finding 1, seen 2 times\n" in said
     assert project.pytest("--demi-seed", "0")[0] == 0, "a given seed means its runs and no others"
 

@@ -186,6 +186,8 @@ def test_each_worked_case_has_its_trace() -> None:
 @pytest.mark.parametrize("hash_seed", [3, pytest.param(0, marks=pytest.mark.soak)])
 def test_networks_replay_under_other_hash_seeds(hash_seed: int) -> None:
     recorded_on_this_os_ken("R1")
-    recorded = (load(TRACES / "sdn" / f"{bug}.min.jsonl").violation for bug in SDN_TRACES)
-    expected = [f"{bug} {one.fingerprint}" for bug, one in zip(SDN_TRACES, recorded, strict=True)]
-    assert networks_replayed_under(hash_seed, SDN_TRACES).splitlines() == expected
+    # The child fails at a divergence from the recording, which was made under yet another hash seed.
+    replayed = networks_replayed_under(hash_seed, SDN_TRACES).splitlines()
+    for line, bug in zip(replayed, SDN_TRACES, strict=True):
+        recorded = load(TRACES / "sdn" / f"{bug}.min.jsonl").violation
+        assert line.startswith(f"{bug} {recorded.fingerprint}")

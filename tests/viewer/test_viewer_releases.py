@@ -11,6 +11,7 @@ from demi.cli.commands.view import ViewRequest
 from demi.export.registry import FORMATS
 from demi.export.steps import Source
 from demi.render.explanation import UNKNOWN_CAUSE, Explanation
+from demi.render.headline import describe_needs, has_earned_place
 from demi.render.threads import thread_trace
 from demi.trace.codec import load
 
@@ -33,16 +34,22 @@ def test_it_opens_on_its_cause_or_says_that_it_knows_none(
     explanation = Explanation(thread_trace(trace) or trace)
     deciding = explanation.deciding
     cause = f"{deciding.when}: " if deciding else UNKNOWN_CAUSE
-    if explanation.chart:  # A cluster opens on its chart, with the faults that it needs.
-        deciding, cause = None, "needs"
+    opening = deciding.step if deciding else 0
+    if (
+        explanation.chart
+    ):  # A cluster shows the faults that it needs, and opens only on a strong lead.
+        cause = " ".join(describe_needs(trace).split()[:3])
+        opening = (
+            opening if opening and has_earned_place(deciding) else explanation.chart.failing_step
+        )
     expected = [trace.violation.severity.label, cause] if trace.violation else []
 
     async def play(session: Session) -> None:
         text = session.text()
         assert text.isascii()
         assert [part for part in (*expected, " steps ", " q quit ") if part not in text] == []
-        if deciding and deciding.step:
-            assert session.model.step == deciding.step
+        if opening:
+            assert session.model.step == opening
 
     drive(path, play, wish=ViewRequest(plain=True))
     exports = {name: form.write(Source(trace)) for name, form in FORMATS.items()}

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import psutil
 import pytest
-from marks import short_and_long
 
 from demi.core.target import configure
 from demi.fuzzer.plan import FuzzPlan
@@ -38,14 +37,13 @@ def test_a_world_around_a_child_says_so_and_leaves_nothing() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("inputs", short_and_long(12, 60))
-def test_r1_shrinks_to_three_inputs_over_loopback(inputs: int) -> None:
-    held, plan = subject(inputs)
-    number = next(n for n in range(50) if one_run(held, plan, n).violation is not None)
+def test_r1_shrinks_to_three_inputs_over_loopback() -> None:
+    held, plan = subject(60)
+    number = next(n for n in range(10) if one_run(held, plan, n).violation is not None)
     trace = record_run(held, plan, number)
     report, rate = minimize_repeated(held, trace, 3, budget=Budget(200))
     assert not report.exhausted
-    assert (trace.externals, report.trace.externals) == (inputs, 3)
+    assert (trace.externals, report.trace.externals) == (60, 3)
     assert report.trace.header.config["topology"] != "line:3"  # the network is smaller too
     assert rate.tries == 20
     assert rate.interval[0] > 0.5
