@@ -1,6 +1,6 @@
 """The built-in `hashicorp_raft`, compiled from the `node.go` beside this file so that it can be edited.
 
-If the first folder of the PATH is a GOPATH with the library, that release takes the place of Debian's.
+If the first folder of the PATH is a GOPATH with `raft` and `raft-boltdb`, those take the place of Debian's.
 """
 
 import os
