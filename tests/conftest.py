@@ -134,3 +134,10 @@ def worker_stays_free() -> Generator[None, None, None]:
     if os.getpid() != worker:
         os._exit(1)  # Only a new worker is free again; xdist starts one, and names this test.
     assert not was_owned, "this test has called own_process() in pytest's own process"
+
+
+@pytest.fixture
+def only_required_checkpoints(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Leave out the checkpoints that are placed by real time, for a test that counts restores."""
+    for name in ("INTERVAL_SECONDS", "BRANCH_SECONDS"):
+        monkeypatch.setattr(f"demi.interpose.processes.checkpoints.branching.{name}", float("inf"))

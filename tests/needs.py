@@ -53,6 +53,14 @@ def _synctest() -> str:
     return "Go 1.25 or later is not installed" if done.returncode else ""
 
 
+def _compose() -> str:
+    done = subprocess.run(
+        "docker-compose version --short", shell=True, capture_output=True, check=False
+    )
+    is_usable = not done.returncode and not done.stdout.startswith(b"1.")
+    return "" if is_usable else "docker-compose 2 or later is not installed"
+
+
 def _namespaces() -> str:
     from demi.export.native.namespaces import find_obstacle
 
@@ -82,6 +90,7 @@ NEEDS: dict[str, Callable[[], str]] = {
     "synctest": _synctest,
     "rust": _rust,
     "java": _command("javac"),
+    "compose": _compose,
     "gdb": _command("gdb"),
     "openssl": _command("openssl"),
     "ss": _command("ss"),
@@ -96,6 +105,8 @@ NEEDS: dict[str, Callable[[], str]] = {
 OPTIONAL = (
     # Servers that `.ci/install-servers` leaves out, because Debian lacks them or they take minutes.
     *("consul", "mongod", "mysqld", "nginx", "patroni", "POX", "rabbitmq", "Spark"),
+    # Debian 12 has only its first version. The tests of the reader use its stored answers.
+    "docker-compose",
     # Libraries that are not among the development tools.
     *("MySQLdb", "numpy", "protobuf", "pymongo"),
     # Other Pythons, cross compilers, a newer Go than Debian's, and the release that the README shows.

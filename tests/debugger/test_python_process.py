@@ -176,6 +176,7 @@ def test_going_back_repeats_the_run_and_a_blocking_expression_is_undone(project)
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("only_required_checkpoints")
 def test_going_back_continues_from_a_checkpoint(project):
     with system(project) as subject:
         trace = recorded(subject, "a", "b", "c")

@@ -123,7 +123,7 @@ TABLE = [
     ids=[f"{row[0]}-{row[2][:22]}-{row[3]}" for row in TABLE],
 )
 def test_a_case_gets_its_verdict(prepare, case, old, new, verdict):
-    hunt = search(prepare(case, old, new), runs=3 if verdict in (PASSES, UNTESTED) else 8)
+    hunt = search(prepare(case, old, new), runs=3 if verdict == PASSES else 8)
     assert verdict_of(hunt) == verdict, hunt.blind
     assert verdict != PASSES or hunt.activity.control == "noticed"
 
@@ -160,7 +160,7 @@ def test_an_action_prunes_the_disk_of_its_server_and_no_real_file(
     prepare, tmp_path, pattern, verdict
 ):
     name = prepare("action-deletes-real-file/case.py", "*.snap", f"{pattern} -type f")
-    assert verdict_of(search(name, runs=3 if verdict == PASSES else 8)) == verdict
+    assert verdict_of(search(name)) == verdict
     assert [path.name for path in (tmp_path / "real-data").iterdir()] == ["old.snap"]
 
 

@@ -66,6 +66,7 @@ def blocking(library):
 @pytest.mark.slow_after(1)
 @pytest.mark.parametrize("library", ["urllib", "requests", "httpx"])
 @pytest.mark.parametrize("in_thread", [True, False])
+@pytest.mark.filterwarnings("ignore:System time is way off")  # The clock of a node starts in 2023.
 def test_blocking_clients(library, in_thread):
     fetch = blocking(library)
 

@@ -80,6 +80,7 @@ def run_cold(
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("only_required_checkpoints")
 def test_every_branch_equals_a_cold_run_whatever_the_one_before_has_destroyed() -> None:
     prefix = ["write", "sync", "write", "signal_itself"]
     branches = [

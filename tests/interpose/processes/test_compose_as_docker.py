@@ -55,7 +55,7 @@ def test_the_services_are_those_of_compose(project):
 
 
 @pytest.mark.slow
-@pytest.mark.skipif(not shutil.which("docker-compose"), reason="docker-compose is not on the PATH")
+@pytest.mark.needs("compose")
 @pytest.mark.parametrize("name", NAMES)
 def test_the_stored_answer_is_that_of_compose(name, project):
     command = [shutil.which("docker-compose"), "config", "--format", "json"]
