@@ -109,7 +109,7 @@ COLUMNS = {
             "        try:\n",
             "        time.sleep(0.3)\n        print(len(batch), flush=True)\n        try:\n",
         ),
-        line="socket.create_connection",
+        line="is_confirmed = False",
         needs=("ptrace",),
     ),
     "test-python": Column(
