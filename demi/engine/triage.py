@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from itertools import count, islice
@@ -23,6 +23,7 @@ from demi.engine.hunt_store import HuntStore
 from demi.engine.prepare import PreparedHunt
 
 if TYPE_CHECKING:
+    from demi.fuzzer.clusters.trials import Variation
     from demi.fuzzer.results import FoundRun
     from demi.scheduler.execute import Subject
     from demi.store.findings import Finding
@@ -121,10 +122,9 @@ def separate_from_known(
     """Return a run that fails like `trace` without the lines of any known finding, if one is found in time.
 
     That is `trace` itself if it lacks them. If it has new lines as well, it may fail through two bugs, and
-    minimizing would keep the one that needs fewer faults. So its faults are repeated with other delays.
+    minimizing would keep the one that needs fewer faults. So it is repeated with other faults and delays.
     """
-    from demi.fuzzer.clusters.trials import Variation, read_failing_run, record_trial, run_trial
-    from demi.scheduler.plans.variations import TIMED_INTERVAL
+    from demi.fuzzer.clusters.trials import record_trial, run_trial
     from demi.scheduler.run_code import watch_trace
 
     def is_separate(run: RunCode) -> bool:
@@ -136,13 +136,9 @@ def separate_from_known(
         return None
     assert trace.violation is not None
     end, wanted = time.monotonic() + seconds, trace.violation
-    source = read_failing_run(subject, trace, subject.config)
-    # Only these ignore the triggers, which would hit the moment of the known bug again.
-    for number in islice(count(TIMED_INTERVAL, TIMED_INTERVAL), SEPARATING_VARIATIONS):
+    for variation in _list_variations(subject, trace):
         if time.monotonic() > end:
             break
-        # The store knows the run by its seed, so the variation keeps that.
-        variation = Variation(replace(source, seed=source.seed - number), number)
         seen = run_trial(subject, variation, follows=False).violation
         if not seen or (seen.fingerprint, seen.severity) != (wanted.fingerprint, wanted.severity):
             continue
@@ -152,3 +148,18 @@ def separate_from_known(
             if own and lines.covers(own) and is_separate(own) and has_new_lines(own, known):
                 return varied
     return None
+
+
+def _list_variations(subject: Subject, trace: Trace) -> Iterator[Variation]:
+    from demi.fuzzer.clusters.trials import Variation, read_failing_run
+    from demi.scheduler.plans.variations import TIMED_INTERVAL, with_other_faults
+    from demi.scheduler.strategies.long_faults import find_long_faults
+
+    source = read_failing_run(subject, trace, subject.config)
+    declared = find_long_faults(subject.target.profile(subject.config).choices, subject.world.names)
+    for _, plan in with_other_faults(source.plan, declared):
+        yield Variation(replace(source, plan=plan), 0)
+    # Only these ignore the triggers, which would hit the moment of the known bug again.
+    for number in islice(count(TIMED_INTERVAL, TIMED_INTERVAL), SEPARATING_VARIATIONS):
+        # The store knows the run by its seed, so the variation keeps that.
+        yield Variation(replace(source, seed=source.seed - number), number)
