@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import psutil
 import pytest
+from marks import short_and_long
 
 from demi.core.target import configure
 from demi.fuzzer.plan import FuzzPlan
@@ -18,7 +19,8 @@ pytest.importorskip("os_ken", reason="os-ken is an extra")
 
 
 def subject(count: int) -> tuple[Subject, FuzzPlan]:
-    config = configure(TARGET, "R1", {"controller": "black-box", "count": str(count)})
+    settings = {"controller": "black-box", "count": count, "after": count, "topology": "line:4"}
+    config = configure(TARGET, "R1", settings)
     held = Subject(TARGET, config)
     return held, FuzzPlan(TARGET.profile(config), "random", seed=1, steps=6000, wanted="BlackHole")
 
@@ -37,14 +39,16 @@ def test_a_world_around_a_child_says_so_and_leaves_nothing() -> None:
 
 
 @pytest.mark.slow
-def test_r1_shrinks_to_three_inputs_over_loopback() -> None:
-    held, plan = subject(60)
-    number = next(n for n in range(10) if one_run(held, plan, n).violation is not None)
+@pytest.mark.parametrize("inputs", short_and_long(20, 60))
+def test_r1_shrinks_to_three_inputs_over_loopback(inputs: int) -> None:
+    held, plan = subject(inputs)
+    number = next(n for n in range(50) if one_run(held, plan, n).violation is not None)
     trace = record_run(held, plan, number)
     report, rate = minimize_repeated(held, trace, 3, budget=Budget(200))
     assert not report.exhausted
-    assert (trace.externals, report.trace.externals) == (60, 3)
-    assert report.trace.header.config["topology"] != "line:3"  # the network is smaller too
+    assert (trace.externals, report.trace.externals) == (inputs, 3)
+    # Two packets and a migration concern at most three of the four hosts.
+    assert report.trace.header.config["topology"] != "line:4"
     assert rate.tries == 20
     assert rate.interval[0] > 0.5
     held.world.close()
