@@ -64,6 +64,8 @@ class Setting:
 
     cluster: Cluster
     steps: int
+    least_fault_seconds: float = 0.0
+    """A shorter fault may pass only because a late failover has had no time to show."""
 
 
 def injections_of(chosen: Iterable[Chosen]) -> list[Injection]:
@@ -205,7 +207,7 @@ class CandidateRun(Lenient):
         executor = self._executor
         if executor.awaits_repair():
             # The best run may have failed before its last repair, and must be able to do so again.
-            yield Proceed(max(seconds, 2 * WATCH_SECONDS))
+            yield Proceed(max(seconds, 2 * WATCH_SECONDS, self._setting.least_fault_seconds))
             for fault in self.session.log.entry.faults:
                 kind = kind_in_force(fault).family
                 if kind.repair is not None and not kind.stops_node:

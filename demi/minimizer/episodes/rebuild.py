@@ -76,8 +76,13 @@ EXTRA_STEPS = 3000
 
 def setting_of(problem: Problem) -> Setting:
     """Return what the scripts of a minimization have in common."""
-    cluster = describe_cluster(profile_of(problem), problem.subject.world.names)
-    return Setting(cluster, 2 * len(problem.first.plan) + EXTRA_STEPS)
+    profile = profile_of(problem)
+    cluster, clients = (
+        describe_cluster(profile, problem.subject.world.names),
+        profile.steady_clients,
+    )
+    least_seconds = clients.least_fault_seconds if clients else 0.0
+    return Setting(cluster, 2 * len(problem.first.plan) + EXTRA_STEPS, least_seconds)
 
 
 def profile_of(problem: Problem) -> Profile:
@@ -627,4 +632,4 @@ class _Rebuilder:
         yield from self._ask(scripts, is_replaced=True)
 
     def _draw_seconds(self) -> float:
-        return self._random.uniform(*LONG_SECONDS)
+        return max(self._random.uniform(*LONG_SECONDS), self._setting.least_fault_seconds)
