@@ -79,7 +79,7 @@ def test_what_never_comes_back_is_a_violation_with_its_place(
 ) -> None:
     code, said = hunt(demi, body, "step_seconds=0.1" if name == "Blocks" else "")
     assert code == 1
-    assert f"id        crash/{name}@does" in said
+    assert f"id crash/{name}@does" in said
     assert PLACE in said
     assert remedy in said
     assert demi.traces()

@@ -57,7 +57,7 @@ def test_a_slow_recovery_passes_if_no_limit_is_stated():
 
 
 def test_a_value_that_was_read_and_is_on_no_server_is_not_waited_for(monkeypatch):
-    monkeypatch.delattr(slow_recovery, "_UntilRecovered")
+    monkeypatch.delattr(slow_recovery, "execute")  # Following the recovery would need it.
     hunt = demi.fuzz(f"{TARGETS}:never_syncs_or_recovers", seed=4, runs=1, minimize=False)
     (found,) = hunt.violations
     assert found.violation.fingerprint == "nothing_lost/read, then lost/hang"

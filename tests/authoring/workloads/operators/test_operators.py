@@ -89,7 +89,7 @@ def faults_of(trace):
 def test_a_defect_is_found(defect):
     servers, feature, usual, fingerprint = DEFECTS[defect]
     target = store(servers, defect, **usual | feature)
-    (found,) = demi.fuzz(target, seed=1, runs=24, minimize=False).violations
+    (found,) = demi.fuzz(target, seed=1, runs=100, minimize=False).violations
     assert found.violation.fingerprint.startswith(fingerprint)
     assert found.violation.severity is demi.Severity.FAILURE
 
@@ -123,7 +123,7 @@ def test_its_corrected_twin_passes(runs, defect):
 )
 def test_a_finding_is_minimized_to_what_it_needs(defect, needed):
     servers, feature, usual, _ = DEFECTS[defect]
-    (found,) = demi.fuzz(store(servers, defect, **usual | feature), seed=1, runs=24).violations
+    (found,) = demi.fuzz(store(servers, defect, **usual | feature), seed=1, runs=100).violations
     assert faults_of(found.best.trace) == needed
     assert demi.replay(found.best).divergence == ""
 
