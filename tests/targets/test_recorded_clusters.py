@@ -33,7 +33,7 @@ def require_release(command, release):
 
 
 def check_replay(name, invariant):
-    # The messages of PostgreSQL's replication carry the identifier that initdb chose on the recording machine.
+    # The messages of replication carry the identifier that initdb chose on the recording machine.
     is_lenient = name == "postgres_failover"
     path = Path(__file__).with_name("recorded") / f"{name}.jsonl.gz"
     replayed = demi.replay(path, lenient=is_lenient)
