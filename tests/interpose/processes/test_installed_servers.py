@@ -113,9 +113,7 @@ SERVERS = {
     "MariaDB": Installed(
         f"""sh -c 'exec "$0" "$@" --datadir="$PWD/data"' mariadbd --no-defaults {SMALL} --user={getuser()}
         --socket=db.sock --skip-grant-tables --bind-address=0.0.0.0""",
-        # The server polls the clock to calibrate its timers, so its start takes several steps.
-        """sh -c 'sleep 10; exec mariadb --no-defaults --skip-ssl -N -u root -h "$0" -e "$1"' {n1}
-        'select 6 * 7, uuid(), now()'""",
+        "mariadb --no-defaults --skip-ssl -N -h {n1} -u root -e 'select 6 * 7, uuid(), now()'",
         r"^42\t[0-9a-f-]{36}\t2023-11-14 22:13:",
         prepare=database,
     ),
@@ -176,7 +174,7 @@ def test_an_installed_server_answers_and_repeats(name: str, place: Path) -> None
             world.take(world.offer([demi.input("c1", "ask")])[0])
             while not (ended := [e for e in world.outputs[1].journal.events if e.type != "invoke"]):
                 log.append(world.take(world.enabled()[0]).log)
-            assert re.search(one.answer, str(ended[0].value)), (ended, log[-3:])
+            assert re.search(one.answer, str(ended[0].value)), ended
             runs.append((log, world.digest()))
     finally:
         world.close()

@@ -6,6 +6,7 @@ one by `clock.S`, and a thread that makes several of those in a row is polling.
 
 from __future__ import annotations
 
+from demi.interpose.network.nodes import NodeSocket
 from demi.interpose.processes.kernel.node import ProcessNode
 from demi.interpose.processes.kernel.process import Thread
 from demi.interpose.processes.tracer.shared_page import CLOCK_PERIOD_NS
@@ -13,6 +14,9 @@ from demi.interpose.processes.tracer.shared_page import CLOCK_PERIOD_NS
 _READS_PER_NS, _MAX_READ_NS = 400, 3000
 """A read costs one more nanosecond for so many earlier ones, up to a limit. The thread may also be working,
 so these guesses let its first million reads take little more than a second."""
+START_READS = 50_000_000
+"""A program may calibrate its timers with so many reads, and still starts in one step. MariaDB needs 40
+million, which are four virtual seconds."""
 
 
 def sleeps_before_read(node: ProcessNode, thread: Thread) -> bool:
@@ -27,7 +31,9 @@ def sleeps_before_read(node: ProcessNode, thread: Thread) -> bool:
         if period == thread.next_clock_period:
             reads = CLOCK_PERIOD_NS // cost
             thread.clock_reads += reads
-            node.sleep(thread, now + reads * min(thread.clock_reads // _READS_PER_NS, _MAX_READ_NS))
+            if thread.clock_reads > START_READS or not _is_starting(thread):
+                read_ns = min(thread.clock_reads // _READS_PER_NS, _MAX_READ_NS)
+                node.sleep(thread, now + reads * read_ns)
         else:
             thread.clock_reads = 0
     thread.next_clock_period = period + 1
@@ -35,3 +41,10 @@ def sleeps_before_read(node: ProcessNode, thread: Thread) -> bool:
         return False
     thread.name = "clock"
     return True
+
+
+def _is_starting(thread: Thread) -> bool:
+    """Return whether a thread's process has neither another thread nor a socket yet."""
+    process = thread.process
+    has_socket = any(isinstance(opened.pollable, NodeSocket) for opened in process.files.values())
+    return len(process.threads) == 1 and not has_socket
