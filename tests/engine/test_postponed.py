@@ -66,10 +66,10 @@ def test_it_fails_the_search_if_its_minimized_run_needs_no_assumption(fuzz):
 def test_it_is_stored_if_a_later_run_ends_the_search_with_an_error(fuzz, monkeypatch):
     make_runs = search._make_runs
 
-    def fail_on_resuming(job, memory, before, collector):
+    def fail_on_resuming(job, memory, before, *others):
         if before is not None:
             raise TargetError("the program is gone")
-        return make_runs(job, memory, before, collector)
+        return make_runs(job, memory, before, *others)
 
     monkeypatch.setattr(search, "_make_runs", fail_on_resuming)
     done = fuzz("True", 5)

@@ -90,7 +90,9 @@ def test_a_loss_is_reduced_to_one_restart_and_its_story_is_shown():
     (found,) = fuzz("as_set", "forgets", runs=30, minimize=True).violations
     trace = found.best.trace
     faults = [e.id[:-2] for e in trace if e.is_external and e.name.label != REST]
-    assert faults == ["ext:fault.terminate(n1)", "ext:restart(n1)"] and trace.externals == 2
+    stop, restart = faults  # The store forgets however it is stopped.
+    assert stop in ("ext:fault.terminate(n1)", "ext:crash(n1)")
+    assert restart == "ext:restart(n1)" and trace.externals == 2
     assert found.best.violation.fingerprint == found.run.violation.fingerprint
     value = found.best.violation.detail.text.split()[0]
     shown = [line for lines in outline(trace).notes.values() for line in lines]
