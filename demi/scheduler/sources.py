@@ -114,10 +114,13 @@ def _program_versions(world: World) -> dict[str, str]:
     if world.capabilities.how != "processes":
         return {}
     from demi.interpose.processes.programs.program import search_path  # needs Linux
+    from demi.interpose.processes.world import processes
 
+    if (programs := processes(world)) is None:
+        return {}
     files: dict[str, Path] = {}
-    beside = Path(getattr(world, "beside", None) or os.curdir)
-    for server in getattr(world, "servers", {}).values():
+    beside = programs.beside
+    for server in programs.servers.values():
         words = [] if server.image else server.words  # The header has the digest of an image.
         # The version of Python is recorded anyway, and a replay does not depend on its build.
         for word in (word for word in words[:1] if not Path(word).name.startswith("python")):
