@@ -96,10 +96,11 @@ def test_a_loss_is_reduced_to_one_restart_and_its_story_is_shown():
     assert found.best.violation.fingerprint == found.run.violation.fingerprint
     value = found.best.violation.detail.text.split()[0]
     shown = [line for lines in outline(trace).notes.values() for line in lines]
-    assert any(line.endswith(f"add({value}) ok") for line in shown)
+    assert any(f"acknowledges add({value})" in line for line in shown)
     assert len(outline(trace).steps) <= 25 and shown[0].startswith(("!", "="))
     told = [site.what.partition(": ")[2] for site in find_cause(trace).sites]
-    assert any(line.startswith("n1 gets SIGTERM, and restarts in step") for line in told)
+    ending = "crashes" if stop == "ext:crash(n1)" else "gets SIGTERM"
+    assert any(line.startswith(f"n1 {ending}, and restarts in step") for line in told)
     assert any(line.endswith(f"add({value}) ok") for line in told)
     files = {Path(site.frames[0].file).name for site in find_cause(trace).sites if site.frames}
     assert files == {"store.py"}
