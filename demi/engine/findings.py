@@ -141,7 +141,7 @@ def process_violation(
     is_minimal = is_final and _has_minimal_faults(finding)
     code = None
     if is_minimal and trace.header.strategy == EPISODES and not in_memory:
-        finding, code = _compare_lines(prepared.subject, finding)
+        finding, code = _compare_lines(prepared.subject, store, finding)
     if may_be_known and not is_minimal and finding.violation.severity.fails():
         return replace(finding, match=store.leave_provisional(seed), is_unsorted=True)
     match = store.record(finding.trace, seed if retry else None, is_final, code)
@@ -203,20 +203,24 @@ def _has_minimal_faults(finding: MinimizedViolation) -> bool:
 
 
 def _compare_lines(
-    subject: Subject, finding: MinimizedViolation
+    subject: Subject, store: HuntStore, finding: MinimizedViolation
 ) -> tuple[MinimizedViolation, FindingCode | None]:
     """Note whether minimizing may have changed the cause, and return the lines of both runs."""
+    from demi.engine.brief_faults import compare_brief_runs
+
     try:
         with with_config(subject, finding.original.header.config) as own:
             minimized = watch_trace(own, finding.trace)
             original = minimized and watch_trace(own, finding.original)
+        if minimized is None or original is None:
+            return finding, None
+        code = FindingCode((minimized,), original.reaction)
+        if not original.covers(minimized):  # Then its lines say nothing about this bug.
+            finding, code = replace(finding, may_be_another_bug=True), FindingCode((minimized,))
+        known = store.list_findings(finding.violation)
+        return finding, compare_brief_runs(subject, finding.trace, code, known)
     except KeyboardInterrupt:
         return replace(finding, interrupted=True), None
-    if minimized is None or original is None:
-        return finding, None
-    if not original.covers(minimized):  # Then its lines say nothing about this bug.
-        return replace(finding, may_be_another_bug=True), FindingCode((minimized,))
-    return finding, FindingCode((minimized,), original.reaction)
 
 
 def _as_recorded(finding: MinimizedViolation, match: FindingMatch) -> MinimizedViolation:

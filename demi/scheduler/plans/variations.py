@@ -98,6 +98,19 @@ def _choose_stretch(plan: FaultPlan, number: int) -> dict[str, float]:
     return {repair: STRETCH_SECONDS[(turn - 1) % len(STRETCH_SECONDS)]}
 
 
+def with_brief_faults(plan: FaultPlan) -> FaultPlan:
+    """Return the plan in which each repair follows the injection before it at once."""
+    episodes = []
+    for episode in plan.episodes:
+        injections = [episode.injections[0]]
+        for injection in episode.injections[1:]:
+            seconds, events = injections[-1].moment
+            at_once = replace(injection, moment=After(seconds, events + 1), trigger=None)
+            injections.append(at_once if is_repair(injection.external) else injection)
+        episodes.append(replace(episode, injections=tuple(injections)))
+    return replace(plan, episodes=tuple(episodes))
+
+
 def with_other_faults(
     plan: FaultPlan, declared: Mapping[str, Sequence[LongFault]]
 ) -> Iterator[tuple[str, FaultPlan]]:
