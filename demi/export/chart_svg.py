@@ -23,7 +23,7 @@ _STYLE = """<style>
 .timechart .leads rect { fill: var(--deliver, #0b5cad); }
 .timechart .paused rect { fill: var(--timer, #8a5a00); }
 .timechart .down rect { fill: var(--soft, #59636e); }
-.timechart .action rect, .timechart .ok text { fill: var(--input, #1a7f37); }
+.timechart .action rect, .timechart .input rect, .timechart .ok text { fill: var(--input, #1a7f37); }
 .timechart rect + text, .timechart circle + text { fill: var(--paper, #fff); font-weight: 700; }
 .timechart circle { fill: var(--bad, #c4231a); }
 .timechart a { stroke: none; }

@@ -45,7 +45,7 @@ _NO_DATA = re.compile(
 )
 _VARYING = re.compile(
     r"(?<=tmp)\w{6,}"  # a temporary name
-    r"|(?<=[.-])(?!db\b)[0-9a-f]+\b|[0-9a-f]{8,}"  # a hexadecimal counter
+    r"|(?<=[.-])(?!db\b)[0-9a-f]+\b|[0-9a-fA-F]{8,}"  # a hexadecimal counter
     r"|\d+"
 )
 

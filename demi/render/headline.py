@@ -84,7 +84,8 @@ def describe_needs(trace: Trace, original: Trace | None = None, *, is_minimal: b
             return "no fault"
         return f"not known until it is minimized; this run has {plural(len(faults), 'fault')}"
     nouns = [fault.noun for fault in faults]
-    nouns += ("background operation" if one == BACKGROUND else f"{one} input" for one in inputs)
+    labels = (one.label for one in inputs)
+    nouns += ("background operation" if one == BACKGROUND else f"{one} input" for one in labels)
     text = count_in_words(nouns) or "no fault"
     sequence = sequence_of(trace)
     if sequence is not None:

@@ -14,14 +14,14 @@ import pytest
 from demi.cli.main import perform
 from demi.core.errors import TargetError
 from demi.engine import points as engine
-from demi.export.native.namespaces import find_obstacle
 from demi.faults import kinds
 from demi.faults.points import FIRST_START, KILL, NO_SPACE, AtDiskCall, parse_point
 from demi.fuzzer.points import survey
-from demi.fuzzer.points.causes import is_same_error, is_same_place
+from demi.fuzzer.points.causes import is_same_error, is_same_place, may_leave_same_damage
 from demi.fuzzer.points.selection import list_trials, number_points
 from demi.fuzzer.points.survey import STEADY_WORK, Survey, Visit
 from demi.fuzzer.points.trial import MISSED
+from demi.interpose.processes.faults.callers import name_caller
 from demi.linux.disk_calls import DiskCall
 
 SOURCES = Path(__file__).parent / "points"
@@ -158,9 +158,8 @@ def test_a_replica_is_killed_in_each_phase_of_a_cluster(store, defect, phase, is
         ("never_compacts long_records ignores_short_writes", STEADY_WORK, NO_SPACE, "write log"),
     ],
 )
+@pytest.mark.needs("namespaces")
 def test_a_finding_repeats_on_the_real_kernel(store, defect, phase, effect, call):
-    if obstacle := find_obstacle():
-        pytest.skip(obstacle)
     store.plant(defect)
     store.select(phase, effect, call, stops_early=effect != KILL)
     assert store.explore("--strict") == 1
@@ -293,6 +292,35 @@ def test_kills_are_at_one_place_whoever_has_asked_for_the_operation():
         replace(kill, step=at, covers=(at,), stack=stack) for at, stack in enumerate(stacks)
     )
     assert is_same_place(adding, migrating) and not is_same_place(adding, rotating)
+
+
+def test_one_error_for_another_file_of_the_first_start_has_a_cause_of_its_own():
+    kill, *_ = list_trials(Survey({"n1": {"crash"}}, visits_of("write log")))
+    log, settings = (
+        replace(kill, point=replace(kill.point, call=call, phase=FIRST_START))
+        for call in ("create log", "write settings")
+    )
+    assert may_leave_same_damage(kill, log) and may_leave_same_damage(log, settings)
+    assert not may_leave_same_damage(kill, settings)
+
+
+@pytest.mark.parametrize(
+    ("symbol", "name"),
+    [
+        ("_RNvMs1_NtCs7hT3_5store3logNtB5_7Segment6append", "store::log::Segment::append"),
+        (
+            "_ZN46_$LT$store..Log$u20$as$u20$core..ops..Drop$GT$4drop17h0123456789abcdefE",
+            "<store::Log as core::ops::Drop>::drop",
+        ),
+        ("_ZN5store3Log6appendEPKc", "store::Log::append"),
+    ],
+)
+def test_callers_are_demangled(symbol, name):
+    assert name_caller(symbol) == name
+
+
+def test_a_counter_in_capital_letters_is_one_pattern():
+    assert DiskCall("write", "snap.000000000000C894.new").pattern == "write snap.#.new"
 
 
 def test_errors_differ_by_their_words_alone():

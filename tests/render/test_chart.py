@@ -168,6 +168,16 @@ def test_the_cuts_of_an_isolation_are_one_fault():
     assert describe_needs(small, run(isolation * 5)) == "one isolation and two crashes, of 5 faults"
 
 
+def test_the_inputs_of_a_minimized_run_are_drawn_and_told():
+    trace = run(["n1> became leader", *["ext:transfer(n1)"] * 2, "ext:apply(n2)"])
+    assert [event.text for event in tell_story(chart_of(trace))][1:3] == [
+        "n1 (leader) gets the input transfer 2 times, until 3.0 s",
+        "n2 gets the input apply",
+    ]
+    assert "◇ input" in screen(trace)
+    assert "◇" not in screen(replace(trace, header=replace(trace.header, parent="")))
+
+
 def test_nine_servers_and_many_faults_fit_a_screen():
     faults = [f"ext:{word}(n{number})" for number in range(1, 10) for word in ("crash", "restart")]
     assert "earlier rows of faults" in screen(run([*faults, "n1 read() ok"], servers=9))

@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 
 from demi.core.invariant import Violation, worst_first
 from demi.core.log_lines import without_prefix
+from demi.faults.points import FIRST_START
 from demi.fuzzer.points.selection import PointTrial
 from demi.fuzzer.points.trial import PointResult, TrialTask
 
@@ -63,11 +64,18 @@ class Cause:
             is_same = not self.result.error or is_same_error(result.error, self.result.error)
             return is_same and not self.needs_point
         if result.error and is_same_error(result.error, self.result.error):
-            return True
+            return not self.trials or any(may_leave_same_damage(one, trial) for one in self.trials)
         alike = [one for one in self.trials if one.is_kill == trial.is_kill]
         if result.error:
             return any(one.covers[0] == trial.covers[0] for one in alike)
         return any(is_same_place(one, trial) for one in alike)
+
+
+def may_leave_same_damage(first: PointTrial, second: PointTrial) -> bool:
+    """Return False if only one trial hits the first start, and at another file. An error may be generic."""
+    if (first.point.phase == FIRST_START) == (second.point.phase == FIRST_START):
+        return True
+    return first.point.call.partition(" ")[2] == second.point.call.partition(" ")[2]
 
 
 def is_same_place(first: PointTrial, second: PointTrial) -> bool:

@@ -3,7 +3,7 @@
 A line is *unusual* if no server runs it in a healthy cluster, and some server does in every failing run.
 Passing runs refute no line, since they often contain the defect's step and lack only what exposes it.
 Nor is a line unusual that a library for transport has, or that runs when a healthy cluster restarts a server
-or reconnects. If even that fails, a restart is compared with a start on an empty disk.
+or reconnects. If even that fails, the lines of a start on an empty disk are left out instead.
 """
 
 from __future__ import annotations
@@ -44,9 +44,6 @@ class CodeFacts:
             if not all(is_of_transport_library(one.path) for one in wait.stack)
         ]
         self._passing = Counter[tuple[CodePoint, ...]]()
-        self._index_lines()
-
-    def _index_lines(self) -> None:
         self._first_positions: dict[CodePoint, int] = {}
         for position, stacks in self.found.items():
             for one in stacks:
@@ -54,18 +51,8 @@ class CodeFacts:
                     self._first_positions.setdefault(one.stack[0], position)
         self.unusual = frozenset(self._first_positions)
 
-    def note_first_start(self, lines: Set[CodePoint], restarts: Iterable[int]) -> None:
-        """Take the lines of a first start out of the steps at the positions `restarts`."""
-        found = {**self.found}
-        for position in found.keys() & restarts:
-            found[position] = [
-                one for one in found[position] if one.kind != UNUSUAL or one.stack[0] not in lines
-            ]
-        self.found = found
-        self._index_lines()
-
     def note_harmless(self, lines: Set[CodePoint], waits: Sequence[Suspension]) -> None:
-        """Refute the lines and waits of a cluster that has got over a restart or a lost connection."""
+        """Refute the lines and waits of a harmless start, restart or lost connection."""
         self.unusual -= lines
         self.note_healthy(waits)
 

@@ -8,15 +8,20 @@ from demi.core.locations import WORKLOAD_CLIENT
 from demi.faults import kinds
 from demi.faults.plan import Episode
 from demi.faults.recognize import kind_of
-from demi.scheduler.plans.orders import Inject, Order, Recover
+from demi.scheduler.plans.orders import Inject, Order, Proceed, Recover
 from demi.scheduler.plans.roles import Cluster
 
 SETTLING_SECONDS = 3.0
 PATIENCE_SECONDS = 15.0
 
 
-def plan_harmless_faults(episodes: Sequence[Episode], cluster: Cluster) -> list[Order]:
-    """Return the restarts and cuts of a failing run, but without any duration, and sparing the leader."""
+def plan_harmless_faults(
+    episodes: Sequence[Episode], cluster: Cluster, *, clients_rest: bool = False
+) -> list[Order]:
+    """Return the restarts and cuts of a failing run, but without any duration, and sparing the leader.
+
+    With `clients_rest`, a server has had time to save and copy all writes before it is restarted.
+    """
     least_busy_first = episodes[0].roles.rank()[::-1]
     restarted: dict[str, None] = {}
     links: dict[tuple[str, ...], None] = {}
@@ -32,5 +37,9 @@ def plan_harmless_faults(episodes: Sequence[Episode], cluster: Cluster) -> list[
     for link in [*links][:1]:
         orders += Inject(kinds.CUT.at(*link)), Inject(kinds.HEAL.at(*link)), recover
     for node in restarted:
-        orders += Inject(kinds.CRASH.at(node)), Inject(kinds.RESTART.at(node)), recover
+        restart: list[Order] = [Inject(kinds.CRASH.at(node)), Inject(kinds.RESTART.at(node))]
+        if clients_rest:
+            rest = Inject(kinds.PAUSE.at(WORKLOAD_CLIENT)), Proceed(SETTLING_SECONDS)
+            restart = [*rest, *restart, Inject(kinds.RESUME.at(WORKLOAD_CLIENT))]
+        orders += *restart, recover
     return orders

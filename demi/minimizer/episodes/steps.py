@@ -54,6 +54,7 @@ from demi.scheduler.plans.orders import (
     Branch,
     Inject,
     Order,
+    Proceed,
     Recover,
     Until,
     exactly,
@@ -67,6 +68,8 @@ LEAST_GAP_SECONDS = 0.25
 PLACEBO_SECONDS = 0.02
 HEALTHY_SECONDS = 8.0
 """For so long a cluster without faults shows what it logs as a matter of routine."""
+FIRST_START_SECONDS = 0.5
+"""A start goes on after its first wait, in threads and timers. The number is a guess."""
 DEFAULT_STEPS = 4000
 """The experiments after a search take at most so many steps of their own (`causal_sequences.py`)."""
 LIKELY_STEPS = 3
@@ -195,26 +198,30 @@ class StepTester:
         self._watch_best_run(LineQuery(skipped=frozenset(healthy.lines), with_stacks=True), shared)
         if findings.code is not None:
             findings.code.note_healthy(healthy.waits)
-            findings.code.note_first_start(first_start, self._find_restarts())
+            findings.code.note_harmless(first_start, ())
             if harmless is not None:
                 findings.code.note_harmless(harmless.lines, harmless.waits)
 
     def _watch_harmless_faults(self) -> CandidateRun | None:
         """Return a run that only restarts or reconnects a server, unless even that fails."""
-        orders = plan_harmless_faults(self._episodes, self._setting.cluster)
-        if not orders or not supports(self._problem.subject.world, SupportsCodeWatch):
+        episodes, cluster = self._episodes, self._setting.cluster
+        attempts = [plan_harmless_faults(episodes, cluster)]
+        if not attempts[0] or not supports(self._problem.subject.world, SupportsCodeWatch):
             return None
-        script = [*self._before_faults()[0], Branch(is_last=True), *orders]
-        run = CandidateRun(script, self._setting, query=LineQuery())
-        return run if self._problem.experiment(run) is None and run.has_recovered else None
-
-    def _find_restarts(self) -> list[int]:
-        return [at for at, step in enumerate(self._log) if step.event[0] == Kind.RESTART]
+        if profile_of(self._problem).steady_clients is not None:
+            gentler = plan_harmless_faults(episodes, cluster, clients_rest=True)
+            attempts += [gentler] if gentler != attempts[0] else []
+        for orders in attempts:
+            script = [*self._before_faults()[0], Branch(is_last=True), *orders]
+            run = CandidateRun(script, self._setting, query=LineQuery())
+            if self._problem.experiment(run) is None and run.has_recovered:
+                return run
+        return None
 
     def _watch_first_start(self) -> set[CodePoint]:
         """Return the lines with which the restarted servers start if they find no data and no peer."""
         world = self._problem.subject.world
-        restarts = (self._log[at].event for at in self._find_restarts())
+        restarts = (step.event for step in self._log if step.event[0] == Kind.RESTART)
         restarted = dict.fromkeys(world.names[event[1]] for event in restarts)
         if not (restarted and supports(world, SupportsCodeWatch)):
             return set()
@@ -226,6 +233,7 @@ class StepTester:
             for node in nodes
         )
         script += Branch(is_last=True), *(Inject(kinds.RESTART.at(node)) for node in restarted)
+        script.append(Proceed(FIRST_START_SECONDS))
         start = CandidateRun(script, self._setting, query=LineQuery())
         self._problem.experiment(start)
         return start.lines

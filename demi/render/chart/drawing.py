@@ -35,6 +35,7 @@ _STATES = {
         (State.PAUSED, "▒", "z", "timer"),
         (State.DOWN, "✖", "X", "fault"),
         (State.ACTION, "◆", "*", "input"),
+        (State.INPUT, "◇", "o", "input"),
     )
 }
 _LEADS_WITH_FAULT = Symbol("▚", "%", "leads with a fault", "deliver")

@@ -7,9 +7,9 @@ from collections.abc import Sequence
 from itertools import groupby
 from typing import NamedTuple
 
-from demi.core.events import REST
+from demi.core.events import BACKGROUND, REST
 from demi.faults import kinds
-from demi.faults.arguments import action_of, duration_of
+from demi.faults.arguments import action_of, arguments_of, duration_of
 from demi.faults.in_force import ends
 from demi.faults.kinds import FaultKind, Role
 from demi.faults.recognize import kind_of_entry
@@ -98,10 +98,29 @@ def _join_isolations(faults: Sequence[FaultPeriod], servers: Sequence[str]) -> l
     return joined
 
 
-def list_inputs(trace: Trace) -> list[str]:
-    """Return the label of each input of a run."""
-    externals = (entry for entry in trace if entry.is_external and entry.name.label != REST)
-    return [entry.name.label for entry in externals if kind_of_entry(entry) is None]
+class Input(NamedTuple):
+    """An input of a run. Steps are counted from 1."""
+
+    step: int
+    node: str
+    label: str
+    sentence: str
+
+
+def list_inputs(trace: Trace) -> list[Input]:
+    """Return the external events of a run that are no faults, repairs or actions."""
+    return [
+        Input(step, entry.name.node, entry.name.label, _describe_input(entry))
+        for step, entry in enumerate(trace.entries, 1)
+        if entry.is_external and entry.name.label != REST and kind_of_entry(entry) is None
+    ]
+
+
+def _describe_input(entry: Entry) -> str:
+    if entry.name.label == BACKGROUND:
+        name = arguments_of(entry.external()).get("name")
+        return f"the clients begin the background operation {name}"
+    return f"{entry.name.node} gets the input {entry.name.label}"
 
 
 def count_in_words(nouns: Sequence[str]) -> str:

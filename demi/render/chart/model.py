@@ -14,7 +14,7 @@ from demi.core.target import EPISODES
 from demi.faults import kinds
 from demi.faults.kinds import Scope
 from demi.faults.leader_terms import SHOWS_ROLE, Term, find_terms
-from demi.render.chart.faults import FaultPeriod, find_faults
+from demi.render.chart.faults import FaultPeriod, Input, find_faults, list_inputs
 from demi.render.chart.operations import (
     OK,
     Operation,
@@ -42,6 +42,7 @@ class State(Enum):
     PAUSED = "paused"
     DOWN = "down"
     ACTION = "action"
+    INPUT = "input"
 
 
 class Span(NamedTuple):
@@ -68,7 +69,9 @@ class Chart:
     operations: Sequence[Operation]
     wrong: WrongResult | None
     confirmed: Sequence[Term]
-    """The parts of the terms in which nothing speaks against their leaders. Only those are drawn."""
+    """The terms as they are drawn: without the periods in which their leaders keep failing writes."""
+    inputs: Sequence[Input] = ()
+    """Those of a minimized run, which the failure needs. An original has too many to show."""
 
     @property
     def failing_step(self) -> int:
@@ -85,7 +88,8 @@ class Chart:
     @property
     def window(self) -> tuple[float, float]:
         """The period that is drawn. It leaves out most of a long start, and of the wait for the verdict."""
-        steps = [self.failing_step, *(fault.step for fault in self.faults)]
+        steps = [self.failing_step, *(one.step for one in self.faults)]
+        steps += [one.step for one in self.inputs]
         steps += [fault.repair_step for fault in self.faults if fault.repair_step]
         first, last = self.times[min(steps)], self.times[max(steps)]
         margin = max(MIN_MARGIN_SECONDS, MARGIN_SHARE * (last - first))
@@ -117,6 +121,8 @@ class Chart:
                 end = times[-1]
             for node in fault.nodes:
                 yield Span(node, state, start, end, fault.step, fault.sentence)
+        for step, node, _, sentence in self.inputs:
+            yield Span(node, State.INPUT, times[step], times[step], step, sentence)
 
 
 def _state_of(fault: FaultPeriod) -> State:
@@ -167,7 +173,8 @@ def _make_chart(trace: Trace) -> Chart | None:
     terms = [term for term in find_terms(trace.entries, trace.header.nodes) if term.end >= ready]
     writes = [one for one in operations if one.name in WRITES]
     confirmed = [part for term in terms for part in _split_at_outages(term, writes)]
-    return Chart(trace, servers, times, terms, faults, operations, wrong, confirmed)
+    inputs = list_inputs(trace) if trace.header.parent else []
+    return Chart(trace, servers, times, terms, faults, operations, wrong, confirmed, inputs)
 
 
 def _split_at_outages(term: Term, writes: Sequence[Operation]) -> Iterator[Term]:

@@ -185,7 +185,7 @@ def _find_lasting_difference(
             if one.name == "dequeue" and one.status == OK and one.detail in ("", "null")
         )
         first = next(empty, None)
-        return first and WrongResult(first, [f"- {value}  acknowledged, but the queue is empty"])
+        return first and WrongResult(first, [f"- {value}  missing: the queue is empty"])
     reads = {
         one: found for one in operations if (found := _ranges_read(one, write, value)) is not None
     }
@@ -218,7 +218,7 @@ def _find_lasting_difference(
         for one, status in statuses.items()
         if status == OK and not any(has(read, one) for read in series)
     ]
-    state = "acknowledged" if write.status == OK else "read before"
+    state = "missing" if write.status == OK else "read before, now missing"
     difference = [f"- {_name_values(sorted({value, *lost}))}  {state}{again}"]
     if last_right is not None:
         # An older write that appears only now has taken the place of the lost one.

@@ -51,7 +51,7 @@ class StoryEvent(NamedTuple):
 
 
 def tell_story(chart: Chart) -> list[StoryEvent]:
-    """Return the faults, the changes of leader, the writes at issue and the failure, in their order."""
+    """Return the faults, inputs, changes of leader, writes at issue and the failure, in their order."""
     assert chart.trace.violation is not None
     writes = find_writes(chart.trace.violation, chart.operations)
     writes = [one for one in writes if not chart.wrong or one != chart.wrong.operation][
@@ -61,6 +61,7 @@ def tell_story(chart: Chart) -> list[StoryEvent]:
     events = [
         *_tell_leaders(chart),
         *_tell_faults(chart),
+        *_tell_inputs(chart),
         *(StoryEvent(step, Rank.CLUE, text) for step, text in find_unsynced(chart.trace)),
         *_tell_rare_line(chart, writes),
         *_tell_repeated_line(chart),
@@ -135,6 +136,17 @@ def _tell_faults(chart: Chart) -> Iterator[StoryEvent]:
         is_idle = fault.kind.role is Role.SCHEDULING or fault.step > chart.failing_step
         is_context = is_idle and not chart.trace.header.parent
         yield StoryEvent(fault.step, Rank.CONTEXT if is_context else Rank.FAULT, text)
+
+
+def _tell_inputs(chart: Chart) -> Iterator[StoryEvent]:
+    """Yield the inputs that the failure needs. The same one at the same server in a row is told once."""
+    for sentence, group in groupby(chart.inputs, lambda one: one.sentence):
+        first, *same = group
+        name = _name_with_role(chart, first.node, first.step, names_followers=True)
+        text = name + sentence.removeprefix(first.node) if first.node in chart.servers else sentence
+        if same:
+            text += f" {len(same) + 1} times, until {chart.times[same[-1].step]:.1f} s"
+        yield StoryEvent(first.step, Rank.FAULT, text)
 
 
 def _tell_write(chart: Chart, write: Operation) -> StoryEvent:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Iterator
 from functools import lru_cache
 from itertools import islice
@@ -16,6 +17,12 @@ from demi.interpose.processes.languages.stacks import is_standard_library, runti
 MAX_FRAMES = 12
 _C_LIBRARIES = "libc.", "libpthread.", "ld-musl"
 _INTERPRETERS = "python", "libpython"
+_RUST_PART = re.compile(r"(?:Cs|[MX]s|B|s)[0-9A-Za-z]*?_|(?P<length>[1-9]\d*)_?")
+"""In Rust's mangling v0: a disambiguator or a back reference, or else the length of the next name."""
+_RUST_ESCAPES = {
+    **{"_$LT$": "<", "$LT$": "<", "$GT$": ">", "$RF$": "&"},
+    **{"$LP$": "(", "$RP$": ")", "$C$": ",", "$u20$": " ", "..": "::"},
+}
 
 
 class CallerReader:
@@ -49,11 +56,25 @@ class CallerReader:
                 return
             if file.startswith(_C_LIBRARIES):
                 continue
-            name = demangle(_list_symbols(frame.module.elf).get(frame.entry, ""))
+            name = name_caller(_list_symbols(frame.module.elf).get(frame.entry, ""))
             if not name:
                 yield f"{file}+{frame.address:#x}"
-            elif not name.startswith(("std::", "core::")):
+            elif not name.lstrip("<").startswith(("std::", "core::")):
                 yield f"{name}+{frame.address - frame.entry} ({file})"
+
+
+def name_caller(symbol: str) -> str:
+    """Demangle a symbol, also that of a method in Rust. `demangle` leaves those, since traces store its names."""
+    name = demangle(symbol)
+    if not name.startswith("_R"):
+        for escape, text in _RUST_ESCAPES.items():
+            name = name.replace(escape, text)
+        return name
+    names, position = [], 0
+    while found := _RUST_PART.search(symbol, position):
+        position = found.end() + int(found["length"] or 0)
+        names += [symbol[found.end() : position]] if found["length"] else []
+    return "::".join(names) or symbol
 
 
 @lru_cache(32)
