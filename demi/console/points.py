@@ -11,6 +11,7 @@ from demi.console.messages import command, summary
 from demi.console.writer import Line, Message
 from demi.core.formatting import count, plural
 from demi.core.invariant import Verdict
+from demi.core.phase import current_phase
 from demi.engine.points import PointSearch
 from demi.engine.verdict import Decision, HuntVerdict, completed_runs, decide
 from demi.fuzzer.points.causes import Cause
@@ -21,7 +22,7 @@ ITEMS_SHOWN = 3
 
 def describe_progress(search: PointSearch) -> str:
     if search.survey is None:
-        return "surveying the calls that change a disk"
+        return ": ".join(filter(None, ["surveying the calls that change a disk", current_phase()]))
     trials = f"{count(len(search.results))} of {plural(len(search.trials), 'trial')}"
     return f"{trials}  {plural(len(search.causes), 'finding')}"
 

@@ -323,7 +323,11 @@ class FindingCollector:
                 trace = record(subject, plan, found)
         if has_draft:
             self._confirm(trace, is_minimized)
-        return self._save(trace), trace
+        try:
+            return self._save(trace), trace
+        except KeyboardInterrupt:  # Saving twice does no harm.
+            self.interrupted = True
+            return self._save(trace), trace
 
     def _confirm(self, draft: Trace, is_minimized: bool) -> None:
         """Replay a new trace from a cold start, unless the user interrupts. Raise DivergenceError."""

@@ -285,7 +285,10 @@ def _hand_over(
                 yield progress
             except KeyboardInterrupt:
                 collector.interrupted = True
-            yield from collector.receive(progress.settled)
+            try:
+                yield from collector.receive(progress.settled)
+            except KeyboardInterrupt:  # It has come between the collector's guarded stages.
+                collector.interrupted = True
             progress = runs.throw(KeyboardInterrupt) if collector.interrupted else next(runs)
     except StopIteration as ended:
         result: HuntResult = ended.value

@@ -145,7 +145,9 @@ def test_a_known_finding_fails_nothing_and_hides_nothing(project: Project) -> No
 def test_a_fix_is_gone_and_a_rename_is_not(project: Project) -> None:
     """`demi again` and an emitted test agree, also after an edit that changes messages and timing."""
     assert project.find().code == 1
-    assert project.demi("minimize 1 -o small.jsonl --emit-test check_it.py").code == 0
+    # A cluster's finding gets the result, since each variation of its original would repeat ten faults.
+    out = "" if project.column.project == "cluster" else "-o small.jsonl"
+    assert project.demi(f"minimize 1 {out} --emit-test check_it.py").code == 0
     project.edit(project.column.retime)
     if project.column.rename:
         project.edit(project.column.rename)

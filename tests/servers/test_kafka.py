@@ -84,11 +84,13 @@ def test_an_unknown_request_loses_only_its_own_decoding(connection, version, why
 )
 def test_the_example(kafka, tmp_path, commit, error):
     shutil.copytree(EXAMPLE, tmp_path, dirs_exist_ok=True)
-    # About one run in four shows a defect, and the search stops there. Which one does depends on the jars' path.
+    # The search stops at its first find. One run in four fails, and the path of the jars decides which.
     runs = 60 if error else 6
     words = f"fuzz target.py --seed 1 -j 1 --no-minimize -n {runs} --set commit={commit}"
     done = run_demi(words.split(), tmp_path, dict(os.environ))
     assert done.returncode == bool(error), done.stdout + done.stderr
     report = " ".join(done.stdout.split())
     assert re.search(error, report)  # If the last order is lost, the shop waits for ever.
-    assert commit != "before" or re.search(r"had last sent (\w+( \w+)?, then )*OffsetCommit", report)
+    assert commit != "before" or re.search(
+        r"had last sent (\w+( \w+)?, then )*OffsetCommit", report
+    )

@@ -51,8 +51,8 @@ BOOT = -1
 STEADY_WORK = "steady work"
 QUIET_SECONDS, QUIET_STEPS = 60.0, 2_500
 """Steady work ends when no new place has appeared for either of these. Both are guesses."""
-WORK_SECONDS, WORK_STEPS = 300.0, 10_000
-"""It ends after either of these at the latest."""
+WORK_SECONDS, WORK_STEPS, WORK_VISITS = 300.0, 10_000, 8_000
+"""It ends after any of these at the latest. A store that writes single pages has many calls per step."""
 SETTLING_SECONDS, ABSENT_SECONDS = 2.0, 10.0
 MAX_PATTERNS = 6
 """A stack with more patterns of file names than this generates its names."""
@@ -295,7 +295,10 @@ class _SurveyRun(PlanStrategy):
         executor, session, draws = self.executor, self._session, self._draws
         news_seconds, news_step = executor.seconds, session.steps
         end_seconds, end_step = news_seconds + WORK_SECONDS, news_step + WORK_STEPS
-        while executor.seconds < end_seconds and session.steps < end_step:
+        visits, end_visits = self.survey.visits, len(self.survey.visits) + WORK_VISITS
+        while (
+            executor.seconds < end_seconds and session.steps < end_step and len(visits) < end_visits
+        ):
             request = draws.draw_input(self._clients.servers[0]) if draws.inputs else ()
             for event in draws.with_unused_number(request):
                 yield Inject(event)

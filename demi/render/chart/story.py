@@ -27,6 +27,8 @@ NEAR_SECONDS = 0.5
 TIME_CELLS = 10
 ERROR_CELLS, ERROR_ROWS = 70, 3
 MAX_WRITES = 3
+_OTHER_WORKER = "another worker reads it"
+"""The machine adds this remark to a server's log, also after each restart."""
 _STRUCTURED = re.compile(r'\b(?:msg|message|error)"?[:=] ?"((?:[^"\\]|\\.)+)"')
 
 
@@ -169,6 +171,7 @@ def _tell_rare_line(chart: Chart, writes: Sequence[Operation]) -> Iterator[Story
         for step, entry in enumerate(entries, 1)
         if entry.log and entry.name.node in chart.servers
         for line in entry.log
+        if not line.startswith(_OTHER_WORKER)
     ]
     kinds = {line: classify_line(line) for _, line in logged}
     counts = Counter(kinds[line] for _, line in logged)

@@ -4,14 +4,19 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from functools import lru_cache
-from itertools import islice
+from itertools import islice, takewhile
 
 from demi.interpose.processes.holds.program_lines import demangle
 from demi.interpose.processes.kernel.process import Mapping, Thread, mapped
 from demi.interpose.processes.languages.elf import ElfFile
-from demi.interpose.processes.languages.native_stack import Module, list_modules, unwind
+from demi.interpose.processes.languages.native_stack import (
+    Module,
+    NativeFrame,
+    list_modules,
+    unwind,
+)
 from demi.interpose.processes.languages.stacks import is_standard_library, runtime_of
 
 MAX_FRAMES = 12
@@ -23,13 +28,16 @@ _RUST_ESCAPES = {
     **{"_$LT$": "<", "$LT$": "<", "$GT$": ">", "$RF$": "&"},
     **{"$LP$": "(", "$RP$": ")", "$C$": ",", "$u20$": " ", "..": "::"},
 }
+_StackKey = tuple[tuple[str, int], ...]
 
 
 class CallerReader:
-    """Remembers the libraries of the processes that it has seen."""
+    """Remembers the libraries and the stacks of the processes that it has seen."""
 
     def __init__(self) -> None:
         self._modules: dict[tuple[Mapping, ...], list[Module]] = {}
+        self._latest_modules: dict[int, Sequence[Module]] = {}
+        self._names: dict[_StackKey, tuple[str, ...]] = {}
 
     def read(self, thread: Thread) -> tuple[str, ...]:
         """Return the frames of a stopped thread, innermost first, without the standard library."""
@@ -43,28 +51,52 @@ class CallerReader:
         if own and own[0].path.endswith((".go", ".java")):
             return lines
         # Below Python there may be an embedded engine.
-        return *islice(self._read_native(thread), MAX_FRAMES), *lines
+        return *self._read_native(thread), *lines
 
-    def _read_native(self, thread: Thread) -> Iterator[str]:
+    def _read_native(self, thread: Thread) -> tuple[str, ...]:
+        """Reading the mappings costs more than a call, so it is done only for a stack that is new."""
         process, site = thread.process, thread.tracee.call_site
-        code = tuple(one for one in mapped(process.pid, "xp ") if one.inode)
-        if code not in self._modules:
-            self._modules[code] = list_modules(process)
-        for frame in unwind(thread, process.sites.get(site, site), self._modules[code]):
-            file = os.path.basename(frame.module.path)
-            if file.startswith(_INTERPRETERS):
-                return
-            if file.startswith(_C_LIBRARIES):
-                continue
-            name = name_caller(_list_symbols(frame.module.elf).get(frame.entry, ""))
-            if not name:
-                yield f"{file}+{frame.address:#x}"
-            elif not name.lstrip("<").startswith(("std::", "core::")):
-                yield f"{name}+{frame.address - frame.entry} ({file})"
+        address = process.sites.get(site, site)
+        frames = [*_unwind_own(thread, address, self._latest_modules.get(process.pid, ()))]
+        if not frames or _key_of(frames) not in self._names:
+            code = tuple(one for one in mapped(process.pid, "xp ") if one.inode)
+            if code not in self._modules:
+                self._modules[code] = list_modules(process)
+            self._latest_modules[process.pid] = self._modules[code]
+            frames = [*_unwind_own(thread, address, self._modules[code])]
+            self._names[_key_of(frames)] = (*islice(_name_frames(frames), MAX_FRAMES),)
+        return self._names[_key_of(frames)]
+
+
+def _unwind_own(thread: Thread, address: int, modules: Sequence[Module]) -> Iterator[NativeFrame]:
+    """Yield the frames below an interpreter, or all."""
+    frames = unwind(thread, address, modules)
+    return takewhile(lambda frame: not _is_interpreter(frame.module.path), frames)
+
+
+@lru_cache(256)
+def _is_interpreter(path: str) -> bool:
+    return os.path.basename(path).startswith(_INTERPRETERS)
+
+
+def _key_of(frames: Sequence[NativeFrame]) -> _StackKey:
+    return tuple((frame.module.path, frame.address) for frame in frames)
+
+
+def _name_frames(frames: Sequence[NativeFrame]) -> Iterator[str]:
+    for frame in frames:
+        file = os.path.basename(frame.module.path)
+        if file.startswith(_C_LIBRARIES):
+            continue
+        name = name_caller(_list_symbols(frame.module.elf).get(frame.entry, ""))
+        if not name:
+            yield f"{file}+{frame.address:#x}"
+        elif not name.lstrip("<").startswith(("std::", "core::")):
+            yield f"{name}+{frame.address - frame.entry} ({file})"
 
 
 def name_caller(symbol: str) -> str:
-    """Demangle a symbol, also that of a method in Rust. `demangle` leaves those, since traces store its names."""
+    """Demangle a symbol. Unlike `demangle`, whose names traces store, this covers the methods of Rust."""
     name = demangle(symbol)
     if not name.startswith("_R"):
         for escape, text in _RUST_ESCAPES.items():

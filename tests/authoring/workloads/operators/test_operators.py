@@ -29,9 +29,24 @@ CHANGES = {
     "admit": demi.Action("gossip.py:admit", adds="spare"),
     "expel": demi.Action("gossip.py:expel", removes="n2"),
 }
+
+
+def crash_while_compacting(run):
+    """The window is short, so a search without this leaves it to the fault points, which come late."""
+    yield run.seconds(3)
+    yield run.action("compact", "n1")
+    yield run.seconds(0.5, 1)
+    yield [demi.crash("n1"), demi.restart("n1")]
+
+
 DEFECTS = {
     # the defect: its servers, the options that find it, those that do not, and the violation
-    "compacts in place": ("n1", {"admin": COMPACT}, {"faults": ["crash"]}, "nothing_lost/"),
+    "compacts in place": (
+        "n1",
+        {"admin": COMPACT, "scenario": crash_while_compacting},
+        {"faults": ["crash"]},
+        "nothing_lost/",
+    ),
     "sends no history": (
         "n1 spare",
         {"admin": {"admit": CHANGES["admit"]}, "spares": ["spare"]},
@@ -49,15 +64,18 @@ DEFECTS = {
 }
 
 
-def store(servers, defect="", **options):
+def store(servers, defect="", scenario=None, **options):
     names = servers.split()
     commands = {
         name: ["python3", "-S", "gossip.py", defect, *(f"{{{n}}}" for n in names if n != name)]
         for name in names
     }
-    return demi.replicated(
+    target = demi.replicated(
         "gossip", commands, add="gossip.py:add", read="gossip.py:read", recovery=10, **options
     )
+    if scenario:
+        target.scenario(scenario)
+    return target
 
 
 def run_once(builder):
@@ -89,7 +107,7 @@ def faults_of(trace):
 def test_a_defect_is_found(defect):
     servers, feature, usual, fingerprint = DEFECTS[defect]
     target = store(servers, defect, **usual | feature)
-    (found,) = demi.fuzz(target, seed=1, runs=100, minimize=False).violations
+    (found,) = demi.fuzz(target, seed=1, runs=24, minimize=False).violations
     assert found.violation.fingerprint.startswith(fingerprint)
     assert found.violation.severity is demi.Severity.FAILURE
 
@@ -123,7 +141,7 @@ def test_its_corrected_twin_passes(runs, defect):
 )
 def test_a_finding_is_minimized_to_what_it_needs(defect, needed):
     servers, feature, usual, _ = DEFECTS[defect]
-    (found,) = demi.fuzz(store(servers, defect, **usual | feature), seed=1, runs=100).violations
+    (found,) = demi.fuzz(store(servers, defect, **usual | feature), seed=1, runs=24).violations
     assert faults_of(found.best.trace) == needed
     assert demi.replay(found.best).divergence == ""
 
