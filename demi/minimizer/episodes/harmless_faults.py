@@ -37,9 +37,8 @@ def plan_harmless_faults(
     for link in [*links][:1]:
         orders += Inject(kinds.CUT.at(*link)), Inject(kinds.HEAL.at(*link)), recover
     for node in restarted:
-        restart: list[Order] = [Inject(kinds.CRASH.at(node)), Inject(kinds.RESTART.at(node))]
         if clients_rest:
-            rest = Inject(kinds.PAUSE.at(WORKLOAD_CLIENT)), Proceed(SETTLING_SECONDS)
-            restart = [*rest, *restart, Inject(kinds.RESUME.at(WORKLOAD_CLIENT))]
-        orders += *restart, recover
+            orders += Inject(kinds.PAUSE.at(WORKLOAD_CLIENT)), Proceed(SETTLING_SECONDS)
+            orders.append(Inject(kinds.RESUME.at(WORKLOAD_CLIENT)))
+        orders += Inject(kinds.CRASH.at(node)), Inject(kinds.RESTART.at(node)), recover
     return orders
