@@ -161,6 +161,10 @@ def test_a_replica_is_killed_in_each_phase_of_a_cluster(store, defect, phase, is
 @pytest.mark.needs("namespaces")
 def test_a_finding_repeats_on_the_real_kernel(store, defect, phase, effect, call):
     store.plant(defect)
+    if defect == "recovery":  # A program beside the target, as in `demi init engine-go`.
+        Path("serve").write_text("#!/bin/sh\nexec python3 -S $*\n")
+        Path("serve").chmod(0o755)
+        Path("target.py").write_text(Path("target.py").read_text().replace("python3 -S", "./serve"))
     store.select(phase, effect, call, stops_early=effect != KILL)
     assert store.explore("--strict") == 1
     assert store.demi("export 1 --to native -o native") == 0, store.text

@@ -172,7 +172,8 @@ class Attempt:
         programs = [
             find_program(node, self._folder / "nodes" / name) for name, node in self._nodes.items()
         ]
-        needed = [str(self._folder), sys.executable, *sys.path, *programs]
+        # A relative program lies in its node's folder, and not in the current one.
+        needed = [str(self._folder), sys.executable, *sys.path, *filter(os.path.isabs, programs)]
         # Servers write to these folders unasked, so they get empty ones unless that would hide something.
         scratch = [
             path
@@ -284,6 +285,9 @@ class Attempt:
         for fault in faults:
             if fault["do"] == AWAIT_POINT:
                 self._await_point(zero + fault["at"])
+                if fault is not faults[-1]:  # A trial lets the clients work before its next fault.
+                    patience = time.monotonic() + self._plan["recovery"]
+                    self._wait_until(patience, lambda: not self._ledger.find_outage())
                 zero = time.monotonic() - fault["at"]
                 continue
             at = fault["at"]
