@@ -31,7 +31,9 @@ RUNTIMES = {
     "POX": f"{RING} --app {shlex.quote(str(POX_HOME / 'pox.py'))} --options with_pox",
     "stub of POX": f"{RING} --app checkout/pox.py --options with_pox",
     **{name: f"shops.py:{name}" for name in ("actors", "services", "threads", "processes")},
+    **{f"journals of {name}": f"histories.py:{name}" for name in ("actors", "services", "threads")},
 }
+JOURNALS = tuple(name for name in RUNTIMES if name.startswith("journals"))
 CONTROLLERS = "os-ken", "Ryu", "POX", "stub of POX"
 UNDER_1_3 = "os-ken", "Ryu under 1.3"
 SERVERS = "services", "threads", "processes"
@@ -49,6 +51,9 @@ class Pair(NamedTuple):
 
 ISOLATE = """--policy '{"reach": [["h1", "h2"]], "isolate": [["h1", "h3"]]}'"""
 WAYPOINT = """--policy '{"waypoint": [["h1", "h3", "s2"]]}'"""
+ONE_FAILURE = (
+    """--policy '{"reach": [["h1", "h2"]]}' --failures 1 --invariant Resilience --count 9"""
+)
 PAIRS = [
     Pair("crash", ("actors", *SERVERS), "crashes", "correct"),
     Pair("answered/deadlock", ("actors",), "stalls", "correct"),
@@ -59,6 +64,9 @@ PAIRS = [
     Pair("errors_have_causes", SERVERS, "fails", "correct"),
     Pair("compensated", SERVERS, "forgets", "correct"),
     Pair("conserved", SERVERS, "forgets", "correct", "--ignore compensated"),
+    # The pairs of processes are those of the workloads, under `ELSEWHERE`.
+    Pair("Linearizability", JOURNALS, "drops", "correct"),
+    Pair("Transactions", JOURNALS, "drops, Transactions", "correct, Transactions"),
     Pair("crash", CONTROLLERS, "unknown switch, hub", "tree, hub", "--exceptions fail"),
     # With so many pings, the responses to circling packets keep any single one from getting far.
     Pair("BroadcastStorm", CONTROLLERS, "ring, hub", "tree, hub", "--count 20"),
@@ -68,6 +76,7 @@ PAIRS = [
     Pair("Ping", CONTROLLERS, "wall, hub", "tree, hub", "--policy {}"),
     Pair("Isolation", CONTROLLERS, "tree", "wall", ISOLATE),
     Pair("Waypoint", CONTROLLERS, "shortcut", "tree", WAYPOINT),
+    Pair("Resilience", CONTROLLERS, "tree", "two ways", ONE_FAILURE),
     Pair("EveryPacket", CONTROLLERS, "ring", "tree", "--headers --invariant EveryPacket"),
     Pair("Discovery", CONTROLLERS, "tree", "tree, probes", "--probes 2 --settle 3 --count 1"),
     Pair("ControllerMap", CONTROLLERS, "tree, forgets a link", "tree", "--maps 1 --settle 3"),

@@ -14,6 +14,7 @@ PORTS = {
     "ring": {1: [1, 2, 3], 2: [1, 2, 3], 3: [1, 2, 3]},
     "tree": {1: [1, 2], 2: [1, 2, 3], 3: [1, 3]},
     "shortcut": {1: [1, 2, 3], 2: [1, 2], 3: [1, 2]},
+    "two ways": {1: [1], 2: [1], 3: [2, 3]},
     "wall": {1: [1, 2], 2: [1, 2], 3: []},
     "dead port": {1: [9], 2: [1, 2, 3], 3: [1, 3]},
     "unknown switch": {1: [1, 2], 2: [1, 2, 3]},
@@ -26,7 +27,8 @@ LLDP = bytes.fromhex("0180c200000e 020000000001 88cc") + bytes(46)
 class Forwarding:
     """A controller, apart from its library. A subclass has `install` and `send_packet`.
 
-    A hub forwards each packet itself. The other controllers install one entry.
+    A hub forwards each packet itself. The other controllers install one entry, or a second
+    one of a higher priority for an `in_port`.
     """
 
     def prepare(self):
@@ -45,6 +47,8 @@ class Forwarding:
         self.switches[dpid] = switch
         if "hub" not in HABITS:
             self.install(switch, PORTS[dpid][::-1] if is_preferred else PORTS[dpid])
+        if PLAN == "two ways" and dpid != 3:  # What a host sends goes both ways round the ring.
+            self.install(switch, [2, 3], in_port=1)
 
     def forward(self, dpid, port, frame):
         if "leaks" in HABITS:

@@ -28,9 +28,10 @@ class Controller(OSKenApp, Forwarding):
     def packet_in(self, event):
         self.forward(event.msg.datapath.id, event.msg.match["in_port"], event.msg.data)
 
-    def install(self, switch, ports):
+    def install(self, switch, ports, in_port=None):
         apply = parser.OFPInstructionActions(of.OFPIT_APPLY_ACTIONS, encode_actions(ports))
-        switch.send_msg(parser.OFPFlowMod(switch, instructions=[apply]))
+        only = {"match": parser.OFPMatch(in_port=in_port), "priority": 40_000} if in_port else {}
+        switch.send_msg(parser.OFPFlowMod(switch, instructions=[apply], **only))
 
     def send_packet(self, switch, port, ports, frame):
         switch.send_msg(

@@ -6,7 +6,7 @@ from pox.core import core
 from ring_controller import Forwarding
 
 PACKET_OUT, FLOW_MOD, NO_BUFFER = 13, 14, 2**32 - 1
-ADD_FOR_ALL_PACKETS = struct.pack("!I36x14xHIHH", 0x3FFFFF, 1, NO_BUFFER, 0xFFFF, 0)
+ALL_WILDCARDS, ANY_IN_PORT = 0x3FFFFF, 1
 
 
 def send(connection, kind, body):
@@ -24,8 +24,10 @@ class Controller(Forwarding):
     def packet_in(self, event):
         self.forward(event.dpid, event.port, event.data)
 
-    def install(self, switch, ports):
-        send(switch, FLOW_MOD, ADD_FOR_ALL_PACKETS + encode_actions(ports))
+    def install(self, switch, ports, in_port=0):
+        wildcards, priority = (ALL_WILDCARDS - ANY_IN_PORT, 2) if in_port else (ALL_WILDCARDS, 1)
+        add = struct.pack("!IH34x14xHIHH", wildcards, in_port, priority, NO_BUFFER, 0xFFFF, 0)
+        send(switch, FLOW_MOD, add + encode_actions(ports))
 
     def send_packet(self, switch, port, ports, frame):
         actions = encode_actions(ports)

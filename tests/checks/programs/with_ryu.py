@@ -26,10 +26,10 @@ class Controller(RyuApp, Forwarding):
     def packet_in(self, event):
         self.forward(event.msg.datapath.id, event.msg.in_port, event.msg.data)
 
-    def install(self, switch, ports):
-        switch.send_msg(
-            parser.OFPFlowMod(switch, parser.OFPMatch(), 0, 0, actions=encode_actions(ports))
-        )
+    def install(self, switch, ports, in_port=None):
+        match, priority = parser.OFPMatch(in_port=in_port), 40_000 if in_port else 32_768
+        actions = encode_actions(ports)
+        switch.send_msg(parser.OFPFlowMod(switch, match, 0, 0, priority=priority, actions=actions))
 
     def send_packet(self, switch, port, ports, frame):
         switch.send_msg(
