@@ -20,7 +20,7 @@ _STYLE = """<style>
 .timechart .server { font-weight: 700; font-size: 13px; fill: var(--ink, #1b1f24); }
 .timechart line { stroke: var(--line, #c9d0d8); }
 .timechart rect { fill: var(--fault, #8250df); }
-.timechart .leads rect { fill: var(--deliver, #0b5cad); }
+.timechart .leads rect, .timechart .used rect { fill: var(--deliver, #0b5cad); }
 .timechart .paused rect { fill: var(--timer, #8a5a00); }
 .timechart .down rect { fill: var(--soft, #59636e); }
 .timechart .action rect, .timechart .input rect, .timechart .ok text { fill: var(--input, #1a7f37); }

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from itertools import groupby
 from typing import NamedTuple
 
-from demi.faults.plan_recorder import StoredStep, find_leaders
+from demi.faults.plan_recorder import LeaderChange, StoredStep, find_leaders
 from demi.faults.recognize import kind_of_entry
-from demi.faults.roles import ACCEPTS_WRITES
+from demi.faults.roles import ACCEPTS_WRITES, IS_USED
 
 SHOWS_ROLE = "shows that role"
 _LEADING_ROLE = re.compile(r"leader|leading|primary|master", re.I)
@@ -25,7 +26,7 @@ class Term(NamedTuple):
 
 
 def find_terms(entries: Sequence[StoredStep], nodes: Sequence[str]) -> list[Term]:
-    """Return who has led when. If the target observes the servers' roles, those count."""
+    """Return who has led or was used when. If the target observes the servers' roles, those count."""
     return _find_observed_terms(entries) or _find_inferred_terms(entries, nodes)
 
 
@@ -66,7 +67,15 @@ def _find_inferred_terms(entries: Sequence[StoredStep], nodes: Sequence[str]) ->
             terms[-1] = terms[-1]._replace(end=end)
         latest[term.node] = len(terms)
         terms.append(term)
-    return terms
+    return [*terms, *_find_terms_of_use(changes, ends)]
+
+
+def _find_terms_of_use(changes: Sequence[LeaderChange], ends: Sequence[int]) -> Iterator[Term]:
+    """Yield the periods in which the clients have used one server."""
+    for node, group in groupby(zip(changes, ends, strict=False), lambda pair: pair[0].used):
+        periods = [*group]
+        if node:
+            yield Term(node, periods[0][0].position, periods[-1][1], IS_USED)
 
 
 def _have_one_number(earlier: Term, later: Term) -> bool:

@@ -199,11 +199,13 @@ class StoredStep(StoredEvent, Protocol):
 
 
 class LeaderChange(NamedTuple):
-    """From the step at this position on, another server leads, or none is known to."""
+    """From the step at this position on, another server has one of the two roles, or none is known to."""
 
     position: int
     seconds: float
     leader: Leader | None
+    used: str = ""
+    """The server that clients use, if they find one by themselves."""
 
 
 def read_plan(
@@ -229,7 +231,7 @@ def read_plan(
 
 def find_leaders(entries: Sequence[StoredStep], nodes: Sequence[str]) -> list[LeaderChange]:
     """Return who has led in the course of a trace."""
-    tracker, leader, now = RoleTracker({*nodes} - {WORKLOAD_CLIENT}), None, 0.0
+    tracker, leader, used, now = RoleTracker({*nodes} - {WORKLOAD_CLIENT}), None, "", 0.0
     changes = []
     # A viewer waits for this, and most ids differ only in their number.
     parsed: dict[str, tuple[EventName, Message | None]] = {}
@@ -247,9 +249,9 @@ def find_leaders(entries: Sequence[StoredStep], nodes: Sequence[str]) -> list[Le
         now = entry.time or now
         if entry.log:
             tracker.note_output(name.node, entry.log, now)
-        if tracker.leader != leader:
-            leader = tracker.leader
-            changes.append(LeaderChange(position, now, leader))
+        if tracker.elected != leader or tracker.used != used:
+            leader, used = tracker.elected, tracker.used
+            changes.append(LeaderChange(position, now, leader, used))
     return changes
 
 

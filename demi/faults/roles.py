@@ -10,6 +10,9 @@ strongest first:
 
 The first two depend on neither the names of messages nor the wording of logs, which change between releases.
 They also tell the leader of the clients' data from that of a cluster's metadata.
+
+Clients that find their own way, as those of Kafka do, show a second role: *the server that clients use*. It
+answers the writes of all, whichever server each was given. Faults aim at it before the elected leader.
 """
 
 from __future__ import annotations
@@ -41,6 +44,7 @@ REFUSALS = 2
 
 ACCEPTS_WRITES = "accepts the writes, which the others refuse"
 RELAYS_WRITES = "passes every write on to the others"
+IS_USED = "answers the writes of all clients"
 IS_HUB = "takes part in nearly all messages"
 
 _CALL = re.compile(r"(\S+?)(\+?) (\w+)\(.*?\) (begins|ok|fails|unknown)")
@@ -78,11 +82,13 @@ class Roles(NamedTuple):
 
     leader: str
     traffic: Traffic
+    second_leader: str = ""
+    """The elected leader, if `leader` is another server, which the clients use."""
 
     def rank(self) -> list[str]:
-        """Return the servers that have taken part: the leader first, and then the busiest."""
+        """Return the servers that have taken part: the leaders first, and then the busiest."""
         busiest = [node for node, _ in _count_by_node(self.traffic.elements()).most_common()]
-        return [*dict.fromkeys([self.leader, *busiest])] if self.leader else busiest
+        return [*filter(None, dict.fromkeys([self.leader, self.second_leader, *busiest]))]
 
 
 class _Write(NamedTuple):
@@ -97,15 +103,19 @@ class RoleTracker:
     """Follows a run, and knows who leads. It must be given every message, output and fault.
 
     Attributes:
-        leader: The server that was last seen to lead, unless it has gone down since. A paused or isolated
+        elected: The server that was last seen to lead, unless it has gone down since. A paused or isolated
             one stays here until another shows itself.
+        used: In the same way the server that clients use, or "".
         message_count: How many messages the servers have exchanged.
         success_count: How many of the clients' operations have succeeded.
     """
 
     def __init__(self, servers: Collection[str]) -> None:
         self._servers = frozenset(servers)
-        self.leader: Leader | None = None
+        self.elected: Leader | None = None
+        self.used = self._last_responder = ""
+        self._responses = deque[tuple[str, str]](maxlen=AGREEING_WRITES)
+        """For the latest acknowledged writes, the client's own server and the one that has responded."""
         self.message_count = self.success_count = 0
         self._messages = deque[Message](maxlen=TRAFFIC_MESSAGES)
         self._faults: tuple[Fault, ...] = ()
@@ -124,26 +134,41 @@ class RoleTracker:
         self._contradicted: set[str] = set()
 
     @property
+    def leader(self) -> Leader | None:
+        """The server that faults aim at first: the one that clients use, or else the elected one."""
+        return Leader(self.used, IS_USED) if self.used else self.elected
+
+    @property
     def leader_name(self) -> str:
-        return self.leader.node if self.leader else ""
+        return self.used or self._elected_name
+
+    @property
+    def _elected_name(self) -> str:
+        return self.elected.node if self.elected else ""
 
     def roles(self) -> Roles:
         kinds = (
             Message(one.sender, one.receiver, kind_of_line(one.label)) for one in self._messages
         )
-        return Roles(self.leader_name, Counter(kinds))
+        second = self._elected_name if self._elected_name != self.leader_name else ""
+        return Roles(self.leader_name, Counter(kinds), second)
 
     def note_external(self, external: External, now: float) -> None:
         if not is_disturbance(external):
             return
         self._faults, self._has_had_fault = faults_after(self._faults, external, now), True
         self._healthy_messages = 0
-        if stops_node(external) and self.leader_name in external.nodes:
-            self.leader = None
+        if stops_node(external) and self._elected_name in external.nodes:
+            self.elected = None
             self._writes.clear()
+        if stops_node(external) and self.used in external.nodes:
+            self.used = ""
+            self._responses.clear()
 
     def note_message(self, message: Message, now: float) -> None:
         sender, receiver, _ = message
+        if receiver == WORKLOAD_CLIENT:
+            self._last_responder = sender
         if sender == receiver or sender not in self._servers or receiver not in self._servers:
             return
         self._messages.append(message)
@@ -154,7 +179,7 @@ class RoleTracker:
         if self._healthy_messages % TRAFFIC_MESSAGES == 0:
             previous, self._hub = self._hub, _find_hub(self._messages)
             # A server that starts or catches up is a hub for a moment.
-            self.leader = Leader(previous, IS_HUB) if previous and previous == self._hub else None
+            self.elected = Leader(previous, IS_HUB) if previous and previous == self._hub else None
 
     def note_output(self, node: str, lines: Sequence[str], now: float) -> None:
         for line in lines:
@@ -171,8 +196,8 @@ class RoleTracker:
         if server not in self._servers:
             return
         self._has_clients = True
-        if self.leader is not None and self.leader.evidence == IS_HUB:
-            self.leader = None
+        if self.elected is not None and self.elected.evidence == IS_HUB:
+            self.elected = None
         if status == "ok":
             self.success_count += 1
         if name in _NOT_WRITES:
@@ -181,6 +206,8 @@ class RoleTracker:
             self._begun[server + mark] = self.message_count
             return
         count = self.message_count - self._begun.pop(server + mark, self.message_count)
+        if status == "ok" and self._last_responder in self._servers:
+            self._note_response(server, self._last_responder)
         if not self._has_had_fault:
             self._learn_who_writes(server, status == "ok")
         if status == "ok" and self._has_one_writer:
@@ -191,6 +218,14 @@ class RoleTracker:
         elif status == "ok":
             self._hubs[""] += 1
 
+    def _note_response(self, own_server: str, responder: str) -> None:
+        self._responses.append((own_server, responder))
+        given, responders = map(set, zip(*self._responses, strict=True))
+        if len(self._responses) == AGREEING_WRITES and len(responders) == 1 < len(given):
+            self.used = responder
+        elif len(given) > 1 and all(own == other for own, other in self._responses):
+            self.used = ""  # Each client has gone back to its own server.
+
     def _learn_who_writes(self, server: str, has_succeeded: bool) -> None:
         if has_succeeded:
             self._writers.add(server)
@@ -199,9 +234,9 @@ class RoleTracker:
         has_followers = any(count >= REFUSALS for count in self._refusals.values())
         self._has_one_writer = has_followers and len(self._writers) == 1
         if self._has_one_writer:
-            self.leader = self.leader or Leader(min(self._writers), ACCEPTS_WRITES)
-        elif self.leader is not None and self.leader.evidence == ACCEPTS_WRITES:
-            self.leader = None
+            self.elected = self.elected or Leader(min(self._writers), ACCEPTS_WRITES)
+        elif self.elected is not None and self.elected.evidence == ACCEPTS_WRITES:
+            self.elected = None
 
     def _note_write(self, write: _Write) -> None:
         self._hubs[write.hub] += 1
@@ -227,12 +262,12 @@ class RoleTracker:
             self._confirm(Leader(write.hub, RELAYS_WRITES), write.seconds)
 
     def _is_leader_by_claim(self) -> bool:
-        return self.leader is not None and self.leader.evidence.startswith("logs ")
+        return self.elected is not None and self.elected.evidence.startswith("logs ")
 
     def _confirm(self, leader: Leader, now: float) -> None:
         """Adopt a leader that the writes have shown, and distrust the claims of other servers."""
-        if leader.node != self.leader_name:
-            self.leader = leader
+        if leader.node != self._elected_name:
+            self.elected = leader
         if self._is_healthy(now):
             claims = self._claimants.items()
             self._contradicted.update(kind for kind, node in claims if node != leader.node)
@@ -245,8 +280,8 @@ class RoleTracker:
         self._claimants[kind] = node
         # A cluster elects the leader of its metadata before that of the clients' data.
         trusted = [one for one in self._claimants if one not in self._contradicted]
-        if trusted[-1:] == [kind] and node != self.leader_name:
-            self.leader = Leader(node, f'logs "{text.strip()}"')
+        if trusted[-1:] == [kind] and node != self._elected_name:
+            self.elected = Leader(node, f'logs "{text.strip()}"')
             self._writes.clear()
 
 

@@ -47,6 +47,24 @@ def test_the_server_that_relays_the_writes_leads_whatever_else_is_sent():
     assert leaders([*writes("n2", 1), *gossip, *crash, *writes("n3", 9)]) == ["n2", None, "n3"]
 
 
+def test_the_server_that_answers_all_clients_is_aimed_at_before_the_elected_one():
+    def answered_by(responder, start):
+        return [
+            Entry(f"{responder}>client:chunk#1", log=(f"{own} add(1) ok",), extra={"time": start})
+            for own in SERVERS
+        ]
+
+    entries = [tick("n1", 0, "became leader"), *answered_by("n2", 1), Entry("ext:crash(n2)#1")]
+    entries += [*answered_by("n3", 9), *writes("", 20)]
+    assert [change.used for change in find_leaders(entries, NODES)] == ["", "n2", "", "n3", ""]
+    (episode,) = read_plan(entries, NODES).episodes
+    assert (episode.roles.rank()[:2], episode.injections[0].leader) == (["n2", "n1"], "n2")
+    seen = Roles("n3", Counter(), "n2")
+    assert find_renamings([SERVERS], episode.roles, seen, {}) == [
+        {"n1": "n2", "n2": "n3", "n3": "n1"}
+    ]
+
+
 def test_a_cluster_without_a_leader_gets_none():
     assert leaders([*writes("", 1), *writes("", 5)]) == []
 

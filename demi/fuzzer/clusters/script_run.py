@@ -9,7 +9,7 @@ from typing import TypeVar
 from demi.core.events import External
 from demi.faults import kinds
 from demi.faults.recognize import kind_of
-from demi.fuzzer.clusters.cluster_run import LAST_EPISODE_AT, ClusterRun
+from demi.fuzzer.clusters.cluster_run import LAST_EPISODE_AT, ClusterRun, recovery_patience
 from demi.fuzzer.clusters.plain_scripts import (
     FullRestart,
     LoneAction,
@@ -32,6 +32,9 @@ SETTLING_SECONDS = 2.0
 """So long after a long fault, the clients have seen what it has done."""
 AGED_SECONDS = WRITE_BACK_SECONDS + 8.0
 """The age of a cluster at which its set-up has reached the disk, and the latest writes have not."""
+FAILOVER_SHARE = 0.25
+"""Of `recovery_patience`, which makes half of the target's limit for a recovery."""
+_CUTS = kinds.CUT, kinds.SILENT_CUT
 DOWN_SECONDS = 0.0, 3.0
 """How long a server is away in a rolling restart."""
 ELECTION_SECONDS = 8.0
@@ -62,6 +65,7 @@ class ScriptRun:
 
     def follow(self) -> Orders[None]:
         """Yield the parts one after the other, each with its recovery."""
+        self._begin_with_used_server()
         while self.parts and self._has_room():
             match self.parts[0]:
                 case ScriptedFault() as scripted:
@@ -79,6 +83,19 @@ class ScriptRun:
             yield from self._run.recover()
         self.parts.clear()
 
+    def _begin_with_used_server(self) -> None:
+        """Begin every other script by cutting the server that clients use off from its peers.
+
+        Clients that find their own way stay with it, so it may accept writes that the others never get.
+        """
+        used = self._run.executor.recorder.tracker.used
+        if not used or self._run.session.seed % 2 == 0:
+            return
+        for position, fault in enumerate(self._faults[used]):
+            if len(fault.begin) > 1 and all(kind_of(one) in _CUTS for one in fault.begin):
+                self.parts.insert(0, ScriptedFault(position, hits_leader=True))
+                return
+
     def _hold(self, scripted: ScriptedFault) -> Orders[None]:
         node = self._choose_node(scripted.hits_leader)
         fault = self._faults[node][scripted.fault % len(self._faults[node])]
@@ -88,8 +105,16 @@ class ScriptRun:
             yield from self._administer(scripted.action, server)
             yield from self._take_some_steps(server)
         seconds = max(self._draw(*LONG_SECONDS), self._least_seconds)
+        is_used = node == self._run.executor.recorder.tracker.used
         repairs = yield from self._begin_all([fault])
         yield from self._work(seconds, repairs)
+        # A fault of a single link or of the disk leaves a server in its role, so no traffic would move.
+        is_isolation = len(fault.begin) > 1 and kind_of(fault.begin[0]) in _CUTS
+        is_stop = len(fault.begin) == 1 and (
+            fault.stops_node or kind_of(fault.begin[0]) is kinds.PAUSE
+        )
+        if is_used and (is_isolation or is_stop):
+            yield from self._await_moved_traffic(node, repairs)
         # It comes late, when the others have a leader again and the node lacks something.
         if scripted.timing is Timing.DURING:
             yield from self._administer(scripted.action, self._leader(but=node))
@@ -99,6 +124,15 @@ class ScriptRun:
         if scripted.timing is Timing.WHILE_CATCHING_UP:
             yield from self._take_some_steps(node)
             yield from self._administer(scripted.action, node if self._toss() else other)
+
+    def _await_moved_traffic(self, node: str, repairs: Sequence[External]) -> Orders[None]:
+        """Hold a fault of the used server until the clients use another, or a recovery would be overdue."""
+        run, tracker = self._run, self._run.executor.recorder.tracker
+        end = run.now() + FAILOVER_SHARE * recovery_patience(run.session)
+        while tracker.used in (node, "") and (began := run.now()) < end:
+            yield from self._work(SETTLING_SECONDS, repairs)
+            if run.now() < began + SETTLING_SECONDS:  # No step is left, or nothing can happen.
+                return
 
     def _restart_each(self, kind: str) -> Orders[None]:
         for fault in self._list_faults(kind):

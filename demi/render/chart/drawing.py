@@ -30,6 +30,7 @@ _STATES = {
     state: Symbol(unicode, plain, state.value, style)
     for state, unicode, plain, style in (
         (State.LEADS, "█", "#", "deliver"),
+        (State.USED, "▓", "U", "deliver"),
         (State.DISTURBED, "░", ":", "fault"),
         (State.CUT, "~", "~", "fault"),
         (State.PAUSED, "▒", "z", "timer"),
@@ -105,7 +106,11 @@ class ChartDrawing:
             first = self.column_of(span.start)
             end = self._columns if span.end >= self._end else self.column_of(span.end)
             for column in range(first, max(first + 1, end)):
-                leads = lane[column] in (_STATES[State.LEADS], _LEADS_WITH_FAULT)
+                leads = lane[column] in (
+                    _STATES[State.LEADS],
+                    _STATES[State.USED],
+                    _LEADS_WITH_FAULT,
+                )
                 goes_on = leads and span.state in (State.CUT, State.DISTURBED)
                 lane[column] = _LEADS_WITH_FAULT if goes_on else _STATES[span.state]
         if server in chart.failing_servers:
@@ -162,7 +167,7 @@ class ChartDrawing:
         used = {symbol for _, lane in self._lanes for symbol in lane}
         symbols = *_STATES.values(), _LEADS_WITH_FAULT, *reversed(_RESULTS.values()), _WRONG
         items = [f"{self._character(one)} {one.meaning}" for one in symbols if one in used]
-        if not self._chart.terms and len(self._chart.servers) > 1:
+        if not (self._chart.terms or self._chart.used) and len(self._chart.servers) > 1:
             items.append("no leader known")
         if (hidden := len(self._chart.servers) - MAX_SERVER_ROWS) > 0:
             items.append(f"{hidden} more not drawn")

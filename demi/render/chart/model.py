@@ -14,6 +14,7 @@ from demi.core.target import EPISODES
 from demi.faults import kinds
 from demi.faults.kinds import Scope
 from demi.faults.leader_terms import SHOWS_ROLE, Term, find_terms
+from demi.faults.roles import IS_USED
 from demi.render.chart.faults import FaultPeriod, Input, find_faults, list_inputs
 from demi.render.chart.operations import (
     OK,
@@ -37,6 +38,7 @@ class State(Enum):
     """What a server does or suffers. A later member is drawn over an earlier one."""
 
     LEADS = "leads"
+    USED = "clients use it"
     DISTURBED = "other fault"
     CUT = "cut"
     PAUSED = "paused"
@@ -70,6 +72,8 @@ class Chart:
     wrong: WrongResult | None
     confirmed: Sequence[Term]
     """The terms as they are drawn: without the periods in which their leaders keep failing writes."""
+    used: Sequence[Term] = ()
+    """The periods in which one server has answered the writes of all clients."""
     inputs: Sequence[Input] = ()
     """Those of a minimized run, which the failure needs. An original has too many to show."""
 
@@ -108,10 +112,12 @@ class Chart:
 
     def _make_spans(self) -> Iterator[Span]:
         times = self.times
-        for term in self.confirmed:
+        for term in *self.confirmed, *self.used:
             step, end = term.first + 1, times[min(term.end + 1, len(self.trace))]
-            text = f"{term.node} leads: it {term.evidence}"
-            yield Span(term.node, State.LEADS, times[step], end, step, text)
+            state, text = State.LEADS, f"{term.node} leads: it {term.evidence}"
+            if term.evidence == IS_USED:
+                state, text = State.USED, f"{term.node} {IS_USED}"
+            yield Span(term.node, state, times[step], end, step, text)
         for fault in self.faults:
             state, start = _state_of(fault), times[fault.step]
             end = start if state is State.ACTION else start + fault.seconds
@@ -171,10 +177,12 @@ def _make_chart(trace: Trace) -> Chart | None:
     # Whoever has led before anything worked has led something else, such as the cluster's metadata.
     ready = next((one.step for one in operations if one.status == OK), 0)
     terms = [term for term in find_terms(trace.entries, trace.header.nodes) if term.end >= ready]
+    used = [term for term in terms if term.evidence == IS_USED]
+    terms = [term for term in terms if term.evidence != IS_USED]
     writes = [one for one in operations if one.name in WRITES]
     confirmed = [part for term in terms for part in _split_at_outages(term, writes)]
     inputs = list_inputs(trace) if trace.header.parent else []
-    return Chart(trace, servers, times, terms, faults, operations, wrong, confirmed, inputs)
+    return Chart(trace, servers, times, terms, faults, operations, wrong, confirmed, used, inputs)
 
 
 def _split_at_outages(term: Term, writes: Sequence[Operation]) -> Iterator[Term]:

@@ -62,6 +62,7 @@ def tell_story(chart: Chart) -> list[StoryEvent]:
     writes += filter(None, [find_holder(chart.trace.violation, chart.operations)])
     events = [
         *_tell_leaders(chart),
+        *_tell_used_servers(chart),
         *_tell_faults(chart),
         *_tell_inputs(chart),
         *(StoryEvent(step, Rank.CLUE, text) for step, text in find_unsynced(chart.trace)),
@@ -98,8 +99,17 @@ def _tell_leaders(chart: Chart) -> Iterator[StoryEvent]:
         yield StoryEvent(step, Rank.CONTEXT if is_context else Rank.LEADER, text)
 
 
+def _tell_used_servers(chart: Chart) -> Iterator[StoryEvent]:
+    for term in chart.used:
+        if chart.times[term.first + 1] <= chart.window[1]:
+            rank = Rank.LEADER if term.first < chart.failing_step else Rank.CONTEXT
+            yield StoryEvent(term.first + 1, rank, f"{term.node} {term.evidence}")
+
+
 def _name_with_role(chart: Chart, node: str, step: int, *, names_followers: bool) -> str:
     leaders = chart.list_leaders(step)
+    if any(term.node == node and term.first < step - 1 <= term.end for term in chart.used):
+        return f"{node} (used by the clients)"
     if node in leaders:
         return f"{node} (leader)"
     if node in chart.list_leaders(step, with_doubtful=True):

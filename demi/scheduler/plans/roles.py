@@ -72,7 +72,7 @@ def find_renamings(
 ) -> list[dict[str, str]]:
     """Return the renamings that turn recorded roles into those seen, the nearest to `current` first.
 
-    The leader decides. Traffic, which changes between releases, only tells the other servers apart.
+    The leaders decide. Traffic, which changes between releases, only tells the other servers apart.
     """
     nodes = [node for group in replicas for node in group]
     if prod(factorial(len(group)) for group in replicas) <= MAX_RENAMINGS:
@@ -80,9 +80,9 @@ def find_renamings(
         renamings = [dict(zip(nodes, order, strict=True)) for order in orders]
     else:
         renamings = [{}, *({a: b, b: a} for group in replicas for a, b in combinations(group, 2))]
-    if recorded.leader and seen.leader:
-        led = [one for one in renamings if one.get(recorded.leader, recorded.leader) == seen.leader]
-        renamings = led or renamings
+    for old, new in (recorded.leader, seen.leader), (recorded.second_leader, seen.second_leader):
+        if old and new:
+            renamings = [one for one in renamings if one.get(old, old) == new] or renamings
 
     def count_explained(names: Renaming) -> int:
         return sum(

@@ -1,4 +1,4 @@
-"""A server of values, and a client that adds one and reads all. `chosen.py` names the defect and the check."""
+"""A server of values, and a client that adds one and reads all. `chosen.py` names defect and check."""
 
 import socket
 
