@@ -19,7 +19,7 @@ from demi.authoring.options import TargetOptions, faults_of, require_flags
 from demi.authoring.programs import DEFAULT_TIMERS, Command, processes_in
 from demi.authoring.workloads import administration, client, side_clients
 from demi.authoring.workloads.actions import Action, actions_of, plan_actions, servers_among
-from demi.authoring.workloads.checks import CHECKERS, READ_THEN_LOST, Promises
+from demi.authoring.workloads.checks import CHECKERS, NEVER_READ, READ_THEN_LOST, Promises
 from demi.authoring.workloads.invariants import Failover, add_checks
 from demi.authoring.workloads.ledger import LedgerReader
 from demi.authoring.workloads.legacy import NEWEST_VERSION
@@ -262,6 +262,8 @@ def replicated_in(
         framing,
         options,
         assumed_limits=assumed,
+        # A queue may hide a value until the lease of a lost consumer has expired.
+        final_keys=(READ_THEN_LOST,) if kind == "queue" else (READ_THEN_LOST, NEVER_READ),
         data_checks=guards,
         set_up_again=_tell(client.SET_UP_AGAIN) if "setup" in given else None,
         actions=tuple(actions),
@@ -321,10 +323,9 @@ def with_steady_client(
     options = {"strategy": "episodes", **options, "faults": ()}
     clients = replace(
         _rests_of(served),
-        final_keys=(READ_THEN_LOST,),
         servers=tuple(names),
         endpoints=tuple(served),
-        **facts,
+        **{"final_keys": (READ_THEN_LOST,), **facts},
     )
     target = processes_in(
         folder, name, nodes, framing, DEFAULT_TIMERS, options, steady_clients=clients

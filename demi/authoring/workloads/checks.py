@@ -24,7 +24,7 @@ from demi.history.models import Register
 from demi.history.zones import Zones
 
 _EVENT_TYPES = {OK: history.OK, FAILS: history.FAIL, UNKNOWN: history.INFO}
-READ_THEN_LOST = "read, then lost"
+READ_THEN_LOST, NEVER_READ = "read, then lost", "never read"
 """The key of a value that a read has returned, and that all servers now lack. Waiting cannot restore it."""
 
 REMOVED_THEN_READ = "removed, then read"
@@ -234,7 +234,7 @@ class SetChecker(_Values):
         elif value in self.first_reads:
             key, text = READ_THEN_LOST, "read back, but now no server has it"
         else:
-            key, text = "never read", "no server has ever returned it"
+            key, text = NEVER_READ, "no server has ever returned it"
         text = f"{value} was acknowledged, and {text}"
         return self.describe(value, self._reads[server][0], text, key, f"lacks {value}")
 
@@ -318,7 +318,7 @@ class QueueChecker(_Values):
         # Most queues hand out their oldest value, so that is the likeliest to have been taken.
         taken = 0 if self.legacy.blames_oldest_value else self._unknown_dequeues
         text = f"{missing[taken]} was acknowledged but never dequeued, and the queue is empty"
-        loss = self.describe(missing[taken], self._emptied, text, "never read", "is empty")
+        loss = self.describe(missing[taken], self._emptied, text, NEVER_READ, "is empty")
         doubt = "missing", f"{len(missing)} values", f"failed dequeues may have taken any {taken}"
         return replace(loss, rows=(*loss.rows, doubt)) if taken else loss
 
@@ -461,7 +461,7 @@ class KeysChecker(_Values):
         elif value in self.first_reads:
             kind, text = READ_THEN_LOST, "read back, but now no server has it"
         else:
-            kind, text = "never read", "no server has ever returned it"
+            kind, text = NEVER_READ, "no server has ever returned it"
         return self.describe(
             value, read, f"{value} was acknowledged, and {text}", kind, f"lacks {value}"
         )

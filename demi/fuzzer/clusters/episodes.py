@@ -195,10 +195,12 @@ class Episodes(PlanStrategy):
         elif not self._profile.choices:
             yield from self._run.work(FAULTLESS_SECONDS if self._profile.steady_clients else 0.0)
             yield from self._run.recover()
-        elif self._parts:
-            yield from self._script.follow()
         else:
-            yield from self._run_episodes()
+            has_script = bool(self._parts)
+            self._script.begin_with_used_server()
+            yield from self._script.follow()
+            if not has_script:
+                yield from self._run_episodes()
 
     def _start_background(self) -> Orders[None]:
         """In half of the runs, start some background operations. One feature can hide another's bug."""

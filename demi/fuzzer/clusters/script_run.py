@@ -19,6 +19,7 @@ from demi.fuzzer.clusters.plain_scripts import (
     StaleMajority,
     Timing,
 )
+from demi.fuzzer.deck import deal
 from demi.machine.synced import WRITE_BACK_SECONDS
 from demi.scheduler.plans.orders import (
     ONE_STEP,
@@ -32,6 +33,8 @@ SETTLING_SECONDS = 2.0
 """So long after a long fault, the clients have seen what it has done."""
 AGED_SECONDS = WRITE_BACK_SECONDS + 8.0
 """The age of a cluster at which its set-up has reached the disk, and the latest writes have not."""
+USED_SERVER_WEIGHTS = {True: 1, False: 2}
+"""The shares of the runs that begin by isolating the server that clients use, and of the others."""
 FAILOVER_SHARE = 0.25
 """Of `recovery_patience`, which makes half of the target's limit for a recovery."""
 _CUTS = kinds.CUT, kinds.SILENT_CUT
@@ -65,7 +68,6 @@ class ScriptRun:
 
     def follow(self) -> Orders[None]:
         """Yield the parts one after the other, each with its recovery."""
-        self._begin_with_used_server()
         while self.parts and self._has_room():
             match self.parts[0]:
                 case ScriptedFault() as scripted:
@@ -83,15 +85,15 @@ class ScriptRun:
             yield from self._run.recover()
         self.parts.clear()
 
-    def _begin_with_used_server(self) -> None:
-        """Begin every other script by cutting the server that clients use off from its peers.
+    def begin_with_used_server(self) -> None:
+        """In some runs, first cut the server that clients use off from its peers.
 
         Clients that find their own way stay with it, so it may accept writes that the others never get.
         """
         used = self._run.executor.recorder.tracker.used
-        if not used or self._run.session.seed % 2 == 0:
+        if not (used and deal("used server", USED_SERVER_WEIGHTS, self._run.session.seed)[0]):
             return
-        for position, fault in enumerate(self._faults[used]):
+        for position, fault in enumerate(self._faults.get(used, ())):
             if len(fault.begin) > 1 and all(kind_of(one) in _CUTS for one in fault.begin):
                 self.parts.insert(0, ScriptedFault(position, hits_leader=True))
                 return

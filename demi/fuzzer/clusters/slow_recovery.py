@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import Any
 
 from demi.core.events import Kind
-from demi.core.invariant import HANG
+from demi.core.invariant import AVAILABLE, HANG
 from demi.core.phase import in_phase
 from demi.core.target import Profile
 from demi.core.world import Step
@@ -27,6 +27,12 @@ MAX_STEPS = 200_000
 """This ends a loop of messages in which no time passes."""
 
 
+def _all_answer(session: Session) -> bool:
+    """Return False while a server does not serve. It may be the one that has a missing value."""
+    checks = zip(session.invariants, session.memory, strict=True)
+    return all(memory is None for check, memory in checks if check.name == AVAILABLE)
+
+
 def follow_recovery(
     subject: Subject, profile: Profile, session: Session, outcome: Outcome
 ) -> Outcome:
@@ -35,7 +41,7 @@ def follow_recovery(
     assumed = clients.assumed_limits if clients else ()
     if not (violation and violation.invariant in assumed and violation.detail.key.endswith(HANG)):
         return outcome
-    if clients and violation.detail.key.startswith(clients.final_keys):
+    if clients and violation.detail.key.startswith(clients.final_keys) and _all_answer(session):
         return outcome
     send_interim((session.seed, violation))  # Ctrl-C must not lose it.
     checks: Sequence[Any] = session.invariants
