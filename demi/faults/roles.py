@@ -223,7 +223,7 @@ class RoleTracker:
         given, responders = map(set, zip(*self._responses, strict=True))
         if len(self._responses) == AGREEING_WRITES and len(responders) == 1 < len(given):
             self.used = responder
-        elif len(given) > 1 and all(own == other for own, other in self._responses):
+        elif len(given) == AGREEING_WRITES and all(own == one for own, one in self._responses):
             self.used = ""  # Each client has gone back to its own server.
 
     def _learn_who_writes(self, server: str, has_succeeded: bool) -> None:

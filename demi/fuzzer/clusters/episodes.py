@@ -196,11 +196,10 @@ class Episodes(PlanStrategy):
             yield from self._run.work(FAULTLESS_SECONDS if self._profile.steady_clients else 0.0)
             yield from self._run.recover()
         else:
-            has_script = bool(self._parts)
-            self._script.begin_with_used_server()
-            yield from self._script.follow()
-            if not has_script:
+            if not self._parts:
                 yield from self._run_episodes()
+            # After episodes, the script may still isolate the server that clients use.
+            yield from self._script.follow()
 
     def _start_background(self) -> Orders[None]:
         """In half of the runs, start some background operations. One feature can hide another's bug."""

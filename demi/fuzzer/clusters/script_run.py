@@ -33,8 +33,8 @@ SETTLING_SECONDS = 2.0
 """So long after a long fault, the clients have seen what it has done."""
 AGED_SECONDS = WRITE_BACK_SECONDS + 8.0
 """The age of a cluster at which its set-up has reached the disk, and the latest writes have not."""
-USED_SERVER_WEIGHTS = {True: 1, False: 2}
-"""The shares of the runs that begin by isolating the server that clients use, and of the others."""
+USED_SERVER_WEIGHTS = {True: 1, False: 1}
+"""The shares of the runs that isolate the server that clients use, and of the others."""
 FAILOVER_SHARE = 0.25
 """Of `recovery_patience`, which makes half of the target's limit for a recovery."""
 _CUTS = kinds.CUT, kinds.SILENT_CUT
@@ -51,6 +51,10 @@ Receiving a request takes two."""
 _Item = TypeVar("_Item")
 
 
+def _is_isolation(fault: LongFault) -> bool:
+    return len(fault.begin) > 1 and all(kind_of(event) in _CUTS for event in fault.begin)
+
+
 class ScriptRun:
     """The rest of one run's script."""
 
@@ -65,9 +69,11 @@ class ScriptRun:
         # A step limit that nobody has chosen gives way to the script.
         self._limit = inf if run.profile.has_default_steps else run.profile.steps
         self._input_due = 0.0
+        self._isolates_used, _ = deal("used server", USED_SERVER_WEIGHTS, run.session.seed)
 
     def follow(self) -> Orders[None]:
         """Yield the parts one after the other, each with its recovery."""
+        self._add_isolation_of_used_server()
         while self.parts and self._has_room():
             match self.parts[0]:
                 case ScriptedFault() as scripted:
@@ -83,19 +89,19 @@ class ScriptRun:
             yield from self._work(SETTLING_SECONDS)
             del self.parts[0]
             yield from self._run.recover()
+            self._add_isolation_of_used_server()
         self.parts.clear()
 
-    def begin_with_used_server(self) -> None:
-        """In some runs, first cut the server that clients use off from its peers.
+    def _add_isolation_of_used_server(self) -> None:
+        """In some runs, cut the server that clients use off from its peers, as soon as it is known.
 
         Clients that find their own way stay with it, so it may accept writes that the others never get.
         """
         used = self._run.executor.recorder.tracker.used
-        if not (used and deal("used server", USED_SERVER_WEIGHTS, self._run.session.seed)[0]):
-            return
-        for position, fault in enumerate(self._faults.get(used, ())):
-            if len(fault.begin) > 1 and all(kind_of(one) in _CUTS for one in fault.begin):
+        for position, fault in enumerate(self._faults.get(used, ()) if self._isolates_used else ()):
+            if _is_isolation(fault):
                 self.parts.insert(0, ScriptedFault(position, hits_leader=True))
+                self._isolates_used = False
                 return
 
     def _hold(self, scripted: ScriptedFault) -> Orders[None]:
@@ -111,11 +117,10 @@ class ScriptRun:
         repairs = yield from self._begin_all([fault])
         yield from self._work(seconds, repairs)
         # A fault of a single link or of the disk leaves a server in its role, so no traffic would move.
-        is_isolation = len(fault.begin) > 1 and kind_of(fault.begin[0]) in _CUTS
         is_stop = len(fault.begin) == 1 and (
             fault.stops_node or kind_of(fault.begin[0]) is kinds.PAUSE
         )
-        if is_used and (is_isolation or is_stop):
+        if is_used and (is_stop or _is_isolation(fault)):
             yield from self._await_moved_traffic(node, repairs)
         # It comes late, when the others have a leader again and the node lacks something.
         if scripted.timing is Timing.DURING:
