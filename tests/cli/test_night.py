@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from demi.store.database import open_store
+from demi.store.finding_code import load_code
 from demi.store.findings import findings
 from demi.store.originals import list_originals
 
@@ -107,6 +108,24 @@ def test_a_known_bug_does_not_hide_another_with_its_symptom(demi):
         assert demi(*search).code == 1
     first, second = stored(demi)
     assert first.fingerprint == second.fingerprint
+
+
+@pytest.mark.parametrize("order", [("long", "short"), ("short", "long")], ids="-".join)
+def test_a_long_and_a_short_crash_that_lose_the_same_way_are_one_finding(demi, order):
+    demi.write("defects.txt", "tail")
+    scenarios = "".join(
+        f"@target.scenario\ndef {name}(run):\n    yield run.age(3)\n"
+        "    yield run.line('add.* ok', 'client')\n"
+        f"    yield run.seconds(0.05)\n    yield [demi.crash(one) for one in run.servers[:2]]\n"
+        f"    yield run.seconds({seconds})\n    yield run.repairs()\n"
+        for name, seconds in (("long", 4), ("short", 0.01))
+    )
+    demi.write("three_defects.py", (demi.folder / "three_defects.py").read_text() + scenarios)
+    for name in order:
+        assert demi("fuzz", "three_defects.py", "--scenario", name, "--seed", 1, "-j", 1).code == 1
+    (finding,) = stored(demi)
+    runs = load_code(finding.trace.parent, finding.id).minimized
+    assert finding.seen == 2 and len({run.reaction for run in runs}) > 1
 
 
 @pytest.mark.parametrize("setting", ["odd=start", "odd=shape"])

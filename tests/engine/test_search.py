@@ -76,6 +76,19 @@ def test_ctrl_c_ends_a_hunt_in_one_way_wherever_it_comes(stop_at: type, monkeypa
     assert len(ended.result.found) == 1
 
 
+def test_ctrl_c_while_a_trace_is_saved_keeps_it_and_the_result() -> None:
+    attempts = []
+
+    def save(trace: Trace) -> Path:
+        attempts.append(trace)
+        if len(attempts) == 1:
+            raise KeyboardInterrupt
+        return Path("saved")
+
+    ended = drain_events(hunt(job(), as_found, save=save), bool)
+    assert ended.result.interrupted and [one.path for one in ended.findings] == [Path("saved")]
+
+
 def test_closing_the_stream_ends_the_processes_of_the_search() -> None:
     before = set(psutil.Process().children())
     stream = hunt(job(runs=10**9, keep=10**9, workers=2, inline=False), as_found)

@@ -10,6 +10,8 @@ import demi
 from demi.authoring.workloads.client import FIRST_VALUE
 from demi.core.exercise import MIN_RUNS_FOR_VERDICT, Gap
 from demi.fuzzer.clusters import slow_recovery
+from demi.render.chart.model import chart_of
+from demi.render.chart.story import tell_story
 
 TARGETS = Path(__file__).parent / "cases" / "targets.py"
 pytestmark = [pytest.mark.slow, pytest.mark.needs("ptrace")]
@@ -61,6 +63,26 @@ def test_a_value_that_was_read_and_is_on_no_server_is_not_waited_for(monkeypatch
     hunt = demi.fuzz(f"{TARGETS}:never_syncs_or_recovers", seed=4, runs=1, minimize=False)
     (found,) = hunt.violations
     assert found.violation.fingerprint == "nothing_lost/read, then lost/hang"
+
+
+def test_a_fault_of_the_server_that_clients_use_outlasts_a_late_failover():
+    (found,) = demi.fuzz(f"{TARGETS}:acknowledges_early", seed=5, runs=2, minimize=False).violations
+    assert found.violation.invariant == "nothing_lost"
+    story = [event.text for event in tell_story(chart_of(found.run.trace))]
+    assert any(text.startswith("n2 (used by the clients) is") for text in story), story
+    twin = demi.fuzz(f"{TARGETS}:waits_for_backups", seed=5, runs=2, minimize=False)
+    assert not twin.violations and twin.activity.injected
+
+
+def test_a_value_that_was_never_read_is_not_waited_for_if_all_servers_answer(monkeypatch):
+    monkeypatch.delattr(slow_recovery, "execute")
+    (found,) = fuzz("drops_values", 1).violations
+    assert found.violation.fingerprint == "nothing_lost/never read/hang"
+
+
+def test_it_is_waited_for_while_its_server_is_still_starting():
+    hunt = demi.fuzz(f"{TARGETS}:slow_start", seed=0, runs=1, minimize=False)
+    assert not hunt.violations and hunt.activity.injected
 
 
 def test_a_fault_that_finds_nothing_to_hit_is_not_completed():

@@ -40,3 +40,26 @@ slow_retry = make("slow_retry", {"n1": "", "n2": "{n1}"}, faults=["cut"])
 no_files = make("no_files", {"n1": "", "n2": "{n1}"}, "slow_retry", faults={"damage_file": ["n2"]})
 never_syncs = make("never_syncs", {"n1": ""}, faults=["power_loss"], recovery=10)
 never_syncs_or_recovers = make("never_syncs", {"n1": ""}, faults=["power_loss"])
+
+
+def make_late_failover(role):
+    programs = {"n1": "backup", "n2": role + " {n1} {n3}", "n3": "backup"}
+    return demi.replicated(
+        "late_failover",
+        {node: f"python3 -S late_failover.py {words}" for node, words in programs.items()},
+        add=lambda addresses, value: ask(addresses["n2"], "add", value),
+        read=lambda addresses: ask(addresses["n2"], "read"),
+        faults=["isolate"],
+        period=2,
+    )
+
+
+acknowledges_early, waits_for_backups = map(make_late_failover, ("early", "waiting"))
+drops_values = make("slow_start", {"n1": "drops"}, faults=[], prefix=[demi.Wait(seconds=9)])
+slow_start = make("slow_start", {"n1": "keeps", "n2": "cache {n1}"}, faults={"crash": ["n1"]})
+
+
+@slow_start.scenario
+def crash_before_a_value_is_read(run):
+    yield run.line(r"n1 add\(.*ok", "client")
+    yield [demi.crash("n1"), demi.restart("n1")]
