@@ -140,7 +140,7 @@ class ServiceManager:
                 self._start_after(host, 0.0)
 
     def excuse_exit(self, host: ProcessNode) -> None:
-        """Leave the machine of a server up, after its program has ended with an excuse."""
+        """Treat the exit of a program as no crash. Its machine stays up, and a joining server restarts."""
         kill_processes(host)
         host.main, host.ended, host.has_met_disk_fault = None, "", False
         if self.standing_of(host).is_restarted:
