@@ -39,6 +39,7 @@ def minimize_here(target: str, original: Path, label: str) -> None:
     from demi.engine.project import make_recorded_subject
     from demi.engine.settings import Configuration
     from demi.minimizer.model import Budget
+    from demi.scheduler.execute import as_recorded
     from demi.trace.codec import load
 
     adopt_orphans()
@@ -54,8 +55,8 @@ def minimize_here(target: str, original: Path, label: str) -> None:
             begin_part(PART_OF_STAGE.get(event.stage, part))
 
     trace, path = load(original), original.parents[1] / f"{label}.min.jsonl"
-    loaded = load_target(target, Configuration())
-    with make_recorded_subject(loaded.target, trace, {}, str(original)) as subject:
+    recorded = as_recorded(load_target(target, Configuration()).target, trace.header)
+    with make_recorded_subject(recorded, trace, {}, str(original)) as subject:
         done = minimize_trace(
             subject, trace, path, Budget(), listen, records_others=False, tests_all_steps=False
         )
