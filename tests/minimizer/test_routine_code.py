@@ -20,6 +20,11 @@ from demi.trace.sequence import sequence_of
 pytestmark = [pytest.mark.slow, pytest.mark.needs("ptrace")]
 BUILDS = {
     "python": ("", f"{sys.executable} -S store.py"),
+    # Its environment lies in the temporary folder, where a node may also keep data.
+    "python in a venv": (
+        f"{sys.executable} -m venv --without-pip env",
+        "{folder}/env/bin/python -S store.py",
+    ),
     "c": ("cc -w -g store.c -o store", "./store"),
     "go": ("go build store.go", "./store"),
 }
@@ -33,10 +38,10 @@ def project(tmp_path, monkeypatch):
 
 def search(language, mode):
     command, program = BUILDS[language]
-    if command:
+    if command and not language.startswith("python"):
         require_program(command.split()[0])
     subprocess.run(command, shell=True, check=True)
-    Path("command").write_text(f"{program} {mode}")
+    Path("command").write_text(f"{program.format(folder=Path.cwd())} {mode}")
     return demi.fuzz(os.path.abspath("target.py"), seed=1, runs=3).violations
 
 

@@ -43,7 +43,8 @@ MAX_STACKS_PER_STEP = 40
 _WRITES = numbers_of("write", "writev", "pwrite64", "pwritev", "pwritev2", "fsync", "fdatasync")
 _OPEN_AT, _OPEN = numbers_of("openat"), numbers_of("open")
 _CRASH_SIGNALS = signal.SIGABRT, signal.SIGBUS, signal.SIGFPE, signal.SIGILL, signal.SIGSEGV
-_CODE_FILE = re.compile(r"\.(pyc?|so)\b[.\d]*$")
+# Python reads the files of its environment before any of the program, also in `/tmp` or `/var`.
+_CODE_FILE = re.compile(r"\.(pyc?|so|_?pth)\b[.\d]*$|/(pyvenv\.cfg|pybuilddir\.txt)$")
 
 
 def _opens_data(node: ProcessNode, thread: Thread) -> bool:
