@@ -199,7 +199,7 @@ class StoredStep(StoredEvent, Protocol):
 
 
 class LeaderChange(NamedTuple):
-    """From the step at this position on, another server has one of the two roles, or none is known to."""
+    """A step at which the leader, or the server that clients use, changes or becomes unknown."""
 
     position: int
     seconds: float

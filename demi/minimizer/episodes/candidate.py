@@ -65,7 +65,7 @@ class Setting:
     cluster: Cluster
     steps: int
     least_fault_seconds: float = 0.0
-    """A shorter fault may pass only because a late failover has had no time to show."""
+    """The least time for which a long fault is held. A shorter one may end before the failover."""
 
 
 def injections_of(chosen: Iterable[Chosen]) -> list[Injection]:

@@ -54,7 +54,10 @@ class CallerReader:
         return *self._read_native(thread), *lines
 
     def _read_native(self, thread: Thread) -> tuple[str, ...]:
-        """Reading the mappings costs more than a call, so it is done only for a stack that is new."""
+        """Return the callers of a native thread.
+
+        Reading the process's memory mappings is slow, so it is done only for a stack that is new.
+        """
         process, site = thread.process, thread.tracee.call_site
         address = process.sites.get(site, site)
         frames = [*_unwind_own(thread, address, self._latest_modules.get(process.pid, ()))]
