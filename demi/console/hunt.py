@@ -205,11 +205,14 @@ class HuntReporter:
 
     def _announce(self, found: FoundRun) -> None:
         """Name a violation as soon as a run has shown it, since confirming it may take minutes."""
-        if found.violation.fingerprint not in self._announced and self._is_slow():
-            self._announced.add(found.violation.fingerprint)
-            message = unconfirmed_message(found)
+        if found.violation.fingerprint in self._announced:
+            return
+        self._announced.add(found.violation.fingerprint)
+        message = unconfirmed_message(found)
+        if self._is_slow():
             self._remark(message.lines[0])
-            self._session.writer.detail(replace(message, lines=()))  # for `--json`
+        # The objects of `--json` must not depend on the speed of the machine.
+        self._session.writer.detail(replace(message, lines=()))
 
     def _show_confirmation(self, event: ConfirmProgress) -> None:
         """Show how far the replay from a cold start has come."""

@@ -218,8 +218,9 @@ def test_json_lines(demi: Demi) -> None:
     kinds = [line["type"] for line in done.json]
     assert kinds[0] == "run"
     assert kinds[-1] == "summary"
-    # On a slow machine, a note announces the violation before it is confirmed.
-    assert {"run", "stage", "violation", "summary"} == set(kinds) - {"note"}
+    assert {"run", "note", "stage", "violation", "summary"} == set(kinds)
+    # The note comes however fast the search is.
+    assert done.last("note")["unconfirmed"] == done.last("violation")["fingerprint"]
     assert all(line["schema"] == 1 for line in done.json)
     assert done.last("summary")["exit"] == done.code == 1
 
