@@ -58,6 +58,14 @@ _CLAIM = re.compile(
 _DENIAL = re.compile(r"\b(?:not?|cannot|failed|follow\w*|lost|if|waiting|trying)\b", re.I)
 
 
+def _is_claim(line: str) -> bool:
+    """Return whether a log line speaks of becoming the leader."""
+    lower = line.lower()
+    # Few lines have one of these words, and looking for them is much faster than the pattern.
+    has_word = "lead" in lower or "primary" in lower or "master" in lower
+    return has_word and _CLAIM.search(line) is not None
+
+
 class Message(NamedTuple):
     """A message between two nodes, with its label or with the kind of that."""
 
@@ -185,7 +193,7 @@ class RoleTracker:
         for line in lines:
             if node == WORKLOAD_CLIENT and (call := _CALL.match(line)):
                 self._note_call(call, now)
-            elif node in self._servers and len(self._servers) > 1 and _CLAIM.search(line):
+            elif node in self._servers and len(self._servers) > 1 and _is_claim(line):
                 self._note_claim(node, without_prefix(line))
 
     def _is_healthy(self, now: float) -> bool:

@@ -78,6 +78,10 @@ class Mapping(NamedTuple):
     path: str
 
 
+SHARED = "s "
+"""Occurs in the line of every shared mapping, whose rights end with it. A JVM has hundreds of others."""
+
+
 def mapped(pid: int, having: str = "") -> list[Mapping]:
     """Return the memory mappings of a process in order, limited to lines that contain `having`."""
     found = []

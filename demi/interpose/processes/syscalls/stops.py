@@ -27,7 +27,13 @@ from demi.interpose.processes.holds.function_traps import (
 from demi.interpose.processes.holds.programs import attach
 from demi.interpose.processes.kernel.clock import install
 from demi.interpose.processes.kernel.node import ProcessNode, ProcessOutput, StepCancelled
-from demi.interpose.processes.kernel.process import OpenFileDescription, Process, Thread, mapped
+from demi.interpose.processes.kernel.process import (
+    SHARED,
+    OpenFileDescription,
+    Process,
+    Thread,
+    mapped,
+)
 from demi.interpose.processes.kernel.signals import (
     bit,
     child_ended,
@@ -392,7 +398,7 @@ FutexKey = tuple[int, int]
 
 def futex_key(process: Process, address: int, shared: bool) -> FutexKey:
     """Return the key of a futex word; for shared memory it is the same in every process."""
-    for mapping in mapped(process.pid) if shared else ():
+    for mapping in mapped(process.pid, SHARED) if shared else ():
         if mapping.first <= address < mapping.last and mapping.rights[3] == "s":
             return -mapping.inode, mapping.offset + address - mapping.first
     return process.pid, address

@@ -14,7 +14,7 @@ from demi.interpose.processes.holds.function_traps import note_sync
 from demi.interpose.processes.kernel.file_identity import portable_path
 from demi.interpose.processes.kernel.node import ProcessOutput
 from demi.interpose.processes.kernel.open_files import read_state
-from demi.interpose.processes.kernel.process import Process, Thread, mapped
+from demi.interpose.processes.kernel.process import SHARED, Process, Thread, mapped
 from demi.interpose.processes.syscalls.basic import PASS, Handler, node_of, number
 from demi.interpose.processes.syscalls.numbers import trap_writes
 from demi.linux.constants import (
@@ -155,7 +155,8 @@ def msync(thread: Thread, address: int, size: int, flags: int, *_: int) -> int |
         return None
     if node.meet_disk_fault(errno.EIO):
         return -errno.EIO
-    for mapping in mapped(thread.process.pid) if node.saves_syncs else ():
+    having = "" if node.legacy.syncs_whole_files else SHARED
+    for mapping in mapped(thread.process.pid, having) if node.saves_syncs else ():
         start, end = max(address, mapping.first), min(address + size, mapping.last)
         if node.legacy.syncs_whole_files:
             if mapping.first <= address < mapping.last:
