@@ -3,15 +3,18 @@
     python benchmarks/known_bugs.py RELEASES WORK [SUBJECT ...] [--steps find edits partial fixed]
 
 `subjects.py` lists the reports. `RELEASES/SYSTEM-VERSION`, or its `bin`, holds the programs of one release,
-and goes first on the PATH. Redis and etcd come from conda-forge, and NATS as a Go module. Patroni
-(`patroni[etcd3]` with `psycopg2-binary`) and PySyncObj are virtual environments, and Raft is a GOPATH.
+and goes first on the PATH. Redis and etcd 3.4 come from conda-forge, and NATS and later releases of etcd are
+built from their Go modules. Patroni (`patroni[etcd3]` with `psycopg2-binary`) and PySyncObj are virtual
+environments, and Raft is a GOPATH.
 
 `find` searches the affected release with one process until the first finding, which counts if its trace has
 the report's mark, and minimizes it. The other steps run `demi again` on a copy of that project: after edits
-that fix nothing and after a partial fix, where "gone" is wrong, and after the fix, where "still" is.
+that fix nothing and after a partial fix, where "gone" is wrong, and after the fix, where "still" is. The row
+of the fix also says whether a run that failed there has the mark.
 The projects and results stay in WORK, and only missing ones are made, so a run can be resumed.
 
-CPU time is that of demi and all programs. A step that has used `--cpu-seconds` gets Ctrl-C.
+CPU time is that of demi and all programs. A step gets Ctrl-C once it has used `--cpu-seconds`, and a search
+once it has used `--search-seconds` without a finding.
 """
 
 from __future__ import annotations
@@ -51,7 +54,7 @@ class Row(NamedTuple):
 
 
 class Command(NamedTuple):
-    """A finished command: its last message of each type, and its CPU time in all and to its last original."""
+    """A finished command: its last message of each type, and its CPU time in all and to its first trace."""
 
     messages: Mapping[str, Any]
     code: int
@@ -111,8 +114,10 @@ class Trial:
         return "Found", done.seconds_to_save, f"runs: {runs}; {done.seconds} s with minimizing"
 
     def _is_found(self) -> bool:
-        traces = list_originals(self.found / "traces")
-        return any(re.search(self.subject.mark, path.read_text("utf-8")) for path in traces)
+        return any(map(self._has_mark, list_originals(self.found / "traces")))
+
+    def _has_mark(self, trace: Path) -> bool:
+        return re.search(self.subject.mark, trace.read_text("utf-8")) is not None
 
     def _recheck(self, project: Path, edit: Edit, release: str) -> tuple[str, int, str]:
         shutil.rmtree(project, ignore_errors=True)
@@ -124,8 +129,12 @@ class Trial:
                 raise SystemExit(f"{self.subject.files[0]} no longer contains {old!r}")
             for path, text in texts.items():
                 path.write_text(text.replace(old, new), "utf-8")
+        earlier = set(project.rglob("traces/*.jsonl"))
         done = self._run_demi(project, release, "again")
         reason = done.messages.get("again", {}).get("reason", "")
+        if edit is self.subject.fix and self.subject.mark:
+            saved = set(project.rglob("traces/*.jsonl")) - earlier
+            reason += "; A RUN HAS THE MARK" if any(map(self._has_mark, saved)) else "; no mark"
         return ANSWERS.get(done.code, "No answer"), done.seconds, reason
 
     def _run_demi(self, project: Path, release: str, *arguments: str) -> Command:
@@ -139,11 +148,11 @@ class Trial:
                 env={**os.environ, "PATH": path},
                 stdout=file,
             )
-        saved, seconds_to_save = 0, 0.0
-        while process.poll() is None and read_cpu_seconds() - before < self.options.cpu_seconds:
+        seconds_to_save, limit = 0.0, min(self.options.search_seconds, self.options.cpu_seconds)
+        while process.poll() is None and read_cpu_seconds() - before < limit:
             time.sleep(POLL_SECONDS)
-            if (count := len(list_originals(project / "traces"))) > saved:
-                saved, seconds_to_save = count, read_cpu_seconds() - before
+            if not seconds_to_save and list_originals(project / "traces"):
+                seconds_to_save, limit = read_cpu_seconds() - before, self.options.cpu_seconds
         process.send_signal(signal.SIGINT)
         code, seconds = process.wait(), read_cpu_seconds() - before
         messages = map(json.loads, output.read_text("utf-8").splitlines())
@@ -152,7 +161,9 @@ class Trial:
         )
 
 
-def run_trials(subjects: Mapping[str, Subject], description: str | None) -> list[Row]:
+def run_trials(
+    subjects: Mapping[str, Subject], description: str | None, search_seconds: float = 900
+) -> list[Row]:
     """Take the steps that the command line asks for, and print each row when it is known."""
     parser = argparse.ArgumentParser(description=description)
     parser.add_argument("releases", type=Path)
@@ -161,6 +172,7 @@ def run_trials(subjects: Mapping[str, Subject], description: str | None) -> list
     parser.add_argument("--steps", nargs="+", choices=STEPS, default=STEPS)
     parser.add_argument("--seed", type=int, default=0, help="0 begins with the scenarios")
     parser.add_argument("--cpu-seconds", type=float, default=900, help="for each command")
+    parser.add_argument("--search-seconds", type=float, default=search_seconds)
     options = parser.parse_args()
     if unknown := [name for name in options.subjects if name not in subjects]:
         parser.error(f"there is no subject {unknown[0]}; choose from {', '.join(subjects)}")
@@ -178,4 +190,4 @@ def run_trials(subjects: Mapping[str, Subject], description: str | None) -> list
 
 
 if __name__ == "__main__":
-    run_trials(REPORTS, __doc__)
+    run_trials(REPORTS, __doc__, search_seconds=180)

@@ -38,6 +38,14 @@ def replacing(old: str, new: str) -> Edit:
     return Edit({old: new})
 
 
+def report(
+    files: tuple[str, ...], mark: str, *, affected: str, unfixed: str, fixed: str
+) -> Subject:
+    """Return a subject that is rechecked only on two other releases."""
+    edits = {"release": Edit(release=unfixed)}
+    return Subject(files, edits, affected, mark, fix=Edit(release=fixed))
+
+
 OTHER_ORDER = replacing('NAMES = "n1", "n2", "n3"', 'NAMES = "n3", "n1", "n2"')
 NATS_EDITS = {
     "logging": replacing("-js", "-D -js"),
@@ -101,6 +109,69 @@ REPORTS = {
             "release": Edit(release="patroni-4.0.4"),
         },
         fix=Edit(release="patroni-4.0.7"),
+    ),
+    "etcd-20418": report(
+        ("benchmarks/known/etcd_20418.py", "benchmarks/known/etcd_calls.py"),
+        '"invariant":"linearizable"',
+        affected="etcd-3.6.0",
+        unfixed="etcd-3.6.4",
+        fixed="etcd-3.6.12",
+    ),
+    "etcd-15247": report(
+        ("benchmarks/known/etcd_15247.py", "benchmarks/known/etcd_calls.py"),
+        "requested lease not found",
+        affected="etcd-3.5.12",
+        unfixed="etcd-3.4.16",
+        fixed="etcd-3.5.15",
+    ),
+    "etcd-14370": report(
+        ("benchmarks/known/etcd_14370.py", "benchmarks/known/etcd_calls.py"),
+        '"invariant":"nothing_lost"',
+        affected="etcd-3.4.16",
+        unfixed="etcd-3.4.9",
+        fixed="etcd-3.5.12",
+    ),
+    "etcd-11651": report(
+        ("benchmarks/known/etcd_11651.py", "benchmarks/known/etcd_calls.py"),
+        '"invariant":"(replicas_agree|nothing_lost)"',
+        affected="etcd-3.4.3",
+        unfixed="etcd-3.4.7",
+        fixed="etcd-3.4.9",
+    ),
+    "etcd-17780": report(
+        ("benchmarks/known/etcd_17780.py", "benchmarks/known/etcd_calls.py"),
+        '"invariant":"replicas_agree"',
+        affected="etcd-3.5.12",
+        unfixed="etcd-3.4.16",
+        fixed="etcd-3.5.15",
+    ),
+    "nats-6888": report(
+        ("benchmarks/known/nats_6888.py", "examples/jetstream.py"),
+        "orphaned stream",
+        affected="nats-2.10.20",
+        unfixed="nats-2.10.22",
+        fixed="nats-2.10.24",
+    ),
+    "nats-6753": report(
+        ("benchmarks/known/nats_6753.py", "examples/jetstream.py"),
+        '"invariant":"nothing_lost"',
+        affected="nats-2.10.18",
+        unfixed="nats-2.10.24",
+        fixed="nats-2.15.3",
+    ),
+    "syncobj-133": report(
+        ("benchmarks/known/syncobj_133.py", "benchmarks/known/syncobj_members.py"),
+        '"invariant":"replicas_agree"',
+        affected="pysyncobj-0.3.7",
+        unfixed="pysyncobj-0.3.6",
+        fixed="pysyncobj-0.3.8",
+    ),
+    "redis-12695": report(
+        ("benchmarks/known/redis_12695.py", "benchmarks/known/redis_12761.py"),
+        "slot_info_pairs_count",
+        affected="redis-7.2.2",
+        unfixed="redis-7.2.3",
+        fixed="redis-7.2.11",
     ),
 }
 """The bugs that have a public report, and an affected and a fixed release."""

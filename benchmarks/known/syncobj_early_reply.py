@@ -1,6 +1,7 @@
 """Three members of `syncobj_store.py`. They keep their data in memory, so none of them crashes."""
 
 import socket
+from shutil import which
 
 import demi
 
@@ -20,9 +21,11 @@ def read(host):
     return ask(host, "read")
 
 
+# A plain `python3` would be demi's own, whatever release comes first on the PATH.
+PYTHON = which("python3")
 NAMES = "n1", "n2", "n3"
 servers = {
-    name: f"python3 syncobj_store.py {{{name}}} "
+    name: f"{PYTHON} syncobj_store.py {{{name}}} "
     + " ".join(f"{{{other}}}" for other in NAMES if other != name)
     for name in NAMES
 }
