@@ -59,7 +59,9 @@ target = demi.replicated("start", {"n1": server}, add=lambda value: 1 / 0, read=
     ("statement", "said"),
     [
         ("", "initdb: error: no locale"),
-        ("os.environ['PYTEST_VERSION']", "without your environment variables"),
+        ("os.environ['pytest_version'.upper()]", "only those that this file names"),
+        # The client starts, so the server's error is the one that is reported.
+        ("os.environ['PYTEST_VERSION']", "initdb: error: no locale"),
     ],
 )
 def test_a_program_that_ends_at_the_start_says_why(demi, statement, said):

@@ -22,8 +22,9 @@ from demi.authoring.workloads.actions import Action, actions_of, plan_actions, s
 from demi.authoring.workloads.checks import CHECKERS, NEVER_READ, READ_THEN_LOST, Promises
 from demi.authoring.workloads.invariants import Failover, add_checks
 from demi.authoring.workloads.ledger import LedgerReader
-from demi.authoring.workloads.legacy import NEWEST_VERSION
+from demi.authoring.workloads.legacy import NEWEST_VERSION, legacy_of
 from demi.authoring.workloads.replicas import REPLICAS_AGREE
+from demi.authoring.workloads.variables import read_named_variables
 from demi.core import membership
 from demi.core.errors import TargetError, nearest, user_frame, user_line
 from demi.core.events import REST, External, Kind
@@ -515,8 +516,11 @@ def _make_client(plan: Mapping[str, Any], folder: Path, /, **settings: object) -
     sources = {
         f"{name}.py": Path(str(module.__file__)).read_bytes() for name, module in modules.items()
     }
+    imported = {folder / how["file"] for how in described if "file" in how}
+    withholds_variables = legacy_of(plan.get("version", 1)).withholds_variables
     return Server(
         ["python3", WORKLOAD_FILE, *(f"{{{server}}}" for server in plan["servers"]), *files],
+        environment={} if withholds_variables else read_named_variables(imported),
         files={  # As bytes, since a text would have the names of nodes replaced.
             WORKLOAD_FILE: Path(client.__file__).read_bytes(),
             **sources,

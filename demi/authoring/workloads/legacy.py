@@ -24,6 +24,8 @@ class WorkloadLegacy(NamedTuple):
     """A value may keep disappearing from reads."""
     ignores_stuck_changes: bool
     """A change of members need never succeed."""
+    withholds_variables: bool
+    """The client gets none of the user's environment variables."""
 
 
 def legacy_of(version: int) -> WorkloadLegacy:
@@ -35,4 +37,5 @@ def legacy_of(version: int) -> WorkloadLegacy:
         ignores_unknown_removals=version < 4,
         ignores_relapses=version < 4,
         ignores_stuck_changes=version < 4,
+        withholds_variables=version < 4,
     )

@@ -22,9 +22,8 @@ _HINT_LIBRARY_PATH = (
     'demi.Server(..., environment={"LD_LIBRARY_PATH": "FOLDER"})'
 )
 _HINT_CLIENT = (
-    "the client imports the file of the operations again, in a folder of its own and without your"
-    " environment variables; give a variable a default, as in os.environ.get(NAME, DEFAULT), and pass"
-    " what an operation needs as a setting"
+    "the client imports the file of the operations again, in a folder of its own; of your environment"
+    ' variables it has only those that this file names, as in os.environ["NAME"]'
 )
 
 
