@@ -20,6 +20,7 @@ from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field, replace
 from itertools import chain, count, islice
 from pathlib import Path
+from typing import NamedTuple
 
 from demi.core.branching import share_start
 from demi.core.errors import DemiError
@@ -105,7 +106,11 @@ def calibrate(subject: Subject, trace: Trace, keep_going: Callable[[], bool]) ->
 
 def _is_milder(recorded: Violation | None, seen: Violation) -> bool:
     """Return whether a violation needs an assumption that the recorded one did not."""
-    return recorded is not None and worst_first(seen)[0] > worst_first(recorded)[0]
+    if recorded is None:
+        return False
+    seen_severity, _ = worst_first(seen)
+    recorded_severity, _ = worst_first(recorded)
+    return seen_severity > recorded_severity
 
 
 def _is_same(recorded: Violation | None, seen: Violation) -> bool:
@@ -235,6 +240,13 @@ class _Ended(BaseException):
     """The check needs no further run, or cannot have one."""
 
 
+class _Task(NamedTuple):
+    """A trial for a worker, with its position among those that were submitted together."""
+
+    position: int
+    trial: Trial
+
+
 class _Check:
     """Makes the runs of one check in a fixed order, with the same result for any number of workers."""
 
@@ -253,7 +265,7 @@ class _Check:
         self.result = ClusterRecheck(calibration, is_sample=request.variations > 0)
         self.failing: Trial | None = None
         self.passing: Trial | None = None
-        self._pool: Workers[tuple[int, Trial], TrialResult] | None = None
+        self._pool: Workers[_Task, TrialResult] | None = None
         if request.workers > 1:
             self._pool = resources.enter_context(Workers(request.workers, self._begin_worker))
 
@@ -340,15 +352,15 @@ class _Check:
         done: dict[int, TrialResult] = {}
         for position, (_, trial) in enumerate(runs if self._pool else ()):
             assert self._pool is not None
-            self._pool.submit((position, trial))
+            self._pool.submit(_Task(position, trial))
         for position, (where, trial) in enumerate(runs):
             while position not in done:
                 self._tick()
                 if self._pool is None:
                     done[position] = run_trial(self._subject, trial, _Ticker(self._tick))
                     continue
-                for (at, _), answer in self._pool.answers(TICK_SECONDS):
-                    done[at] = (
+                for task, answer in self._pool.answers(TICK_SECONDS):
+                    done[task.position] = (
                         TrialResult(flaw=f"its process ended with {answer.text}")
                         if isinstance(answer, Killed)
                         else answer
@@ -356,9 +368,9 @@ class _Check:
             self._note(where, trial, done[position])
             yield done[position]
 
-    def _begin_worker(self) -> Callable[[tuple[int, Trial]], TrialResult]:
+    def _begin_worker(self) -> Callable[[_Task], TrialResult]:
         subject = Subject(self._subject.target, self._subject.config)
-        return lambda task: run_trial(subject, task[1])
+        return lambda task: run_trial(subject, task.trial)
 
     def _tick(self) -> None:
         if not self._progress(self.result.passes + self.result.other_passes, self.result.planned):

@@ -126,7 +126,7 @@ class _PointTurns:
             spent=state.spent + catching_up + result.calls + int(TRIAL_START_RUNS * run_work),
             furthest=state.furthest + catching_up,
             trials=state.trials + 1,
-            unjudged=state.unjudged + bool(result.flaw),
+            unjudged=state.unjudged + 1 if result.flaw else state.unjudged,
         )
         return state, next((one for one in search.causes if one.task.trial == trial), None)
 

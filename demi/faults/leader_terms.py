@@ -72,10 +72,14 @@ def _find_inferred_terms(entries: Sequence[StoredStep], nodes: Sequence[str]) ->
 
 def _find_terms_of_use(changes: Sequence[LeaderChange], ends: Sequence[int]) -> Iterator[Term]:
     """Yield the periods in which the clients have used one server."""
-    for node, group in groupby(zip(changes, ends, strict=False), lambda pair: pair[0].used):
-        periods = [*group]
+    periods = (
+        Term(change.used, change.position, end, IS_USED)
+        for change, end in zip(changes, ends, strict=False)
+    )
+    for node, group in groupby(periods, lambda period: period.node):
         if node:
-            yield Term(node, periods[0][0].position, periods[-1][1], IS_USED)
+            own = [*group]
+            yield own[0]._replace(end=own[-1].end)
 
 
 def _have_one_number(earlier: Term, later: Term) -> bool:

@@ -92,7 +92,10 @@ class Share:
         self.relay.send_again()
 
     def has_turn(self, number: int) -> bool:
-        return number >= FIRST_TURN and deal("turns", TURN_WEIGHTS, number)[0]
+        if number < FIRST_TURN:
+            return False
+        is_turn, _ = deal("turns", TURN_WEIGHTS, number)
+        return is_turn
 
     def advance(self, campaign: BlockTally) -> Iterator[int]:
         """Continue the turns that are due. Yield the number of one that is to be an ordinary run."""

@@ -465,24 +465,24 @@ def _describe(
     """Check an operation, and return how the client finds it."""
     offered = ["host", "hosts", "addresses", *arguments, *settings]
     if callable(how):
-        bind(how, [*offered, *["client"] * (has_connect and label != "connect")], "the operation")
+        takes_client = has_connect and label != "connect"
+        bind(how, [*offered, "client"] if takes_client else offered, "the operation")
         code, function = getattr(how, "__code__", None), getattr(how, "__name__", "")
         if code is not None and getattr(how, "__globals__", {}).get(function) is how:
             return {"file": _path_from(file.parent, Path(code.co_filename)), "function": function}
         return {"file": file.name, "function": ""}
     if isinstance(how, str) and (found := _FUNCTION_IN_FILE.fullmatch(how)):
-        if not (file.parent / found[1]).is_file():
+        path, function = found.groups()
+        if not (file.parent / path).is_file():
             remedy = "give its path relative to the target's file"
-            raise TargetError(
-                f"{label}: there is no file {found[1]}", where=user_line(), remedy=remedy
-            )
-        return {"file": found[1], "function": found[2]}
+            raise TargetError(f"{label}: there is no file {path}", where=user_line(), remedy=remedy)
+        return {"file": path, "function": function}
     words = split_command(how) if isinstance(how, str | list | tuple) else []
     if not words or label == "connect":
         raise TargetError(
             f"the operation {label} is {how!r}"[:200],
             where=user_line(),
-            remedy="give a function" + ", or a command" * (label != "connect"),
+            remedy="give a function" if label == "connect" else "give a function, or a command",
         )
     for wrong in unknown_names(words, [*offered, *servers]):
         raise TargetError(

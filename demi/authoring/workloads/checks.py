@@ -11,7 +11,7 @@ import re
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
-from typing import Any
+from typing import Any, NamedTuple
 
 from demi.authoring.workloads.client import FAILS, KEYS, OK, SECOND, UNKNOWN, from_ranges, to_ranges
 from demi.authoring.workloads.ledger import Call, Ledger
@@ -91,6 +91,13 @@ class _Values(Checker):
         return Detail((read.server,), text, key, rows=tuple(rows))
 
 
+class _Read(NamedTuple):
+    """A successful read, and the values that it has returned."""
+
+    call: Call
+    values: set[int]
+
+
 class SetChecker(_Values):
     """Every server ends up with every acknowledged value, and none that was not written."""
 
@@ -98,7 +105,7 @@ class SetChecker(_Values):
 
     def __init__(self, servers: Sequence[str], promises: Promises) -> None:
         super().__init__(servers, promises)
-        self._reads: dict[str, tuple[Call, set[int]]] = {}
+        self._reads: dict[str, _Read] = {}
         self._missing: dict[str, list[int]] = {}
         self._due: dict[str, int] = {}
         self._removals: dict[int, Call] = {}
@@ -113,7 +120,8 @@ class SetChecker(_Values):
     def begin(self, call: Call) -> None:
         super().begin(call)
         if call.name == "remove":
-            self._removals[value := call.arguments[0]] = call
+            value = call.arguments[0]
+            self._removals[value] = call
             for missing in self._missing.values():
                 missing[:] = [other for other in missing if other != value]
 
@@ -139,13 +147,12 @@ class SetChecker(_Values):
         if call.name != "read" or call.status != OK:
             return None
         values, previous = from_ranges(call.result), self._reads.get(call.server)
-        if (
-            previous is not None and previous[0].began > call.began
-        ):  # A later read has overtaken it.
+        # A later read has overtaken it.
+        if previous is not None and previous.call.began > call.began:
             return self.note_read(call, values) or self._check_freshness(call, values)
         # Replication takes time, so a value is due once it is older than the read before, or a fault.
-        due = min(call.began, max(previous[0].began if previous else 0, self.last_fault))
-        self._reads[call.server] = call, set(values)
+        due = min(call.began, max(previous.call.began if previous else 0, self.last_fault))
+        self._reads[call.server] = _Read(call, set(values))
         self._missing[call.server] = self.find_missing(values, due)
         self._due[call.server] = due
         if not self.legacy.ignores_relapses and call.began > self.last_fault:
@@ -212,11 +219,11 @@ class SetChecker(_Values):
             if removal.status != UNKNOWN:
                 continue
             later = [one for one in sorted(self._reads) if removal.ended <= self._due[one]]
-            having = [one for one in later if value in self._reads[one][1]]
+            having = [one for one in later if value in self._reads[one].values]
             if 0 < len(having) < len(later):
                 text = f"{value}, whose removal had an unknown outcome, is on {having[0]}, but others lack it"
                 found = self.describe(
-                    value, self._reads[having[0]][0], text, "servers disagree", f"has {value}"
+                    value, self._reads[having[0]].call, text, "servers disagree", f"has {value}"
                 )
                 *earlier, last = found.rows
                 return replace(
@@ -236,7 +243,7 @@ class SetChecker(_Values):
         else:
             key, text = NEVER_READ, "no server has ever returned it"
         text = f"{value} was acknowledged, and {text}"
-        return self.describe(value, self._reads[server][0], text, key, f"lacks {value}")
+        return self.describe(value, self._reads[server].call, text, key, f"lacks {value}")
 
     def _find_disagreement(self) -> Detail | None:
         """Return a value that was not acknowledged and that one server has, but another lacks.
@@ -260,7 +267,7 @@ class SetChecker(_Values):
         if value in present:
             key, text = "servers disagree", f"is on other servers, but {server} lacks it"
         text = f"{value}, whose write had an unknown outcome, {text}"
-        return self.describe(value, self._reads[server][0], text, key, f"lacks {value}")
+        return self.describe(value, self._reads[server].call, text, key, f"lacks {value}")
 
 
 class LogChecker(SetChecker):
@@ -299,7 +306,8 @@ class QueueChecker(_Values):
     def end(self, call: Call) -> Detail | None:
         if call.name != "dequeue":
             return None
-        self._unknown_dequeues += call.status == UNKNOWN
+        if call.status == UNKNOWN:
+            self._unknown_dequeues += 1
         if call.status == OK and call.result is None:
             self._emptied = call
         if call.result in self.first_reads and self.promises.exactly_once:

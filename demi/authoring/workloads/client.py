@@ -305,7 +305,7 @@ class Workload:
 
 
 def log(call: str, status: str, detail: str = "") -> None:
-    os.write(1, f"{call} {status}{': ' * bool(detail)}{detail}\n".encode())
+    os.write(1, f"{call} {status}{': ' if detail else ''}{detail}\n".encode())
 
 
 def describe_error(error: BaseException) -> str:

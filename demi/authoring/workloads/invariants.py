@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import lru_cache
-from typing import Any
+from typing import Any, NamedTuple
 
 from demi.authoring.builder import TargetBuilder
 from demi.authoring.workloads.client import OK
@@ -90,6 +90,13 @@ class Failover:
         return None, self.read(view).find_late_failover(victim, self.seconds) if victim else None
 
 
+class _OpenObligations(NamedTuple):
+    """What the servers still owe once all faults are repaired."""
+
+    outage: Detail | None = None
+    loss: Detail | None = None
+
+
 def add_checks(
     target: TargetBuilder,
     reader: LedgerReader[Any],
@@ -126,17 +133,17 @@ def add_checks(
     )
 
     @lru_cache(maxsize=1)
-    def find_owed(ledger: Ledger, revision: int) -> tuple[Detail | None, Detail | None]:
+    def find_owed(ledger: Ledger, revision: int) -> _OpenObligations:
         """Return the outage and the loss that a ledger shows."""
         if ledger.resting or ledger.find_unready():
-            return None, None
+            return _OpenObligations()
         outage = ledger.find_outage()
         # What a server that is down last returned says nothing about what it has now.
-        return outage, None if outage else ledger.find_loss()
+        return _OpenObligations(outage, None if outage else ledger.find_loss())
 
     def nothing_lost(view: View) -> Detail | None:
         """Once all faults are repaired, every server has every acknowledged write."""
-        return find_owed(read(view), reader.revision)[1]
+        return find_owed(read(view), reader.revision).loss
 
     nothing_lost.__name__ = loss
     target.eventually(within=seconds["recovery"])(nothing_lost)
@@ -144,7 +151,7 @@ def add_checks(
     @target.eventually(within=seconds["recovery"])
     def available(view: View) -> Detail | None:
         """Once all faults are repaired, every server serves every operation."""
-        return find_owed(read(view), reader.revision)[0]
+        return find_owed(read(view), reader.revision).outage
 
     def replicas_agree(view: View) -> Detail | None:
         """Once all faults are repaired and the clients rest, all servers have the same state."""

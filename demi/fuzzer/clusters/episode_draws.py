@@ -148,7 +148,10 @@ class EpisodeDraws:
         preferred = self._lasting_faults if is_open_stall(fault[0]) else inputs
         preferred = [choice for choice in preferred if choice is not kind]
         repertoire = []
-        for kinds in [preferred or self._choices] + [self._choices] * (not draws.below(3)):
+        pools = [preferred or self._choices]
+        if draws.below(3) == 0:
+            pools.append(self._choices)
+        for kinds in pools:
             subject = fault[0].nodes[0] if is_open_stall(fault[0]) else focus
             repertoire.append(self._draw_aimed(episode.pair, pick_choice(kinds, draws), subject))
         return replace(episode, frame=frame, repertoire=repertoire)
@@ -209,7 +212,8 @@ class EpisodeDraws:
             return seconds_left * (0.2 + 0.7 * self._draws.unit())
         if self._draws.below(2):
             return self._draw_seconds(*FAULT_SECONDS)
-        return self._draws.unit() * FAULT_SECONDS[1]  # Most timeouts take a second or more.
+        _, longest = FAULT_SECONDS
+        return self._draws.unit() * longest  # Most timeouts take a second or more.
 
     def _draw_aimed(self, pair: set[str], choice: Choice, subject: str) -> Action:
         """Draw an action of one kind that hits `subject`, and names only the nodes of `pair` if it can."""

@@ -156,7 +156,8 @@ class Episodes(PlanStrategy):
         if last is not None:
             self._saw_rare_line = False
             for line in last.log if last.event[0] < FIRST_EXTERNAL else ():
-                self._line_counts[kind := kind_of_line(line)] += 1
+                kind = kind_of_line(line)
+                self._line_counts[kind] += 1
                 if self._line_counts[kind] * RARE_LINE_STEPS < self._session.steps:
                     self._saw_rare_line = True
         return self.executor.choose(last)
@@ -206,7 +207,8 @@ class Episodes(PlanStrategy):
         clients, draws = self._profile.steady_clients, self._draws
         if clients is None or not clients.background:
             return
-        if deal("background", {True: 1, False: 1}, self._session.seed)[0]:
+        has_background, _ = deal("background", {True: 1, False: 1}, self._session.seed)
+        if has_background:
             names = [name for name in clients.background if draws.below(2)]
             for name in names or [draws.choice(clients.background)]:
                 yield Inject(External(Kind.INJECT, (WORKLOAD_CLIENT,), BACKGROUND, {"name": name}))
@@ -242,13 +244,12 @@ class Episodes(PlanStrategy):
         end, limit = self._run.now() + episode.seconds, self._profile.steps
         repairs: list[tuple[float, External]] = []
         for fault in episode.frame:
-            repairs += [
-                (end, repair) for repair in (yield from self._run.begin_action(fault, limit))
-            ]
+            later = yield from self._run.begin_action(fault, limit)
+            repairs += [(end, repair) for repair in later]
         frame_groups = {repair.group for _, repair in repairs}
         previous: Action = ()
         due = self._run.now() + (self._episodes.draw_gap(episode) / 2 if episode.frame else 0.0)
-        skipped, commands = 0.0, count(1)
+        skipped, commands = 0.0, 0
         while True:
             now = self._run.now() + skipped
             # Before the step limit everything is repaired, because a hang is only judged without faults.
@@ -266,8 +267,10 @@ class Episodes(PlanStrategy):
                 repeats = len(previous) == 1 and not self._draws.below(4)
                 previous = previous if repeats else self._episodes.draw_action(episode)
                 in_force = len({repair.group for _, repair in repairs} - frame_groups)
-                if self._episodes.is_command(previous) and next(commands) > MAX_COMMANDS:
-                    continue
+                if self._episodes.is_command(previous):
+                    commands += 1
+                    if commands > MAX_COMMANDS:
+                        continue
                 if len(previous) == 1 or in_force < episode.max_faults:
                     duration = self._episodes.draw_duration(episode, end - now)
                     until = min(now + duration, end + OVERTIME_SECONDS)

@@ -55,6 +55,11 @@ def _is_isolation(fault: LongFault) -> bool:
     return len(fault.begin) > 1 and all(kind_of(event) in _CUTS for event in fault.begin)
 
 
+def _victim_of(fault: LongFault) -> str:
+    """Return the node that a fault of a single server hits."""
+    return fault.begin[0].nodes[0]
+
+
 class ScriptRun:
     """The rest of one run's script."""
 
@@ -166,21 +171,21 @@ class ScriptRun:
         yield from self._repair([repair for repair in repairs if repair.nodes[0] in late])
 
     def _leave_to_stale_majority(self, stop: str, loss: str) -> Orders[None]:
-        losses = [one for one in self._list_faults(loss) if self._is_member(one.begin[0].nodes[0])]
+        losses = [one for one in self._list_faults(loss) if self._is_member(_victim_of(one))]
         if not losses:
             return
-        stops = {one.begin[0].nodes[0]: one for one in self._list_faults(stop)}
-        del stops[losses[0].begin[0].nodes[0]]
+        stops = {_victim_of(one): one for one in self._list_faults(stop)}
+        del stops[_victim_of(losses[0])]
         others = [fault for node, fault in stops.items() if self._is_member(node)]
         minority = len(others) // 2
         yield from self._age_before(losses[0])
         returning = yield from self._begin_all(others[:minority])
         yield from self._work(self._draw(*LONG_SECONDS), returning)
-        returning += yield from self._begin_all(losses[:1])
+        loss_repairs = yield from self._begin_all(losses[:1])
         late = yield from self._begin_all(others[minority:])
         for repair in late:
             yield from self._run.await_shutdown(repair)
-        yield from self._repair(returning)
+        yield from self._repair([*returning, *loss_repairs])
         yield from self._work(ELECTION_SECONDS + self._draw(*LONG_SECONDS), late)
         yield from self._repair(late)
 
@@ -190,7 +195,8 @@ class ScriptRun:
         """Begin some faults, and return the events that will repair them."""
         repairs: list[External] = []
         for fault in faults:
-            repairs += yield from self._run.begin_action([*fault.begin, *fault.repair], self._limit)
+            own = yield from self._run.begin_action([*fault.begin, *fault.repair], self._limit)
+            repairs += own
         return repairs
 
     def _administer(self, action: str, node: str) -> Orders[None]:

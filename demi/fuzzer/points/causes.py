@@ -22,8 +22,11 @@ _VALUES = re.compile(r"\S*[\d/]\S*|'[^']*'")
 
 def is_same_error(first: str, second: str) -> bool:
     """Return whether two errors differ only in numbers, paths and quoted values."""
-    words = [_VALUES.sub("", without_prefix(error)).split() for error in (first, second)]
-    return words[0] == words[1]
+    return _list_fixed_words(first) == _list_fixed_words(second)
+
+
+def _list_fixed_words(error: str) -> list[str]:
+    return _VALUES.sub("", without_prefix(error)).split()
 
 
 @dataclass(slots=True)
@@ -75,15 +78,15 @@ def may_leave_same_damage(first: PointTrial, second: PointTrial) -> bool:
     """Return False if only one trial hits the first start, and at another file. An error may be generic."""
     if (first.point.phase == FIRST_START) == (second.point.phase == FIRST_START):
         return True
-    return first.point.call.partition(" ")[2] == second.point.call.partition(" ")[2]
+    _, _, first_file = first.point.call.partition(" ")
+    _, _, second_file = second.point.call.partition(" ")
+    return first_file == second_file
 
 
 def is_same_place(first: PointTrial, second: PointTrial) -> bool:
     """Return whether two kills, or two errors, hit the same operation of a server."""
-    if first.covers[0] == second.covers[0] or (first.node, first.step) == (
-        second.node,
-        second.step,
-    ):
+    is_same_step = (first.node, first.step) == (second.node, second.step)
+    if first.covers[0] == second.covers[0] or is_same_step:
         return True
     if first.point.call != second.point.call:
         return False

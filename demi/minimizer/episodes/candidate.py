@@ -43,6 +43,20 @@ class Taken(NamedTuple):
     episode: int
     """The number of episodes that had begun."""
 
+    @property
+    def kind(self) -> int:
+        kind, _, _, _ = self.event
+        return kind
+
+    @property
+    def node(self) -> int:
+        _, node, _, _ = self.event
+        return node
+
+    @property
+    def is_external(self) -> bool:
+        return self.kind >= FIRST_EXTERNAL
+
 
 class RunSummary(NamedTuple):
     """How a candidate's run went."""
@@ -189,7 +203,8 @@ class CandidateRun(Lenient):
             self.longest_stall = max(self.longest_stall, share)
             if share >= self._enough and self.hang is None:
                 hasty = replace(check, limit_seconds=stall.seconds, limit_events=stall.events)
-                if detail := hasty.check(session.view, session.memory[at])[1]:
+                _, detail = hasty.check(session.view, session.memory[at])
+                if detail:
                     self.hang = Violation(check.name, detail, len(self.log))
 
     def _give_orders(self) -> Orders[None]:

@@ -11,7 +11,6 @@ from collections.abc import Sequence
 from functools import lru_cache
 from typing import NamedTuple
 
-from demi.core.events import FIRST_EXTERNAL
 from demi.core.locations import WORKLOAD_CLIENT
 from demi.core.log_lines import distinctive_values, kind_of_line, without_prefix
 from demi.minimizer.episodes.candidate import (
@@ -95,9 +94,9 @@ class Facts:
         cited = distinctive_values(violation)
         found: dict[tuple[int, Fact], Sighting] = {}
         for position, step in enumerate(log):
-            node = step.event[1]
+            node = step.node
             # What a server prints when it starts is no news.
-            for number, line in enumerate(step.log if step.event[0] < FIRST_EXTERNAL else ()):
+            for number, line in enumerate(() if step.is_external else step.log):
                 kind = short_kind(line)
                 if any(value in line for value in cited):
                     fact = Fact(CITED, kind)

@@ -64,10 +64,9 @@ def rank_leads(trace: Trace, code: CodeFacts, tested: Collection[int]) -> list[L
     news: defaultdict[int, list[Suspension]] = defaultdict(list)
     for position in code.found:
         for found in code.list_unusual(position):
-            if found.node not in nodes[found.stack[0]] and not LOGGER.search(
-                found.stack[0].function
-            ):
-                nodes[found.stack[0]].add(found.node)
+            line = found.stack[0]
+            if found.node not in nodes[line] and not LOGGER.search(line.function):
+                nodes[line].add(found.node)
                 news[position].append(found)
     counts = {line: 1.0 if len(where) == 1 else SHARED_LINE for line, where in nodes.items()}
     routine = {line.function for line in code.routine}
@@ -89,9 +88,9 @@ def rank_leads(trace: Trace, code: CodeFacts, tested: Collection[int]) -> list[L
             function = found.stack[0].function
             factor = (1 if function in routine else NEW_FUNCTION) * log2(1 + lines)
             factor *= WRITING if function in writing else 1
-            weighted.append((weight * factor, found))
-        for rank, (own, found) in enumerate(sorted(weighted, key=lambda pair: -pair[0])):
-            leads.append(Lead(own * SAME_STEP**rank, position, found, phase, is_restart))
+            weighted.append(Lead(weight * factor, position, found, phase, is_restart))
+        for rank, lead in enumerate(sorted(weighted, key=lambda lead: -lead.weight)):
+            leads.append(lead._replace(weight=lead.weight * SAME_STEP**rank))
     return sorted(leads, key=lambda lead: -lead.weight)
 
 

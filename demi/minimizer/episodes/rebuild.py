@@ -609,7 +609,7 @@ class _Rebuilder:
         """Replace the whole run by one long fault."""
         if not self._is_new("single"):
             return
-        faults = [fault for fault in self._find_plain_faults() if fault.size[0] < self._size]
+        faults = [fault for fault in self._find_plain_faults() if fault.size.events < self._size]
         scripts = [
             [Until(self._healthy), *self._hold(fault, self._round, self._draw_seconds())]
             for fault in faults
@@ -620,7 +620,9 @@ class _Rebuilder:
         """Replace the whole run by two long faults. The second is a crash if there is one, since that
         makes another node take over.
         """
-        faults = [fault for fault in self._find_plain_faults() if 2 * fault.size[0] < self._size]
+        faults = [
+            fault for fault in self._find_plain_faults() if 2 * fault.size.events < self._size
+        ]
         scripts = []
         for attempt in range(PLAIN_PAIRS if faults else 0):
             first = self._hold(faults[attempt % len(faults)], attempt, self._draw_seconds())

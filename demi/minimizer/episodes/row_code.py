@@ -147,10 +147,13 @@ class RowCode:
             if (one.kind, one.node, one.stack[0].function) == (UNUSUAL, wait.node, line.function)
         ]
         own = (at for at, entry in enumerate(self._trace) if entry.name.node == node)
-        return max(ran)[1] if ran else max(own, default=0)
+        if not ran:
+            return max(own, default=0)
+        _, position = max(ran)
+        return position
 
 
 def _begin_blocks(lines: Sequence[Suspension]) -> Iterator[Suspension]:
     """Yield the lines that do not directly follow another of them in the source."""
-    places = {one.stack[0][:2] for one in lines}
+    places = {(one.stack[0].path, one.stack[0].line) for one in lines}
     return (one for one in lines if (one.stack[0].path, one.stack[0].line - 1) not in places)

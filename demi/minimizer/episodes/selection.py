@@ -119,9 +119,10 @@ class _Selector:
                 # The same news from a further node comes after all other news.
                 by_step[sighting.position].append((rank + seen[sighting.fact], sighting))
                 seen[sighting.fact] += 1
+        best_rank = {at: min(rank for rank, _ in ranked) for at, ranked in by_step.items()}
         return {
-            at: [sighting for _, sighting in sorted(ranked)[:LINES_PER_ROW]]
-            for at, ranked in sorted(by_step.items(), key=lambda item: min(item[1])[0])
+            at: [sighting for _, sighting in sorted(by_step[at])[:LINES_PER_ROW]]
+            for at in sorted(by_step, key=lambda at: best_rank[at])
         }
 
     def _find_statement(self, position: int, line: int) -> object:

@@ -14,7 +14,7 @@ from itertools import pairwise
 from math import inf
 from typing import NamedTuple
 
-from demi.core.events import FIRST_EXTERNAL, REST, Kind
+from demi.core.events import REST, Kind
 from demi.core.locations import UNUSUAL, WORKLOAD_CLIENT, CodePoint, LineQuery, SupportsCodeWatch
 from demi.core.world import supports
 from demi.faults import kinds
@@ -116,6 +116,20 @@ class _Gap(NamedTuple):
     is_placebo: bool = False
 
 
+class _Prefix(NamedTuple):
+    """The script up to the first episode, and the number of steps that it takes."""
+
+    script: list[Order]
+    steps: int
+
+
+class _Bisection(NamedTuple):
+    """The positions of one node's steps in one gap."""
+
+    steps: list[int]
+    gap: _Gap
+
+
 class StepTester:
     """Makes the experiments on the best run, and adds their results to `findings` one by one."""
 
@@ -176,15 +190,14 @@ class StepTester:
 
     # ---- the faults
 
-    def _before_faults(self) -> tuple[list[Order], int]:
-        """Return the script up to the first episode, and its number of steps."""
+    def _before_faults(self) -> _Prefix:
         start = self._episodes[0].injections[0].moment
         script = [
             *exactly(injection for injection in self._injections if injection.moment < start),
             Until(start),
             Branch(),
         ]
-        return script, sum(step.moment < start for step in self._log)
+        return _Prefix(script, sum(step.moment < start for step in self._log))
 
     def _compare_with_health(self) -> None:
         """Learn what a healthy cluster logs and runs, and then watch the best run for all other lines."""
@@ -212,7 +225,7 @@ class StepTester:
             gentler = plan_harmless_faults(episodes, cluster, clients_rest=True)
             attempts += [gentler] if gentler != attempts[0] else []
         for orders in attempts:
-            script = [*self._before_faults()[0], Branch(is_last=True), *orders]
+            script = [*self._before_faults().script, Branch(is_last=True), *orders]
             run = CandidateRun(script, self._setting, query=LineQuery())
             if self._problem.experiment(run) is None and run.has_recovered:
                 return run
@@ -221,11 +234,11 @@ class StepTester:
     def _watch_first_start(self) -> set[CodePoint]:
         """Return the lines with which the restarted servers start if they find no data and no peer."""
         world = self._problem.subject.world
-        restarts = (step.event for step in self._log if step.event[0] == Kind.RESTART)
-        restarted = dict.fromkeys(world.names[event[1]] for event in restarts)
+        restarts = (step for step in self._log if step.kind == Kind.RESTART)
+        restarted = dict.fromkeys(world.names[step.node] for step in restarts)
         if not (restarted and supports(world, SupportsCodeWatch)):
             return set()
-        script, _ = self._before_faults()
+        script = self._before_faults().script
         script += (Inject(kinds.ERASE_DISK.at(node)) for node in restarted)
         script += (
             Inject(kinds.CRASH.at(node))
@@ -273,7 +286,7 @@ class StepTester:
             return
         for number, variant in enumerate(variants):
             # Tests of steps refute lines too, so further variants must leave them most of the budget.
-            if self._can_afford(self._before_faults()[1], 4 * LEAST_TEST_RUNS if number else 1):
+            if self._can_afford(self._before_faults().steps, 4 * LEAST_TEST_RUNS if number else 1):
                 experimenter.pursue([variant])
 
     def _find_groups(self) -> list[Group]:
@@ -323,7 +336,7 @@ class StepTester:
         remark = f"{self._untested} steps were not tested, to save time; demi minimize tests them"
         self._findings.untested = remark if self._untested else ""
 
-    def _test_likeliest(self, searches: Sequence[tuple[list[int], _Gap]]) -> None:
+    def _test_likeliest(self, searches: Sequence[_Bisection]) -> None:
         positions = (lead.position for lead in self._findings.leads if not lead.is_restart)
         likely = [*dict.fromkeys(positions)][:LIKELY_STEPS]
         for steps, gap in searches:
@@ -343,7 +356,7 @@ class StepTester:
             return
         yield from self._find_last_needed(steps[:1], gap)
 
-    def _plan_bisections(self) -> list[tuple[list[int], _Gap]]:
+    def _plan_bisections(self) -> list[_Bisection]:
         """Return the steps of each node in each gap, those with the likeliest leads first.
 
         Without a lead, what follows a repair mostly undoes the fault, so those gaps come last. Among the
@@ -357,11 +370,14 @@ class StepTester:
         ]
         gaps = sorted(self._find_gaps(), key=lambda gap: (self._is_recovery(gap), -gap.start))
         searches = [
-            (steps, gap) for gap in gaps for at in nodes if (steps := self._find_steps(at, gap))
+            _Bisection(steps, gap)
+            for gap in gaps
+            for at in nodes
+            if (steps := self._find_steps(at, gap))
         ]
         likeliest = dict.fromkeys(lead.position for lead in self._findings.leads)
         ranks = {position: rank for rank, position in enumerate(likeliest)}
-        return sorted(searches, key=lambda search: min(ranks.get(at, inf) for at in search[0]))
+        return sorted(searches, key=lambda search: min(ranks.get(at, inf) for at in search.steps))
 
     def _is_recovery(self, gap: _Gap) -> bool:
         """Return whether a gap begins with a repair, and does not lead up to the violation."""
@@ -381,7 +397,9 @@ class StepTester:
                 for later in (0.0, duration_of(injection.external) or 0.0)
             }
         )
-        gaps = [_Gap(*pair) for pair in pairwise(times) if pair[1] - pair[0] > LEAST_GAP_SECONDS]
+        gaps = [
+            _Gap(start, stop) for start, stop in pairwise(times) if stop - start > LEAST_GAP_SECONDS
+        ]
         if self._experimenter.is_hang:  # A hang is judged only while no node is frozen.
             return [*gaps, _Gap(times[-1], times[-1] + WATCH_SECONDS)]
         return [*gaps, _Gap(times[-1], times[-1] + self._watch_seconds, is_final=True)]
@@ -392,7 +410,7 @@ class StepTester:
         return [
             at
             for at, (step, following) in enumerate(pairwise(self._log))
-            if step.event[1] == node and step.event[0] < FIRST_EXTERNAL and at > first
+            if step.node == node and not step.is_external and at > first
             if gap.start <= step.moment.seconds and following.moment.seconds < gap.end
         ]
 
@@ -461,7 +479,7 @@ class StepTester:
     def _freeze(self, position: int, gap: _Gap, probe: int | None) -> Experiment:
         """Return the experiment in which a node is frozen from just before its step until a gap ends."""
         step, last = self._log[position], self._episodes[-1]
-        node = self._problem.subject.world.names[step.event[1]]
+        node = self._problem.subject.world.names[step.node]
         before = [injection for injection in self._injections if injection.moment < step.moment]
         after = self._injections[len(before) :]
         script = [*exactly(before), Branch(), Until(step.moment), Branch(is_last=True)]

@@ -78,10 +78,9 @@ def _read_fault(entry: Entry, kind: FaultKind, step: int) -> FaultPeriod:
 def _join_isolations(faults: Sequence[FaultPeriod], servers: Sequence[str]) -> list[FaultPeriod]:
     joined = []
     # The faults of consecutive steps have the same distance between their step and their index.
-    for (kind, _), group in groupby(
-        enumerate(faults), lambda pair: (pair[1].kind, pair[1].step - pair[0])
-    ):
-        cuts = [fault for _, fault in group]
+    keys = [(fault.kind, fault.step - index) for index, fault in enumerate(faults)]
+    for (kind, _), indexes in groupby(range(len(faults)), lambda index: keys[index]):
+        cuts = [faults[index] for index in indexes]
         common = set(servers).intersection(*(cut.nodes for cut in cuts))
         repairs = [cut.repair_step for cut in cuts]
         is_isolation = (

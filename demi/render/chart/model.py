@@ -58,6 +58,13 @@ class Span(NamedTuple):
     text: str
 
 
+class Window(NamedTuple):
+    """A period in virtual seconds."""
+
+    start: float
+    end: float
+
+
 @dataclass(frozen=True, slots=True)
 class Chart:
     """What the views draw. All times are virtual seconds since the start of the run."""
@@ -90,7 +97,7 @@ class Chart:
         return [node for node in named if node in self.servers]
 
     @property
-    def window(self) -> tuple[float, float]:
+    def window(self) -> Window:
         """The period that is drawn. It leaves out most of a long start, and of the wait for the verdict."""
         steps = [self.failing_step, *(one.step for one in self.faults)]
         steps += [one.step for one in self.inputs]
@@ -98,7 +105,7 @@ class Chart:
         first, last = self.times[min(steps)], self.times[max(steps)]
         margin = max(MIN_MARGIN_SECONDS, MARGIN_SHARE * (last - first))
         start = float(int(first - margin)) if self.faults and first > 2 * margin else 0.0
-        return start, max(min(last + margin, self.times[-1]), start + 0.001)
+        return Window(start, max(min(last + margin, self.times[-1]), start + 0.001))
 
     def list_leaders(self, step: int, *, with_doubtful: bool = False) -> list[str]:
         """Return who leads just before a step, or else was the last to lead."""

@@ -111,8 +111,10 @@ def find_wrong_result(
     if expected and last.name == "read":
         got = last.detail if last.detail not in ("", "null") else "nothing"
         return WrongResult(last, [f"- {expected[1]}  expected", f"+ {got}  returned"])
-    rows = violation.detail.rows
-    return WrongResult(last, [rows[-1][2] if rows else last.detail or last.status])
+    if not violation.detail.rows:
+        return WrongResult(last, [last.detail or last.status])
+    _, _, response = violation.detail.rows[-1]
+    return WrongResult(last, [response])
 
 
 def _final_series(

@@ -52,6 +52,11 @@ class StoryEvent(NamedTuple):
     more: Sequence[str] = ()
 
 
+class _LogLine(NamedTuple):
+    step: int
+    text: str
+
+
 def tell_story(chart: Chart) -> list[StoryEvent]:
     """Return the faults, inputs, changes of leader, writes at issue and the failure, in their order."""
     assert chart.trace.violation is not None
@@ -85,7 +90,7 @@ def _tell_leaders(chart: Chart) -> Iterator[StoryEvent]:
     have_led, last_evidence = set(), ""
     for term in chart.terms:
         step = term.first + 1
-        if term.end + 1 < first_fault or chart.times[step] > chart.window[1]:
+        if term.end + 1 < first_fault or chart.times[step] > chart.window.end:
             continue
         text = f"{term.node} leads again" if term.node in have_led else f"{term.node} leads"
         if rivals := [one.node for one in chart.terms if one.first < term.first < one.end]:
@@ -101,7 +106,7 @@ def _tell_leaders(chart: Chart) -> Iterator[StoryEvent]:
 
 def _tell_used_servers(chart: Chart) -> Iterator[StoryEvent]:
     for term in chart.used:
-        if chart.times[term.first + 1] <= chart.window[1]:
+        if chart.times[term.first + 1] <= chart.window.end:
             rank = Rank.LEADER if term.first < chart.failing_step else Rank.CONTEXT
             yield StoryEvent(term.first + 1, rank, f"{term.node} {term.evidence}")
 
@@ -189,7 +194,7 @@ def _tell_rare_line(chart: Chart, writes: Sequence[Operation]) -> Iterator[Story
     routine = {kinds[line] for step, line in logged if times[step] < calm_until}
     told = {term.first + 1 for term in chart.terms}
     rare = [
-        (step, line)
+        _LogLine(step, line)
         for step, line in logged
         if abs(times[step] - times[anchor]) <= NEAR_SECONDS
         and not (step in told or entries[step - 1].is_external or entries[step - 1].fail)
@@ -197,7 +202,7 @@ def _tell_rare_line(chart: Chart, writes: Sequence[Operation]) -> Iterator[Story
         and counts[kinds[line]] <= RARE_COUNT
     ]
     if rare:
-        step, line = min(rare, key=lambda one: abs(one[0] - anchor))
+        step, line = min(rare, key=lambda one: abs(one.step - anchor))
         yield StoryEvent(step, Rank.CLUE, f"{entries[step - 1].name.node} logs: {line}")
 
 
@@ -211,7 +216,7 @@ def _tell_repeated_line(chart: Chart) -> Iterator[StoryEvent]:
         for number, line in enumerate(entry.log)
         if number in row.lines
     ]
-    errors = [one for one in repeated if find_first_error([one[2]])]
+    errors = [(row, node, line) for row, node, line in repeated if find_first_error([line])]
     for row, node, line in (errors or repeated)[:1]:
         yield StoryEvent(
             row.step, Rank.CLUE, f"{node} logs {row.repeats} times: {_message_of(line)}"

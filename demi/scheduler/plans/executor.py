@@ -65,7 +65,8 @@ class PlanExecutor:
         self.recorder = PlanRecorder(
             {*world.names} - {WORKLOAD_CLIENT}, cluster.fixed, now_of(world)
         )
-        for node, lines, _ in session.log.read_since(None)[2]:
+        _, _, output = session.log.read_since(None)
+        for node, lines, _ in output:
             self.recorder.tracker.note_output(world.names[node], lines, self.seconds)
         self.last_step, self.last_well, self.is_finished = boot, self.seconds, False
         self.last_message: Message | None = None

@@ -135,7 +135,8 @@ def _substitute(episode: Episode, own: Sequence[Injection], other: LongFault) ->
     first, last = own[0], own[-1]
     if first not in episode.injections:
         return episode
-    added = max(0.0, LONG_SECONDS[1] - (last.seconds - first.seconds))
+    _, longest = LONG_SECONDS
+    added = max(0.0, longest - (last.seconds - first.seconds))
     injections: list[Injection] = []
     for injection in episode.injections:
         moment = injection.moment

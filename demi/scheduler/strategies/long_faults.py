@@ -21,6 +21,13 @@ LONG_SECONDS = 4.0, 12.0
 """A long fault outlasts the usual timeouts of heartbeats and elections."""
 
 
+class FaultSize(NamedTuple):
+    """The number of a fault's events, and of the nodes that they name."""
+
+    events: int
+    nodes: int
+
+
 class LongFault(NamedTuple):
     """The events that begin a fault, and those that repair it."""
 
@@ -36,10 +43,10 @@ class LongFault(NamedTuple):
         return any(map(stops_node, self.begin))
 
     @property
-    def size(self) -> tuple[int, int]:
-        """The number of its events and of the nodes that they name. Smaller faults are tried first."""
+    def size(self) -> FaultSize:
+        """Smaller faults are tried first."""
         nodes = {node for event in self.begin for node in event.nodes}
-        return len(self.begin) + len(self.repair), len(nodes)
+        return FaultSize(len(self.begin) + len(self.repair), len(nodes))
 
 
 def find_long_faults(
