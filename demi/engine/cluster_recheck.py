@@ -227,7 +227,7 @@ def recheck_cluster(
     with ExitStack() as resources:
         subject = resources.enter_context(Subject(target, recorded.config))
         check = _Check(subject, trace, request, progress, resources)
-        with suppress(_Ended):
+        with suppress(_StopCheck):
             check.gather_evidence()
         result, shown = check.result, check.failing or (check.passing if records_pass else None)
         if shown is not None:
@@ -236,7 +236,7 @@ def recheck_cluster(
     return result
 
 
-class _Ended(BaseException):
+class _StopCheck(BaseException):
     """The check needs no further run, or cannot have one."""
 
 
@@ -321,10 +321,10 @@ class _Check:
 
     def _make_other_runs(self, runs: Sequence[tuple[str, Trial]]) -> None:
         """Make each run, and once more with another start if it does not come to its end."""
-        for (where, trial), found in [*zip(runs, self._make(runs), strict=True)]:
+        for (where, trial), found in [*zip(runs, self._run_trials(runs), strict=True)]:
             if found.is_complete or found.violation or not isinstance(trial, Variation):
                 continue
-            (second,) = self._make([(where, trial._replace(number=trial.number + 1))])
+            (second,) = self._run_trials([(where, trial._replace(number=trial.number + 1))])
             if not (second.is_complete or second.violation):
                 self._give_up(f"{where} shows nothing: {second.flaw}")
 
@@ -332,7 +332,9 @@ class _Check:
         """Make runs until so many of them count."""
         passes, in_a_row, flaws = 0, 0, Counter[str]()
         while passes < wanted:
-            for found in self._make([(where, trial) for trial in islice(trials, wanted - passes)]):
+            for found in self._run_trials(
+                [(where, trial) for trial in islice(trials, wanted - passes)]
+            ):
                 flaw = f"it shows {found.violation.fingerprint}" if found.violation else found.flaw
                 if not flaw:
                     passes, in_a_row = passes + 1, 0
@@ -345,9 +347,9 @@ class _Check:
 
     def _give_up(self, obstacle: str) -> None:
         self.result.obstacle = obstacle
-        raise _Ended
+        raise _StopCheck
 
-    def _make(self, runs: Sequence[tuple[str, Trial]]) -> Iterator[TrialResult]:
+    def _run_trials(self, runs: Sequence[tuple[str, Trial]]) -> Iterator[TrialResult]:
         """Yield the results of some runs in their order, after adding each to the evidence."""
         done: dict[int, TrialResult] = {}
         for position, (_, trial) in enumerate(runs if self._pool else ()):
@@ -365,7 +367,7 @@ class _Check:
                         if isinstance(answer, Killed)
                         else answer
                     )
-            self._note(where, trial, done[position])
+            self._record_result(where, trial, done[position])
             yield done[position]
 
     def _begin_worker(self) -> Callable[[_Task], TrialResult]:
@@ -375,9 +377,9 @@ class _Check:
     def _tick(self) -> None:
         if not self._progress(self.result.passes + self.result.other_passes, self.result.planned):
             self.result.has_timed_out = True
-            raise _Ended
+            raise _StopCheck
 
-    def _note(self, where: str, trial: Trial, found: TrialResult) -> None:
+    def _record_result(self, where: str, trial: Trial, found: TrialResult) -> None:
         result, seen, recorded = self.result, found.violation, self._recorded
         result.runs, result.steps = result.runs + 1, result.steps + found.steps
         if where == _OWN:
@@ -396,7 +398,7 @@ class _Check:
         elif result.is_still or result.violation is None:
             result.violation, result.where, self.failing = seen, where, trial
         if result.is_still:
-            raise _Ended
+            raise _StopCheck
 
 
 class _Ticker:

@@ -188,7 +188,7 @@ class FindingCollector:
     def _is_passed_over(self, found: FoundRun) -> bool:
         if self._triage is None or found.number in self._saved_early:
             return False
-        return self._triage.passes_over(found)
+        return self._triage.skip_if_known(found)
 
     def _is_odd(self, error: DemiError) -> bool:
         """Return whether a search for new findings goes on after a failure that it cannot repeat."""

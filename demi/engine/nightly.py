@@ -15,14 +15,14 @@ RECHECK_SHARE = KNOWN_SHARE / 2
 """The other half is left for the failing runs of the search."""
 
 
-def recheck_open_findings(prepared: PreparedHunt, tell: Callable[[Notice], None]) -> PreparedHunt:
+def recheck_open_findings(prepared: PreparedHunt, report: Callable[[Notice], None]) -> PreparedHunt:
     """Recheck and store each open finding, and return the search with the time that is left."""
     from demi.engine.recheck import recheck_stored
     from demi.store import findings as table
     from demi.store.database import Store, exists
 
     settings = prepared.settings
-    ledger = Ledger(prepared.project, settings, lambda text: tell(Notice(text, is_warning=True)))
+    ledger = Ledger(prepared.project, settings, lambda text: report(Notice(text, is_warning=True)))
     began = time.monotonic()
     end = began + RECHECK_SHARE * settings.max_time
 
@@ -36,9 +36,9 @@ def recheck_open_findings(prepared: PreparedHunt, tell: Callable[[Notice], None]
             name = f"finding {finding.id}, {finding.fingerprint}"
             if seconds <= 0:
                 text = f"{name}: the time for rechecks is up; run demi again {finding.id}"
-                tell(Notice(text, "unclear", data={"id": finding.id}))
+                report(Notice(text, "unclear", data={"id": finding.id}))
                 continue
-            tell(Notice(name, "recheck"))
+            report(Notice(name, "recheck"))
             discovery = table.discovery_runs(store, finding)
             result = recheck_stored(
                 finding, root, seconds=seconds, discovery=discovery, workers=worker_count(settings)
@@ -47,7 +47,7 @@ def recheck_open_findings(prepared: PreparedHunt, tell: Callable[[Notice], None]
                 store, finding.id, result.verdict, result.reason, current_commit(), timestamp()
             )
             word = {table.GONE: "gone", table.STILL: "still"}.get(result.verdict, "unclear")
-            tell(Notice(f"finding {finding.id}: {result.reason}", word, data={"id": finding.id}))
+            report(Notice(f"finding {finding.id}: {result.reason}", word, data={"id": finding.id}))
 
     if ledger.folder is None or not exists(ledger.folder):
         return prepared

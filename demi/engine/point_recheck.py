@@ -65,7 +65,7 @@ def recheck_faults(
                 if not progress(len(search.results), len(search.trials)):
                     result.has_timed_out = True
                     break
-        failing = _weigh(search, trace, result)
+        failing = _record_evidence(search, trace, result)
         with suppress(DemiError):  # The verdict stands without the trace.
             if failing is not None:
                 result.run = record_trial(subject, failing.task)
@@ -124,7 +124,7 @@ def _is_recorded_cause(trace: Trace, cause: Cause) -> bool:
     return is_same_error(cause.result.error, read_error(recorded, trace.entries[-1].log))
 
 
-def _weigh(search: PointSearch, trace: Trace, result: PointRecheck) -> Cause | None:
+def _record_evidence(search: PointSearch, trace: Trace, result: PointRecheck) -> Cause | None:
     """Enter the evidence of a search in the result, and return the failure that decides it, if any."""
     result.runs, result.planned = len(search.results), len(search.trials)
     result.passes = len([one for one in search.results if not (one.violation or one.flaw)])

@@ -18,7 +18,7 @@ from demi.fuzzer.points.survey import Survey, list_declared
 from demi.fuzzer.points.trial import PointResult, perform
 from demi.fuzzer.results import Block, FoundRun, ShareState
 from demi.fuzzer.run import add_violation
-from demi.fuzzer.share import Relay, Share, Turn
+from demi.fuzzer.share import Share, TaskRelay, Turn
 from demi.scheduler.outcome import ExitReason
 
 SHARE = 0.2
@@ -41,14 +41,14 @@ def make_share(job: HuntJob) -> Share | None:
     survey = Survey(list_declared(plan.profile, world.names))
     if not any(map(survey.may_kill, plan.profile.steady_clients.servers)):
         return None
-    relay = Relay(perform)
+    relay = TaskRelay(perform)
     return Share(relay, _PointTurns(job, relay).take)
 
 
 class _PointTurns:
     """Workers may be ahead with further trials. A turn takes over only those that it can pay for."""
 
-    def __init__(self, job: HuntJob, relay: Relay) -> None:
+    def __init__(self, job: HuntJob, relay: TaskRelay) -> None:
         self._job, self._relay = job, relay
         self._search = PointSearch(job.plan.seed)
         self._surveying: Iterator[None] | None = None

@@ -66,7 +66,7 @@ class Triage:
         self._reported.add(match.finding.id)
 
     def is_known(self, match: FindingMatch) -> bool:
-        """Return whether a sighting is no news."""
+        """Return whether this search has reported the finding, or wants only new ones and it is old."""
         return match.finding.id in self._reported or (
             self._prepared.mode.new_only and not match.is_new
         )
@@ -85,8 +85,8 @@ class Triage:
             if self._prepared.mode.new_only or finding.id in self._reported
         ]
 
-    def passes_over(self, found: FoundRun) -> bool:
-        """Only count a run if its symptom is known and it cannot be compared. Return whether it was so."""
+    def skip_if_known(self, found: FoundRun) -> bool:
+        """Return True, and only count the run, if its symptom is known and it cannot be compared."""
         can_compare = self._prepared.settings.minimize and self.minimizing_seconds > 0
         if can_compare and self._prepared.plan.fails(found.violation):
             return False

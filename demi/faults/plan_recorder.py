@@ -31,7 +31,7 @@ class _Line(NamedTuple):
     text: str
 
 
-class _Prelude(NamedTuple):
+class _PrecedingEvents(NamedTuple):
     """What has preceded an injection: the lines since the one before, and the messages since a timer."""
 
     lines: Sequence[_Line]
@@ -69,7 +69,7 @@ class PlanRecorder:
         self._episodes: list[Episode] = []
         self._faults: tuple[Fault, ...] = ()
         self._is_between_episodes = True
-        self._preludes: list[_Prelude] = []
+        self._preceding: list[_PrecedingEvents] = []
         self._lines: list[_Line] = []
         self._exchange: list[Message] = []
         self._messages: list[Message] = []
@@ -96,8 +96,10 @@ class PlanRecorder:
             self._faults = faults_after(self._faults, external, now)
         self.tracker.note_external(external, now)
 
-    def end_step(self, node: str, lines: Sequence[str], now: float, is_well: bool = True) -> None:
-        """Note what a step has logged. While the cluster is not well, its episode goes on."""
+    def end_step(
+        self, node: str, lines: Sequence[str], now: float, is_healthy: bool = True
+    ) -> None:
+        """Note what a step has logged. While the cluster is unhealthy, its episode continues."""
         self.moment = After(now, self.moment.events + 1 if now == self.moment.seconds else 0)
         if lines:
             self.tracker.note_output(node, lines, now)
@@ -106,7 +108,7 @@ class PlanRecorder:
                 self._lines += [_Line(self.moment, line) for line in lines]
         self._is_injecting = False
         if (
-            is_well
+            is_healthy
             and not self._is_between_episodes
             and now > self.busy_until + EPISODE_GAP_SECONDS
         ):
@@ -120,17 +122,20 @@ class PlanRecorder:
         last = self._episodes[-1]
         injections = *last.injections, injection
         self._episodes[-1] = replace(last, injections=injections, end=self.busy_until)
-        self._preludes.append(_Prelude(self._lines, self._exchange))
+        self._preceding.append(_PrecedingEvents(self._lines, self._exchange))
         self._lines, self._exchange = [], []
 
     def plan(self) -> FaultPlan:
         """Return the plan of the run so far."""
-        logged = [*(line for prelude in self._preludes for line in prelude.lines), *self._lines]
+        logged = [
+            *(line for preceding in self._preceding for line in preceding.lines),
+            *self._lines,
+        ]
         triggers = _TriggerFinder(logged, self._messages)
-        preludes, episodes = iter(self._preludes), []
+        remaining, episodes = iter(self._preceding), []
         for episode in self._episodes:
             injections = tuple(
-                replace(one, trigger=triggers.find(one, next(preludes), is_first=position == 0))
+                replace(one, trigger=triggers.find(one, next(remaining), is_first=position == 0))
                 for position, one in enumerate(episode.injections)
             )
             episodes.append(replace(episode, injections=injections))
@@ -145,11 +150,13 @@ class _TriggerFinder:
         self._messages = Counter(map(classify_message, messages))
         self._rare_messages = RARE_MESSAGE_SHARE * len(messages)
 
-    def find(self, injection: Injection, prelude: _Prelude, *, is_first: bool) -> AtEvent | None:
-        exchange = [*map(classify_message, prelude.messages)]
+    def find(
+        self, injection: Injection, preceding: _PrecedingEvents, *, is_first: bool
+    ) -> AtEvent | None:
+        exchange = [*map(classify_message, preceding.messages)]
         if is_first:  # The cluster is in its routine, and only the place within that can matter.
             return _at_message(exchange, len(exchange) - 1) if exchange else None
-        line = self._find_line(injection.moment, prelude.lines)
+        line = self._find_line(injection.moment, preceding.lines)
         if line is not None and not line.delay.seconds:
             return line
         nodes = {*injection.external.nodes}

@@ -254,7 +254,7 @@ def _run_in_process(
             if share and share.has_turn(first) and not [*share.advance(campaign)]:
                 while share.relay.unsent:
                     task = share.relay.unsent.pop(0)
-                    share.relay.put_answer(task, task.perform(subject))
+                    share.relay.put_result(task, task.perform(subject))
                 yield campaign.so_far()
                 continue
             first = campaign.made
@@ -304,7 +304,7 @@ def _run_in_workers(
                 return
             for span, answer in pool.answers(TICK_SECONDS):
                 if share is not None and span.of_turn is not None:
-                    share.relay.put_answer(span.of_turn, answer)
+                    share.relay.put_result(span.of_turn, answer)
                     continue
                 block = killed_block(plan, span, answer) if isinstance(answer, Killed) else answer
                 campaign.add(block)

@@ -42,7 +42,7 @@ class TurnTask(NamedTuple):
         return Block(0, 0, 0, answer=self.function(subject, self.task))
 
 
-class Relay:
+class TaskRelay:
     """A `TaskEngine` that never waits. The search passes its tasks to the workers, and their answers back."""
 
     task_seconds = 0.0
@@ -65,7 +65,7 @@ class Relay:
     def send_again(self) -> None:
         self.unsent = [TurnTask(self.function, task) for task in self.tasks]
 
-    def put_answer(self, sent: TurnTask, block: Block | Killed) -> None:
+    def put_result(self, sent: TurnTask, block: Block | Killed) -> None:
         self.tasks.remove(sent.task)
         self.arrived.append((sent.task, block if isinstance(block, Killed) else block.answer))
 
@@ -81,7 +81,7 @@ class Share:
         take_turn: Gets the turn's number, the work of the lower runs, and what earlier turns have left.
     """
 
-    def __init__(self, relay: Relay, take_turn: Callable[[int, int, ShareState], Turn]) -> None:
+    def __init__(self, relay: TaskRelay, take_turn: Callable[[int, int, ShareState], Turn]) -> None:
         self.relay, self._take_turn = relay, take_turn
         self._turn: Turn | None = None
         self._declined = -1

@@ -25,7 +25,7 @@ from demi.minimizer.engine import Engine, Pass
 from demi.minimizer.episodes.rebuild import is_scripted, profile_of
 from demi.minimizer.episodes.same_cause import shows_any
 from demi.minimizer.episodes.selection import select_sequence
-from demi.minimizer.episodes.steps import Findings, StepTester
+from demi.minimizer.episodes.steps import StepResults, StepTester
 from demi.minimizer.model import Budget, BudgetSpent, OracleLevel, ShorterRun, Stage, homes_of
 from demi.minimizer.pipelines.default import Certify, Pipeline, by_yield, find_pipeline
 from demi.minimizer.problem import Problem, Progress
@@ -156,7 +156,7 @@ def minimize(
     stages: list[Stage] = []
     interrupted = exhausted = False
     whys: Sequence[RemovalResult | None] = ()
-    findings = Findings()
+    findings = StepResults()
     try:
         if profile_of(problem).strategy == EPISODES:
             problem.limit_spending(SHRINKING_SHARE)
@@ -251,7 +251,7 @@ class RecordedRun:
             seconds = self._problem.elapsed() - began
             self._next_due = began + seconds / RECORDING_SHARE
 
-    def keep_certified(self, whys: Sequence[RemovalResult | None], findings: Findings) -> Trace:
+    def keep_certified(self, whys: Sequence[RemovalResult | None], findings: StepResults) -> Trace:
         """Return the best run without locations, and pass it to `keep` with its faults as its sequence."""
         findings.evidence = {
             at: "untested" if why.result == NOT_JUDGED else "needed"

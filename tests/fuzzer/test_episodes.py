@@ -121,5 +121,5 @@ def test_a_framed_episode_holds_one_fault_while_it_repeats_inputs_among_the_serv
     for episode in framed:
         ((pause, resume),) = episode.frame
         assert (pause.label, resume.label) == ("pause", "resume")
-        assert episode.repertoire[0][0].label in ("move", "poke")
+        assert episode.repeated_actions[0][0].label in ("move", "poke")
         assert draws.draw_duration(episode, 2.0) < 2.0

@@ -18,7 +18,7 @@ from demi.fuzzer.clusters import plain_scripts
 from demi.minimizer import driver, replayers
 from demi.minimizer.driver import minimize
 from demi.minimizer.episodes import steps
-from demi.minimizer.episodes.candidate import Taken, to_the_end
+from demi.minimizer.episodes.candidate import ExecutedStep, repeat_to_end
 from demi.minimizer.episodes.facts import Facts
 from demi.minimizer.episodes.groups import join_repeats
 from demi.minimizer.episodes.selection import MAX_ROWS, select_sequence
@@ -144,7 +144,7 @@ def test_an_interrupted_minimizer_says_what_is_untested(silent, tmp_path):
 @pytest.mark.slow
 @on_processes
 def test_no_step_is_marked_if_the_unchanged_script_passes(silent, tmp_path, monkeypatch):
-    monkeypatch.setattr(steps, "to_the_end", lambda acts: to_the_end([]))
+    monkeypatch.setattr(steps, "repeat_to_end", lambda acts: repeat_to_end([]))
     monkeypatch.setattr("demi.minimizer.episodes.rebuild.EXTRA_STEPS", 0)
     sequence = sequence_of(minimize_again(silent, tmp_path).trace)
     assert sequence.tested == 2 and "did not fail in the same way" in sequence.untested
@@ -209,8 +209,10 @@ def test_a_loop_is_shown_whole_if_there_is_room(tested, shown):
     turn += (["b installs it", "b keeps its tail"],)
     logs = [[]] * tested + [*turn] * 20 + [["a tidies up"]] * 6 + [[]]
     entries = tuple(Entry(f"a!clock#{at}", log=tuple(log)) for at, log in enumerate(logs, 1))
-    taken = [Taken(After(at, 0), (Kind.TIMER, 0, 0, at), log, 1) for at, log in enumerate(logs)]
-    findings = steps.Findings(
+    taken = [
+        ExecutedStep(After(at, 0), (Kind.TIMER, 0, 0, at), log, 1) for at, log in enumerate(logs)
+    ]
+    findings = steps.StepResults(
         taken, Facts("a", taken, ""), dict.fromkeys(range(tested), "deciding")
     )
     findings.idle.update(range(tested, len(logs)))
@@ -256,14 +258,14 @@ def test_the_warnings_of_one_statement_are_folded():
 @pytest.mark.slow
 @on_processes
 def test_the_experiments_take_no_more_steps_than_their_budget(silent, tmp_path, monkeypatch):
-    left, pursue = [], steps.Experimenter.pursue
+    left, run_series = [], steps.Experimenter.run_series
 
     def note_steps_left(experimenter, inquiries):
-        pursue(experimenter, inquiries)
+        run_series(experimenter, inquiries)
         left.append(experimenter.steps_left)
 
     monkeypatch.setattr(steps, "DEFAULT_STEPS", 300)
     monkeypatch.setattr(steps.StepTester, "_can_afford", lambda *estimate: True)
-    monkeypatch.setattr(steps.Experimenter, "pursue", note_steps_left)
+    monkeypatch.setattr(steps.Experimenter, "run_series", note_steps_left)
     sequence = sequence_of(minimize_again(silent, tmp_path, tests_all_steps=False).trace)
     assert min(left) == 0 and "steps were not tested" in sequence.untested

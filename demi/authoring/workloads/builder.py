@@ -266,11 +266,11 @@ def replicated_in(
         # A queue may hide a value until the lease of a lost consumer has expired.
         final_keys=(READ_THEN_LOST,) if kind == "queue" else (READ_THEN_LOST, NEVER_READ),
         data_checks=guards,
-        set_up_again=_tell(client.SET_UP_AGAIN) if "setup" in given else None,
+        set_up_again=_make_client_order(client.SET_UP_AGAIN) if "setup" in given else None,
         actions=tuple(actions),
         spares=tuple(spares),
         background=tuple(unchecked),
-        least_fault_seconds=_seconds_to_judge(promises.failover, seconds),
+        least_fault_seconds=_least_fault_seconds(promises.failover, seconds),
     )
     for label, timeout in timeouts.items():
         generate = make_action(label, action_plans[label]["on"], timeout)
@@ -292,7 +292,7 @@ def replicated_in(
     return target
 
 
-def _seconds_to_judge(failover: float | None, seconds: Mapping[str, float]) -> float:
+def _least_fault_seconds(failover: float | None, seconds: Mapping[str, float]) -> float:
     """Return for how long a fault must last to show a late failover.
 
     That takes two failed calls of one operation, and each may come a round of timeouts late.
@@ -444,13 +444,16 @@ def demi_rest(order: str) -> str:
     return order
 
 
-def _tell(order: str) -> External:
+def _make_client_order(order: str) -> External:
     return External(Kind.INJECT, (WORKLOAD_CLIENT,), REST, {"order": order})
 
 
 def _rests_of(servers: Sequence[str]) -> SteadyClients:
-    rests = [(_tell(f"{name} {client.RESTS}"), _tell(f"{name} {client.WORKS}")) for name in servers]
-    return SteadyClients(tuple(rests), _tell(client.FEWER_WRITES))
+    rests = [
+        (_make_client_order(f"{name} {client.RESTS}"), _make_client_order(f"{name} {client.WORKS}"))
+        for name in servers
+    ]
+    return SteadyClients(tuple(rests), _make_client_order(client.FEWER_WRITES))
 
 
 def _describe(

@@ -115,7 +115,7 @@ class Ledger:
         self.replicas = ReplicaStates()
         self._call_times: list[float] = []
         self._is_after_point = False
-        self._was_well = True
+        self._was_available = True
         """Whether every server served when the last fault began."""
 
     @property
@@ -127,7 +127,7 @@ class Ledger:
     def note_fault(self) -> None:
         """Note that a fault or an action has begun or ended."""
         if self.position != self.last_fault:  # The cuts of an isolation count as one fault.
-            self._was_well = Ledger.find_outage(self) is None
+            self._was_available = Ledger.find_outage(self) is None
         self.last_fault = self.position
         self._failing.clear()
         self.replicas.note_fault()
@@ -323,7 +323,7 @@ class Ledger:
     def owes_failover(self, victim: str) -> bool:
         """Return whether the others must serve while this server, and no other, has a fault."""
         is_changing = any(standing.is_changing for standing in self._standings.values())
-        return bool(victim) and self._was_well and not (is_changing or self.resting)
+        return bool(victim) and self._was_available and not (is_changing or self.resting)
 
     def find_late_failover(self, victim: str, seconds: float) -> Detail | None:
         """Return an operation that another server has failed for so long, while `victim` has its fault.

@@ -74,12 +74,12 @@ class ClusterRun:
         return f"fault#{self._group_count}"
 
     def work(self, seconds: float, until: Callable[[], bool] = bool) -> Orders[bool]:
-        """Go on for so many seconds, or until a condition holds. Return False if nothing can happen."""
+        """Run for `seconds`, or until a condition holds. Return False if no event is enabled before that."""
         end = self.now() + seconds
         return seconds <= 0 or (yield Proceed(until=lambda: self.now() >= end or until()))
 
     def recover(self) -> Orders[None]:
-        """Go on until the cluster has recovered and has shown its roles, or a time limit passes."""
+        """Run until the cluster has recovered and has shown its roles, or a time limit passes."""
         executor, tracker = self.executor, self.executor.recorder.tracker
         if self._has_stalls and supports(self.world, SupportsFunctions):
             self.world.watch_functions()
@@ -133,7 +133,7 @@ class ClusterRun:
         ]
 
     def _enter_sync(self, nodes: Sequence[str], limit: float) -> Orders[None]:
-        """Slow some nodes' disks down, and go on until a sync has been under way for a moment."""
+        """Slow some nodes' disks down, and run until a sync has been under way for a moment."""
         last_step = min(limit - len(nodes) - 16, self.session.steps + self.profile.steps)
         if self.session.steps >= last_step:
             return
@@ -153,6 +153,6 @@ class ClusterRun:
             yield Proceed(self.draws.choice(SYNC_SECONDS), is_late, is_limit=True)
 
     def await_shutdown(self, restart: External) -> Orders[None]:
-        """Go on until the program that is to be restarted has ended."""
+        """Run until the program that is to be restarted has ended."""
         if awaits_shutdown(self.session, restart):
             yield Proceed(until=lambda: not awaits_shutdown(self.session, restart))

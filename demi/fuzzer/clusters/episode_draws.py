@@ -56,13 +56,13 @@ class EpisodeParameters:
     longest_gap: float
     max_faults: int
     """How many faults may await their repairs at the same time, apart from the frame."""
-    eagerness: float
+    reaction_probability: float
     """The probability of acting at once after a rare log line."""
     choices: Sequence[Choice] = ()
     """The kinds of actions of a storm."""
     frame: Sequence[Action] = ()
     """The faults that last for the whole of a framed episode."""
-    repertoire: Sequence[Action] = ()
+    repeated_actions: Sequence[Action] = ()
     """The actions that a framed episode repeats."""
 
     @property
@@ -136,7 +136,9 @@ class EpisodeDraws:
         if self._has_outages and not draws.below(3):
             seconds = self._draw_seconds(*OUTAGE_SECONDS)
             gap = 4 * seconds  # Further faults would disturb the silence that lets timeouts expire.
-        episode = EpisodeParameters(focus, partner, seconds, gap, max_faults=1, eagerness=0.0)
+        episode = EpisodeParameters(
+            focus, partner, seconds, gap, max_faults=1, reaction_probability=0.0
+        )
         kind = pick_choice(self._lasting_faults, draws)
         # The leader has the most threads at work, and so gets most of the stalls.
         hits_focus = draws.below(4 if kind_of_choice(kind) is STALL else 2)
@@ -147,20 +149,22 @@ class EpisodeDraws:
         inputs = [] if self._has_clients else inputs
         preferred = self._lasting_faults if is_open_stall(fault[0]) else inputs
         preferred = [choice for choice in preferred if choice is not kind]
-        repertoire = []
+        repeated_actions = []
         pools = [preferred or self._choices]
         if draws.below(3) == 0:
             pools.append(self._choices)
         for kinds in pools:
             subject = fault[0].nodes[0] if is_open_stall(fault[0]) else focus
-            repertoire.append(self._draw_aimed(episode.pair, pick_choice(kinds, draws), subject))
-        return replace(episode, frame=frame, repertoire=repertoire)
+            repeated_actions.append(
+                self._draw_aimed(episode.pair, pick_choice(kinds, draws), subject)
+            )
+        return replace(episode, frame=frame, repeated_actions=repeated_actions)
 
     def draw_action(self, episode: EpisodeParameters) -> Action:
         """Draw the next input or fault of an episode."""
         draws = self._draws
-        if episode.repertoire:
-            action = draws.choice(episode.repertoire)
+        if episode.repeated_actions:
+            action = draws.choice(episode.repeated_actions)
         else:
             subject = episode.focus if draws.below(4) else episode.partner
             action = self._draw_aimed(episode.pair, pick_choice(episode.choices, draws), subject)

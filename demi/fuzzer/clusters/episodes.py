@@ -220,7 +220,7 @@ class Episodes(PlanStrategy):
         for episode in count(1):
             steps_before = self._session.steps
             leader = next(iter(self._run.rank(self._episodes.servers)), "")
-            yield from self._act(self._episodes.draw_episode(leader))
+            yield from self._run_episode(self._episodes.draw_episode(leader))
             yield from self._run.recover()
             has_room = steps_before < self._session.steps < LAST_EPISODE_AT * profile.steps
             if not has_room or episode == profile.max_episodes:
@@ -239,7 +239,7 @@ class Episodes(PlanStrategy):
         for _ in range(more):
             yield ONE_STEP
 
-    def _act(self, episode: EpisodeParameters) -> Orders[None]:
+    def _run_episode(self, episode: EpisodeParameters) -> Orders[None]:
         """Carry out one episode, up to the repair of its last fault."""
         end, limit = self._run.now() + episode.seconds, self._profile.steps
         repairs: list[tuple[float, External]] = []
@@ -253,16 +253,16 @@ class Episodes(PlanStrategy):
         while True:
             now = self._run.now() + skipped
             # Before the step limit everything is repaired, because a hang is only judged without faults.
-            is_last_chance = self._session.steps + 2 * len(repairs) + 8 >= limit
-            is_over = now >= end or is_last_chance
+            is_near_limit = self._session.steps + 2 * len(repairs) + 8 >= limit
+            is_over = now >= end or is_near_limit
             for moment, repair in [*repairs]:
-                if moment <= now or is_last_chance:
+                if moment <= now or is_near_limit:
                     repairs.remove((moment, repair))
                     yield Inject(repair)
             if is_over and not repairs:
                 return
-            is_eager = self._saw_rare_line and self._draws.unit() < episode.eagerness
-            if not is_over and (now >= due or is_eager):
+            reacts = self._saw_rare_line and self._draws.unit() < episode.reaction_probability
+            if not is_over and (now >= due or reacts):
                 due = now + self._episodes.draw_gap(episode)
                 repeats = len(previous) == 1 and not self._draws.below(4)
                 previous = previous if repeats else self._episodes.draw_action(episode)

@@ -140,12 +140,12 @@ class ScenarioRun:
         search, names = _compile(pattern), self._run.world.names
         self._check_node(node)
 
-        def has_come() -> bool:
+        def has_matched() -> bool:
             step = self._executor.last_step
             return node in ("", names[step.event[1]]) and any(map(search, step.log))
 
         failure = f"no line matched {pattern!r} within {within:g} s" if required else ""
-        return Waiting(Proceed(self._draw(within, None), has_come), failure)
+        return Waiting(Proceed(self._draw(within, None), has_matched), failure)
 
     def message(
         self,
@@ -162,7 +162,7 @@ class ScenarioRun:
         search = _compile(pattern)
         sender, receiver = self._check_node(sender), self._check_node(receiver)
 
-        def has_come() -> bool:
+        def has_matched() -> bool:
             found = self._executor.last_message
             if (
                 found is None
@@ -173,7 +173,7 @@ class ScenarioRun:
             return bool(search(found.label) or search(str(self._executor.last_payload)))
 
         failure = f"no message matched {pattern!r} within {within:g} s" if required else ""
-        return Waiting(Proceed(self._draw(within, None), has_come), failure, reads_payloads=True)
+        return Waiting(Proceed(self._draw(within, None), has_matched), failure, reads_payloads=True)
 
     def recovery(self) -> Waiting:
         """Wait until every server serves again. All faults must have been repaired."""

@@ -82,9 +82,11 @@ class ScriptRun:
         while self.parts and self._has_room():
             match self.parts[0]:
                 case ScriptedFault() as scripted:
-                    yield from self._hold(scripted)
+                    yield from self._run_scripted_fault(scripted)
                 case LoneAction(action):
-                    yield from self._administer(action, self._choose_node(self._toss()))
+                    yield from self._begin_admin_action(
+                        action, self._choose_node(self._draw_bool())
+                    )
                 case RollingRestart(kind):
                     yield from self._restart_each(kind)
                 case FullRestart(kind):
@@ -109,13 +111,13 @@ class ScriptRun:
                 self._isolates_used = False
                 return
 
-    def _hold(self, scripted: ScriptedFault) -> Orders[None]:
+    def _run_scripted_fault(self, scripted: ScriptedFault) -> Orders[None]:
         node = self._choose_node(scripted.hits_leader)
         fault = self._faults[node][scripted.fault % len(self._faults[node])]
         yield from self._age_before(fault)
         if scripted.timing is Timing.JUST_BEFORE:
-            server = node if self._toss() else self._leader()
-            yield from self._administer(scripted.action, server)
+            server = node if self._draw_bool() else self._leader()
+            yield from self._begin_admin_action(scripted.action, server)
             yield from self._take_some_steps(server)
         seconds = max(self._draw(*LONG_SECONDS), self._least_seconds)
         is_used = node == self._run.executor.recorder.tracker.used
@@ -129,13 +131,15 @@ class ScriptRun:
             yield from self._await_moved_traffic(node, repairs)
         # It comes late, when the others have a leader again and the node lacks something.
         if scripted.timing is Timing.DURING:
-            yield from self._administer(scripted.action, self._leader(but=node))
+            yield from self._begin_admin_action(scripted.action, self._leader(but=node))
             yield from self._work(self._draw(0.0, SETTLING_SECONDS), repairs)
         other = self._leader(but=node)
         yield from self._repair(repairs)
         if scripted.timing is Timing.WHILE_CATCHING_UP:
             yield from self._take_some_steps(node)
-            yield from self._administer(scripted.action, node if self._toss() else other)
+            yield from self._begin_admin_action(
+                scripted.action, node if self._draw_bool() else other
+            )
 
     def _await_moved_traffic(self, node: str, repairs: Sequence[External]) -> Orders[None]:
         """Hold a fault of the used server until the clients use another, or a recovery would be overdue."""
@@ -199,7 +203,7 @@ class ScriptRun:
             repairs += own
         return repairs
 
-    def _administer(self, action: str, node: str) -> Orders[None]:
+    def _begin_admin_action(self, action: str, node: str) -> Orders[None]:
         yield from self._run.begin_action(self._run.episodes.aim_action(action, node), self._limit)
 
     def _repair(self, repairs: Sequence[External]) -> Orders[None]:
@@ -213,7 +217,7 @@ class ScriptRun:
         while run.now() < end and run.session.steps + 2 * len(repairs) + 8 < self._limit:
             if run.episodes.inputs and run.now() >= self._input_due:
                 self._input_due = run.now() + self._draw(*INPUT_GAP_SECONDS)
-                request = run.episodes.draw_input(self._choose_node(self._toss()))
+                request = run.episodes.draw_input(self._choose_node(self._draw_bool()))
                 yield from run.begin_action(request, self._limit)
             elif not (yield ONE_STEP):
                 return
@@ -266,7 +270,7 @@ class ScriptRun:
     def _shuffle(self, items: Sequence[_Item]) -> list[_Item]:
         return sorted(items, key=lambda _: self._draws.unit())
 
-    def _toss(self) -> bool:
+    def _draw_bool(self) -> bool:
         return bool(self._draws.below(2))
 
     def _draw(self, least: float, most: float) -> float:

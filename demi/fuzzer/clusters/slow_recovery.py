@@ -27,7 +27,7 @@ MAX_STEPS = 200_000
 """This ends a loop of messages in which no time passes."""
 
 
-def _all_answer(session: Session) -> bool:
+def _is_available(session: Session) -> bool:
     """Return False while a server does not serve. It may be the one that has a missing value."""
     checks = zip(session.invariants, session.memory, strict=True)
     return all(memory is None for check, memory in checks if check.name == AVAILABLE)
@@ -41,7 +41,7 @@ def follow_recovery(
     assumed = clients.assumed_limits if clients else ()
     if not (violation and violation.invariant in assumed and violation.detail.key.endswith(HANG)):
         return outcome
-    if clients and violation.detail.key.startswith(clients.final_keys) and _all_answer(session):
+    if clients and violation.detail.key.startswith(clients.final_keys) and _is_available(session):
         return outcome
     send_interim((session.seed, violation))  # Ctrl-C must not lose it.
     checks: Sequence[Any] = session.invariants

@@ -175,7 +175,7 @@ def run_trial(
     try:
         with with_config(subject, _config_of(trial)) as own, keeping_start_rule(own.world):
             if isinstance(trial, Variation):
-                return _judge_variation(own, trial, observer, follows)
+                return _check_variation(own, trial, observer, follows)
             with drawn(own, _plan_search(own, trial), 0) as (variant, plan):
                 recipe, terrain = prepare_run(variant, plan, 0)
                 outcome = execute_recipe(variant, recipe, terrain, observer, follows=follows)
@@ -254,7 +254,7 @@ def _list_actions(plan: FaultPlan) -> dict[str, External]:
     return {name: replace(event, group="") for event in events if (name := action_of(event))}
 
 
-def _judge_variation(
+def _check_variation(
     subject: Subject, variation: Variation, observer: Observer | None, follows: bool
 ) -> TrialResult:
     session, strategy, outcome = _run_variation(subject, variation, observer)

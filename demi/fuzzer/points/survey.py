@@ -188,7 +188,7 @@ class _SurveyRun(PlanStrategy):
         self._step, self._counts = BOOT, Counter[tuple[str, str]]()
         self._callers = CallerReader()
         self._patterns = defaultdict[tuple[str, ...], set[str]](set)
-        self._has_news = self._is_complete = False
+        self._has_new_pattern = self._is_complete = False
 
     def make(self) -> tuple[str, Violation | None]:
         """Make the run. Return why its last phase has not passed, if so, and the violation."""
@@ -240,7 +240,7 @@ class _SurveyRun(PlanStrategy):
         known = self._patterns[call.kind, *stack]
         if call.pattern not in known and len(known) < MAX_PATTERNS:
             known.add(call.pattern)
-            self._has_news = True
+            self._has_new_pattern = True
 
     # ---- the phases
 
@@ -265,8 +265,11 @@ class _SurveyRun(PlanStrategy):
         if not self.survey.visits:  # There is no point, and any restart would only lose everything.
             return
         if len(self._rank()) > 1:
-            yield "an absence and catching up", self._stay_away(self._rank()[-1], has_actions=True)
-            yield "a change of leader", self._stay_away(self._rank()[0], has_actions=False)
+            yield (
+                "an absence and catching up",
+                self._crash_for_a_while(self._rank()[-1], has_actions=True),
+            )
+            yield "a change of leader", self._crash_for_a_while(self._rank()[0], has_actions=False)
         if servers := self._rank():
             yield "the recovery after a crash", self._restart(kinds.CRASH, servers)
         if servers := self._list_having(kinds.TERMINATE):
@@ -303,8 +306,12 @@ class _SurveyRun(PlanStrategy):
             for event in draws.with_unused_number(request):
                 yield Inject(event)
             yield Proceed(SETTLING_SECONDS)
-            if self._has_news:
-                self._has_news, news_seconds, news_step = False, executor.seconds, session.steps
+            if self._has_new_pattern:
+                self._has_new_pattern, news_seconds, news_step = (
+                    False,
+                    executor.seconds,
+                    session.steps,
+                )
             self.survey.is_saturated = (
                 executor.seconds > news_seconds + QUIET_SECONDS
                 or session.steps > news_step + QUIET_STEPS
@@ -325,7 +332,7 @@ class _SurveyRun(PlanStrategy):
         if flaw := find_failed_call(self._session, [action]):
             self.survey.left_out[self.phase] = flaw
 
-    def _stay_away(self, server: str, *, has_actions: bool) -> Orders[None]:
+    def _crash_for_a_while(self, server: str, *, has_actions: bool) -> Orders[None]:
         group = f"fault#{len(self.survey.injections) + 1}"
         yield Inject(kinds.CRASH.at(server, group=group))
         yield Proceed(ABSENT_SECONDS)

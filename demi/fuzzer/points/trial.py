@@ -109,7 +109,7 @@ def perform(
             return make_survey(subject, task.seed, task.max_calls)
         except DemiError as error:
             return copy(error)  # Its traceback would keep the whole run.
-    result = first = _judge(subject, task)
+    result = first = _run_trial(subject, task)
     if task.examines and result.violation is not None:
         result = _with_controls(subject, task, result)
     runs = 2 + len(Control) if task.examines else 1  # An examination repeats the trial.
@@ -137,10 +137,10 @@ def read_error(violation: Violation, last_lines: Sequence[str]) -> str:
     return find_first_error(last_lines) or violation.detail.text.rpartition(" / ")[2]
 
 
-def _judge(subject: Subject, task: TrialTask) -> PointResult:
+def _run_trial(subject: Subject, task: TrialTask) -> PointResult:
     run = _TrialRun(subject, task)
     try:
-        return run.with_cost(run.judge())
+        return run.with_cost(run.check())
     except DemiError as error:
         return PointResult(flaw=error.what)
     finally:
@@ -150,7 +150,7 @@ def _judge(subject: Subject, task: TrialTask) -> PointResult:
 def _with_controls(subject: Subject, task: TrialTask, result: PointResult) -> PointResult:
     assert result.violation is not None
     for control in Control:
-        found = _judge(subject, task._replace(control=control))
+        found = _run_trial(subject, task._replace(control=control))
         if found.violation is not None and found.violation.invariant == result.violation.invariant:
             return replace(found, failing_control=control)
         flaw = f"it shows {found.violation.fingerprint}" if found.violation else found.flaw
@@ -182,7 +182,7 @@ class _TrialRun(PlanStrategy):
             self._subject, self, session.seed, steps=MAX_STEPS, observer=observer, session=session
         )
 
-    def judge(self) -> PointResult:
+    def check(self) -> PointResult:
         session, outcome = self._session, self.make()
         if (violation := outcome.violation) is None:
             stopped = (f"the check {name} gave up: {why}" for name, why in session.stopped_checks())
@@ -266,7 +266,7 @@ class _TrialRun(PlanStrategy):
                 raise TargetError("the run of the survey does not repeat; try demi check")
 
     def _disturb(self, trial: PointTrial) -> Orders[bool]:
-        """Apply the point or the control, and return whether that has happened."""
+        """Apply the point or the control. Return False if the point's call never came."""
         control = self._task.control
         if control is None:
             yield Inject(trial.point.at(trial.node))
@@ -297,7 +297,10 @@ class _TrialRun(PlanStrategy):
         return Recover(WORK_SECONDS, recovery_patience(self._session))
 
     def _use_again(self, trial: PointTrial) -> Orders[bool]:
-        """Repeat an interrupted action, and restart once more. Leftovers may harm only the next use."""
+        """Repeat an interrupted action, and restart once more. Return True if the cluster recovers.
+
+        Leftovers may harm only the next use.
+        """
         for event in self._repeated[-1:]:
             if action_of(event):
                 yield Inject(event)

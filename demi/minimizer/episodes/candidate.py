@@ -33,7 +33,7 @@ WATCH_SECONDS = 3.0
 """A candidate passes no sooner than so long after its last event."""
 
 
-class Taken(NamedTuple):
+class ExecutedStep(NamedTuple):
     """A step of a candidate's run."""
 
     moment: After
@@ -59,21 +59,21 @@ class Taken(NamedTuple):
 
 
 class RunSummary(NamedTuple):
-    """How a candidate's run went."""
+    """The fault plan that a candidate's run has had, and when its cluster was last healthy."""
 
     plan: FaultPlan
-    last_well: float
+    last_healthy: float
     """The last time at which no obligation was open."""
 
     @property
     def watch_seconds(self) -> float:
         """For how long similar runs must go on after their last event, since damage may show late."""
-        end = self.plan.episodes[-1].end if self.plan.episodes else self.last_well
-        return max(WATCH_SECONDS, 1.25 * (self.last_well - end) + 0.5)
+        end = self.plan.episodes[-1].end if self.plan.episodes else self.last_healthy
+        return max(WATCH_SECONDS, 1.25 * (self.last_healthy - end) + 0.5)
 
 
 @dataclass(frozen=True, slots=True)
-class Setting:
+class CandidateSettings:
     """What all candidates of one minimization have in common: the cluster, and their step limit."""
 
     cluster: Cluster
@@ -87,17 +87,17 @@ def injections_of(chosen: Iterable[Chosen]) -> list[Injection]:
     return [Injection(one.external, After(*one.moment)) for one in chosen if one.external]
 
 
-def to_the_end(injections: Iterable[Injection]) -> list[Order]:
+def repeat_to_end(injections: Iterable[Injection]) -> list[Order]:
     """Return the orders that repeat a failing run."""
     return [*exactly(injections), Until(NEVER)]
 
 
-def without(
+def repeat_without(
     injections: Sequence[Injection], group: Sequence[Injection], summary: RunSummary
 ) -> list[Order]:
     """Return the orders that leave some injections out of a failing run.
 
-    They go on beyond the moment at which that run was last well, and then until it has recovered.
+    They go on beyond the moment at which that run was last healthy, and then until it has recovered.
     """
     gone = {one.name for one in group}
     before = [one for one in injections if one.moment < group[0].moment]
@@ -113,7 +113,7 @@ class CandidateRun(Lenient):
         log: The steps of the run.
         longest_stall: The greatest share of its limit for which an obligation has made no progress.
         hang: The violation that is to be expected, if the run was ended because an obligation had used
-            up `enough` of its limit.
+            up `hang_share` of its limit.
         has_recovered: Whether all orders were carried out.
         lines: The lines of `query` that the servers have run since the last `Branch`.
         waits: With a `query`, where they wait in the end.
@@ -130,19 +130,19 @@ class CandidateRun(Lenient):
     def __init__(
         self,
         orders: Sequence[Order],
-        setting: Setting,
-        enough: float = inf,
+        settings: CandidateSettings,
+        hang_share: float = inf,
         query: LineQuery | None = None,
     ) -> None:
         super().__init__(())
-        self._orders, self._setting, self._enough = orders, setting, enough
+        self._orders, self._settings, self._hang_share = orders, settings, hang_share
         self._query = query
         self._forget_run()
 
     def _forget_run(self) -> None:
         self.taken: list[Chosen] = []
         self.positions: list[int] = []
-        self.log: list[Taken] = []
+        self.log: list[ExecutedStep] = []
         self.longest_stall = 0.0
         self.hang: Violation | None = None
         self.has_recovered = False
@@ -152,8 +152,8 @@ class CandidateRun(Lenient):
 
     def begin(self, world: World, seed: int, boot: Step) -> bool:
         self._forget_run()
-        self._executor = PlanExecutor(self.session, boot, self._setting.cluster)
-        self._executor.follow(self._give_orders())
+        self._executor = PlanExecutor(self.session, boot, self._settings.cluster)
+        self._executor.follow(self._yield_orders())
         return super().begin(world, seed, boot)
 
     @property
@@ -162,14 +162,14 @@ class CandidateRun(Lenient):
 
     def summarize(self) -> RunSummary:
         """Return the plan of the run that has just ended."""
-        return RunSummary(self._executor.recorder.plan(), self._executor.last_well)
+        return RunSummary(self._executor.recorder.plan(), self._executor.last_healthy)
 
     def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
         if last is not None:
             if last.log:
                 self.log[-1] = self.log[-1]._replace(log=last.log)
             self._note_stalls()
-        if len(self.log) >= self._setting.steps or self.hang:
+        if len(self.log) >= self._settings.steps or self.hang:
             return None
         if (event := self._executor.choose(last)) is None:
             return None
@@ -178,7 +178,7 @@ class CandidateRun(Lenient):
             external = self._world.external(event)
             self.taken.append(Chosen(external.id, external, recorder.moment))
             self.positions.append(len(self.log))
-        self.log.append(Taken(recorder.moment, event, (), recorder.episode_count))
+        self.log.append(ExecutedStep(recorder.moment, event, (), recorder.episode_count))
         if self._code_watch is not None:
             self._code_watch.begin_step(event)
         return event
@@ -201,13 +201,13 @@ class CandidateRun(Lenient):
                 stall.events / (check.limit_events or inf),
             )
             self.longest_stall = max(self.longest_stall, share)
-            if share >= self._enough and self.hang is None:
-                hasty = replace(check, limit_seconds=stall.seconds, limit_events=stall.events)
-                _, detail = hasty.check(session.view, session.memory[at])
+            if share >= self._hang_share and self.hang is None:
+                shortened = replace(check, limit_seconds=stall.seconds, limit_events=stall.events)
+                _, detail = shortened.check(session.view, session.memory[at])
                 if detail:
                     self.hang = Violation(check.name, detail, len(self.log))
 
-    def _give_orders(self) -> Orders[None]:
+    def _yield_orders(self) -> Orders[None]:
         for order in self._orders:
             if isinstance(order, Recover):
                 yield from self._end_faults(order.seconds)
@@ -222,7 +222,7 @@ class CandidateRun(Lenient):
         executor = self._executor
         if executor.awaits_repair():
             # The best run may have failed before its last repair, and must be able to do so again.
-            yield Proceed(max(seconds, 2 * WATCH_SECONDS, self._setting.least_fault_seconds))
+            yield Proceed(max(seconds, 2 * WATCH_SECONDS, self._settings.least_fault_seconds))
             for fault in self.session.log.entry.faults:
                 kind = kind_in_force(fault).family
                 if kind.repair is not None and not kind.stops_node:

@@ -1,8 +1,8 @@
-"""Make the experiments of several inquiries into one failing run, side by side.
+"""Run several series of experiments on one failing run concurrently.
 
-An *inquiry*, such as a bisection, is a generator that yields one experiment at a time and is sent its
-verdict. In each round all inquiries have their turn in a fixed order, so workers can make the experiments
-of a round at once without changing any result.
+A *series*, such as a bisection, is a generator that yields one experiment at a time and is sent its
+verdict. In each round all series have their turn in a fixed order, so workers can make the experiments
+of a round concurrently without changing any result.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from demi.core.invariant import HANG, Violation
 from demi.core.locations import LineQuery
 from demi.minimizer.episodes.candidate import (
     CandidateRun,
-    Setting,
+    CandidateSettings,
 )
 from demi.minimizer.episodes.code_facts import CodeFacts
 from demi.minimizer.episodes.facts import Facts
@@ -27,7 +27,7 @@ from demi.scheduler.plans.orders import (
 )
 
 LEAST_WAIT_SHARE = 0.25
-"""Unless an experiment is patient, a hang counts after this share of its limit, or twice the longest
+"""Without `waits_full_limit`, a hang counts after this share of its limit, or twice the longest
 recovery so far."""
 
 
@@ -37,14 +37,14 @@ class Experiment(NamedTuple):
     script: Sequence[Order]
     shared_steps: int
     """The number of steps that it has in common with that run."""
-    is_patient: bool = False
+    waits_full_limit: bool = False
     """It waits for a hang as long as the target says."""
 
 
-Fails = bool | None
+Verdict = bool | None
 """Whether an experiment has failed like the best run, or None if it has neither done so nor passed."""
 Result = TypeVar("Result")
-Inquiry = Generator[Experiment, Fails, Result]
+ExperimentSeries = Generator[Experiment, Verdict, Result]
 
 
 class Experimenter:
@@ -55,45 +55,52 @@ class Experimenter:
     """
 
     def __init__(
-        self, problem: Problem, setting: Setting, facts: Facts, code: CodeFacts | None, steps: float
+        self,
+        problem: Problem,
+        settings: CandidateSettings,
+        facts: Facts,
+        code: CodeFacts | None,
+        steps: float,
     ) -> None:
-        self._problem, self._setting, self._facts, self._code = problem, setting, facts, code
+        self._problem, self._settings, self._facts, self._code = problem, settings, facts, code
         self._violation = problem.best.violation
         self.is_hang = self._violation.detail.key.endswith(HANG)
         self.steps_left = steps
         self._longest_recovery = 0.0
 
-    def pursue(self, inquiries: Iterable[Inquiry[None]]) -> None:
-        """Follow some inquiries to their ends, or until the steps are used up. Raises BudgetSpent."""
-        verdicts: dict[Inquiry[None], Fails] = dict.fromkeys(inquiries)
+    def run_series(self, all_series: Iterable[ExperimentSeries[None]]) -> None:
+        """Run each series to its end, or until the steps are used up. Raises BudgetSpent."""
+        verdicts: dict[ExperimentSeries[None], Verdict] = dict.fromkeys(all_series)
         while verdicts:
-            asked: dict[Inquiry[None], Experiment] = {}
-            for inquiry, verdict in verdicts.items():
+            pending: dict[ExperimentSeries[None], Experiment] = {}
+            for series, verdict in verdicts.items():
                 with suppress(StopIteration):
-                    asked[inquiry] = inquiry.send(verdict)
-            verdicts = self._make(asked) if 0 < len(asked) <= self.steps_left else {}
+                    pending[series] = series.send(verdict)
+            verdicts = self._run_round(pending) if 0 < len(pending) <= self.steps_left else {}
 
-    def _make(self, asked: Mapping[Inquiry[None], Experiment]) -> dict[Inquiry[None], Fails]:
+    def _run_round(
+        self, pending: Mapping[ExperimentSeries[None], Experiment]
+    ) -> dict[ExperimentSeries[None], Verdict]:
         """Return the verdicts of the experiments that have ended within their share of the steps."""
-        allowed = self.steps_left / len(asked)
-        runs = [self._direct(experiment, allowed) for experiment in asked.values()]
+        allowed = self.steps_left / len(pending)
+        runs = [self._make_candidate(experiment, allowed) for experiment in pending.values()]
         self._problem.expect(runs)
         verdicts = {}
-        for (inquiry, experiment), run in zip(asked.items(), runs, strict=True):
+        for (series, experiment), run in zip(pending.items(), runs, strict=True):
             violation = self._problem.experiment(run) or run.hang
             steps = max(0, len(run.log) - experiment.shared_steps)
             self.steps_left -= steps
             if violation or run.has_recovered or steps + 1 < allowed:
-                verdicts[inquiry] = self._judge(run, violation, experiment.shared_steps)
+                verdicts[series] = self._check_run(run, violation, experiment.shared_steps)
         return verdicts
 
-    def _direct(self, experiment: Experiment, allowed: float) -> CandidateRun:
-        is_hasty = self.is_hang and not experiment.is_patient
-        share = max(LEAST_WAIT_SHARE, 2 * self._longest_recovery) if is_hasty else inf
-        steps = int(min(self._setting.steps, experiment.shared_steps + allowed))
+    def _make_candidate(self, experiment: Experiment, allowed: float) -> CandidateRun:
+        ends_early = self.is_hang and not experiment.waits_full_limit
+        share = max(LEAST_WAIT_SHARE, 2 * self._longest_recovery) if ends_early else inf
+        steps = int(min(self._settings.steps, experiment.shared_steps + allowed))
         code = self._code
         query = LineQuery(code.list_refutable(experiment.shared_steps)) if code else None
-        return CandidateRun(experiment.script, replace(self._setting, steps=steps), share, query)
+        return CandidateRun(experiment.script, replace(self._settings, steps=steps), share, query)
 
     def note_passing(self, run: CandidateRun) -> None:
         """Learn from a run that has recovered."""
@@ -102,7 +109,9 @@ class Experimenter:
         if self._code is not None:
             self._code.note_passing(run.waits)
 
-    def _judge(self, run: CandidateRun, violation: Violation | None, shared_steps: int) -> Fails:
+    def _check_run(
+        self, run: CandidateRun, violation: Violation | None, shared_steps: int
+    ) -> Verdict:
         if violation is None and run.has_recovered:
             self.note_passing(run)
             return False

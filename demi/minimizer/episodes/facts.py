@@ -14,7 +14,7 @@ from typing import NamedTuple
 from demi.core.locations import WORKLOAD_CLIENT
 from demi.core.log_lines import distinctive_values, kind_of_line, without_prefix
 from demi.minimizer.episodes.candidate import (
-    Taken,
+    ExecutedStep,
 )
 
 KIND_WORDS = 8
@@ -28,7 +28,7 @@ class Fact(NamedTuple):
     kind: str
 
 
-class Sighting(NamedTuple):
+class Occurrence(NamedTuple):
     """A line in which a run shows a fact."""
 
     fact: Fact
@@ -53,20 +53,20 @@ class Facts:
         failing_runs: The number of failing runs that have been compared.
     """
 
-    def __init__(self, names: Sequence[str], log: Sequence[Taken], violation: str) -> None:
+    def __init__(self, names: Sequence[str], log: Sequence[ExecutedStep], violation: str) -> None:
         self._names, self._log, self._violation = names, log, violation
         self.routine: set[str] = set()
         self.failing_runs = 1
-        self._unrefuted = {sighting.fact for sighting in self._read(log, violation)}
+        self._unrefuted = {occurrence.fact for occurrence in self._read(log, violation)}
         self._passing: list[set[Fact]] = []
 
-    def note_healthy(self, log: Sequence[Taken]) -> None:
+    def note_healthy(self, log: Sequence[ExecutedStep]) -> None:
         """Learn the routine from steps of a cluster that has started and had no fault."""
         self.routine |= {short_kind(line) for step in log for line in step.log}
 
-    def note_failing(self, log: Sequence[Taken], violation: str) -> None:
+    def note_failing(self, log: Sequence[ExecutedStep], violation: str) -> None:
         """Refute the facts that another failing run lacks. `violation` is its text."""
-        facts = {sighting.fact for sighting in self._read(log, violation)}
+        facts = {occurrence.fact for occurrence in self._read(log, violation)}
         # A step that was withheld comes late, and a freeze may join two episodes or add one.
         kinds = {fact.kind for fact in facts if fact.episode != CITED}
         has_same_episodes = log[-1].episode == self._log[-1].episode
@@ -78,21 +78,21 @@ class Facts:
         }
         self.failing_runs += 1
 
-    def note_passing(self, log: Sequence[Taken]) -> None:
-        self._passing.append({sighting.fact for sighting in self._read(log, "")})
+    def note_passing(self, log: Sequence[ExecutedStep]) -> None:
+        self._passing.append({occurrence.fact for occurrence in self._read(log, "")})
 
-    def find_unrefuted(self) -> list[Sighting]:
+    def find_unrefuted(self) -> list[Occurrence]:
         """Return where the run first shows each fact that all failing runs have, on each node."""
-        sightings = self._read(self._log, self._violation)
-        return [sighting for sighting in sightings if sighting.fact in self._unrefuted]
+        occurrences = self._read(self._log, self._violation)
+        return [occurrence for occurrence in occurrences if occurrence.fact in self._unrefuted]
 
     def passing_share(self, fact: Fact) -> float:
         """Return the share of the passing runs that have a fact too."""
         return sum(fact in facts for facts in self._passing) / (len(self._passing) or 1)
 
-    def _read(self, log: Sequence[Taken], violation: str) -> list[Sighting]:
+    def _read(self, log: Sequence[ExecutedStep], violation: str) -> list[Occurrence]:
         cited = distinctive_values(violation)
-        found: dict[tuple[int, Fact], Sighting] = {}
+        found: dict[tuple[int, Fact], Occurrence] = {}
         for position, step in enumerate(log):
             node = step.node
             # What a server prints when it starts is no news.
@@ -108,5 +108,5 @@ class Facts:
                     fact = Fact(step.episode, kind)
                 else:
                     continue
-                found.setdefault((node, fact), Sighting(fact, position, number))
+                found.setdefault((node, fact), Occurrence(fact, position, number))
         return [*found.values()]

@@ -39,7 +39,7 @@ LOGGER = re.compile(
     re.IGNORECASE,
 )
 """The names of functions that only pass a log line on."""
-_PLUMBING = CONNECT, ACCEPTED, RESET, "refused", "fin"
+_CONNECTION_LABELS = CONNECT, ACCEPTED, RESET, "refused", "fin"
 
 
 class Lead(NamedTuple):
@@ -53,38 +53,38 @@ class Lead(NamedTuple):
     is_restart: bool
 
 
-def is_plumbing(entry: Entry) -> bool:
+def is_connection_event(entry: Entry) -> bool:
     """Return whether a step only opens or closes a connection."""
-    return entry.name.kind == Kind.DELIVER and entry.name.label in _PLUMBING
+    return entry.name.kind == Kind.DELIVER and entry.name.label in _CONNECTION_LABELS
 
 
 def rank_leads(trace: Trace, code: CodeFacts, tested: Collection[int]) -> list[Lead]:
     """Return the leads of a run, the likeliest first. `tested` are the positions of deciding steps."""
     nodes: defaultdict[CodePoint, set[int]] = defaultdict(set)
-    news: defaultdict[int, list[Suspension]] = defaultdict(list)
+    new_lines: defaultdict[int, list[Suspension]] = defaultdict(list)
     for position in code.found:
         for found in code.list_unusual(position):
             line = found.stack[0]
             if found.node not in nodes[line] and not LOGGER.search(line.function):
                 nodes[line].add(found.node)
-                news[position].append(found)
+                new_lines[position].append(found)
     counts = {line: 1.0 if len(where) == 1 else SHARED_LINE for line, where in nodes.items()}
     routine = {line.function for line in code.routine}
     leads, earlier = [], Counter[tuple[str, int]]()
     for position, (entry, (since, phase)) in enumerate(
         zip(trace, _find_phases(trace), strict=True)
     ):
-        if position not in news:
+        if position not in new_lines:
             continue
         weight = phase * LATER_STEP ** earlier[entry.name.node, since]
-        weight *= CONNECTING if is_plumbing(entry) else TESTED if position in tested else 1
+        weight *= CONNECTING if is_connection_event(entry) else TESTED if position in tested else 1
         weight *= CRASHING if entry.fail else 1
-        if not is_plumbing(entry):
+        if not is_connection_event(entry):
             earlier[entry.name.node, since] += 1
         writes = (one for one in code.found[position] if one.kind == WRITES)
         writing = {line.function for one in writes for line in one.stack if line in code.unusual}
         weighted, is_restart = [], entry.name.kind == Kind.RESTART
-        for found, lines in _count_by_function(news[position], counts):
+        for found, lines in _count_by_function(new_lines[position], counts):
             function = found.stack[0].function
             factor = (1 if function in routine else NEW_FUNCTION) * log2(1 + lines)
             factor *= WRITING if function in writing else 1

@@ -27,8 +27,8 @@ from demi.minimizer.engine import Asking, Plans, Questioning
 from demi.minimizer.episodes.candidate import (
     WATCH_SECONDS,
     CandidateRun,
+    CandidateSettings,
     RunSummary,
-    Setting,
     injections_of,
 )
 from demi.minimizer.episodes.groups import (
@@ -74,7 +74,7 @@ EXTRA_STEPS = 3000
 """A candidate may take so many steps more than twice the original."""
 
 
-def setting_of(problem: Problem) -> Setting:
+def make_candidate_settings(problem: Problem) -> CandidateSettings:
     """Return what the scripts of a minimization have in common."""
     profile = profile_of(problem)
     cluster, clients = (
@@ -82,7 +82,7 @@ def setting_of(problem: Problem) -> Setting:
         profile.steady_clients,
     )
     least_seconds = clients.least_fault_seconds if clients else 0.0
-    return Setting(cluster, 2 * len(problem.first.plan) + EXTRA_STEPS, least_seconds)
+    return CandidateSettings(cluster, 2 * len(problem.first.plan) + EXTRA_STEPS, least_seconds)
 
 
 def profile_of(problem: Problem) -> Profile:
@@ -119,14 +119,14 @@ def rebuild_episodes(problem: Problem, run: ShorterRun) -> Asking:
     has_clock = bool(injections) and injections[-1].seconds > 0
     if not (is_long and has_clock):
         return problem.best
-    setting = setting_of(problem)
+    settings = make_candidate_settings(problem)
     # Deviations from the default order do not carry over to another run, so this one may pass.
-    observed = CandidateRun([*exactly(injections), Recover(_seconds_to_fail(problem))], setting)
+    observed = CandidateRun([*exactly(injections), Recover(_seconds_to_fail(problem))], settings)
     if (summary := problem.best.course) is None:
         problem.experiment(observed)
         summary = observed.summarize()
     if summary.plan.episodes:
-        rebuilder = _Rebuilder(problem, setting, summary)
+        rebuilder = _Rebuilder(problem, settings, summary)
         yield from rebuilder.rebuild()
         yield from rebuilder.prefer_original_faults()
         rebuilder.prefer_original_cause()
@@ -159,20 +159,20 @@ def _repeat_by_role(injections: Iterable[Injection], since: float) -> list[Order
 class _Rebuilder:
     """Proposes the candidates of `rebuild_episodes`. Each is made from the best run so far."""
 
-    def __init__(self, problem: Problem, setting: Setting, summary: RunSummary) -> None:
-        self._problem, self._setting = problem, setting
-        self._asked: set[str] = set()
+    def __init__(self, problem: Problem, settings: CandidateSettings, summary: RunSummary) -> None:
+        self._problem, self._settings = problem, settings
+        self._tried_scripts: set[str] = set()
         """The scripts that have been run, as text. None of them is run again."""
         self._episodes, self._watch_seconds = summary.plan.episodes, summary.watch_seconds
         self._original = self._injections
-        self._healthy = summary.plan.episodes[0].injections[0].moment
+        self._first_moment = summary.plan.episodes[0].injections[0].moment
         fixed = [
             injection
             for injection in injections_of(problem.best.moments)
-            if injection.name in setting.cluster.fixed
+            if injection.name in settings.cluster.fixed
         ]
-        self._prefix = [injection for injection in fixed if injection.moment < self._healthy]
-        self._postfix = [injection for injection in fixed if injection.moment >= self._healthy]
+        self._prefix = [injection for injection in fixed if injection.moment < self._first_moment]
+        self._postfix = [injection for injection in fixed if injection.moment >= self._first_moment]
         profile = profile_of(problem)
         # Another strategy may limit the faults of a run in ways that a replacement would ignore.
         choices = profile.choices if profile.strategy == EPISODES else ()
@@ -204,7 +204,7 @@ class _Rebuilder:
     def rebuild(self) -> Questioning[None]:
         """Remove faults in place, and then move and replace those that remain."""
         if not is_scripted(self._problem):  # Its deviations may be needless.
-            yield from self._ask([exactly(self._injections)])
+            yield from self._try_scripts([exactly(self._injections)])
         if is_scripted(self._problem):
             yield from self._remove_in_place()
             yield from self._move_to_start()
@@ -218,7 +218,7 @@ class _Rebuilder:
                     yield from self._narrow(index)
         # With a single group, the certificate makes the run without any fault.
         if len(groups_of(self._injections)) > 1:
-            yield from self._ask([[Until(After(self._episodes[-1].end))]])
+            yield from self._try_scripts([[Until(After(self._episodes[-1].end))]])
 
     def _remove_in_place(self) -> Questioning[None]:
         """Leave out halves of all faults, then quarters and so on, late ones first."""
@@ -229,7 +229,7 @@ class _Rebuilder:
             while end > 0 and len(groups := groups_of(self._injections)) > length:
                 end = min(end, len(groups))
                 start = max(0, end - length)
-                yield from self._ask([self._leave_out(groups[start:end])])
+                yield from self._try_scripts([self._leave_out(groups[start:end])])
                 end = start
 
     def _move_to_start(self) -> Questioning[None]:
@@ -238,10 +238,10 @@ class _Rebuilder:
         if summary is None or not self._episodes:
             return
         first = self._episodes[0]
-        if first.start - self._healthy.seconds > LEAST_IDLE_SHARE * summary.plan.end:
+        if first.start - self._first_moment.seconds > LEAST_IDLE_SHARE * summary.plan.end:
             moved = _repeat_by_role(self._list_movable(), first.start)
-            yield from self._ask(
-                [Until(self._healthy), Branch(), AssignRoles(first, probe), *moved]
+            yield from self._try_scripts(
+                [Until(self._first_moment), Branch(), AssignRoles(first, probe), *moved]
                 for probe in range(PROBES)
             )
 
@@ -279,7 +279,7 @@ class _Rebuilder:
         # Of faults that are plain already, one is more likely needless than all are replaceable.
         index = 0
         while index < len(self._episodes) - 1 and self._is_plain():
-            was_removed = yield from self._attempt(index, [])
+            was_removed = yield from self._try_replacement(index, [])
             if not was_removed:
                 index += 1
         yield from self._try_single_faults()
@@ -291,7 +291,7 @@ class _Rebuilder:
         while done < len(self._episodes):
             if self._is_small() and self._is_plain():
                 return
-            has_changed = yield from self._improve(len(self._episodes) - 1 - done)
+            has_changed = yield from self._shrink_episode(len(self._episodes) - 1 - done)
             if not has_changed:
                 done += 1
         yield from self._retime(self._episodes)
@@ -320,7 +320,7 @@ class _Rebuilder:
                 tuple(injection.name.rpartition("#")[0] for injection in injections), injections
             )
         smaller = islice(distinct.values(), MAX_ORIGINAL_SUBSETS)
-        if (yield from self._ask(map(exactly, smaller))):
+        if (yield from self._try_scripts(map(exactly, smaller))):
             self._problem.known.is_replaced = self._was_replaced
 
     def prefer_original_cause(self) -> None:
@@ -329,9 +329,11 @@ class _Rebuilder:
             self._problem.known.is_replaced = self._was_replaced
             self._problem.better(self._in_place)
 
-    # ---- asking
+    # ---- running candidates
 
-    def _ask(self, scripts: Iterable[list[Order]], is_replaced: bool = False) -> Questioning[bool]:
+    def _try_scripts(
+        self, scripts: Iterable[list[Order]], is_replaced: bool = False
+    ) -> Questioning[bool]:
         """Run scripts until one gives a smaller failing run, and return whether one did."""
         ending: list[Order] = [Recover(self._watch_seconds)]
         if self._postfix:
@@ -339,7 +341,9 @@ class _Rebuilder:
             postfix = Episode((), first, first, Roles("", Counter()))
             ending = [Recover(GAP_SECONDS), AssignRoles(postfix), *exactly(self._postfix), *ending]
         whole = ([*exactly(self._prefix), *script, *ending] for script in scripts)
-        plans = {text: orders for orders in whole if (text := repr(orders)) not in self._asked}
+        plans = {
+            text: orders for orders in whole if (text := repr(orders)) not in self._tried_scripts
+        }
         known = self._problem.known
         # A smaller run is saved before this method hears of it.
         known.is_replacing = is_replaced
@@ -347,20 +351,20 @@ class _Rebuilder:
         found = yield Plans(
             plans.items(),
             fits=lambda plan, run: self._problem.best is not best,
-            follow=lambda orders: CandidateRun(orders, self._setting),
+            follow=lambda orders: CandidateRun(orders, self._settings),
         )
         known.is_replacing = False
         if found is None:
-            self._asked.update(plans)
+            self._tried_scripts.update(plans)
             return False
-        self._asked.update(takewhile(found.key.__ne__, plans))
+        self._tried_scripts.update(takewhile(found.key.__ne__, plans))
         self._episodes, self._watch_seconds = (
             found.run.course.plan.episodes,
             found.run.course.watch_seconds,
         )
         return True
 
-    def _attempt(
+    def _try_replacement(
         self,
         index: int,
         injections: Sequence[Injection],
@@ -406,10 +410,10 @@ class _Rebuilder:
         self._tried.add(key)
         stays = bool(injections) and not is_first
         probes = range(PROBES if after or (is_replaced and before) else 1)
-        scripts = (self._write(before, moved, stays, probe) for probe in probes)
-        return (yield from self._ask(scripts, is_replaced))
+        scripts = (self._build_script(before, moved, stays, probe) for probe in probes)
+        return (yield from self._try_scripts(scripts, is_replaced))
 
-    def _write(
+    def _build_script(
         self, before: Sequence[Episode], moved: Sequence[Episode], stays: bool, probe: int
     ) -> list[Order]:
         """Return the script that repeats some episodes exactly, and gives the next ones new roles.
@@ -424,7 +428,7 @@ class _Rebuilder:
                 script += Until(episode.injections[0].moment), Branch()
                 script += [AssignRoles(episode, attempt)] if attempt else []
             else:
-                script.append(Recover(GAP_SECONDS) if script else Until(self._healthy))
+                script.append(Recover(GAP_SECONDS) if script else Until(self._first_moment))
                 script += [Branch()] if is_last else []
                 script.append(AssignRoles(episode, attempt))
             script += exactly(episode.injections)
@@ -434,49 +438,51 @@ class _Rebuilder:
 
     # ---- one episode
 
-    def _improve(self, index: int) -> Questioning[bool]:
-        """Make one episode smaller, and return whether the episodes have changed as a whole."""
+    def _shrink_episode(self, index: int) -> Questioning[bool]:
+        """Try to make one episode smaller. Return True if episodes were removed or replaced."""
         episode, count = self._episodes[index], len(self._episodes)
-        if index < count - 1 and (yield from self._attempt(index, [], is_first=True)):
+        if index < count - 1 and (yield from self._try_replacement(index, [], is_first=True)):
             return True
         is_before_last = index == count - 2
         if (
             is_before_last
-            and self._is_new("retime")
+            and self._is_first_try("retime")
             and (yield from self._retime(self._episodes[-1:]))
         ):
             return True
-        if (yield from self._attempt(index, [])):
+        if (yield from self._try_replacement(index, [])):
             return True
-        is_summarized = self._is_new("summary", index) and (count > 1 or not self._round)
-        summaries = [*self._summarize(episode)] if is_summarized else []
+        tries_single_faults = self._is_first_try("summary", index) and (
+            count > 1 or not self._round
+        )
+        single_faults = [*self._list_single_faults(episode)] if tries_single_faults else []
         # Two faults may stand for a storm, but hardly for inputs.
-        doubled = () if _has_requests(episode.injections) else summaries[:1]
+        doubled = () if _has_requests(episode.injections) else single_faults[:1]
         for injections, times in [
-            *((injections, 1) for injections in summaries),
+            *((injections, 1) for injections in single_faults),
             *((injections, 2) for injections in doubled),
         ]:
-            if (yield from self._attempt(index, injections, is_replaced=True, times=times)):
+            if (yield from self._try_replacement(index, injections, is_replaced=True, times=times)):
                 return True
-        if (yield from self._attempt(index, join_repeats(episode.injections))):
+        if (yield from self._try_replacement(index, join_repeats(episode.injections))):
             return True
-        return (yield from self._thin(index))
+        return (yield from self._remove_parts(index))
 
     def _narrow(self, index: int) -> Questioning[None]:
         """Replace a fault of several nodes or links by that of one node, or else leave some of them out."""
-        for injections in islice(self._summarize(self._episodes[index]), 1):
-            if (yield from self._attempt(index, injections, is_replaced=True)):
+        for injections in islice(self._list_single_faults(self._episodes[index]), 1):
+            if (yield from self._try_replacement(index, injections, is_replaced=True)):
                 return
-        yield from self._thin(index)
+        yield from self._remove_parts(index)
 
-    def _is_new(self, *attempt: object) -> bool:
-        """Return True once in each round."""
+    def _is_first_try(self, *attempt: object) -> bool:
+        """Record an attempt. Return True if this round has not made it before."""
         key = self._round, attempt
         is_new = key not in self._tried
         self._tried.add(key)
         return is_new
 
-    def _thin(self, index: int) -> Questioning[bool]:
+    def _remove_parts(self, index: int) -> Questioning[bool]:
         """Leave out halves of an episode, then quarters and so on, late ones first. Return True as soon
         as that changes the number of episodes.
         """
@@ -491,13 +497,13 @@ class _Rebuilder:
                     rest = [
                         injection for part in (*parts[:start], *parts[end:]) for injection in part
                     ]
-                    yield from self._attempt(index, rest)
+                    yield from self._try_replacement(index, rest)
                     if len(self._episodes) != count:
                         return True
                     end = start
         return False
 
-    def _summarize(self, episode: Episode) -> Iterator[list[Injection]]:
+    def _list_single_faults(self, episode: Episode) -> Iterator[list[Injection]]:
         """Yield single faults as long as an episode: on the leader, and on the one most hit."""
         externals = [injection.external for injection in episode.injections]
         hits = Counter(node for external in externals for node in external.nodes)
@@ -551,12 +557,12 @@ class _Rebuilder:
     def _try_episodes_alone(self) -> Questioning[None]:
         """Replace the whole run by its last episode, or else by another. Those runs are short."""
         count = len(self._episodes)
-        if count < 2 or (yield from self._attempt(count - 2, [], is_first=True)):
+        if count < 2 or (yield from self._try_replacement(count - 2, [], is_first=True)):
             return
         # `_try_single_faults` has the plain ones.
         others = [one for one in self._episodes[-2::-1] if len(groups_of(one.injections)) > 1]
-        yield from self._ask(
-            self._write((), [episode], False, probe)
+        yield from self._try_scripts(
+            self._build_script((), [episode], False, probe)
             for probe in range(PROBES)
             for episode in others
         )
@@ -579,7 +585,7 @@ class _Rebuilder:
                     )
                 )
             last = len(self._episodes) - 1
-            if (yield from self._attempt(last, injections, is_first=True, roles=template)):
+            if (yield from self._try_replacement(last, injections, is_first=True, roles=template)):
                 return True
         return False
 
@@ -591,7 +597,7 @@ class _Rebuilder:
         node = next((node for node in ranked if self._long_faults[node]), None)
         return self._smallest_faults(node, ()) if node else []
 
-    def _hold(self, fault: LongFault, attempt: int, seconds: float) -> list[Order]:
+    def _build_long_fault(self, fault: LongFault, attempt: int, seconds: float) -> list[Order]:
         """Return the orders for one long fault on the node that leads then."""
         first = self._episodes[0]
         begin, repair = self._in_new_group(fault)
@@ -607,14 +613,17 @@ class _Rebuilder:
 
     def _try_single_faults(self) -> Questioning[None]:
         """Replace the whole run by one long fault."""
-        if not self._is_new("single"):
+        if not self._is_first_try("single"):
             return
         faults = [fault for fault in self._find_plain_faults() if fault.size.events < self._size]
         scripts = [
-            [Until(self._healthy), *self._hold(fault, self._round, self._draw_seconds())]
+            [
+                Until(self._first_moment),
+                *self._build_long_fault(fault, self._round, self._draw_seconds()),
+            ]
             for fault in faults
         ]
-        yield from self._ask(scripts, is_replaced=True)
+        yield from self._try_scripts(scripts, is_replaced=True)
 
     def _try_plain_pairs(self) -> Questioning[None]:
         """Replace the whole run by two long faults. The second is a crash if there is one, since that
@@ -625,13 +634,15 @@ class _Rebuilder:
         ]
         scripts = []
         for attempt in range(PLAIN_PAIRS if faults else 0):
-            first = self._hold(faults[attempt % len(faults)], attempt, self._draw_seconds())
-            plant = [Until(self._healthy), *first, Recover(GAP_SECONDS)]
+            first = self._build_long_fault(
+                faults[attempt % len(faults)], attempt, self._draw_seconds()
+            )
+            plant = [Until(self._first_moment), *first, Recover(GAP_SECONDS)]
             scripts += [
-                [*plant, *self._hold(faults[-1], probe, self._draw_seconds())]
+                [*plant, *self._build_long_fault(faults[-1], probe, self._draw_seconds())]
                 for probe in range(PROBES)
             ]
-        yield from self._ask(scripts, is_replaced=True)
+        yield from self._try_scripts(scripts, is_replaced=True)
 
     def _draw_seconds(self) -> float:
-        return max(self._random.uniform(*LONG_SECONDS), self._setting.least_fault_seconds)
+        return max(self._random.uniform(*LONG_SECONDS), self._settings.least_fault_seconds)

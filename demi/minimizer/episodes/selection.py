@@ -9,10 +9,10 @@ from itertools import islice
 
 from demi.core.events import REST, Kind
 from demi.core.locations import WORKLOAD_CLIENT
-from demi.minimizer.episodes.facts import CITED, Facts, Sighting, short_kind
-from demi.minimizer.episodes.leads import is_plumbing
+from demi.minimizer.episodes.facts import CITED, Facts, Occurrence, short_kind
+from demi.minimizer.episodes.leads import is_connection_event
 from demi.minimizer.episodes.row_code import RowCode, choose_lead_rows, find_log_stack
-from demi.minimizer.episodes.steps import Findings
+from demi.minimizer.episodes.steps import StepResults
 from demi.trace.model import Trace
 from demi.trace.sequence import CausalSequence, Evidence, SequenceRow
 
@@ -30,39 +30,39 @@ ROWS_KEPT_FOR_LOOP, MAX_LOOP_ROWS = 2, 6
 _STALL_NOTE = re.compile(r"a \w+ waits \S+ s before ")
 
 
-def select_sequence(trace: Trace, findings: Findings) -> CausalSequence:
+def select_sequence(trace: Trace, results: StepResults) -> CausalSequence:
     """Return the causal sequence of the trace on which the experiments were made."""
     evidence: dict[int, Evidence] = {
         at: "untested"
         for at, entry in enumerate(trace)
         if entry.is_external and entry.name.label != REST
     }
-    evidence |= findings.evidence
+    evidence |= results.evidence
     evidence.setdefault(len(trace) - 1, "common")
-    code = findings.code and RowCode(trace, findings.code, findings.leads)
+    code = results.code and RowCode(trace, results.code, results.leads)
     waits, leads = (code.list_waits(), code.list_leads()) if code else ((), ())
-    for at in (*(wait.step - 1 for wait in waits[:1]), *choose_lead_rows(findings.leads)):
+    for at in (*(wait.step - 1 for wait in waits[:1]), *choose_lead_rows(results.leads)):
         evidence.setdefault(at, "common")
     most = min(
         MAX_ROWS - ROWS_KEPT_FOR_LOOP, len(evidence) + LOG_ROWS_BESIDE_CODE if leads else MAX_ROWS
     )
     lines: dict[int, tuple[int, ...]] = {}
     repeats: dict[int, int] = {}
-    if findings.facts is not None:
-        selector = _Selector(trace, findings, findings.facts)
+    if results.facts is not None:
+        selector = _Selector(trace, results, results.facts)
         ranked = selector.rank_facts()
-        for at, sightings in ranked.items():
+        for at, occurrences in ranked.items():
             if at in evidence or len(evidence) < most:
                 evidence.setdefault(at, "common")
-                lines[at] = tuple(sorted(sighting.line for sighting in sightings))
-                repeats[at] = selector.count_folded(sightings)
+                lines[at] = tuple(sorted(occurrence.line for occurrence in occurrences))
+                repeats[at] = selector.count_folded(occurrences)
         last = max((at for at in evidence if at < len(trace) - 1), default=0)
         room = min(max(MAX_ROWS - len(evidence), ROWS_KEPT_FOR_LOOP), MAX_LOOP_ROWS)
         for at, (count, repeated) in islice(selector.find_loop(last).items(), room):
             evidence.setdefault(at, "common")
             lines[at], repeats[at] = tuple(repeated[:LINES_PER_ROW]), count
     # A step's time is that at which the next one begins.
-    times = [step.moment.seconds for step in (*findings.log[1:], *findings.log[-1:])]
+    times = [step.moment.seconds for step in (*results.log[1:], *results.log[-1:])]
     first = min(evidence)
     rows = tuple(
         SequenceRow(
@@ -78,17 +78,17 @@ def select_sequence(trace: Trace, findings: Findings) -> CausalSequence:
         )
         for at in sorted(evidence)
     )
-    failing_runs = findings.facts.failing_runs if findings.facts else 1
-    handlers = code.list_handlers(findings.deciding) if code else ()
-    limits = (*findings.code_limits,)
-    return CausalSequence(rows, failing_runs, findings.untested, leads, waits, limits, handlers)
+    failing_runs = results.facts.failing_runs if results.facts else 1
+    handlers = code.list_handlers(results.deciding) if code else ()
+    limits = (*results.code_limits,)
+    return CausalSequence(rows, failing_runs, results.untested, leads, waits, limits, handlers)
 
 
 class _Selector:
     """Tells the facts that are part of the mechanism from those that are only its symptoms."""
 
-    def __init__(self, trace: Trace, findings: Findings, facts: Facts) -> None:
-        self._entries, self._findings, self._facts = trace.entries, findings, facts
+    def __init__(self, trace: Trace, results: StepResults, facts: Facts) -> None:
+        self._entries, self._results, self._facts = trace.entries, results, facts
         positions = {entry.id: at for at, entry in enumerate(trace)}
         self._effective: set[int] = set()
         """The steps that have sent data which arrived."""
@@ -97,42 +97,44 @@ class _Selector:
         for at, entry in enumerate(trace):
             cause = positions.get(entry.cause) if entry.name.kind == Kind.DELIVER else None
             self._roots.append(at if cause is None else self._roots[cause])
-            if cause is not None and not is_plumbing(entry):
+            if cause is not None and not is_connection_event(entry):
                 self._effective.add(cause)
         self._effect_votes = Counter[str]()
         """Negative for a kind of line that mostly comes without any effect."""
         for at, entry in enumerate(trace):
             for line in entry.log:
                 self._effect_votes[short_kind(line)] += 1 if at in self._effective else -1
-        self._last_act = max((at for at, entry in enumerate(trace) if entry.is_external), default=0)
-        self._deciding = [at for at in findings.evidence if not trace.entries[at].is_external]
+        self._last_external = max(
+            (at for at, entry in enumerate(trace) if entry.is_external), default=0
+        )
+        self._deciding = [at for at in results.evidence if not trace.entries[at].is_external]
 
-    def rank_facts(self) -> dict[int, list[Sighting]]:
+    def rank_facts(self) -> dict[int, list[Occurrence]]:
         """Return the lines that are worth a row by their step, the most telling step first."""
-        by_step: defaultdict[int, list[tuple[float, Sighting]]] = defaultdict(list)
+        by_step: defaultdict[int, list[tuple[float, Occurrence]]] = defaultdict(list)
         seen, statements = Counter[object](), set[object]()
-        for sighting in self._facts.find_unrefuted():
-            statement = self._find_statement(sighting.position, sighting.line)
-            is_repeat = statement in statements and sighting.fact.episode != CITED
-            if not is_repeat and (rank := self._rank(sighting)) is not None:
+        for occurrence in self._facts.find_unrefuted():
+            statement = self._find_statement(occurrence.position, occurrence.line)
+            is_repeat = statement in statements and occurrence.fact.episode != CITED
+            if not is_repeat and (rank := self._rank(occurrence)) is not None:
                 statements |= {statement} - {None}
                 # The same news from a further node comes after all other news.
-                by_step[sighting.position].append((rank + seen[sighting.fact], sighting))
-                seen[sighting.fact] += 1
+                by_step[occurrence.position].append((rank + seen[occurrence.fact], occurrence))
+                seen[occurrence.fact] += 1
         best_rank = {at: min(rank for rank, _ in ranked) for at, ranked in by_step.items()}
         return {
-            at: [sighting for _, sighting in sorted(by_step[at])[:LINES_PER_ROW]]
+            at: [occurrence for _, occurrence in sorted(by_step[at])[:LINES_PER_ROW]]
             for at in sorted(by_step, key=lambda at: best_rank[at])
         }
 
     def _find_statement(self, position: int, line: int) -> object:
         """Return what all lines have in common that one statement logs on one node in one episode."""
-        found = self._findings.code and find_log_stack(self._findings.code, position, line)
-        return found and (found, self._findings.log[position].episode)
+        found = self._results.code and find_log_stack(self._results.code, position, line)
+        return found and (found, self._results.log[position].episode)
 
-    def count_folded(self, sightings: Sequence[Sighting]) -> int:
+    def count_folded(self, occurrences: Sequence[Occurrence]) -> int:
         """Return for how many lines of its statement a row's only line stands, if there are many."""
-        first, *others = sightings
+        first, *others = occurrences
         statement = self._find_statement(first.position, first.line)
         if others or statement is None or first.fact.episode == CITED:
             return 0
@@ -143,26 +145,26 @@ class _Selector:
         )
         return count if count >= MIN_LOOP_LINES else 0
 
-    def _rank(self, sighting: Sighting) -> float | None:
+    def _rank(self, occurrence: Occurrence) -> float | None:
         """Return a lower number for a more telling line, and None for a symptom."""
-        at, fact = sighting.position, sighting.fact
+        at, fact = occurrence.position, occurrence.fact
         entry, share = self._entries[at], self._facts.passing_share(fact)
         if fact.episode == CITED:
             # The text of a crash only quotes the last lines, whatever their values.
             return None if fact.kind.endswith("begins") or self._entries[-1].fail else -2.0
-        if _STALL_NOTE.match(entry.log[sighting.line]):
+        if _STALL_NOTE.match(entry.log[occurrence.line]):
             return -2.0  # demi's own note says that a stall has caught a thread.
         is_symptom = self._effect_votes[fact.kind] < 0
         if at in self._deciding:
             return share if is_symptom else share - 1
-        if at in self._effective and not is_plumbing(entry):
+        if at in self._effective and not is_connection_event(entry):
             if any(self._roots[at] == self._roots[other] for other in self._deciding):
                 return share - 0.5
             if at < max(self._deciding, default=0) and not is_symptom:
                 return share
-            if at < self._last_act and not is_symptom:
+            if at < self._last_external and not is_symptom:
                 return share + 1  # How the cluster answers a fault, if there is room for it.
-        is_telling = at not in self._findings.idle and share < RARE_IN_PASSING_RUNS
+        is_telling = at not in self._results.idle and share < RARE_IN_PASSING_RUNS
         return share if is_telling else None
 
     def find_loop(self, after: int) -> dict[int, tuple[int, list[int]]]:
@@ -170,7 +172,7 @@ class _Selector:
 
         Each step has a number of repeats and the lines with that number. The most frequent come first.
         """
-        kinds = {sighting.fact.kind for sighting in self._facts.find_unrefuted()}
+        kinds = {occurrence.fact.kind for occurrence in self._facts.find_unrefuted()}
         places: defaultdict[tuple[str, str], list[tuple[int, int]]] = defaultdict(list)
         for at, entry in enumerate(self._entries[after + 1 :], after + 1):
             for number, line in enumerate(entry.log if entry.name.node != WORKLOAD_CLIENT else ()):

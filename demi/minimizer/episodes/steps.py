@@ -24,18 +24,18 @@ from demi.faults.recognize import is_repair
 from demi.minimizer.episodes.candidate import (
     WATCH_SECONDS,
     CandidateRun,
-    Taken,
+    ExecutedStep,
     injections_of,
-    to_the_end,
-    without,
+    repeat_to_end,
+    repeat_without,
 )
 from demi.minimizer.episodes.code_facts import CodeFacts
 from demi.minimizer.episodes.experiments import (
     LEAST_WAIT_SHARE,
     Experiment,
     Experimenter,
-    Fails,
-    Inquiry,
+    ExperimentSeries,
+    Verdict,
 )
 from demi.minimizer.episodes.facts import Facts
 from demi.minimizer.episodes.groups import Group, groups_of
@@ -47,7 +47,7 @@ from demi.minimizer.episodes.handlers import (
 from demi.minimizer.episodes.harmless_faults import plan_harmless_faults
 from demi.minimizer.episodes.leads import Lead, rank_leads
 from demi.minimizer.episodes.observation import WatchedRecording
-from demi.minimizer.episodes.rebuild import GAP_SECONDS, PROBES, profile_of, setting_of
+from demi.minimizer.episodes.rebuild import GAP_SECONDS, PROBES, make_candidate_settings, profile_of
 from demi.minimizer.problem import Problem
 from demi.scheduler.plans.orders import (
     AssignRoles,
@@ -85,10 +85,10 @@ BISECTIONS_AT_ONCE = 3
 
 
 @dataclass(slots=True)
-class Findings:
+class StepResults:
     """What the experiments have shown so far. Steps are positions in the best run."""
 
-    log: Sequence[Taken] = ()
+    log: Sequence[ExecutedStep] = ()
     facts: Facts | None = None
     evidence: dict[int, Evidence] = field(default_factory=dict)
     idle: set[int] = field(default_factory=set)
@@ -131,42 +131,46 @@ class _Bisection(NamedTuple):
 
 
 class StepTester:
-    """Makes the experiments on the best run, and adds their results to `findings` one by one."""
+    """Makes the experiments on the best run, and adds what they show to `results` one by one."""
 
-    def __init__(self, problem: Problem, findings: Findings, trace: Trace) -> None:
-        """`trace` is that of the best run. `findings` has the faults that its certificate has tested."""
+    def __init__(self, problem: Problem, results: StepResults, trace: Trace) -> None:
+        """`trace` is that of the best run. `results` has the faults that its certificate has tested."""
         self._trace = trace
-        self._problem, self._findings, self._setting = problem, findings, setting_of(problem)
+        self._problem, self._results, self._settings = (
+            problem,
+            results,
+            make_candidate_settings(problem),
+        )
         self._injections = injections_of(problem.best.moments)
         self._violation = problem.best.violation
 
     def test(self, is_thorough: bool) -> None:
         """Make all experiments, or else the most telling ones within `DEFAULT_STEPS`. Raises BudgetSpent."""
-        findings = self._findings
-        control = CandidateRun(to_the_end(self._injections), self._setting)
+        results = self._results
+        control = CandidateRun(repeat_to_end(self._injections), self._settings)
         violation = self._problem.experiment(control)
         is_same = violation is not None and violation.fingerprint == self._violation.fingerprint
         if not is_same or len(control.log) != len(self._problem.best.plan):
-            findings.untested = (
+            results.untested = (
                 "no step was tested, since the same faults did not fail in the same way"
             )
             return
-        self._log = findings.log = control.log
+        self._log = results.log = control.log
         self._summary = control.summarize()
         self._episodes, self._watch_seconds = (
             self._summary.plan.episodes,
             self._summary.watch_seconds,
         )
         names = self._problem.subject.world.names
-        self._facts = findings.facts = Facts(names, control.log, self._violation.detail.text)
+        self._facts = results.facts = Facts(names, control.log, self._violation.detail.text)
         if not self._episodes:
-            findings.untested = "no step was tested, since the run needs no input or fault"
+            results.untested = "no step was tested, since the run needs no input or fault"
             self._watch_best_run(LineQuery(frozenset(), with_stacks=True), 0)
             return
         self._compare_with_health()
         steps = inf if is_thorough else DEFAULT_STEPS
         self._experimenter = Experimenter(
-            self._problem, self._setting, self._facts, findings.code, steps
+            self._problem, self._settings, self._facts, results.code, steps
         )
         try:
             self._test_faults(is_thorough)
@@ -176,21 +180,23 @@ class StepTester:
             self._rank_leads()
 
     def _rank_leads(self) -> None:
-        findings = self._findings
-        if findings.code is not None:
-            findings.leads = rank_leads(self._trace, findings.code, findings.deciding)
+        results = self._results
+        if results.code is not None:
+            results.leads = rank_leads(self._trace, results.code, results.deciding)
 
     def _can_afford(self, position: int, runs: int) -> bool:
         """Return whether the steps that are left suffice for so many failing runs from a position on."""
         end = float(len(self._log))
         if self._experimenter.is_hang:
-            calm = max(self._summary.last_well, self._episodes[-1].end)
-            end -= (1 - LEAST_WAIT_SHARE) * sum(step.moment.seconds > calm for step in self._log)
+            healthy_until = max(self._summary.last_healthy, self._episodes[-1].end)
+            end -= (1 - LEAST_WAIT_SHARE) * sum(
+                step.moment.seconds > healthy_until for step in self._log
+            )
         return runs * (end - position) < self._experimenter.steps_left
 
     # ---- the faults
 
-    def _before_faults(self) -> _Prefix:
+    def _make_prefix(self) -> _Prefix:
         start = self._episodes[0].injections[0].moment
         script = [
             *exactly(injection for injection in self._injections if injection.moment < start),
@@ -201,23 +207,23 @@ class StepTester:
 
     def _compare_with_health(self) -> None:
         """Learn what a healthy cluster logs and runs, and then watch the best run for all other lines."""
-        findings, (script, shared) = self._findings, self._before_faults()
+        results, (script, shared) = self._results, self._make_prefix()
         script += Branch(is_last=True), Recover(HEALTHY_SECONDS)
-        healthy = CandidateRun(script, self._setting, query=LineQuery())
+        healthy = CandidateRun(script, self._settings, query=LineQuery())
         self._problem.experiment(healthy)
         self._facts.note_healthy(healthy.log[shared:])
         harmless = self._watch_harmless_faults()
         first_start = set() if harmless else self._watch_first_start()
         self._watch_best_run(LineQuery(skipped=frozenset(healthy.lines), with_stacks=True), shared)
-        if findings.code is not None:
-            findings.code.note_healthy(healthy.waits)
-            findings.code.note_harmless(first_start, ())
+        if results.code is not None:
+            results.code.note_healthy(healthy.waits)
+            results.code.note_harmless(first_start, ())
             if harmless is not None:
-                findings.code.note_harmless(harmless.lines, harmless.waits)
+                results.code.note_harmless(harmless.lines, harmless.waits)
 
     def _watch_harmless_faults(self) -> CandidateRun | None:
         """Return a run that only restarts or reconnects a server, unless even that fails."""
-        episodes, cluster = self._episodes, self._setting.cluster
+        episodes, cluster = self._episodes, self._settings.cluster
         attempts = [plan_harmless_faults(episodes, cluster)]
         if not attempts[0] or not supports(self._problem.subject.world, SupportsCodeWatch):
             return None
@@ -225,8 +231,8 @@ class StepTester:
             gentler = plan_harmless_faults(episodes, cluster, clients_rest=True)
             attempts += [gentler] if gentler != attempts[0] else []
         for orders in attempts:
-            script = [*self._before_faults().script, Branch(is_last=True), *orders]
-            run = CandidateRun(script, self._setting, query=LineQuery())
+            script = [*self._make_prefix().script, Branch(is_last=True), *orders]
+            run = CandidateRun(script, self._settings, query=LineQuery())
             if self._problem.experiment(run) is None and run.has_recovered:
                 return run
         return None
@@ -238,84 +244,82 @@ class StepTester:
         restarted = dict.fromkeys(world.names[step.node] for step in restarts)
         if not (restarted and supports(world, SupportsCodeWatch)):
             return set()
-        script = self._before_faults().script
+        script = self._make_prefix().script
         script += (Inject(kinds.ERASE_DISK.at(node)) for node in restarted)
         script += (
             Inject(kinds.CRASH.at(node))
-            for nodes in self._setting.cluster.replicas
+            for nodes in self._settings.cluster.replicas
             for node in nodes
         )
         script += Branch(is_last=True), *(Inject(kinds.RESTART.at(node)) for node in restarted)
         script.append(Proceed(FIRST_START_SECONDS))
-        start = CandidateRun(script, self._setting, query=LineQuery())
+        start = CandidateRun(script, self._settings, query=LineQuery())
         self._problem.experiment(start)
         return start.lines
 
     def _watch_best_run(self, query: LineQuery, start: int) -> None:
         """Collect the lines from the position `start` on, and also earlier stacks of the cited values."""
-        findings, is_short = self._findings, len(self._log) - start <= SHORT_RUN_STEPS
+        results, is_short = self._results, len(self._log) - start <= SHORT_RUN_STEPS
         writing = {at for at, step in enumerate(self._log) if step.log or is_short}
         carriers = find_first_carriers(self._trace)
         responding = find_sending_steps(self._trace, find_acknowledgements(self._trace))
         first = min(start, *carriers, *responding.values(), len(self._log))
         writing.update(carriers, [len(self._log) - 1])
         watched = WatchedRecording(self._problem, query, first, writing)
-        findings.verified = watched.repeat(self._trace)
-        if findings.verified is None:
-            findings.code_limits = [CHANGED_BY_WATCHING]
+        results.verified = watched.repeat(self._trace)
+        if results.verified is None:
+            results.code_limits = [CHANGED_BY_WATCHING]
             return
-        findings.code_limits = watched.limits
+        results.code_limits = watched.limits
         # Without a fault, there is no healthy run that would tell which waits are ordinary.
         waits = watched.waits if self._episodes else ()
         found = {
             at: [one for one in stacks if at >= start or one.kind != UNUSUAL]
             for at, stacks in watched.found.items()
         }
-        findings.code = CodeFacts(query.skipped, found, waits)
+        results.code = CodeFacts(query.skipped, found, waits)
 
     def _test_faults(self, is_thorough: bool) -> None:
         experimenter, variants = self._experimenter, self._vary_moments()
-        if self._findings.evidence:
+        if self._results.evidence:
             for run in self._problem.known.removals:
                 if run.has_recovered:
                     experimenter.note_passing(run)
         else:
-            experimenter.pursue(map(self._leave_out, self._find_groups()))
+            experimenter.run_series(map(self._leave_out, self._find_groups()))
         if is_thorough:
-            experimenter.pursue(variants)
+            experimenter.run_series(variants)
             return
         for number, variant in enumerate(variants):
             # Tests of steps refute lines too, so further variants must leave them most of the budget.
-            if self._can_afford(self._before_faults().steps, 4 * LEAST_TEST_RUNS if number else 1):
-                experimenter.pursue([variant])
+            if self._can_afford(self._make_prefix().steps, 4 * LEAST_TEST_RUNS if number else 1):
+                experimenter.run_series([variant])
 
     def _find_groups(self) -> list[Group]:
         return groups_of(
             [injection for episode in self._episodes for injection in episode.injections]
         )
 
-    def _leave_out(self, group: Group) -> Inquiry[None]:
+    def _leave_out(self, group: Group) -> ExperimentSeries[None]:
         """Mark an input, or a fault and its repair, if the run does not fail without it."""
         names = (injection.name for injection in self._injections)
         places = dict(zip(names, self._problem.best.chosen or (), strict=True))
-        script = without(self._injections, group, self._summary)
+        script = repeat_without(self._injections, group, self._summary)
         script.insert(script.index(Branch()) + 1, Branch(is_last=True))
-        if not (yield Experiment(script, places[group[0].name], is_patient=True)):
-            self._findings.evidence.update(
-                {places[injection.name]: "needed" for injection in group}
-            )
+        if not (yield Experiment(script, places[group[0].name], waits_full_limit=True)):
+            self._results.evidence.update({places[injection.name]: "needed" for injection in group})
 
-    def _vary_moments(self) -> list[Inquiry[None]]:
+    def _vary_moments(self) -> list[ExperimentSeries[None]]:
         if any(
-            injection.name in self._setting.cluster.fixed
+            injection.name in self._settings.cluster.fixed
             and injection.seconds >= self._episodes[0].start
             for injection in self._injections
         ):
             return []  # The final reads cannot be moved with the faults.
         return [*map(self._repeat_later, range(1, VARIANTS + 1))]
 
-    def _repeat_later(self, attempt: int) -> Inquiry[None]:
-        script, shared = self._before_faults()
+    def _repeat_later(self, attempt: int) -> ExperimentSeries[None]:
+        script, shared = self._make_prefix()
         script.append(Branch(is_last=True))
         for episode in self._episodes:
             gap = self._watch_seconds if episode is self._episodes[-1] else GAP_SECONDS
@@ -330,29 +334,31 @@ class StepTester:
         if is_thorough:
             for first in range(0, len(searches), BISECTIONS_AT_ONCE):
                 some = searches[first : first + BISECTIONS_AT_ONCE]
-                self._experimenter.pursue(self._find_last_needed(*search) for search in some)
+                self._experimenter.run_series(self._find_last_needed(*search) for search in some)
         else:
             self._test_likeliest(searches)
         remark = f"{self._untested} steps were not tested, to save time; demi minimize tests them"
-        self._findings.untested = remark if self._untested else ""
+        self._results.untested = remark if self._untested else ""
 
     def _test_likeliest(self, searches: Sequence[_Bisection]) -> None:
-        positions = (lead.position for lead in self._findings.leads if not lead.is_restart)
+        positions = (lead.position for lead in self._results.leads if not lead.is_restart)
         likely = [*dict.fromkeys(positions)][:LIKELY_STEPS]
         for steps, gap in searches:
             if self._can_afford(steps[0], LEAST_TEST_RUNS + len(steps).bit_length()):
-                self._experimenter.pursue([self._find_last_needed(steps, gap)])
+                self._experimenter.run_series([self._find_last_needed(steps, gap)])
                 continue
             for position in (at for at in likely if at in steps):
                 if self._can_afford(position, LEAST_TEST_RUNS):
-                    self._experimenter.pursue(
+                    self._experimenter.run_series(
                         [self._test_alone(steps[steps.index(position) :], gap)]
                     )
 
-    def _test_alone(self, steps: Sequence[int], gap: _Gap) -> Inquiry[None]:
+    def _test_alone(self, steps: Sequence[int], gap: _Gap) -> ExperimentSeries[None]:
         """Mark the first of some steps if it is the last needed one."""
         probe = self._list_probes(gap)[0]
-        if steps[1:] and not (yield self._freeze(steps[1], gap, probe)._replace(is_patient=True)):
+        if steps[1:] and not (
+            yield self._freeze(steps[1], gap, probe)._replace(waits_full_limit=True)
+        ):
             return
         yield from self._find_last_needed(steps[:1], gap)
 
@@ -375,7 +381,7 @@ class StepTester:
             for at in nodes
             if (steps := self._find_steps(at, gap))
         ]
-        likeliest = dict.fromkeys(lead.position for lead in self._findings.leads)
+        likeliest = dict.fromkeys(lead.position for lead in self._results.leads)
         ranks = {position: rank for rank, position in enumerate(likeliest)}
         return sorted(searches, key=lambda search: min(ranks.get(at, inf) for at in search.steps))
 
@@ -414,14 +420,14 @@ class StepTester:
             if gap.start <= step.moment.seconds and following.moment.seconds < gap.end
         ]
 
-    def _find_last_needed(self, steps: Sequence[int], gap: _Gap) -> Inquiry[None]:
+    def _find_last_needed(self, steps: Sequence[int], gap: _Gap) -> ExperimentSeries[None]:
         yield from self._bisect(steps, gap)
         self._untested -= len(steps)
 
-    def _bisect(self, steps: Sequence[int], gap: _Gap) -> Inquiry[None]:
+    def _bisect(self, steps: Sequence[int], gap: _Gap) -> ExperimentSeries[None]:
         """Bisect with the first probe alone, and try the others only on the answer."""
-        findings, probes = self._findings, self._list_probes(gap)
-        passed: dict[int, Fails] = {}
+        results, probes = self._results, self._list_probes(gap)
+        passed: dict[int, Verdict] = {}
         fails, failing_probe = len(steps), probes[0]
         while fails:
             passes = max(passed, default=-1)
@@ -436,29 +442,31 @@ class StepTester:
             if is_answer and tried in passed:
                 break
         if self._experimenter.is_hang and 0 < fails < len(steps):
-            confirmation = self._freeze(steps[fails], gap, failing_probe)._replace(is_patient=True)
+            confirmation = self._freeze(steps[fails], gap, failing_probe)._replace(
+                waits_full_limit=True
+            )
             if not (yield confirmation):
                 return
-        findings.idle.update(steps[fails:])
+        results.idle.update(steps[fails:])
         if passed.get(fails - 1) is False:  # Otherwise the freeze has only led to another failure.
             step = steps[fails - 1]
             still_fails = yield from self._try_placebo(step, gap)
-            findings.evidence[step] = "deciding" if still_fails else "delicate"
+            results.evidence[step] = "deciding" if still_fails else "delicate"
 
     def _choose_between(self, steps: Sequence[int], passes: int, fails: int) -> int:
         """Return the index of the next step to freeze: the best lead and its successor come first."""
-        between, leads = range(passes + 1, fails), [one.position for one in self._findings.leads]
+        between, leads = range(passes + 1, fails), [one.position for one in self._results.leads]
         best = next((steps.index(at) for at in leads if at in steps), None)
         for index in () if best is None else (best, best + 1):
             if index in between:
                 return index
         if passes < 0:
             return 0  # This shows whether any step matters.
-        notable = {*leads, *(sighting.position for sighting in self._facts.find_unrefuted())}
+        notable = {*leads, *(occurrence.position for occurrence in self._facts.find_unrefuted())}
         likely = [n for n in between if steps[n] in notable or steps[n - 1] in notable] or between
         return likely[len(likely) // 2]
 
-    def _try_placebo(self, position: int, gap: _Gap) -> Inquiry[bool]:
+    def _try_placebo(self, position: int, gap: _Gap) -> ExperimentSeries[bool]:
         """Return whether the run still fails if a step comes only a moment late."""
         end = self._log[position].moment.seconds + PLACEBO_SECONDS
         placebo = _Gap(gap.start, end, is_placebo=True)
@@ -473,7 +481,7 @@ class StepTester:
         A freeze before that episode may only change who leads when it begins, so it then gets new roles.
         """
         is_earlier = gap.end < self._episodes[-1].start
-        is_movable = is_earlier and self._injections[-1].name not in self._setting.cluster.fixed
+        is_movable = is_earlier and self._injections[-1].name not in self._settings.cluster.fixed
         return range(PROBES - 1) if is_movable else [None]
 
     def _freeze(self, position: int, gap: _Gap, probe: int | None) -> Experiment:

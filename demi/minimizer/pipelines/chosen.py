@@ -56,11 +56,11 @@ from demi.minimizer.engine import (
 from demi.minimizer.episodes.candidate import (
     CandidateRun,
     injections_of,
-    to_the_end,
-    without,
+    repeat_to_end,
+    repeat_without,
 )
 from demi.minimizer.episodes.groups import groups_of
-from demi.minimizer.episodes.rebuild import is_scripted, rebuild_episodes, setting_of
+from demi.minimizer.episodes.rebuild import is_scripted, make_candidate_settings, rebuild_episodes
 from demi.minimizer.model import Candidate, End, ShorterRun, States
 from demi.minimizer.passes.clusters import ask_sooner, leave_out
 from demi.minimizer.passes.inputs import Positions, atoms, external_ddmin, simplify
@@ -479,9 +479,13 @@ def _attempt(problem: Problem) -> Questioning[Whys | None]:
     """Return the certificate of the best run, or None as soon as a smaller run also fails."""
     best, events, follow = problem.best, problem.best.moments, _scheduled(problem)
     injections = injections_of(events)
-    direct = partial(CandidateRun, setting=setting_of(problem)) if is_scripted(problem) else None
+    direct = (
+        partial(CandidateRun, settings=make_candidate_settings(problem))
+        if is_scripted(problem)
+        else None
+    )
     whole = problem.ended(
-        problem.attempt(direct(to_the_end(injections)) if direct else follow(events))
+        problem.attempt(direct(repeat_to_end(injections)) if direct else follow(events))
     )
     positions = best.chosen or ()
     if whole.trial.run is None or len(positions) != len(events):
@@ -498,7 +502,7 @@ def _attempt(problem: Problem) -> Questioning[Whys | None]:
             removals.append(strategy := direct(script))
             return strategy
 
-        scripts = (without(injections, injections_of(group), summary) for group in groups)
+        scripts = (repeat_without(injections, injections_of(group), summary) for group in groups)
         plans = Plans(enumerate(scripts), follow=direct_and_keep)
     else:
         rests = ([one for one in events if one not in group] for group in groups)

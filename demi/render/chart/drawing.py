@@ -80,8 +80,8 @@ class ChartDrawing:
 
     def _choose_servers(self) -> list[str]:
         chart = self._chart
-        telling = [*chart.failing_servers, *(span.node for span in reversed(chart.list_spans()))]
-        chosen = [*dict.fromkeys([*telling, *chart.servers])][:MAX_SERVER_ROWS]
+        involved = [*chart.failing_servers, *(span.node for span in reversed(chart.list_spans()))]
+        chosen = [*dict.fromkeys([*involved, *chart.servers])][:MAX_SERVER_ROWS]
         return [server for server in chart.servers if server in chosen]
 
     def _paint_lanes(self) -> list[tuple[str, list[Symbol]]]:
@@ -111,8 +111,8 @@ class ChartDrawing:
                     _STATES[State.USED],
                     _LEADS_WITH_FAULT,
                 )
-                goes_on = leads and span.state in (State.CUT, State.DISTURBED)
-                lane[column] = _LEADS_WITH_FAULT if goes_on else _STATES[span.state]
+                leads_with_fault = leads and span.state in (State.CUT, State.DISTURBED)
+                lane[column] = _LEADS_WITH_FAULT if leads_with_fault else _STATES[span.state]
         if server in chart.failing_servers:
             lane[self.column_of(chart.times[-1])] = _WRONG
         return lane

@@ -66,15 +66,15 @@ def tell_story(chart: Chart) -> list[StoryEvent]:
     ]
     writes += filter(None, [find_holder(chart.trace.violation, chart.operations)])
     events = [
-        *_tell_leaders(chart),
-        *_tell_used_servers(chart),
-        *_tell_faults(chart),
-        *_tell_inputs(chart),
+        *_describe_leaders(chart),
+        *_describe_used_servers(chart),
+        *_describe_faults(chart),
+        *_describe_inputs(chart),
         *(StoryEvent(step, Rank.CLUE, text) for step, text in find_unsynced(chart.trace)),
-        *_tell_rare_line(chart, writes),
-        *_tell_repeated_line(chart),
-        *(_tell_write(chart, write) for write in writes),
-        _tell_failure(chart),
+        *_describe_rare_line(chart, writes),
+        *_describe_repeated_line(chart),
+        *(_describe_write(chart, write) for write in writes),
+        _describe_failure(chart),
     ]
     return sorted(events, key=lambda event: event.step)
 
@@ -85,7 +85,7 @@ def _message_of(line: str) -> str:
     return ": ".join(_STRUCTURED.findall(line)) or without_prefix(line).strip()
 
 
-def _tell_leaders(chart: Chart) -> Iterator[StoryEvent]:
+def _describe_leaders(chart: Chart) -> Iterator[StoryEvent]:
     first_fault = min((fault.step for fault in chart.faults), default=chart.failing_step)
     have_led, last_evidence = set(), ""
     for term in chart.terms:
@@ -104,7 +104,7 @@ def _tell_leaders(chart: Chart) -> Iterator[StoryEvent]:
         yield StoryEvent(step, Rank.CONTEXT if is_context else Rank.LEADER, text)
 
 
-def _tell_used_servers(chart: Chart) -> Iterator[StoryEvent]:
+def _describe_used_servers(chart: Chart) -> Iterator[StoryEvent]:
     for term in chart.used:
         if chart.times[term.first + 1] <= chart.window.end:
             rank = Rank.LEADER if term.first < chart.failing_step else Rank.CONTEXT
@@ -132,7 +132,7 @@ def _duration_of(chart: Chart, fault: FaultPeriod) -> str:
     return f" for {seconds:.1f} s" if seconds >= 0.05 else " for an instant"
 
 
-def _tell_faults(chart: Chart) -> Iterator[StoryEvent]:
+def _describe_faults(chart: Chart) -> Iterator[StoryEvent]:
     def likeness(fault: FaultPeriod) -> tuple[str, float, str, tuple[str, ...]]:
         link = fault.nodes if len(fault.nodes) > 1 else ()
         return fault.noun, chart.times[fault.step], _duration_of(chart, fault), link
@@ -155,7 +155,7 @@ def _tell_faults(chart: Chart) -> Iterator[StoryEvent]:
         yield StoryEvent(fault.step, Rank.CONTEXT if is_context else Rank.FAULT, text)
 
 
-def _tell_inputs(chart: Chart) -> Iterator[StoryEvent]:
+def _describe_inputs(chart: Chart) -> Iterator[StoryEvent]:
     """Yield the inputs that the failure needs. The same one at the same server in a row is told once."""
     for sentence, group in groupby(chart.inputs, lambda one: one.sentence):
         first, *same = group
@@ -166,7 +166,7 @@ def _tell_inputs(chart: Chart) -> Iterator[StoryEvent]:
         yield StoryEvent(first.step, Rank.FAULT, text)
 
 
-def _tell_write(chart: Chart, write: Operation) -> StoryEvent:
+def _describe_write(chart: Chart, write: Operation) -> StoryEvent:
     outcome = "is refused" if write.status == "fails" else "has an unknown outcome"
     text = f"{write.call} at {write.server} {outcome}"
     if write.status == OK:
@@ -177,7 +177,7 @@ def _tell_write(chart: Chart, write: Operation) -> StoryEvent:
     return StoryEvent(write.step, Rank.WRITE, text)
 
 
-def _tell_rare_line(chart: Chart, writes: Sequence[Operation]) -> Iterator[StoryEvent]:
+def _describe_rare_line(chart: Chart, writes: Sequence[Operation]) -> Iterator[StoryEvent]:
     """Yield the line nearest to the last write, or else to the failure, that a healthy cluster lacks."""
     entries, times = chart.trace.entries, chart.times
     anchor = writes[-1].step if writes else chart.failing_step
@@ -206,7 +206,7 @@ def _tell_rare_line(chart: Chart, writes: Sequence[Operation]) -> Iterator[Story
         yield StoryEvent(step, Rank.CLUE, f"{entries[step - 1].name.node} logs: {line}")
 
 
-def _tell_repeated_line(chart: Chart) -> Iterator[StoryEvent]:
+def _describe_repeated_line(chart: Chart) -> Iterator[StoryEvent]:
     """Yield what a server keeps logging until the end, and preferably an error."""
     sequence = sequence_of(chart.trace)
     repeated = [
@@ -223,7 +223,7 @@ def _tell_repeated_line(chart: Chart) -> Iterator[StoryEvent]:
         )
 
 
-def _tell_failure(chart: Chart) -> StoryEvent:
+def _describe_failure(chart: Chart) -> StoryEvent:
     violation, step = chart.trace.violation, chart.failing_step
     assert violation is not None
     if chart.wrong is not None:

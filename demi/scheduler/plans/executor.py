@@ -53,7 +53,7 @@ class PlanExecutor:
         last_step: The step that has just been executed.
         last_message: What that step has delivered, if anything.
         last_payload: The content of that message, while `reads_payloads` is set.
-        last_well: The last time at which no obligation was open.
+        last_healthy: The last time at which no obligation was open.
         is_finished: Whether all orders have been carried out.
         missed_leader: The faults that were meant for the leader, and could not be aimed at it.
     """
@@ -68,7 +68,7 @@ class PlanExecutor:
         _, _, output = session.log.read_since(None)
         for node, lines, _ in output:
             self.recorder.tracker.note_output(world.names[node], lines, self.seconds)
-        self.last_step, self.last_well, self.is_finished = boot, self.seconds, False
+        self.last_step, self.last_healthy, self.is_finished = boot, self.seconds, False
         self.last_message: Message | None = None
         self.reads_payloads = False
         self.last_payload: object = None
@@ -90,7 +90,7 @@ class PlanExecutor:
         """The virtual time."""
         return self.recorder.moment.seconds
 
-    def is_well(self) -> bool:
+    def is_healthy(self) -> bool:
         """Return whether the target's obligations are met, and no fault point still awaits its restart."""
         memory, faults = self.session.memory, self.session.log.entry.faults
         if faults and is_under_way(faults):
@@ -102,21 +102,21 @@ class PlanExecutor:
 
     def has_recovered(self) -> bool:
         """Return whether all faults are repaired and all obligations met. This alone defines a recovery."""
-        return self.is_well() and not self.awaits_repair()
+        return self.is_healthy() and not self.awaits_repair()
 
     def follow(self, orders: Orders[None]) -> None:
         """Make these the orders of the run."""
-        self._events = self._carry_out_all(orders)
+        self._events = self._execute_all(orders)
 
     def choose(self, last: Step | None) -> Event | None:
         """Note the last step, and return the next event, or None when the orders have ended."""
         world, recorder = self._world, self.recorder
         if last is not None:
-            self.last_step, is_well = last, self.is_well()
+            self.last_step, is_healthy = last, self.is_healthy()
             self._order.note(last)
-            recorder.end_step(world.names[last.event[1]], last.log, now_of(world), is_well)
-            if is_well:
-                self.last_well = self.seconds
+            recorder.end_step(world.names[last.event[1]], last.log, now_of(world), is_healthy)
+            if is_healthy:
+                self.last_healthy = self.seconds
         if (event := next(self._events, None)) is None:
             return None
         kind, node, sender, _ = event
@@ -133,15 +133,15 @@ class PlanExecutor:
 
     # ---- the orders
 
-    def _carry_out_all(self, orders: Orders[None]) -> Iterator[Event]:
+    def _execute_all(self, orders: Orders[None]) -> Iterator[Event]:
         try:
             order = next(orders)
             while True:
-                order = orders.send((yield from self._carry_out(order)))
+                order = orders.send((yield from self._execute(order)))
         except StopIteration:
             self.is_finished = True
 
-    def _carry_out(self, order: Order) -> _Events:
+    def _execute(self, order: Order) -> _Events:
         match order:
             case Proceed(seconds, until, is_limit):
                 return (yield from self._advance(After(self.seconds + seconds), until, is_limit))
@@ -158,8 +158,8 @@ class PlanExecutor:
                 return (yield from self._await_event(order))
             case Recover(seconds, patience):
                 yield from self._advance(After(self.seconds + seconds))
-                if not (self.is_well() or self.awaits_repair()):
-                    yield from self._advance(After(self.seconds + patience), self.is_well)
+                if not (self.is_healthy() or self.awaits_repair()):
+                    yield from self._advance(After(self.seconds + patience), self.is_healthy)
                 return self.has_recovered()
             case AssignRoles():
                 yield from self._assign_roles(order)
@@ -181,7 +181,7 @@ class PlanExecutor:
     def _advance(
         self, end: After, until: Callable[[], bool] = bool, is_limit: bool = False
     ) -> _Events:
-        """Follow the default schedule up to a moment, and return whether `until` has ended that."""
+        """Follow the default schedule up to a moment. Return True if `until` became true before that."""
         while self.recorder.moment < end and (event := self._next_in_order()) is not None:
             if is_limit and event[0] == Kind.TIMER and due_of(self._world, event) > end.seconds:
                 break
@@ -235,13 +235,13 @@ class PlanExecutor:
 
     def _await_event(self, order: AwaitEvent) -> _Events:
         delay, end = order.trigger.delay, After(self.seconds + order.patience)
-        has_come = yield from self._advance(end, partial(self._is_triggered, order.trigger))
-        if has_come and delay.seconds:
+        was_triggered = yield from self._advance(end, partial(self._is_triggered, order.trigger))
+        if was_triggered and delay.seconds:
             yield from self._advance(After(self.seconds + delay.seconds - 1e-9))
-        elif has_come:
-            yield from self._carry_out(TakeSteps(delay.events))
+        elif was_triggered:
+            yield from self._execute(TakeSteps(delay.events))
         self._shift = self.seconds - order.seconds
-        return has_come
+        return was_triggered
 
     def _is_triggered(self, trigger: AtEvent) -> bool:
         if not trigger.link:
