@@ -69,7 +69,8 @@ def measure_stall(before: Stall | None, text: str, run: RunFacts, counts_events:
     waited_until = now if before.idle_until > -inf and not has_skipped_timer else before.idle_until
     seconds = before.seconds + max(0.0, min(now, waited_until) - before.now)
     is_fair = counts_events and all(steps <= MAX_FAIR_WAIT_EVENTS for _, steps in waiting)
-    return Stall(texts, seconds, before.events + is_fair, now, idle_until, waiting)
+    events = before.events + 1 if is_fair else before.events
+    return Stall(texts, seconds, events, now, idle_until, waiting)
 
 
 def _awaits_repair(run: RunFacts) -> bool:

@@ -38,7 +38,8 @@ def find_first_error(lines: Sequence[str]) -> str:
         for index, line in enumerate(lines):
             if pattern.search(without_colours(line)):
                 is_heading = line.rstrip().lower().endswith((":", "===", "failed", "exception"))
-                text = " / ".join(map(str.strip, lines[index : index + 1 + 2 * is_heading]))
+                length = 3 if is_heading else 1
+                text = " / ".join(map(str.strip, lines[index : index + length]))
                 # A native export looks for these words, so none of them is cut in two.
                 return (
                     text if len(text) <= _CHARACTERS else text[:_CHARACTERS].rstrip(ascii_letters)

@@ -35,9 +35,11 @@ def deal(
 def _shuffle(name: str, counts: tuple[int, ...], passes: int, opens: bool) -> list[tuple[int, int]]:
     """Return one pass, as the kind of each card and its rank among those of that kind."""
     unit = Random(f"{name} {passes}").random
-    offsets = [0.99 * bool(which) if opens else unit() for which in range(len(counts))]
+    opening_offsets = [0.99 if which else 0.0 for which in range(len(counts))]
+    offsets = opening_offsets if opens else [unit() for _ in counts]
     cards = [(which, rank) for which, count in enumerate(counts) for rank in range(count)]
-    return sorted(cards, key=lambda card: (card[1] + offsets[card[0]]) / counts[card[0]])
+    places = {(which, rank): (rank + offsets[which]) / counts[which] for which, rank in cards}
+    return sorted(cards, key=lambda card: places[card])
 
 
 def pick_in_turn(items: Sequence[_Item], turn: int) -> _Item:

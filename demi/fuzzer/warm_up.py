@@ -232,9 +232,9 @@ def _measure_start(subject: Subject, meter: SupportsBranching, observer: Observe
             raise NotReadyError(f"the system was not ready after {trial.session.steps:,} events")
         start = Start(shared, stated, len(stated), trial.session.steps if is_free else 0)
         # Nothing may disturb scripts before they are ready, so their start is shared however cheap it is.
-        calls = is_ready * max(
-            meter.count_system_calls(), EXPENSIVE_START_CALLS * bool(profile.scripts)
-        )
+        least_calls = EXPENSIVE_START_CALLS if profile.scripts else 0
+        start_calls = max(meter.count_system_calls(), least_calls)
+        calls = start_calls if is_ready else 0
     else:
         while watch.may_be_starting(profile.steps) and trial.take_next() and not work.has_begun():
             pass

@@ -185,7 +185,8 @@ def minimize(
     recorded = recorder.best(findings.verified)
     if is_scripted(problem):
         recorded = with_sequence(recorded, select_sequence(recorded, findings))
-    minimal = _verify(problem, recorded, whys, range(findings.verified is not None, verified))
+    already_verified = 0 if findings.verified is None else 1
+    minimal = _verify(problem, recorded, whys, range(already_verified, verified))
     problem.subject = problem.home
     met = sorted(problem.others.items()) if records_others else ()
     others = {name: _record_result(problem, run, trace) for name, run in met}

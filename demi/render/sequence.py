@@ -141,7 +141,8 @@ def _describe(trace: Trace, row: SequenceRow) -> Iterator[str]:
     lines = [line for number, line in enumerate(entry.log) if number in row.lines]
     if row.evidence != "common" or not lines:
         yield _describe_event(trace, row.step)
-        lines = lines or [*entry.log[: not row.code]]
+        if not (lines or row.code):
+            lines = [*entry.log[:1]]
     for line in lines:
         repeats = f" ({row.repeats} times from here on)" if row.repeats else ""
         yield f"{node}: {_shorten(_text_of(line, trace), MAX_LINE_CHARACTERS)}{repeats}"

@@ -165,8 +165,10 @@ def _trace_values(trace: Trace) -> Iterator[tuple[int, str]]:
                         f"{value} first reaches {name.node}, in {name.label} from {name.peer}",
                     )
             for line in entry.log if name.node == writer else ():
-                logged += value in line
-                if value in line and logged == LINES_PER_NODE:
+                if value not in line:
+                    continue
+                logged += 1
+                if logged == LINES_PER_NODE:
                     yield step, f"the client logs: {line}"
         # Where no server is seen to pass it on, the protocol encodes values, and absence means nothing.
         if is_relayed and (missed := [node for node in readers if node not in reached]):

@@ -327,7 +327,10 @@ def remove_inputs(problem: Problem, run: ShorterRun) -> Asking:
         """
         for at in (*range(start, len(groups)), *range(start)):
             rest, closed = groups[:at] + groups[at + 1 :], _closed_up(groups, at)
-            for left in [rest] * (at >= start) + [closed] * (closed != rest):
+            variants = [rest] if at >= start else []
+            if closed != rest:
+                variants.append(closed)
+            for left in variants:
                 yield (at, left), plan_of(left)
 
     others = [one for one in run.moments if one.external is None]
