@@ -146,6 +146,8 @@ def write_finding(
         key: value
         for key, value in original.header.settings.items()
         if key in subject.target.vary and value != subject.config.get(key)
+        if finding.trace.header.config.get(key)
+        != subject.config.get(key)  # It may be minimized away.
     }
     if varied:
         text = " ".join(f"{key}={value}" for key, value in varied.items())

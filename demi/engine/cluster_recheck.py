@@ -99,7 +99,7 @@ def calibrate(subject: Subject, trace: Trace, keep_going: Callable[[], bool]) ->
     while runs < CALIBRATION_RUNS and len(failed) < CALIBRATION_FAILURES and keep_going():
         runs += 1
         seen = run_trial(subject, Variation(source, runs), follows=False).violation
-        if seen is not None and _is_same(trace.violation, seen):
+        if seen is not None and is_same_failure(trace.violation, seen):
             failed.append(runs)
     return with_footer_key(trace, VARIATIONS, Calibration(runs, tuple(failed)))
 
@@ -113,7 +113,8 @@ def _is_milder(recorded: Violation | None, seen: Violation) -> bool:
     return seen_severity > recorded_severity
 
 
-def _is_same(recorded: Violation | None, seen: Violation) -> bool:
+def is_same_failure(recorded: Violation | None, seen: Violation) -> bool:
+    """Return whether a violation is the recorded one, and needs no further assumption."""
     return is_same_violation(recorded, seen) and not _is_milder(recorded, seen)
 
 
@@ -392,7 +393,7 @@ class _Check:
             return
         # One defect can show in several ways, such as a value that was lost before or after it was read.
         is_related = where == _OWN or recorded is None or seen.invariant == recorded.invariant
-        result.is_still = _is_same(recorded, seen)
+        result.is_still = is_same_failure(recorded, seen)
         if _is_milder(recorded, seen) or not is_related:
             result.unrelated[f"{seen.fingerprint} ({seen.severity.value})"] += 1
         elif result.is_still or result.violation is None:

@@ -45,6 +45,9 @@ if TYPE_CHECKING:
 GRACE_SECONDS = 1.0
 """The time in which the minimizer can notice its budget by itself, before it is interrupted."""
 
+SETTINGS_SHARE = 0.25
+"""The share of the time limit after which no further run with default settings begins."""
+
 ORACLE_LEVELS = ("lenient", "unexpected", "search")
 
 
@@ -248,13 +251,27 @@ def minimize_trace(
     and the majority decides. The other keyword arguments are those of `minimizer.driver.minimize`.
     """
     from demi.fuzzer.record import expect_replays
-    from demi.minimizer.driver import TESTING_STEPS, VERIFYING, minimize
+    from demi.minimizer.driver import TESTING_STEPS, VERIFYING, link_to_original, minimize
     from demi.minimizer.oracles import REPEATS, minimize_repeated
     from demi.render.cause import with_deciding_step
 
+    file, rate, original = ResultFile(path) if path else None, None, trace
+    is_saved_cluster = bool(file) and is_cluster(subject) and subject.world.capabilities.exact
+    # Under other settings, the same symptom might be that of one of the other bugs.
+    if is_saved_cluster and not (repeats or other_bugs):
+        trace = _with_default_settings(subject, original, budget, listener)
+        if trace is not original:
+            subject = subject.switch_to(trace.header.config)
+
+    def link(result: Trace) -> Trace:
+        """Name the given trace as the original, since the run with default settings is not saved."""
+        return result if trace is original else link_to_original(result, original)
+
+    def keep(result: Trace) -> None:
+        if file is not None:
+            file.save_improvement(link(result))
+
     expect_replays(subject.world, trace)
-    file, rate = ResultFile(path) if path else None, None
-    keep = file.save_improvement if file else lambda trace: None
     # A library call, which has no file, must not send signals to its caller's process.
     with deadline(budget.seconds if file else 0.0) as limit, ExitStack() as at_end:
         at_end.callback(recall_runs, subject.world, False)
@@ -290,7 +307,7 @@ def minimize_trace(
             )
     if limit.has_passed and report.interrupted:  # by the timer, not by the user
         report = replace(report, interrupted=False, exhausted=True)
-    if file and is_cluster(subject) and subject.world.capabilities.exact and not report.interrupted:
+    if is_saved_cluster and not report.interrupted:
         report = _with_calibration(
             subject,
             report,
@@ -306,7 +323,7 @@ def minimize_trace(
 
         located = with_step_lines(subject, with_changing_lines(subject, report.trace))
         report = replace(report, trace=located)
-    report = replace(report, trace=with_deciding_step(report.trace))
+    report = replace(report, trace=link(with_deciding_step(report.trace)))
     written = file.finish(report.trace, not (report.interrupted or report.exhausted))
     if written != file.path and file.previous is not None:
         text = (
@@ -315,6 +332,21 @@ def minimize_trace(
         )
         listener(Notice(text, "kept", data={"kept": str(file.path)}))
     return Minimization(report, written, rate)
+
+
+def _with_default_settings(
+    subject: Subject, trace: Trace, budget: Budget, listener: Listener
+) -> Trace:
+    """Return a failing run of a cluster that keeps only the varied settings that it needs."""
+    from demi.engine.varied_settings import reset_varied_settings
+
+    end = time.monotonic() + SETTINGS_SHARE * budget.seconds if budget.seconds else inf
+
+    def keep_going() -> bool:
+        listener(MinimizeProgress("settings", len(trace), len(trace), 0))
+        return time.monotonic() < end
+
+    return reset_varied_settings(subject, trace, keep_going)
 
 
 def _with_calibration(
@@ -349,16 +381,15 @@ def regression_test_source(
 ) -> str:
     """Return a pytest module in `folder` for a minimized trace."""
     from demi.export.regression import Import, regression_test
+    from demi.scheduler.execute import with_config
 
     # The trace of a test command needs its name spelled out, since a trace alone may start no command.
     is_implied = loaded.spec == trace.header.target and not loaded.spec.startswith(TESTS_PREFIX)
     project = os.path.relpath(Path.cwd(), folder.resolve())
-    if (
-        subject
-        and is_cluster(subject)
-        and (test := _write_scenario_test(loaded, subject, trace, project))
-    ):
-        return test
+    if subject and is_cluster(subject):
+        with with_config(subject, trace.header.config) as own:  # Minimizing may change settings.
+            if test := _write_scenario_test(loaded, own, trace, project):
+                return test
     return regression_test(trace, Import("" if is_implied else loaded.spec, folder=project))
 
 

@@ -5,7 +5,7 @@ from small_cluster import SmallCluster
 
 from demi.authoring.workloads.relapses import SETTLING_READS, RelapseWatch
 from demi.authoring.workloads.side_clients import describe_state
-from demi.trace.codec import load
+from demi.trace.codec import digest, load
 
 on_processes = pytest.mark.needs("ptrace")
 
@@ -77,6 +77,44 @@ def test_only_the_background_operation_that_matters_stays(cluster):
     ]
     assert cluster.demi("export 1 --to native -o native") == 0
     assert "background client lease" in (cluster.folder / "native" / "README.md").read_text()
+
+
+VARIED = """
+import demi
+import operations as ops
+
+def store(name):
+    start = "exec python3 -S store.py defects {%s} {n1} {n2} {n3}" % name
+    return lambda disk, beat: ["sh", "-c", f"echo {disk} {beat} > defects; {start}"]
+
+target = demi.replicated(
+    "store", {name: store(name) for name in ("n1", "n2", "n3")}, add=ops.add, read=ops.read,
+    faults=["crash"], recovery=10, period=2, timeout=1,
+    settings={"disk": "durable", "beat": "calm"}, vary={"disk": ["volatile"], "beat": ["chatty"]},
+)
+"""
+
+
+@pytest.mark.slow
+@on_processes
+def test_only_the_varied_setting_that_matters_stays(cluster):
+    (cluster.folder / "target.py").write_text(VARIED + outage_of("n1", seconds=2))
+    assert cluster.fuzz("-n 1") == 1
+    assert [one["settings"] for one in cluster.messages if "settings" in one] == [
+        {"disk": "volatile"}
+    ]
+    original, minimized = map(load, sorted((cluster.folder / "traces").iterdir()))
+    assert (original.header.config["disk"], original.header.config["beat"]) == (
+        "volatile",
+        "chatty",
+    )
+    assert (minimized.header.config["disk"], minimized.header.config["beat"]) == (
+        "volatile",
+        "calm",
+    )
+    assert minimized.header.parent == digest(original)
+    assert cluster.demi("replay 1") == 1
+    assert cluster.demi("again -j 1") == 1
 
 
 @pytest.mark.slow
