@@ -147,7 +147,7 @@ REPORTS = {
     ),
     "nats-6888": report(
         ("benchmarks/known/nats_6888.py", "examples/jetstream.py"),
-        "orphaned stream",
+        '(?s)stream not found.*"invariant":"available"',
         affected="nats-2.10.20",
         unfixed="nats-2.10.22",
         fixed="nats-2.10.24",
