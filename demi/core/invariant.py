@@ -26,6 +26,9 @@ AVAILABLE = "available"
 """The obligation of a ready-made workload that every server serves again after the faults."""
 SCRIPTS_END = "scripts_end"
 """The name of the built-in obligation that each `demi.script` ends."""
+LOST_EVERYWHERE = READ_THEN_LOST, NEVER_READ = "read, then lost", "never read"
+"""Begin the key of a violation in which no server of a cluster has an acknowledged value."""
+
 HANG = "hang"
 """Ends the fingerprint of an obligation that has made no progress within its limit."""
 

@@ -12,6 +12,7 @@ from itertools import takewhile
 from msgspec.structs import replace
 
 from demi.core.events import Kind
+from demi.core.invariant import LOST_EVERYWHERE
 from demi.core.locations import (
     CHANGES,
     HANDLED,
@@ -222,6 +223,9 @@ def _measured_step(trace: Trace) -> DecidingStep | None:
 def _failed_send(trace: Trace) -> DecidingStep | None:
     """A server had a value, could not connect to the one that lacks it, and has never sent it there."""
     assert trace.violation is not None
+    # If the sender has lost the value too, its failed connection does not explain that.
+    if trace.violation.detail.key.startswith(LOST_EVERYWHERE):
+        return None
     lacking, values = trace.violation.detail.nodes, sorted(cited_values(trace))
     if not values or not any(failed_connections(entry.extra) for entry in trace):
         return None

@@ -8,6 +8,7 @@ from __future__ import annotations
 import gzip
 import json
 import re
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -80,6 +81,17 @@ def test_the_stored_step_is_the_computed_one_and_no_part_of_the_digest(
     del trace.footer.extra["deciding"]
     assert find_cause(trace).deciding == stored
     assert digest(trace) == digest(with_deciding_step(trace)) == before
+
+
+def test_a_failed_connection_is_not_the_cause_of_a_value_that_no_server_has() -> None:
+    trace = load(CLUSTER)
+    del trace.footer.extra["deciding"]
+    violation = trace.violation
+    everywhere = replace(violation, detail=replace(violation.detail, key="never read/hang"))
+    deciding = find_cause(
+        replace(trace, footer=replace(trace.footer, violation=everywhere))
+    ).deciding
+    assert deciding is None or deciding.label == "lead"
 
 
 def test_an_early_trace_gets_its_cause_or_says_that_it_has_none() -> None:

@@ -19,7 +19,7 @@ from demi.authoring.options import TargetOptions, faults_of, require_flags
 from demi.authoring.programs import DEFAULT_TIMERS, Command, processes_in
 from demi.authoring.workloads import administration, client, side_clients
 from demi.authoring.workloads.actions import Action, actions_of, plan_actions, servers_among
-from demi.authoring.workloads.checks import CHECKERS, NEVER_READ, READ_THEN_LOST, Promises
+from demi.authoring.workloads.checks import CHECKERS, Promises
 from demi.authoring.workloads.invariants import Failover, add_checks
 from demi.authoring.workloads.ledger import LedgerReader
 from demi.authoring.workloads.legacy import NEWEST_VERSION, legacy_of
@@ -28,6 +28,7 @@ from demi.authoring.workloads.variables import read_named_variables
 from demi.core import membership
 from demi.core.errors import TargetError, nearest, user_frame, user_line
 from demi.core.events import REST, External, Kind
+from demi.core.invariant import NEVER_READ, READ_THEN_LOST
 from demi.core.locations import WORKLOAD_CLIENT, WORKLOAD_FILE
 from demi.core.target import SteadyClients
 from demi.faults.kinds import BY_NAME

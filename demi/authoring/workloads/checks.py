@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 from demi.authoring.workloads.client import FAILS, KEYS, OK, SECOND, UNKNOWN, from_ranges, to_ranges
 from demi.authoring.workloads.ledger import Call, Ledger
 from demi.authoring.workloads.relapses import RelapseWatch
-from demi.core.invariant import Detail
+from demi.core.invariant import NEVER_READ, READ_THEN_LOST, Detail
 from demi.history import operations as history
 from demi.history.invariants import Linearizable
 from demi.history.list_monitor import ListMonitor
@@ -24,9 +24,6 @@ from demi.history.models import Register
 from demi.history.zones import Zones
 
 _EVENT_TYPES = {OK: history.OK, FAILS: history.FAIL, UNKNOWN: history.INFO}
-READ_THEN_LOST, NEVER_READ = "read, then lost", "never read"
-"""The key of a value that a read has returned, and that all servers now lack. Waiting cannot restore it."""
-
 REMOVED_THEN_READ = "removed, then read"
 
 

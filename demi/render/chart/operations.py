@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 from itertools import takewhile
 from typing import NamedTuple
 
-from demi.core.invariant import AVAILABLE, CRASH, HANG, Violation
+from demi.core.invariant import AVAILABLE, CRASH, HANG, LOST_EVERYWHERE, Violation
 from demi.core.locations import WORKLOAD_CLIENT
 from demi.trace.model import Trace
 
@@ -195,7 +195,7 @@ def _find_lasting_difference(
     def has(read: Operation, wanted: int = value) -> bool:
         return any(wanted in part for part in reads[read])
 
-    is_of_all = violation.detail.key.startswith(("read, then lost", "never read"))
+    is_of_all = violation.detail.key.startswith(LOST_EVERYWHERE)
     is_removal = violation.detail.key.startswith("removed")
     judged = [one for one in reads if is_of_all or one.server in violation.detail.nodes]
     series = _final_series(
