@@ -112,7 +112,7 @@ REPORTS = {
     ),
     "etcd-20418": report(
         ("benchmarks/known/etcd_20418.py", "benchmarks/known/etcd_calls.py"),
-        '"invariant":"linearizable"',
+        '"invariant":"Linearizability"',
         affected="etcd-3.6.0",
         unfixed="etcd-3.6.4",
         fixed="etcd-3.6.12",

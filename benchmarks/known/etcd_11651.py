@@ -12,7 +12,7 @@ ROOT = {"name": "root", "password": "secret"}
 
 def setup(host):
     with suppress(RuntimeError):  # An earlier attempt may have added them.
-        call(host, "auth/user/add", **ROOT)
+        call(host, "auth/user/add", **ROOT, options={"no_password": False})
     for role in ("root", "tenant"):
         with suppress(RuntimeError):
             call(host, "auth/role/add", name=role)

@@ -30,9 +30,11 @@ def shards(addresses):
 
 
 servers = dict.fromkeys(SLOTS, f"/usr/bin/redis-server {OPTIONS}")
+# The crash report meets the same assertion again and again, so the process does not exit.
+servers["new"] = demi.Server(f"redis-server {OPTIONS}", fatal="is not true")
 target = demi.replicated(
     "redis_12695",
-    servers | {"new": f"redis-server {OPTIONS}"},
+    servers,
     connect=connect,
     setup=setup,
     add=add,
