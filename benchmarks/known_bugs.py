@@ -30,7 +30,7 @@ import sys
 import time
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -54,7 +54,7 @@ class Row(NamedTuple):
 
 
 class Command(NamedTuple):
-    """A finished command: its last message of each type, and its CPU time in all and to its first trace."""
+    """A finished command: its last message of each type, and its CPU time in all and up to the mark."""
 
     messages: Mapping[str, Any]
     code: int
@@ -149,9 +149,10 @@ class Trial:
                 stdout=file,
             )
         seconds_to_save, limit = 0.0, min(self.options.search_seconds, self.options.cpu_seconds)
+        has_mark = cache(self._has_mark)
         while process.poll() is None and read_cpu_seconds() - before < limit:
             time.sleep(POLL_SECONDS)
-            if not seconds_to_save and list_originals(project / "traces"):
+            if not seconds_to_save and any(map(has_mark, list_originals(project / "traces"))):
                 seconds_to_save, limit = read_cpu_seconds() - before, self.options.cpu_seconds
         process.send_signal(signal.SIGINT)
         code, seconds = process.wait(), read_cpu_seconds() - before

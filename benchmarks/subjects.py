@@ -126,7 +126,8 @@ REPORTS = {
     ),
     "etcd-14370": report(
         ("benchmarks/known/etcd_14370.py", "benchmarks/known/etcd_calls.py"),
-        '"invariant":"nothing_lost"',
+        # Values that were read can be lost too, but only with a file system that forgets new files.
+        '"key":"never read/hang"',
         affected="etcd-3.4.16",
         unfixed="etcd-3.4.9",
         fixed="etcd-3.5.12",
