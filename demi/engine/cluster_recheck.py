@@ -83,6 +83,11 @@ class Calibration:
     def can_fail(self) -> bool:
         return len(self.failed) >= CALIBRATION_FAILURES
 
+    @property
+    def needs_timing(self) -> bool:
+        """Whether the variations can fail, but most of them have passed on the faulty program."""
+        return self.can_fail and 2 * len(self.failed) < self.runs
+
     def __str__(self) -> str:
         if not self.runs:
             return "No variation was tried before the change"
@@ -175,6 +180,16 @@ class ClusterRecheck:
         if self.has_timed_out:
             return f"{text}, but the time ran out before all {self.planned} runs were made"
         return f"{text}. {self.calibration}"
+
+    def find_lost_timing(self) -> str:
+        """Return why the passes say little about a failure that needs a fault at the right moment, or ""."""
+        for event, runs in self.missed_events.most_common(1):
+            if self.calibration.needs_timing and 2 * runs > self.passes:
+                return (
+                    f"the failure needs a fault at the right moment, but {event}, which marked that"
+                    f" moment, no longer comes. {self.calibration}"
+                )
+        return ""
 
     def list_remarks(self) -> list[str]:
         missed = (
@@ -293,6 +308,7 @@ class _Check:
         self._collect(variations, PASSES - EARLY_PASSES, _OWN)
         seeds = count(source.seed + FRESH_SEED_OFFSET)
         self._collect((SearchRun(seed, source.config) for seed in seeds), fresh, "a new search")
+        result.obstacle = result.find_lost_timing()
 
     def _list_other_runs(self) -> list[tuple[str, Trial]]:
         """Return the runs with the finding's seeds, its other faults and its originals, each described."""

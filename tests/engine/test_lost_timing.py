@@ -1,0 +1,25 @@
+"""A rare failure is not gone if the event that timed its fault no longer comes."""
+
+from collections import Counter
+
+import pytest
+
+from demi.engine.cluster_recheck import Calibration, ClusterRecheck
+
+LINE = "the log line 'compacting'"
+
+
+@pytest.mark.parametrize(
+    ("calibration", "missed", "is_lost"),
+    [
+        (Calibration(14, (5, 14)), 22, True),
+        (Calibration(14, (5, 14)), 2, False),
+        # The moment hardly matters for a failure that most variations have shown.
+        (Calibration(3, (1, 3)), 22, False),
+        # Such variations are no evidence anyway, and a longer search takes their place.
+        (Calibration(16, ()), 22, False),
+    ],
+)
+def test_passes_without_the_event_of_a_rare_failure(calibration, missed, is_lost):
+    result = ClusterRecheck(calibration, False, passes=30, missed_events=Counter({LINE: missed}))
+    assert (LINE in result.find_lost_timing()) == is_lost
