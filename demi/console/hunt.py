@@ -75,6 +75,7 @@ class HuntReporter:
         self._minimizing = MinimizeReporter(session)
         self._display = ExitStack()
         self._progress = ProgressLine(quiet=True)
+        self._search_line: ProgressLine | None = None
         self._job: HuntJob | None = None
         self._earlier_runs = 0
         self._shown_errors: set[tuple[str, str]] = set()
@@ -164,6 +165,10 @@ class HuntReporter:
         )
         display = self._session.search_progress(title, self._full_screen)
         self._progress, self._job = self._display.enter_context(display), job
+        # Each violation closes the display, so frequent ones would put off its first text for ever.
+        if self._search_line is not None:
+            self._progress.take_over(self._search_line)
+        self._search_line = self._progress
         self._is_showing_search = True
 
     def _close_progress(self) -> None:

@@ -94,6 +94,10 @@ class ProgressLine:
         """The seconds since this object was created."""
         return time.monotonic() - self._started
 
+    def take_over(self, earlier: ProgressLine) -> None:
+        """Show the next text when a line that was closed would have shown it."""
+        self._due = earlier._due
+
     def update(self, text: str) -> None:
         """Show a text, unless the last one was shown too recently."""
         now = time.monotonic()
