@@ -40,9 +40,9 @@ def driver_for(target: Target) -> SearchDriver:
 
 def is_cluster(subject: Subject) -> bool:
     """Return whether a target is searched with fault plans."""
-    if not supports(subject.world, SupportsSharedClock):
-        return False
-    return subject.target.profile(subject.config).strategy == EPISODES
+    # The strategy comes first, since some worlds refuse to be asked for their clock before a run.
+    has_episodes = subject.target.profile(subject.config).strategy == EPISODES
+    return has_episodes and supports(subject.world, SupportsSharedClock)
 
 
 def needs_fault_plan(subject: Subject, trace: Trace) -> bool:

@@ -256,9 +256,9 @@ def minimize_trace(
     from demi.render.cause import with_deciding_step
 
     file, rate, original = ResultFile(path) if path else None, None, trace
-    is_saved_cluster = bool(file) and is_cluster(subject) and subject.world.capabilities.exact
+    is_varied = bool(file and subject.target.vary) and subject.world.capabilities.exact
     # Under other settings, the same symptom might be that of one of the other bugs.
-    if is_saved_cluster and not (repeats or other_bugs):
+    if is_varied and not (repeats or other_bugs) and is_cluster(subject):
         trace = _with_default_settings(subject, original, budget, listener)
         if trace is not original:
             subject = subject.switch_to(trace.header.config)
@@ -307,7 +307,7 @@ def minimize_trace(
             )
     if limit.has_passed and report.interrupted:  # by the timer, not by the user
         report = replace(report, interrupted=False, exhausted=True)
-    if is_saved_cluster and not report.interrupted:
+    if file and is_cluster(subject) and subject.world.capabilities.exact and not report.interrupted:
         report = _with_calibration(
             subject,
             report,
