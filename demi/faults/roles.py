@@ -28,7 +28,7 @@ from demi.core.events import External
 from demi.core.invariant import Fault
 from demi.core.locations import WORKLOAD_CLIENT
 from demi.core.log_lines import kind_of_line, without_prefix
-from demi.faults.in_force import faults_after
+from demi.faults.in_force import faults_after, kind_in_force
 from demi.faults.recognize import is_disturbance, stops_node
 
 TRAFFIC_MESSAGES = 60
@@ -199,6 +199,12 @@ class RoleTracker:
     def _is_healthy(self, now: float) -> bool:
         return all(fault.until <= now for fault in self._faults)
 
+    def _is_down(self, node: str) -> bool:
+        """Return whether a server is stopped. Its last responses can arrive later, but show no role."""
+        return any(
+            node in fault.nodes and kind_in_force(fault).stops_node for fault in self._faults
+        )
+
     def _note_call(self, call: re.Match[str], now: float) -> None:
         server, mark, name, status = call.groups()
         if server not in self._servers:
@@ -227,6 +233,8 @@ class RoleTracker:
             self._hubs[""] += 1
 
     def _note_response(self, own_server: str, responder: str) -> None:
+        if self._is_down(responder):
+            return
         self._responses.append((own_server, responder))
         given, responders = map(set, zip(*self._responses, strict=True))
         if len(self._responses) == AGREEING_WRITES and len(responders) == 1 < len(given):
@@ -274,7 +282,7 @@ class RoleTracker:
 
     def _confirm(self, leader: Leader, now: float) -> None:
         """Adopt a leader that the writes have shown, and distrust the claims of other servers."""
-        if leader.node != self._elected_name:
+        if leader.node != self._elected_name and not self._is_down(leader.node):
             self.elected = leader
         if self._is_healthy(now):
             claims = self._claimants.items()
@@ -282,7 +290,7 @@ class RoleTracker:
 
     def _note_claim(self, node: str, text: str) -> None:
         names_another = not (self._servers - {node}).isdisjoint(re.findall(r"[\w-]+", text))
-        if names_another or _DENIAL.search(text):
+        if names_another or _DENIAL.search(text) or self._is_down(node):
             return
         kind = kind_of_line(text.replace(node, ""))
         self._claimants[kind] = node

@@ -55,7 +55,7 @@ def test_the_server_that_answers_all_clients_is_aimed_at_before_the_elected_one(
         ]
 
     entries = [tick("n1", 0, "became leader"), *answered_by("n2", 1), Entry("ext:crash(n2)#1")]
-    entries += [*answered_by("n3", 9), *writes("", 20)]
+    entries += [*answered_by("n3", 9), Entry("ext:restart(n2)#1"), *writes("", 20)]
     assert [change.used for change in find_leaders(entries, NODES)] == ["", "n2", "", "n3", ""]
     (episode,) = read_plan(entries, NODES).episodes
     assert (episode.roles.rank()[:2], episode.injections[0].leader) == (["n2", "n1"], "n2")
@@ -148,3 +148,12 @@ def test_another_fault_takes_the_place_of_the_recorded_one(plan):
     ((name, other),) = with_other_faults(plan, {"n2": [crash, pause]})
     assert name == "pause"
     assert [one.name for one in other.injections[:2]] == ["ext:pause(n2)#1", "ext:resume(n2)#1"]
+
+
+def test_responses_that_arrive_after_a_crash_give_the_stopped_server_no_role():
+    answer = [Entry("n2>client:chunk#1", log=(f"{own} add(1) ok",)) for own in SERVERS]
+    entries = [*writes("n2", 1), tick("client", 5, *(f"{own} add(1) begins" for own in SERVERS))]
+    entries += [Entry("n2>n1:chunk#1"), Entry("n2>n3:chunk#1"), Entry("ext:crash(n2)#1"), *answer]
+    last = find_leaders(entries, NODES)[-1]
+    assert (last.leader, last.used) == (None, "")
+    assert leaders([*entries, Entry("ext:restart(n2)#1"), *writes("n2", 9)]) == ["n2", None, "n2"]
