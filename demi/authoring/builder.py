@@ -502,7 +502,12 @@ class TargetBuilder:
             )
 
     def _declare_property(
-        self, function: Any, name: str, positions: int, kind: Callable[[Property], Invariant]
+        self,
+        function: Any,
+        name: str,
+        positions: int,
+        kind: Callable[[Property], Invariant],
+        within: Callable[[Config], float] | None = None,
     ) -> Any:
         """Register `function` as a property of the given kind, or return a decorator that does so."""
 
@@ -516,7 +521,11 @@ class TargetBuilder:
             def make_invariant(config: Config) -> Invariant:
                 """Build the invariant for one configuration."""
                 made = kind(Property(title, doc, partial(call, given=config), place))
-                return with_hang_limit(made, config) if isinstance(made, Obligation) else made
+                if not isinstance(made, Obligation):
+                    return made
+                if within is not None:
+                    return replace(made, limit_seconds=within(config))
+                return with_hang_limit(made, config)
 
             self._invariants.append(make_invariant)
             return function
@@ -687,6 +696,13 @@ class TargetBuilder:
                     remedy=nearest(str(name), self._adapter.names),
                 )
         return tuple(nodes) or tuple(self._adapter.names)
+
+
+def declare_obligation(
+    target: TargetBuilder, function: Callable[[View], object], within: Callable[[Config], float]
+) -> None:
+    """Do what `target.eventually` does, with a time limit that depends on the run's settings."""
+    target._declare_property(function, "", 1, Obligation, within)
 
 
 def _obligation_factory(

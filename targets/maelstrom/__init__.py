@@ -30,6 +30,7 @@ from demi.interpose.processes.output.maelstrom import SERVICES_NODE, grid
 from demi.interpose.processes.programs.program import Server
 from demi.targets.maelstrom import released
 from demi.targets.maelstrom.ledgers import LEDGERS, READ_UNCOMMITTED
+from demi.targets.maelstrom.steady_client import PERIOD_SECONDS, TIMEOUT_SECONDS
 
 HERE = Path(__file__).parent
 DEFAULTS = {
@@ -40,9 +41,10 @@ DEFAULTS = {
     "nemesis": "partition",
     "level": "",
     "recovery": 30.0,
-    "model": 2,
+    "model": 3,
 }
-"""In version 1 of the `model`, the nodes begin at n1, each has one client, and every `cas` is right."""
+"""In version 1 of the `model`, the nodes begin at n1, each has one client, and every `cas` is right.
+Up to version 2, the limit for a recovery can expire before a client has tried again."""
 NEMESES = {
     "partition": {"isolate": 2.0, "cut": 1.0, "cut_one_way": 0.5},
     "pause": {"pause": 1.0},
@@ -111,7 +113,8 @@ def _build(
     reader = LedgerReader(partial(ledger, names, promises, model))
     seconds = {"startup": STARTUP_SECONDS, "recovery": recovery}
     loss = "everybody_knows" if workload == "broadcast" else "nothing_lost"
-    add_checks(builder, reader, ledger.invariant, seconds, loss)
+    retry_seconds = 0.0 if model < 3 else TIMEOUT_SECONDS + 2 * PERIOD_SECONDS
+    add_checks(builder, reader, ledger.invariant, seconds, loss, retry_seconds=retry_seconds)
     return builder.target
 
 
@@ -137,7 +140,7 @@ target = replace(
         **_default.allowed,
         "nodes": range(1, MAX_NODES + 1),
         "recovery": range(1, 3601),
-        "model": (1, 2),
+        "model": (1, 2, 3),
     },
     since={**_default.since, "model": 1},
     conditions=_conditions,

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from demi.authoring.workloads.builder import VERSION
+from demi.authoring.workloads.legacy import VERSION
 from demi.engine.loader import load_target
 from demi.engine.settings import read_configuration
 from demi.scheduler.execute import as_recorded

@@ -22,7 +22,7 @@ from demi.authoring.workloads.actions import Action, actions_of, plan_actions, s
 from demi.authoring.workloads.checks import CHECKERS, Promises
 from demi.authoring.workloads.invariants import Failover, add_checks
 from demi.authoring.workloads.ledger import LedgerReader
-from demi.authoring.workloads.legacy import NEWEST_VERSION, legacy_of
+from demi.authoring.workloads.legacy import NEWEST_VERSION, VERSION, legacy_of
 from demi.authoring.workloads.replicas import REPLICAS_AGREE
 from demi.authoring.workloads.variables import read_named_variables
 from demi.core import membership
@@ -64,8 +64,6 @@ class _Assumed(float):
 
 
 DEFAULT_SECONDS = {"period": 1.0, "timeout": 3.0, "recovery": _Assumed(40.0), "startup": 60.0}
-VERSION = "workload_version"
-"""The setting by which traces of earlier releases keep their clients and checks."""
 _ARGUMENTS = {
     **dict.fromkeys(("add", "remove", "append", "enqueue"), ("value",)),
     **dict.fromkeys(("acquire", "release"), ("owner",)),
@@ -152,7 +150,7 @@ def replicated(
         recovery: The seconds after the last repair in which every server must serve every operation
             again, and have every acknowledged write. If it is not given, a run that needs longer is followed
             for five minutes, and passes if it recovers. A value that was read and is now on no server is lost
-            without that.
+            without that. A limit below the time that a client can take to try again is raised to that time.
         startup: The seconds in which every operation must succeed once on every server.
         options: As for `demi.processes`. `faults` may also name `isolate`, `crash_all` and
             `power_loss_all`, and faults hit only the servers.
@@ -283,6 +281,8 @@ def replicated_in(
         checker.invariant,
         seconds,
         optional=optional,
+        # A run that misses an assumed limit is followed beyond it anyway.
+        retry_seconds=0.0 if assumed else _retry_seconds(kind, seconds),
         has_state=has_state,
         lacks_state=len(served) > 1 and not has_state,
     )
@@ -291,6 +291,15 @@ def replicated_in(
     if promises.failover is not None:
         target.check(Failover(reader.read, names, promises.failover))
     return target
+
+
+def _retry_seconds(kind: str, seconds: Mapping[str, float]) -> float:
+    """Return how long after a repair a client may still not have repeated each operation.
+
+    Its last call may first have to time out, and it pauses for up to two periods after each round.
+    """
+    rounds = client.DRAIN_ROUNDS if kind == "queue" else 1
+    return seconds["timeout"] + 2 * rounds * seconds["period"]
 
 
 def _least_fault_seconds(failover: float | None, seconds: Mapping[str, float]) -> float:

@@ -7,12 +7,14 @@ from dataclasses import dataclass
 from functools import lru_cache
 from typing import Any, NamedTuple
 
-from demi.authoring.builder import TargetBuilder
+from demi.authoring.builder import TargetBuilder, declare_obligation
 from demi.authoring.workloads.client import OK
 from demi.authoring.workloads.ledger import FAILOVER, Ledger, LedgerReader
+from demi.authoring.workloads.legacy import NEWEST_VERSION, VERSION, legacy_of
 from demi.core.errors import TargetError
 from demi.core.exercise import ACTION, STATE_CHANGE, Exercise
 from demi.core.invariant import Detail, Memory, View
+from demi.core.target import Config
 from demi.faults.in_force import find_sole_victim
 
 
@@ -28,6 +30,8 @@ class Consistency:
     """The actions and operations that no server owes, but without whose success a search is incomplete."""
     lacks_state: bool = False
     """The target could have its servers' own states compared, but does not."""
+    target_remarks: Sequence[str] = ()
+    """The remarks that hold for every run."""
 
     def start(self) -> Memory:
         return ""
@@ -48,7 +52,7 @@ class Consistency:
 
     def remarks(self, view: View) -> Sequence[str]:
         """Return what the checks of this run have taken for granted, for the summary of a search."""
-        return [
+        return [*self.target_remarks] + [
             f"{server} was taken for a follower, since it refused {name} at the start of a run"
             for server, name in self.read(view).find_followers()
         ]
@@ -105,12 +109,26 @@ def add_checks(
     loss: str = "nothing_lost",
     optional: Sequence[str] = (),
     *,
+    retry_seconds: float,
     has_state: bool = False,
     lacks_state: bool = False,
 ) -> None:
     """Add the start, the recovery and the checks of a ledger to a target. `invariant` is the name under
     which an anomaly is reported, and `loss` that for an acknowledged write which stays missing.
+
+    A client can take `retry_seconds` to repeat an operation, so no shorter limit for a recovery applies.
     """
+    stated, remarks = seconds["recovery"], []
+    if stated < retry_seconds:
+        remarks.append(
+            f"a recovery may take {retry_seconds:g} virtual seconds instead of {stated:g},"
+            " since a client can take that long to try again"
+        )
+
+    def choose_limit(config: Config) -> float:
+        if legacy_of(config.get(VERSION, NEWEST_VERSION)).blames_client_pauses:
+            return stated
+        return max(stated, retry_seconds)
 
     def read(view: View) -> Ledger:
         ledger: Ledger = reader.read(view)
@@ -129,7 +147,14 @@ def add_checks(
         return "; ".join(filter(None, missing)) or None
 
     target.check(
-        Consistency(read, reader.make, invariant, optional=optional, lacks_state=lacks_state)
+        Consistency(
+            read,
+            reader.make,
+            invariant,
+            optional=optional,
+            lacks_state=lacks_state,
+            target_remarks=remarks,
+        )
     )
 
     @lru_cache(maxsize=1)
@@ -146,12 +171,13 @@ def add_checks(
         return find_owed(read(view), reader.revision).loss
 
     nothing_lost.__name__ = loss
-    target.eventually(within=seconds["recovery"])(nothing_lost)
+    declare_obligation(target, nothing_lost, choose_limit)
 
-    @target.eventually(within=seconds["recovery"])
     def available(view: View) -> Detail | None:
         """Once all faults are repaired, every server serves every operation."""
         return find_owed(read(view), reader.revision).outage
+
+    declare_obligation(target, available, choose_limit)
 
     def replicas_agree(view: View) -> Detail | None:
         """Once all faults are repaired and the clients rest, all servers have the same state."""
@@ -162,4 +188,4 @@ def add_checks(
         return ledger.replicas.find_difference()
 
     if has_state:
-        target.eventually(within=seconds["recovery"])(replicas_agree)
+        declare_obligation(target, replicas_agree, choose_limit)

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+VERSION = "workload_version"
+"""The setting by which traces of earlier releases keep their clients and checks."""
 NEWEST_VERSION = 4
 
 
@@ -26,6 +28,8 @@ class WorkloadLegacy(NamedTuple):
     """A change of members need never succeed."""
     withholds_variables: bool
     """The client gets none of the user's environment variables."""
+    blames_client_pauses: bool
+    """The limit for a recovery can expire before a client has tried again."""
 
 
 def legacy_of(version: int) -> WorkloadLegacy:
@@ -38,4 +42,5 @@ def legacy_of(version: int) -> WorkloadLegacy:
         ignores_relapses=version < 4,
         ignores_stuck_changes=version < 4,
         withholds_variables=version < 4,
+        blames_client_pauses=version < 4,
     )
