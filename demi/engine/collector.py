@@ -106,6 +106,10 @@ class FindingCollector:
                 with suppress(DemiError):  # `collect` meets it again, and reports it.
                     self._saved_early[found.number] = self._record(found)
 
+    def restore_postponed(self, runs: Sequence[FoundRun]) -> Generator[HuntEvent]:
+        """Take up the possible violations that a killed search had postponed. Its result counts them."""
+        yield from self._handle(runs, [])
+
     def keep_followed(self, runs: Sequence[FoundRun], save: Callable[[Trace], Path]) -> None:
         """Name and save the runs of which it is not known whether they recover."""
         from demi.fuzzer.record import draft_found

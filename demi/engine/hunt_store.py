@@ -149,6 +149,12 @@ class HuntStore:
         stored = self._use(lambda store: find_recorded(store, self._hunt_id, seed))
         return stored and FindingMatch(*stored, holds_trace=stored[1] is None)
 
+    def provisional_seeds(self) -> set[int]:
+        """Return the seeds of the violations that a resumed search had saved, but not processed."""
+        from demi.store.findings import provisional_seeds
+
+        return self._use(lambda store: provisional_seeds(store, self._hunt_id)) or set()
+
     def record(
         self,
         trace: Trace,

@@ -66,6 +66,9 @@ class HuntMemory(Protocol):
     def failing_traces(self) -> Sequence[Trace]:
         """Return the minimized traces that failed."""
 
+    def provisional_seeds(self) -> set[int]:
+        """Return the seeds of the violations that a resumed search had saved, but not processed."""
+
     def save_checkpoint(self, state: HuntResult) -> None:
         """Remember a result from which the search could be resumed."""
 
@@ -214,6 +217,11 @@ def _begin_runs(
     share: Share | None,
 ) -> Generator[HuntEvent, None, HuntResult]:
     """Make the runs up to the first pause."""
+    if before is not None and memory is not None:
+        seeds = memory.provisional_seeds()
+        yield from collector.restore_postponed(
+            [advisory.first for advisory in before.advisories if advisory.first.seed in seeds]
+        )
     if job.plan.streams_failures and before is not None:
         yield from collector.receive(before.found)
         before = replace(before, found=())

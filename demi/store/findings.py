@@ -350,6 +350,17 @@ def enter(
         return _insert_sighting(change, number, campaign, trace.header.seed, timestamp)
 
 
+def provisional_seeds(store: Store, campaign: int) -> set[int]:
+    """Return the seeds of the violations that a search has entered, and not yet filed."""
+    rows = store.rows(
+        "SELECT seed FROM sightings JOIN findings ON findings.id = finding"
+        " WHERE campaign = ? AND instr(classes, ?) = 1",
+        campaign,
+        _PROVISIONAL,
+    )
+    return {row["seed"] for row in rows}
+
+
 def finding_of_sighting(store: Store, sighting: int) -> Finding | None:
     """Return the finding that has a sighting, unless that has been forgotten."""
     rows = store.rows(

@@ -74,6 +74,23 @@ def test_a_search_that_is_killed_while_minimizing_has_its_finding_and_resumes(de
         assert sorted(map(int, tests)) == [one.id for one in found]
 
 
+def test_a_resumed_search_takes_up_a_possible_violation_that_was_postponed(demi):
+    with (demi.folder / "odd.py").open("a") as file:
+        file.write(
+            "from demi.engine import collector\ncollector.POSTPONED_EVENTS = 1\n"
+            "import demi.fuzzer.run\ndemi.fuzzer.run.SETTLED_SECONDS = 0\n"
+            "@target.invariant\ndef stays_up(view):\n"
+            "    return demi.Detail(('n1',), 'down', condition='it must') if view.faults else None\n"
+        )
+    search = "fuzz", "odd.py", "--seed", 1, "--each", "-j", 1
+    ending = "FindingCollector.process_postponed"
+    killing = signal_in(demi, "demi.engine.collector", ending, "os.kill(os.getpid(), 9)")
+    assert killing(*search, "-n", 3).returncode == -signal.SIGKILL
+    (entered,) = stored(demi)
+    assert demi(*search, "-n", 6, "--resume", "--json").last("advisory")["minimized"]
+    assert [one.id for one in stored(demi)] == [entered.id]
+
+
 def test_ctrl_c_keeps_a_run_that_is_still_followed(demi):
     edit(demi, "odd.py", "recovery=5,", "")
     edit(demi, "odd.py", "steps=120", "steps=600")
