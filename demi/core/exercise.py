@@ -316,7 +316,7 @@ class Exercise:
 
     def _gaps(self, has_enough_runs: bool) -> Iterator[Inconclusive]:
         """Yield every reason for an inconclusive search, each cause before its consequences."""
-        yield from self._scenario_gaps()
+        yield from self.scenario_gaps()
         yield from self._unjudged_gaps()
         yield from self._request_gaps(has_enough_runs)
         yield from self._step_limit_gaps(has_enough_runs)
@@ -344,7 +344,7 @@ class Exercise:
                 hopeless_after=None,
             )
 
-    def _scenario_gaps(self) -> Iterator[Inconclusive]:
+    def scenario_gaps(self) -> Iterator[Inconclusive]:
         """Yield the scenarios that no run has completed."""
         for name in sorted(name for kind, name in self.open_goals if kind == SCENARIO):
             failure = self.left_out.get(f"the end of the scenario {name} in some runs")

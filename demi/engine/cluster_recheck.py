@@ -8,8 +8,9 @@ Any run with the finding's violation means *still*. *Gone* needs all of this:
 - `FRESH_RUNS` runs of the default search.
 
 The passes are evidence only if variations can fail, which `calibrate` finds out while the bug is still there.
-Otherwise the search must be `DISCOVERY_FACTOR` times as long as the one that found the bug. The numbers do
-not depend on the measured rate, since an edit can change that to anything.
+Otherwise the search must be `DISCOVERY_FACTOR` times as long as the one that found the bug, and must complete
+each of the target's scenarios. The numbers do not depend on the measured rate, since an edit can change that
+to anything.
 """
 
 from __future__ import annotations
@@ -25,6 +26,7 @@ from typing import NamedTuple
 from demi.core.branching import share_start
 from demi.core.errors import DemiError
 from demi.core.events import Event
+from demi.core.exercise import Exercise
 from demi.core.formatting import plural
 from demi.core.invariant import Violation, worst_first
 from demi.core.target import configure_recorded
@@ -44,6 +46,7 @@ from demi.fuzzer.clusters.trials import (
 )
 from demi.fuzzer.driver import is_same_violation
 from demi.fuzzer.record import expect_replays
+from demi.fuzzer.scenario_turns import first_scenario_seed
 from demi.scheduler.candidate import trace_to_candidate
 from demi.scheduler.execute import Subject, execute
 from demi.scheduler.lenient import FollowRecorded
@@ -279,6 +282,7 @@ class _Check:
         self._source = read_failing_run(subject, trace, subject.config)
         calibration = stored_in_footer(trace.footer, VARIATIONS, Calibration) or Calibration()
         self.result = ClusterRecheck(calibration, is_sample=request.variations > 0)
+        self._scenarios = Exercise()
         self.failing: Trial | None = None
         self.passing: Trial | None = None
         self._pool: Workers[_Task, TrialResult] | None = None
@@ -302,13 +306,24 @@ class _Check:
             fresh = max(
                 fresh, DISCOVERY_FACTOR * (self._request.discovery or UNKNOWN_DISCOVERY_RUNS)
             )
+        fresh = max(fresh, len(self._subject.target.profile(source.config).scenarios))
         result.planned = PASSES + len(others) + fresh
         self._collect(variations, EARLY_PASSES, _OWN)
         self._make_other_runs(others)
         self._collect(variations, PASSES - EARLY_PASSES, _OWN)
-        seeds = count(source.seed + FRESH_SEED_OFFSET)
-        self._collect((SearchRun(seed, source.config) for seed in seeds), fresh, "a new search")
+        self._search(fresh)
         result.obstacle = result.find_lost_timing()
+
+    def _search(self, runs: int) -> None:
+        """Make the runs of a new search, which begins with the target's scenarios."""
+        config, first = self._source.config, self._source.seed + FRESH_SEED_OFFSET
+        profile = self._subject.target.profile(config)
+        if profile.scenarios:
+            first = first_scenario_seed(profile, first)
+        self._collect((SearchRun(seed, config) for seed in count(first)), runs, "a new search")
+        gap = next(self._scenarios.scenario_gaps(), None)
+        if gap is not None and not self.result.calibration.can_fail:
+            self._give_up(f"{gap.why}. {self.result.calibration}")
 
     def _list_other_runs(self) -> list[tuple[str, Trial]]:
         """Return the runs with the finding's seeds, its other faults and its originals, each described."""
@@ -399,6 +414,8 @@ class _Check:
     def _record_result(self, where: str, trial: Trial, found: TrialResult) -> None:
         result, seen, recorded = self.result, found.violation, self._recorded
         result.runs, result.steps = result.runs + 1, result.steps + found.steps
+        if found.scenarios is not None:
+            self._scenarios.add(found.scenarios)
         if where == _OWN:
             result.missed_events.update(dict.fromkeys(found.missed_events, 1))
         if seen is None:

@@ -10,6 +10,7 @@ from typing import NamedTuple
 from demi.core.branching import SharedStart, share_start
 from demi.core.errors import DemiError
 from demi.core.events import BACKGROUND, External, number
+from demi.core.exercise import Exercise
 from demi.core.invariant import HANG, Violation
 from demi.core.locations import WORKLOAD_CLIENT
 from demi.core.target import EPISODES, Config, Scenario, offer
@@ -86,6 +87,7 @@ class TrialResult(NamedTuple):
         flaw: Why the run is no pass, although it has no violation.
         is_complete: Whether it has at least come to its end, and recovered.
         missed_events: The triggers that never came.
+        scenarios: For a run of a search, which of the target's scenarios it has followed, and how far.
     """
 
     violation: Violation | None = None
@@ -93,6 +95,7 @@ class TrialResult(NamedTuple):
     is_complete: bool = False
     missed_events: tuple[str, ...] = ()
     steps: int = 0
+    scenarios: Exercise | None = None
 
 
 def read_failing_run(subject: Subject, trace: Trace, config: Config) -> FailingRun:
@@ -180,7 +183,13 @@ def run_trial(
                 recipe, terrain = prepare_run(variant, plan, 0)
                 outcome = execute_recipe(variant, recipe, terrain, observer, follows=follows)
             flaw = next((reason for _, reason in outcome.stopped_checks), "")
-            return TrialResult(outcome.violation, flaw, is_complete=True, steps=outcome.steps)
+            return TrialResult(
+                outcome.violation,
+                flaw,
+                is_complete=True,
+                steps=outcome.steps,
+                scenarios=outcome.record,
+            )
     except DemiError as error:
         return TrialResult(flaw=error.what)
 

@@ -102,3 +102,17 @@ def test_a_divergence_names_the_program_that_has_changed(cluster):
     assert (
         "recorded with store.py build" in cluster.text and "operations.py build" not in cluster.text
     )
+
+
+def test_a_search_whose_scenario_never_ends_is_no_evidence(tmp_path):
+    cluster = SmallCluster(tmp_path)
+    scenario = OUTAGE.replace("seconds(10)", "line('evicted', within=25)")
+    cluster.write_target("gives_up", scenario, read="ops.dump", steps=600)
+    assert cluster.fuzz("-n 1 --no-minimize --scenario outage") == 1
+    cluster.plant("")
+    store = cluster.folder / "store.py"
+    store.write_text(store.read_text().replace("is evicted", "is dropped"))
+    assert cluster.demi("again -j 1") == 5
+    assert "no run completed the scenario outage" in cluster.last("again")["reason"]
+    cluster.write_target("", scenario.replace("evicted", "dropped"), read="ops.dump", steps=600)
+    assert cluster.demi("again -j 1") == 0
