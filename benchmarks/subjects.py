@@ -179,13 +179,13 @@ REPORTS = {
 
 RECHECKS = {
     "etcd-stale-read": Subject(
-        ("benchmarks/known/etcd_reads.py",),
+        ("benchmarks/known/etcd_reads.py", "benchmarks/known/etcd_calls.py"),
         ETCD_EDITS,
         fix=replacing("serializable=True", "serializable=False"),
         partial_fix=replacing("serializable=True", "serializable=leads(host)"),
     ),
     "etcd-no-fsync": Subject(
-        ("benchmarks/known/etcd_no_fsync.py",),
+        ("benchmarks/known/etcd_no_fsync.py", "benchmarks/known/etcd_calls.py"),
         ETCD_EDITS,
         fix=replacing("UNSAFE = NAMES", "UNSAFE = ()"),
         partial_fix=replacing("UNSAFE = NAMES", 'UNSAFE = "n2", "n3"'),

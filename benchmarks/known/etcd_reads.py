@@ -1,19 +1,10 @@
 """Three etcd servers whose client asks for serializable reads, although it expects the latest value."""
 
-import json
-from base64 import b64decode, b64encode
-from urllib.request import urlopen
+from base64 import b64decode
+
+from etcd_calls import call, cluster, encode
 
 import demi
-
-
-def call(host, method, **request):
-    with urlopen(f"http://{host}:2379/v3/{method}", json.dumps(request).encode()) as response:
-        return json.load(response)
-
-
-def encode(text):
-    return b64encode(str(text).encode()).decode()
 
 
 def leads(host):
@@ -30,12 +21,4 @@ def read(host, key):
     return b64decode(found["kvs"][0]["value"]) if "kvs" in found else None
 
 
-NAMES = "n1", "n2", "n3"
-MEMBERS = ",".join(f"{name}=http://{{{name}}}:2380" for name in NAMES)
-servers = {
-    name: f"etcd --name {name} --data-dir data --initial-cluster {MEMBERS}"
-    f" --listen-peer-urls http://{{{name}}}:2380 --initial-advertise-peer-urls http://{{{name}}}:2380"
-    f" --listen-client-urls http://{{{name}}}:2379 --advertise-client-urls http://{{{name}}}:2379"
-    for name in NAMES
-}
-target = demi.replicated("etcd_reads", servers, write=write, read=read)
+target = demi.replicated("etcd_reads", cluster(), write=write, read=read)
