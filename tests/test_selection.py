@@ -1,5 +1,6 @@
 """Which tests `--slice`, `--shard` and `--since` select, and what `--record-costs` writes."""
 
+import os
 import subprocess
 import sys
 from pathlib import Path
@@ -49,7 +50,10 @@ def project(tmp_path):
 def run(project, *options):
     plugins = "--disable-plugin-autoload", "-p", "costs", "-p", "rotation", "-p", "changes"
     words = [sys.executable, "-m", "pytest", "-q", *plugins, *options]
-    return subprocess.run(words, cwd=project, capture_output=True, text=True, check=False)
+    environment = os.environ | {"PYTEST_ADDOPTS": ""}  # An option such as -v changes the output.
+    return subprocess.run(
+        words, cwd=project, env=environment, capture_output=True, text=True, check=False
+    )
 
 
 def select(project, *options):
