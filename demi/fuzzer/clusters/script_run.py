@@ -36,7 +36,8 @@ AGED_SECONDS = WRITE_BACK_SECONDS + 8.0
 USED_SERVER_WEIGHTS = {True: 1, False: 1}
 """The shares of the runs that isolate the server that clients use, and of the others."""
 FAILOVER_SHARE = 0.25
-"""The share of `recovery_patience` that a failover is given: half of the target's limit for a recovery."""
+"""A script waits at most this share of `recovery_patience` for the clients to move to another server.
+That comes to half of the target's limit for a recovery."""
 _CUTS = kinds.CUT, kinds.SILENT_CUT
 DOWN_SECONDS = 0.0, 3.0
 """How long a server is away in a rolling restart."""

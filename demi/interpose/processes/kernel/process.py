@@ -79,7 +79,8 @@ class Mapping(NamedTuple):
 
 
 SHARED = "s "
-"""Occurs in the line of every shared mapping, whose rights end with it. A JVM has hundreds of others."""
+"""In `/proc/PID/maps`, the permissions of a shared mapping end with this, as in `rw-s `.
+Passing it to `mapped` saves parsing the private mappings, of which a JVM has hundreds."""
 
 
 def mapped(pid: int, having: str = "") -> list[Mapping]:
