@@ -15,6 +15,7 @@ from demi.console.writer import Line
 from demi.core.atomic_write import remove
 from demi.core.errors import DivergenceError, EngineGone
 from demi.core.invariant import worst_first
+from demi.dpor.tally import SearchEnd
 from demi.engine.explore import Procedure
 from demi.engine.loader import LoadedTarget
 from demi.engine.points import PointSearch, Pool, record_cause, start_workers
@@ -47,18 +48,19 @@ def explore_points(
     if len(clients.servers) > 1:
         session.writer.note(notice("hint", _ONE_SERVER_FIRST))
     search, began = PointSearch(settings.seed, procedure.checkpoint), time.monotonic()
-    is_interrupted, errors = False, list[Exception]()
+    stop, errors = SearchEnd.DONE, list[Exception]()
     if procedure.cluster:
         pool = load_entry_point("demi.engines", "explore")(procedure.cluster, loaded, subject, None)
     else:
         pool = start_workers(subject, procedure.workers)
     try:
         with pool:
-            _search(session, f"explore {name}", search, pool, procedure, full_screen)
+            stop = _search(session, f"explore {name}", search, pool, procedure, full_screen)
     except KeyboardInterrupt:
-        is_interrupted = True
+        stop = SearchEnd.INTERRUPTED
     except EngineGone as error:
         errors.append(error)
+    is_interrupted = stop is SearchEnd.INTERRUPTED
     seconds, rest = time.monotonic() - began, None
     if search.trials and not search.is_finished:
         search.save(rest := resume or Path(settings.out) / f"{name}.rest.json")
@@ -89,7 +91,7 @@ def explore_points(
         failures,
         rest,
         seconds,
-        is_interrupted,
+        stop,
         require_complete,
     )
     session.writer.emit(report.message())
@@ -103,8 +105,8 @@ def _search(
     pool: Pool,
     procedure: Procedure,
     full_screen: bool,
-) -> None:
-    """Search with a progress display, until all trials are made or a limit is reached."""
+) -> SearchEnd:
+    """Search with a progress display until all trials are made or a limit is reached, and return which."""
 
     def work() -> Iterator[None]:
         yield from search.make_survey(pool)
@@ -126,4 +128,5 @@ def _search(
             line.publish(ProgressStats(line.elapsed, counts, goals, ("trials",)))
             line.update(f"{title}  {describe_progress(search)}  {line.elapsed:.0f} s")
             if 0 < procedure.seconds < line.elapsed:
-                return
+                return SearchEnd.SECONDS
+    return SearchEnd.DONE if search.is_finished else SearchEnd.EXECUTIONS

@@ -12,6 +12,7 @@ from demi.console.writer import Line, Message
 from demi.core.formatting import count, plural
 from demi.core.invariant import Verdict
 from demi.core.phase import current_phase
+from demi.dpor.tally import SearchEnd
 from demi.engine.points import PointSearch
 from demi.engine.verdict import Decision, HuntVerdict, completed_runs, decide
 from demi.fuzzer.points.causes import Cause
@@ -63,7 +64,7 @@ class PointSummary:
     failures: Sequence[Cause]
     rest: Path | None
     seconds: float
-    is_interrupted: bool
+    stop: SearchEnd
     require_complete: bool
 
     @property
@@ -79,7 +80,7 @@ class PointSummary:
     def decision(self) -> Decision:
         lacks = self.require_complete and not self._is_complete
         evidence = completed_runs(self._judged, {"some points": "not tried"} if lacks else {})
-        is_interrupted = self.is_interrupted and not self.failures
+        is_interrupted = self.stop is SearchEnd.INTERRUPTED and not self.failures
         return decide(self.failures, evidence, is_interrupted=is_interrupted)
 
     def _explain_nothing(self) -> str:
@@ -164,7 +165,7 @@ class PointSummary:
             rest=str(self.rest or ""),
             seconds=round(self.seconds, 3),
             # An exploration of orders has these keys, too.
-            limit="" if search.is_finished else "interrupt" if self.is_interrupted else "time",
+            limit="" if search.is_finished else self.stop.value,
             **dict.fromkeys(("blocked", "cut", "classes", "depth", "states", "transitions"), 0),
             model="",
             bounds="",

@@ -90,6 +90,7 @@ def test_the_correct_twin_passes_every_trial_across_a_resume(store):
     store.plant("mapped")
     assert store.explore("--max-executions 2 --resume rest.json --require-complete") == 5
     assert store.summary["points_tried"] < store.summary["points"]
+    assert store.summary["limit"] == "max_executions"
     assert store.explore("--resume rest.json --require-complete --strict -j 2") == 0, store.text
     assert store.summary["points_tried"] == store.summary["points"] > 20
     assert any("mmap" in note and "identity" in note for note in store.summary["notes"])
