@@ -4,12 +4,14 @@ A run repeats only on the release of its server that it was recorded with, which
 The searches themselves are in the soak. `demi fuzz TARGET --no-minimize` records another run.
 """
 
+import platform
 import subprocess
 from pathlib import Path
 
 import pytest
 
 import demi
+from demi.trace.codec import load
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("ptrace")]
 RECORDED = {
@@ -36,6 +38,9 @@ def check_replay(name, invariant):
     # The messages of replication carry the identifier that initdb chose on the recording machine.
     is_lenient = name == "postgres_failover"
     path = Path(__file__).with_name("recorded") / f"{name}.jsonl.gz"
+    if name == "nats":
+        # Its responses have times in nanoseconds, which differ if its clients run on another Python.
+        is_lenient = load(path).header.versions["python"] != platform.python_version()
     replayed = demi.replay(path, lenient=is_lenient)
     assert replayed.divergence == ""
     assert replayed.violation.invariant == invariant
