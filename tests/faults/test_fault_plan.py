@@ -55,7 +55,7 @@ def test_the_server_that_answers_all_clients_is_aimed_at_before_the_elected_one(
         ]
 
     entries = [tick("n1", 0, "became leader"), *answered_by("n2", 1), Entry("ext:crash(n2)#1")]
-    entries += [*answered_by("n3", 9), Entry("ext:restart(n2)#1"), *writes("", 20)]
+    entries += [Entry("ext:restart(n2)#1"), *answered_by("n3", 9), *writes("", 20)]
     assert [change.used for change in find_leaders(entries, NODES)] == ["", "n2", "", "n3", ""]
     (episode,) = read_plan(entries, NODES).episodes
     assert (episode.roles.rank()[:2], episode.injections[0].leader) == (["n2", "n1"], "n2")
