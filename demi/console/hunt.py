@@ -77,6 +77,7 @@ class HuntReporter:
         self._progress = ProgressLine(quiet=True)
         self._search_line: ProgressLine | None = None
         self._job: HuntJob | None = None
+        self._printed: set[str] = set()
         self._earlier_runs = 0
         self._shown_errors: set[tuple[str, str]] = set()
         self._began = time.monotonic()
@@ -210,14 +211,16 @@ class HuntReporter:
 
     def _announce(self, found: FoundRun) -> None:
         """Name a violation as soon as a run has shown it, since confirming it may take minutes."""
-        if found.violation.fingerprint in self._announced:
+        fingerprint = found.violation.fingerprint
+        # One that came in the first moments gets its line once the search has turned out to be slow.
+        if fingerprint not in self._printed and self._is_slow():
+            self._printed.add(fingerprint)
+            self._remark(unconfirmed_message(found).lines[0])
+        if fingerprint in self._announced:
             return
-        self._announced.add(found.violation.fingerprint)
-        message = unconfirmed_message(found)
-        if self._is_slow():
-            self._remark(message.lines[0])
+        self._announced.add(fingerprint)
         # The objects of `--json` must not depend on the speed of the machine.
-        self._session.writer.detail(replace(message, lines=()))
+        self._session.writer.detail(replace(unconfirmed_message(found), lines=()))
 
     def _show_confirmation(self, event: ConfirmProgress) -> None:
         """Show how far the replay from a cold start has come."""
