@@ -95,7 +95,7 @@ class ProgressLine:
         return time.monotonic() - self._started
 
     def take_over(self, earlier: ProgressLine) -> None:
-        """Show the next text when a line that was closed would have shown it."""
+        """Continue the schedule of an earlier line, so that replacing it delays no update."""
         self._due = earlier._due
 
     def update(self, text: str) -> None:

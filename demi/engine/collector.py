@@ -107,7 +107,10 @@ class FindingCollector:
                     self._saved_early[found.number] = self._record(found)
 
     def restore_postponed(self, runs: Sequence[FoundRun]) -> Generator[HuntEvent]:
-        """Take up the possible violations that a killed search had postponed. Its result counts them."""
+        """Handle the possible violations that a killed search had saved, but not yet processed.
+
+        The result from which the search resumes has already counted these runs.
+        """
         yield from self._handle(runs, [])
 
     def keep_followed(self, runs: Sequence[FoundRun], save: Callable[[Trace], Path]) -> None:

@@ -200,7 +200,10 @@ class RoleTracker:
         return all(fault.until <= now for fault in self._faults)
 
     def _is_down(self, node: str) -> bool:
-        """Return whether a server is stopped. Its last responses can arrive later, but show no role."""
+        """Return whether a fault has stopped a server.
+
+        Responses that it sent before can still arrive, and must not make it the leader.
+        """
         return any(
             node in fault.nodes and kind_in_force(fault).stops_node for fault in self._faults
         )

@@ -294,9 +294,10 @@ def replicated_in(
 
 
 def _retry_seconds(kind: str, seconds: Mapping[str, float]) -> float:
-    """Return how long after a repair a client may still not have repeated each operation.
+    """Return the time that a client can take after a repair until it tries each operation again.
 
-    Its last call may first have to time out, and it pauses for up to two periods after each round.
+    A call that began before the repair may first have to time out.
+    The client then pauses for up to two periods after each round of operations.
     """
     rounds = client.DRAIN_ROUNDS if kind == "queue" else 1
     return seconds["timeout"] + 2 * rounds * seconds["period"]
