@@ -13,6 +13,7 @@ import shutil
 import signal
 import subprocess
 import sys
+import threading
 from pathlib import Path
 from xml.etree import ElementTree
 
@@ -210,13 +211,20 @@ def test_ctrl_c_loses_no_report(tmp_path: Path, name: str, options: str) -> None
         text=True,
         start_new_session=True,
     ) as process:
-        text = ""
-        while not any(word in text for word in ("reached", "FLAKY", "unconfirmed")):
-            line = process.stdout.readline()
-            assert line, text
-            text += line
-        os.killpg(process.pid, signal.SIGINT)
-        text += process.stdout.read()
+        # The search has no limit, so a line that never comes would make this test hang.
+        watchdog = threading.Timer(600, os.killpg, (process.pid, signal.SIGKILL))
+        watchdog.start()
+        try:
+            text = ""
+            while not any(word in text for word in ("reached", "FLAKY", "unconfirmed")):
+                line = process.stdout.readline()
+                assert line, text
+                text += line
+            os.killpg(process.pid, signal.SIGINT)
+            text += process.stdout.read()
+        finally:
+            watchdog.cancel()
+            watchdog.join()
     assert process.returncode == 130, text
     assert "VIOLATED" in text or "FLAKY" in text
     assert project.demi("findings").of("summary")[0]["findings"] == 1
