@@ -39,7 +39,8 @@ def check_replay(name, invariant):
     is_lenient = name == "postgres_failover"
     path = Path(__file__).with_name("recorded") / f"{name}.jsonl.gz"
     if name == "nats":
-        # Its responses have times in nanoseconds, which differ if its clients run on another Python.
+        # The clients run on this Python, whose releases differ in how often imports read the clock.
+        # Each read advances the virtual time, which NATS puts into its responses in nanoseconds.
         is_lenient = load(path).header.versions["python"] != platform.python_version()
     replayed = demi.replay(path, lenient=is_lenient)
     assert replayed.divergence == ""
