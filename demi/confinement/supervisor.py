@@ -88,7 +88,7 @@ class Supervisor:
         with contextlib.ExitStack() as stack:
             watched = [listener, signal_echo, self._channel.reader]
             with contextlib.suppress(OSError, AttributeError):  # without it, the timeout notices
-                watched.append(os.pidfd_open(self._pid))
+                watched.append(os.pidfd_open(self._pid))  # noqa: TID251
                 stack.callback(os.close, watched[-1])
             for descriptor in watched:
                 if descriptor >= 0:

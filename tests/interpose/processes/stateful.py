@@ -1,6 +1,7 @@
 """A program with every kind of kernel state that a checkpoint has to keep. It obeys its input lines."""
 
 import contextlib
+import ctypes
 import fcntl
 import mmap
 import os
@@ -58,7 +59,7 @@ mapped = mmap.mmap(mapped_file, 4096)
 lock = os.open("lock", os.O_CREAT | os.O_RDWR)
 fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
 fcntl.lockf(data, fcntl.LOCK_EX, 10, 5)
-nameless = os.memfd_create("nameless")
+nameless = ctypes.CDLL(None).memfd_create(b"nameless", 1)  # MFD_CLOEXEC
 unforked = mmap.mmap(-1, 4096, flags=mmap.MAP_PRIVATE)
 unforked.madvise(mmap.MADV_DONTFORK)
 listener = socket.socket(socket.AF_UNIX)

@@ -17,6 +17,7 @@ import psutil
 import pytest
 
 import demi
+from demi.confinement.syscalls import syscall
 from demi.core.branching import AFTER_BOOT, SharedStart, starting_cold
 from demi.core.errors import UsageError
 from demi.core.events import External, Kind
@@ -184,7 +185,7 @@ def traced_by(pid: int) -> list[int]:
     for other in psutil.pids():
         try:
             if f"TracerPid:\t{pid}\n" in Path(f"/proc/{other}/status").read_text():
-                found.append(os.pidfd_open(other))
+                found.append(syscall("pidfd_open", other))
         except OSError:
             continue
     return found

@@ -40,9 +40,10 @@ def test_a_program_has_no_terminal_and_its_own_group_in_the_same_session():
 
 WITH_MANY_DESCRIPTORS = """
 import os
+from demi.confinement.syscalls import create_memory_file
 from demi.interpose.processes.programs.launch import PAGE_FD, Command, launch
 
-page = os.memfd_create("page")
+page = create_memory_file("page")
 while (last := os.dup(page)) < PAGE_FD:
     if last > PAGE_FD - 8:
         pid, _ = launch(Command(("/bin/true",), "/", writable="/tmp"), lambda pid: pid, page)

@@ -23,11 +23,19 @@ from demi.machine.synced import SYNC_WAITS
 
 pytestmark = [pytest.mark.needs("ptrace"), pytest.mark.slow]
 
+# It calls the C library for what conda's builds of Python lack.
 PROGRAM = """
-import _signal, _thread, os, sys
+import _signal, _thread, ctypes, os, sys
+libc, long = ctypes.CDLL(None, use_errno=True), ctypes.c_long
+RWF_DSYNC, RWF_APPEND = 2, 16
+def pwritev2(file, data, offset, how):
+    vector = (ctypes.c_char_p * 2)(data, len(data))
+    if libc.pwritev2(file, vector, 1, long(offset), how) < 0: raise OSError(ctypes.get_errno(), "")
+def copy_byte(source, file, offset):
+    assert libc.copy_file_range(source, None, file, ctypes.byref(long(offset)), long(1), 0) == 1
 def write(name, text, sync=False, flags=os.O_APPEND, how=0):
     file = os.open(name, os.O_CREAT | os.O_WRONLY | flags)
-    os.pwritev(file, [text.encode()], -1, how)
+    pwritev2(file, text.encode(), -1, how)
     if sync: os.fsync(file)
     os.close(file)
 def sync(name):
@@ -103,7 +111,7 @@ def test_a_power_loss_keeps_what_was_synced_wherever_it_lies(start, folder):
     nodes = start()
     nodes.do(f"os.makedirs({folder}, exist_ok=True), sync({folder} + '/..'), os.chdir({folder})")
     nodes.do("write('kept', 'a', True), write('kept', 'b'), write('lost', 'c')")
-    nodes.do("write('direct', 'd', how=os.RWF_DSYNC)")
+    nodes.do("write('direct', 'd', how=RWF_DSYNC)")
     nodes.reboot()
     found = nodes.do(f"[read({folder} + name) for name in ('/kept', '/lost', '/direct')]")
     assert found == ["a", None, "d"]
@@ -115,9 +123,17 @@ def test_a_synchronous_write_saves_its_own_pages_through_any_descriptor(start):
         "write('log', 'a' * 4 * 4096, True), write('log', 'b' * 4 * 4096, flags=0), write('e', 'e')"
     )
     nodes.do(f"os.write(os.dup({synchronous}), b'c'), os.pwrite({synchronous}, b'd', 2 * 4096)")
-    nodes.do(f"os.copy_file_range(os.open('e', 0), {synchronous}, 1, 0, 3 * 4096)")
+    nodes.do(f"copy_byte(os.open('e', 0), {synchronous}, 3 * 4096)")
     nodes.reboot()
     assert nodes.do("read('log')[::2048]") == "cbaadbeb"
+
+
+def test_a_synchronous_append_saves_the_end_of_the_file_and_not_its_offset(start):
+    nodes = start()
+    nodes.do("write('log', 'a' * 4096, True), write('log', 'b', flags=0)")
+    nodes.do("pwritev2(os.open('log', os.O_WRONLY), b'c', 0, RWF_DSYNC | RWF_APPEND)")
+    nodes.reboot()
+    assert nodes.do("read('log')[::4096]") == "ac"
 
 
 def test_an_unsynced_change_of_a_real_file_is_undone(start, real):
@@ -247,7 +263,7 @@ def test_a_new_name_is_lost_only_possibly_and_only_without_a_sync_of_its_folder(
 IN_THE_BACKGROUND = "_thread.start_new_thread(lambda: (write('log', 'a', {}), print('synced')), ())"
 
 
-@pytest.mark.parametrize("how", ["True", "how=os.RWF_DSYNC", "flags=os.O_DSYNC"])
+@pytest.mark.parametrize("how", ["True", "how=RWF_DSYNC", "flags=os.O_DSYNC"])
 def test_the_power_can_fail_during_a_sync_while_other_threads_go_on(start, how):
     nodes = start()
     step = nodes.take(demi.slow_disk("a"), demi.input("a", "do", IN_THE_BACKGROUND.format(how)))

@@ -19,6 +19,7 @@ from typing import Any
 import pytest
 
 import demi
+from demi.confinement.syscalls import syscall
 from demi.core.events import External, Kind, Program
 from demi.interpose.framing.base import Lines
 from demi.interpose.processes.kernel import node
@@ -262,7 +263,7 @@ def test_nothing_is_left_when_demi_is_killed(programs: Path) -> None:
     ) as process:
         assert process.stdout is not None
         number, place = process.stdout.readline().split()
-        server = os.pidfd_open(int(number))
+        server = syscall("pidfd_open", int(number))
         lock = os.open(place + b".lock", os.O_RDWR)
         process.send_signal(signal.SIGKILL)
         assert select.select([server], [], [], 20)[0], "the server outlives its supervisor"
@@ -313,7 +314,7 @@ def test_a_program_that_cannot_be_served_is_named_with_its_place(
         with pytest.raises(demi.TargetError, match=said) as raised:
             world.reset(0)
         assert re.search(where, raised.value.where), raised.value.where
-        left = [os.pidfd_open(process.pid) for process in world.kernel.hosts[0].processes]
+        left = [syscall("pidfd_open", process.pid) for process in world.kernel.hosts[0].processes]
     finally:
         world.close()
     for one in left:

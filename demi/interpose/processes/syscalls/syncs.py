@@ -20,6 +20,7 @@ from demi.interpose.processes.syscalls.numbers import trap_writes
 from demi.linux.constants import (
     MS_SYNC,
     O_DSYNC,
+    RWF_APPEND,
     RWF_DSYNC,
     RWF_SYNC,
 )
@@ -100,9 +101,7 @@ def write_and_sync(
         return None
     if error := node_of(thread).meet_disk_fault():
         return -error
-    return save_write(
-        thread, fd, offset, thread.tracee.perform(), appends=bool(flags & os.RWF_APPEND)
-    )
+    return save_write(thread, fd, offset, thread.tracee.perform(), appends=bool(flags & RWF_APPEND))
 
 
 def save_write(thread: Thread, fd: int, offset: int, result: int, *, appends: bool = False) -> int:
