@@ -128,7 +128,7 @@ pythons:
 	@for version in $(PYTHONS); do \
 		if python$$version -c '' 2>/dev/null; then \
 			$(MAKE) --no-print-directory .venvs/python-$$version/.stamp && \
-			.venvs/python-$$version/bin/python -m pytest $(PARALLEL) || exit 1; \
+			.venvs/python-$$version/bin/python -m pytest $(PARALLEL) --ignore=tests/kept || exit 1; \
 		else echo "demi: no python$$version on the PATH, so it is not tested"; fi; \
 	done
 

@@ -27,7 +27,7 @@ jobs:
           fetch-depth: 0 # The number of commits selects the slice.
       - uses: actions/setup-python@v5
         with:
-          python-version: "3.11"
+          python-version: "3.11.7" # The files of tests/kept need this release.
       - name: Allow the user namespaces that confine a run
         run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
       - run: .ci/run
@@ -44,17 +44,17 @@ jobs:
         # The jobs run as an ordinary user, so the stage `unprivileged` would only repeat tests.
         include:
           - { stage: check, python: "3.11" }
-          - { stage: kept, python: "3.11" }
+          - { stage: kept, python: "3.11.7" }
           - { stage: test, python: "3.14", runner: ubuntu-latest }
           - { stage: test, python: "3.13", runner: ubuntu-24.04-arm }
-          - { stage: everything, python: "3.11", shard: 1/8 }
-          - { stage: everything, python: "3.11", shard: 2/8 }
-          - { stage: everything, python: "3.11", shard: 3/8 }
-          - { stage: everything, python: "3.11", shard: 4/8 }
-          - { stage: everything, python: "3.11", shard: 5/8 }
-          - { stage: everything, python: "3.11", shard: 6/8 }
-          - { stage: everything, python: "3.11", shard: 7/8 }
-          - { stage: everything, python: "3.11", shard: 8/8 }
+          - { stage: everything, python: "3.11.7", shard: 1/8 }
+          - { stage: everything, python: "3.11.7", shard: 2/8 }
+          - { stage: everything, python: "3.11.7", shard: 3/8 }
+          - { stage: everything, python: "3.11.7", shard: 4/8 }
+          - { stage: everything, python: "3.11.7", shard: 5/8 }
+          - { stage: everything, python: "3.11.7", shard: 6/8 }
+          - { stage: everything, python: "3.11.7", shard: 7/8 }
+          - { stage: everything, python: "3.11.7", shard: 8/8 }
           - { stage: soak, python: "3.11" }
     steps:
       - uses: actions/checkout@v4
