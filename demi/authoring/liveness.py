@@ -200,6 +200,8 @@ class Obligation(PropertyInvariant):
         if owed is None:
             return None
         hang = self._verdict(view, owed, HANG, f"no progress for {span}")
+        if hang.evidence is not None:
+            hang = replace(hang, evidence=hang.evidence._replace(seconds=self.limit_seconds))
         if not self.is_limit_assumed:
             return hang
         condition = f"{span} without progress are a hang; eventually(within=SECONDS) states a limit"

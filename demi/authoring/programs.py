@@ -34,7 +34,6 @@ from demi.authoring.nodes import names_of
 from demi.authoring.options import TargetOptions, require_flags
 from demi.authoring.scripts import ClientScript, ReadyMadeServer, Roles
 from demi.authoring.thread_checks import tried_checks
-from demi.authoring.workloads.replicas import REPLICAS_AGREE
 from demi.core.errors import TargetError, nearest, user_frame, user_line
 from demi.core.events import Wait
 from demi.core.invariant import AVAILABLE, Invariant
@@ -59,6 +58,7 @@ from demi.core.target import (
 )
 from demi.faults.kinds import BY_NAME, Runtime
 from demi.faults.recognize import kind_of_choice
+from demi.history.workloads.replicas import REPLICAS_AGREE
 from demi.interpose.framing.base import MakeDecoder
 from demi.interpose.framing.recognize import check_formats
 from demi.interpose.processes.agent import loading

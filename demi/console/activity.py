@@ -8,6 +8,7 @@ from collections import Counter
 from demi.console.messages import COMBINATIONS_TRIED
 from demi.console.writer import Line
 from demi.core.calls import status_of
+from demi.core.client_lines import BEGINS, OK
 from demi.core.errors import nearest
 from demi.core.exercise import (
     ACTION,
@@ -26,6 +27,7 @@ from demi.core.exercise import (
     Inconclusive,
 )
 from demi.core.formatting import count, plural
+from demi.core.operations import parse_event
 from demi.core.target import LATE
 from demi.fuzzer.diagnostics import NO_RESPONSE_PREFIX
 from demi.fuzzer.plan import FuzzPlan
@@ -44,8 +46,7 @@ MAX_LOG_LINES = 3
 MAX_LOG_LINE_WIDTH = 100
 
 _TRACEBACK_FRAME = re.compile(r"(stderr: )?(\s|==|--|Traceback \(|$)")
-_ROUTINE_LOG = re.compile(r"(stderr: )?(INFO|DEBUG)\b|\S+ \w+\(.*\) (begins$|ok\b)")
-"""A line of a low level, or one in which a workload's client says that an operation went well."""
+_LOW_LEVEL = re.compile(r"(stderr: )?(INFO|DEBUG)\b")
 _COMPLAINT = re.compile(r"error|exception|warn|critical|fail|refuse|timed out|timeout|raised", re.I)
 _LASTING_GAPS = Gap.NO_MESSAGE, Gap.NO_SUCCESS, Gap.NO_END, Gap.NO_FINAL_READS, Gap.CUT_OFF
 _ENDINGS = {
@@ -313,7 +314,7 @@ def _notable_log_lines(stats: Exercise) -> list[str]:
     notable = [
         (line, times)
         for line, times in stats.logged.items()
-        if not (_TRACEBACK_FRAME.match(line) or _ROUTINE_LOG.match(line))
+        if not (_TRACEBACK_FRAME.match(line) or _is_routine(line))
     ]
     notable.sort(key=lambda item: (not _COMPLAINT.search(item[0]), -item[1], item[0]))
     runs = plural(stats.runs, "run")
@@ -323,3 +324,9 @@ def _notable_log_lines(stats: Exercise) -> list[str]:
 def _shorten(line: str) -> str:
     """Cut a log line to `MAX_LOG_LINE_WIDTH` characters, ending it with an ellipsis."""
     return line if len(line) <= MAX_LOG_LINE_WIDTH else line[: MAX_LOG_LINE_WIDTH - 1] + "…"
+
+
+def _is_routine(line: str) -> bool:
+    """Return whether a line has a low level, or says that an operation of a workload goes well."""
+    event = parse_event(line)
+    return event.status in (BEGINS, OK) if event else _LOW_LEVEL.match(line) is not None

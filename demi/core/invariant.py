@@ -19,15 +19,22 @@ from typing import Any, Generic, NamedTuple, Protocol, TypeVar, cast, runtime_ch
 from demi.core.calls import CallTree
 from demi.core.errors import TargetError, nearest, user_line
 from demi.core.events import FIRST_EXTERNAL, Event
+from demi.core.evidence import (
+    Evidence,
+)
+from demi.core.log_lines import distinctive_values
 
 CRASH = "crash"
 """The name of the built-in invariant that no handler raises."""
 AVAILABLE = "available"
 """The obligation of a ready-made workload that every server serves again after the faults."""
+FAILOVER = "failover"
+"""The invariant of a ready-made workload that the others serve while one server has a fault."""
 SCRIPTS_END = "scripts_end"
 """The name of the built-in obligation that each `demi.script` ends."""
 LOST_EVERYWHERE = READ_THEN_LOST, NEVER_READ = "read, then lost", "never read"
 """Begin the key of a violation in which no server of a cluster has an acknowledged value."""
+MISSING_ON_A_SERVER = "missing on a server"
 
 HANG = "hang"
 """Ends the fingerprint of an obligation that has made no progress within its limit."""
@@ -97,6 +104,7 @@ class Detail:
         behaviour: For a race between requests, what identifies it.
         sites: The places in the project's source that take part, the most telling first. Each is a
             (file, line, function, sentence).
+        evidence: The operations of a workload's clients that prove it.
     """
 
     nodes: tuple[str, ...]
@@ -112,6 +120,14 @@ class Detail:
     group: str = field(default="", compare=False)
     behaviour: Behaviour | None = field(default=None, compare=False)
     sites: tuple[tuple[str, int, str, str], ...] = field(default=(), compare=False)
+    evidence: Evidence | None = field(default=None, compare=False)
+
+
+def list_cited_values(detail: Detail) -> set[str]:
+    """Return what to look for in messages and logs: the values at issue, or else distinctive words."""
+    if detail.evidence is None:
+        return distinctive_values(detail.text)
+    return distinctive_values(" ".join(map(str, detail.evidence.values)))
 
 
 @dataclass(frozen=True, slots=True)
@@ -210,6 +226,7 @@ def violation_to_json(violation: Violation) -> dict[str, object]:
         "group": detail.group,
         "behaviour": detail.behaviour and detail.behaviour._asdict(),
         "sites": [list(site) for site in detail.sites],
+        "evidence": detail.evidence and detail.evidence.to_json(),
     }
     return {
         "invariant": violation.invariant,
@@ -243,6 +260,7 @@ def violation_from_json(data: Mapping[str, Any]) -> Violation:
             (str(file), int(line), str(function), str(text))
             for file, line, function, text in data.get("sites", ())
         ),
+        Evidence.from_json(data["evidence"]) if "evidence" in data else None,
     )
     return Violation(str(data["invariant"]), detail, int(data["step"]))
 

@@ -4,6 +4,11 @@ from collections.abc import Callable
 from importlib import import_module
 
 MODULES: dict[str, str] = {
+    "demi.authoring.workloads.checks": "demi.history.workloads.checks",
+    "demi.authoring.workloads.ledger": "demi.history.workloads.ledger",
+    "demi.authoring.workloads.legacy": "demi.history.workloads.legacy",
+    "demi.authoring.workloads.relapses": "demi.history.workloads.relapses",
+    "demi.authoring.workloads.replicas": "demi.history.workloads.replicas",
     "demi.core.open_flags": "demi.linux.constants",
     "demi.debugger.registers": "demi.interpose.processes.tracer.x86_64.gdb",
     "demi.fuzzer.episode_draws": "demi.fuzzer.clusters.episode_draws",

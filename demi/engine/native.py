@@ -8,17 +8,17 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import cast
 
-from demi.authoring.workloads.checks import CHECKERS, Checker
 from demi.authoring.workloads.invariants import Consistency
-from demi.authoring.workloads.ledger import FAILOVER
-from demi.authoring.workloads.replicas import REPLICAS_AGREE
 from demi.core.errors import DivergenceError, UsageError
-from demi.core.invariant import CRASH, Violation
+from demi.core.invariant import CRASH, FAILOVER, Violation
 from demi.core.world import now_of
 from demi.export.native.faults import TimedFault, describe_point, require_native_faults, timetable
 from demi.export.native.folder import SHARED_DISK, write_nodes, write_plan
 from demi.export.native.likeness import describe_crash
 from demi.faults.point_remarks import ENDLESS_LOOP, NEVER_READY
+from demi.history.workloads.checker import Checker
+from demi.history.workloads.checks import CHECKERS
+from demi.history.workloads.replicas import REPLICAS_AGREE
 from demi.interpose.processes.programs.program import STARTED
 from demi.interpose.processes.world import ProcessWorld
 from demi.scheduler.execute import Subject

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from demi.core.client_lines import OK
 from demi.core.quoting import markup
 from demi.render.cells import clip, safe
 from demi.render.chart.drawing import list_ticks
 from demi.render.chart.model import Chart, Span, State
-from demi.render.chart.operations import OK
 
 WIDTH, LEFT, RIGHT, TOP, LANE, BAR = 720, 78, 20, 20, 36, 16
 CHARACTER_WIDTH = 6.5
@@ -94,7 +94,7 @@ class _Picture:
             x, y = self._x(chart.times[one.step]), self._tops[one.server] + BAR + 12
             sign = f'<text x="{x}" y="{y}" text-anchor="middle">{_SIGNS[one.status]}</text>'
             yield self._link(
-                one.step, one.status, f"{one.call} {one.status} {one.detail[:100]}", sign
+                one.step, one.status, f"{one.text} {one.status} {one.response[:100]}", sign
             )
         heights = [self._tops[server] + BAR // 2 for server in chart.failing_servers]
         if chart.wrong is not None:

@@ -7,6 +7,8 @@ from collections.abc import Iterator, Sequence
 from itertools import groupby
 from typing import NamedTuple
 
+from demi.core.client_lines import FAILS, UNKNOWN, is_write
+from demi.core.operations import CallEvent, parse_events
 from demi.faults.plan_recorder import LeaderChange, StoredStep, find_leaders
 from demi.faults.recognize import kind_of_entry
 from demi.faults.roles import ACCEPTS_WRITES, IS_USED
@@ -94,8 +96,13 @@ def _has_kept_leading(entries: Sequence[StoredStep], earlier: Term, later: Term)
         return True
     if later.evidence != ACCEPTS_WRITES:
         return False
-    refusal = re.compile(rf"{re.escape(later.node)}\+? (?!read)\w+\(.*\) (?:fails|unknown)")
+
+    def is_refusal(event: CallEvent) -> bool:
+        is_own_write = event.server == later.node and event.is_of_workload and is_write(event.name)
+        return is_own_write and event.status in (FAILS, UNKNOWN)
+
     return not any(
-        any(map(refusal.match, entry.log)) or (_stops(entry) and entry.name.node == later.node)
+        any(map(is_refusal, parse_events(entry.log)))
+        or (_stops(entry) and entry.name.node == later.node)
         for entry in entries[earlier.end : later.first]
     )

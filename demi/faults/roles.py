@@ -24,10 +24,12 @@ from itertools import chain, islice
 from operator import attrgetter
 from typing import NamedTuple
 
+from demi.core.client_lines import BEGINS, MALFORMED, OK, is_write
 from demi.core.events import External
 from demi.core.invariant import Fault
 from demi.core.locations import WORKLOAD_CLIENT
 from demi.core.log_lines import kind_of_line, without_prefix
+from demi.core.operations import CallEvent, parse_event
 from demi.faults.in_force import faults_after, kind_in_force
 from demi.faults.recognize import is_disturbance, stops_node
 
@@ -47,8 +49,6 @@ RELAYS_WRITES = "passes every write on to the others"
 IS_USED = "answers the writes of all clients"
 IS_HUB = "takes part in nearly all messages"
 
-_CALL = re.compile(r"(\S+?)(\+?) (\w+)\(.*?\) (begins|ok|fails|unknown)")
-_NOT_WRITES = "read", "dequeue", "poll", "setup"
 _CLAIM = re.compile(
     r"\b(?:bec[ao]me|becoming|entering|elected|am|is new|now|promoted to|switching to|transition to)"
     r"(?: \w+){0,3} (?:leader|primary|master)\b(?![:=]| (?:is |at )?[^\W\d]*\d)"
@@ -191,7 +191,7 @@ class RoleTracker:
 
     def note_output(self, node: str, lines: Sequence[str], now: float) -> None:
         for line in lines:
-            if node == WORKLOAD_CLIENT and (call := _CALL.match(line)):
+            if node == WORKLOAD_CLIENT and (call := parse_event(line)):
                 self._note_call(call, now)
             elif node in self._servers and len(self._servers) > 1 and _is_claim(line):
                 self._note_claim(node, without_prefix(line))
@@ -208,31 +208,31 @@ class RoleTracker:
             node in fault.nodes and kind_in_force(fault).stops_node for fault in self._faults
         )
 
-    def _note_call(self, call: re.Match[str], now: float) -> None:
-        server, mark, name, status = call.groups()
-        if server not in self._servers:
+    def _note_call(self, call: CallEvent, now: float) -> None:
+        server, status = call.server, call.status
+        if server not in self._servers or not call.is_of_workload or status == MALFORMED:
             return
         self._has_clients = True
         if self.elected is not None and self.elected.evidence == IS_HUB:
             self.elected = None
-        if status == "ok":
+        if status == OK:
             self.success_count += 1
-        if name in _NOT_WRITES:
+        if not is_write(call.name):
             return
-        if status == "begins":
-            self._begun[server + mark] = self.message_count
+        if status == BEGINS:
+            self._begun[call.client] = self.message_count
             return
-        count = self.message_count - self._begun.pop(server + mark, self.message_count)
-        if status == "ok" and self._last_responder in self._servers:
+        count = self.message_count - self._begun.pop(call.client, self.message_count)
+        if status == OK and self._last_responder in self._servers:
             self._note_response(server, self._last_responder)
         if not self._has_had_fault:
-            self._learn_who_writes(server, status == "ok")
-        if status == "ok" and self._has_one_writer:
+            self._learn_who_writes(server, status == OK)
+        if status == OK and self._has_one_writer:
             self._confirm(Leader(server, ACCEPTS_WRITES), now)
-        elif status == "ok" and count:
+        elif status == OK and count:
             own = [*islice(reversed(self._messages), min(count, WRITE_MESSAGES))]
             self._note_write(_Write(server, _find_hub(own), now))
-        elif status == "ok":
+        elif status == OK:
             self._hubs[""] += 1
 
     def _note_response(self, own_server: str, responder: str) -> None:

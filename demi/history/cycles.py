@@ -1,7 +1,7 @@
 """Find the cycles in a transaction dependency graph that an isolation level forbids.
 
 An edge says that one transaction wrote before another (ww), was read by it (wr), missed its write
-(rw), or finished before it started (rt). `workloads.py` derives the edges as Elle does (Kingsbury
+(rw), or finished before it started (rt). `dependencies.py` derives the edges as Elle does (Kingsbury
 and Alvaro, VLDB 2020), and the anomalies have the names that Adya gave them (MIT, 1999).
 
 Isolation levels differ only in which cycles they forbid. Snapshot isolation allows a cycle only if

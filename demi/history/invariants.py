@@ -7,7 +7,7 @@ that it had in progress may take effect at any time. Once a key needs more than 
 configurations, it is no longer checked.
 
 Transactions either append to lists or write registers, as in Jepsen's tests. Anomalies are found as
-dependency cycles (`workloads.py`, `cycles.py`). For strict serializability, a search for a valid
+dependency cycles (`dependencies.py`, `cycles.py`). For strict serializability, a search for a valid
 order then settles what the cycles leave open, by treating the whole database as one linearizable
 object. Predicate reads and values that are written twice are not supported.
 """
@@ -21,6 +21,7 @@ from typing import Any, NamedTuple
 from demi.core.errors import TargetError, UsageError
 from demi.core.invariant import Detail, View
 from demi.history.cycles import LEVELS, STRICT, find_cycles, topological_order
+from demi.history.dependencies import LISTS, REGISTERS, ListAppend, RwRegister
 from demi.history.just_in_time import PendingOperation, Sweep, initial_sweep
 from demi.history.linearizability import (
     Judgement,
@@ -32,7 +33,6 @@ from demi.history.linearizability import (
 from demi.history.models import Model
 from demi.history.operations import FAIL, INVOKE, OK, ClientEvent, Journal, Operation, pair
 from demi.history.transactions import APPEND, READ, WRITE, Anomaly, has_result, steps_of
-from demi.history.workloads import LISTS, REGISTERS, ListAppend, RwRegister
 
 LIST_APPEND, RW_REGISTER = "list-append", "rw-register"
 WORKLOADS = (LIST_APPEND, RW_REGISTER)

@@ -45,7 +45,6 @@ from demi.history.patterns import (
 )
 from demi.history.report_rows import RACE, REQUEST, TEXT_MAX
 from demi.render.cells import brief, safe
-from demi.render.chart.operations import read_operations
 from demi.render.client_story import (
     describe_message,
     disturbances,
@@ -61,6 +60,7 @@ from demi.render.reaction import leading_function, reaction_of
 from demi.render.sites import STEPS_MAX, Site, describe_frame
 from demi.render.stale_reads import RaceFinder
 from demi.render.value_story import has_value_story, summarize_story
+from demi.trace.calls import read_operations
 from demi.trace.deciding import CODE_LEADS, LEADS, DecidingStep
 from demi.trace.locations import (
     Location,

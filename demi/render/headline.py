@@ -4,46 +4,46 @@ from __future__ import annotations
 
 import re
 
+from demi.core.client_lines import OK
 from demi.core.error_lines import find_first_error
 from demi.core.events import BACKGROUND, Kind
+from demi.core.evidence import (
+    DISAGREEMENT,
+    MISSING,
+    REVIVED,
+)
 from demi.core.formatting import count, plural
-from demi.core.invariant import CRASH, HANG, Violation
+from demi.core.invariant import (
+    AVAILABLE,
+    CRASH,
+    HANG,
+    MISSING_ON_A_SERVER,
+    NEVER_READ,
+    READ_THEN_LOST,
+    Violation,
+)
 from demi.core.locations import is_of_transport_library
 from demi.core.log_lines import without_prefix
 from demi.faults.point_remarks import OVER, has_remark
 from demi.faults.points import read_fact
 from demi.render.chart.faults import count_in_words, find_faults, list_inputs
-from demi.render.chart.model import Chart, list_servers
+from demi.render.chart.model import Chart, chart_of, list_servers
 from demi.render.client_story import describe_exit
 from demi.render.sites import fit_frame
+from demi.trace.calls import find_cited, find_evidence, read_operations
 from demi.trace.deciding import CODE_LEADS, LEADS, DecidingStep
 from demi.trace.model import Trace
 from demi.trace.sequence import sequence_of
 
 PLACE_CELLS = 42
-_NO_PROGRESS = re.compile(r"; no progress for (\S+) virtual seconds$")
 _FAILURE = re.compile(r"error\b|\bcrashed\b", re.I)
-_SENTENCES = {
-    r"packets (\S+) > (\S+) vanish at (.+) \(way: [^()]*\) \(persistent\)": (
-        r"Packets from \1 to \2 are lost for good at \3"
-    ),
-    r"(\d+) was acknowledged, and read back, but now no server has it.*": (
-        r"An acknowledged write is lost: \1"
-    ),
-    r"(\d+) was acknowledged, and no server has ever returned it.*": (
-        r"An acknowledged write is lost, and was never read: \1"
-    ),
-    r"(\d+) was acknowledged, and (\S+) lacks it, although other servers have it.*": (
-        r"An acknowledged write stays missing on \2: \1"
-    ),
-    r"(\S+?)\+?: read\((\w+)\) -> (\w+); no order explains it: before it the value is (\w+)": (
-        r"A read is not linearizable: \1 returns \3 for \2, not \4"
-    ),
-    r"(\S+) does not serve (\w+), although all faults are repaired; no progress for (\S+) virtual seconds": (
-        r"\1 still does not serve \2, \3 s after all faults were repaired"
-    ),
+_BLACK_HOLE = re.compile(r"packets (\S+) > (\S+) vanish at (.+) \(way: [^()]*\) \(persistent\)")
+_LOSSES = {
+    READ_THEN_LOST: "An acknowledged write is lost: {value}",
+    NEVER_READ: "An acknowledged write is lost, and was never read: {value}",
+    MISSING_ON_A_SERVER: "An acknowledged write stays missing on {server}: {value}",
 }
-"""The texts of demi's own checks are stored in traces and compared, so they are reworded only here."""
+"""The texts of demi's own checks are stored in traces and compared, so shorter ones are made only here."""
 
 
 def state_violation(trace: Trace, violation: Violation) -> str:
@@ -51,13 +51,40 @@ def state_violation(trace: Trace, violation: Violation) -> str:
     text = violation.detail.text
     if violation.invariant == CRASH:
         return describe_exit(trace, violation) or _describe_crash(trace, violation) or text
-    for pattern, sentence in _SENTENCES.items():
-        if found := re.fullmatch(pattern, text):
-            return found.expand(sentence)
-    is_loss = any(label == "written" for label, *_ in violation.detail.rows)
-    if is_loss and violation.detail.key.endswith(HANG):  # The cluster itself makes progress.
-        return _NO_PROGRESS.sub("", text)
-    return text or violation.invariant
+    if found := _BLACK_HOLE.fullmatch(text):
+        return found.expand(r"Packets from \1 to \2 are lost for good at \3")
+    return _state_evidence(trace, violation) or text or violation.invariant
+
+
+def _state_evidence(trace: Trace, violation: Violation) -> str:
+    """Return a short sentence for the commonest verdicts on a workload, or ""."""
+    detail, chart = violation.detail, chart_of(trace)
+    operations = chart.operations if chart else read_operations(trace)
+    evidence = find_evidence(violation, operations)
+    if evidence is None or not (operations and detail.nodes):
+        return ""
+    server, kind = detail.nodes[0], detail.key.removesuffix(HANG).rstrip("/")
+    if (
+        violation.invariant == AVAILABLE
+        and evidence.wrong
+        and evidence.seconds
+        and detail.rows
+        and not kind
+    ):
+        late = f"{evidence.seconds:g} s after all faults were repaired"
+        return f"{server} still does not serve {evidence.wrong.name}, {late}"
+    wrong = next(iter(find_cited([evidence.wrong], operations)), None)
+    if evidence.expected and wrong is not None and wrong.name == "read":
+        result = f"{wrong.result} for {wrong.key}, not {evidence.expected}"
+        return f"A read is not linearizable: {server} returns {result}"
+    writes = find_cited(evidence.causes, operations)
+    if evidence.symptom not in (MISSING, REVIVED, DISAGREEMENT) or not (writes and detail.rows):
+        return ""
+    # The sentence of a queue also says that it is empty.
+    if kind in _LOSSES and any(one.status == OK and one.name != "enqueue" for one in writes):
+        return _LOSSES[kind].format(server=server, value=evidence.values[0])
+    # The cluster itself does make progress.
+    return detail.text.removesuffix(f"; no progress for {evidence.seconds:g} virtual seconds")
 
 
 def _describe_crash(trace: Trace, violation: Violation) -> str:

@@ -7,9 +7,9 @@ from collections import Counter
 from collections.abc import Iterator
 
 from demi.core.events import Kind
-from demi.core.invariant import AVAILABLE
+from demi.core.invariant import AVAILABLE, list_cited_values
 from demi.core.locations import WORKLOAD_CLIENT
-from demi.core.log_lines import distinctive_values, without_prefix
+from demi.core.log_lines import without_prefix
 from demi.faults.kinds import Role
 from demi.faults.recognize import kind_of_entry
 from demi.machine.tcp import ACCEPTED, CONNECT, RESET
@@ -27,8 +27,8 @@ _ELECTION = re.compile(rf"(?i)\b(?:new|became|becoming|elected|entering)\b.{{0,4
 
 
 def cited_values(trace: Trace) -> set[str]:
-    """Return the distinctive values in the text of the violation, such as a written value or a hash."""
-    return distinctive_values(trace.violation.detail.text) if trace.violation else set()
+    """Return the distinctive values that the violation cites, such as a written value or a hash."""
+    return list_cited_values(trace.violation.detail) if trace.violation else set()
 
 
 def has_value_story(trace: Trace) -> bool:

@@ -40,13 +40,13 @@ from demi.authoring.programs import DEFAULT_TIMERS, processes_in
 from demi.authoring.scripts import SCRIPT_FIELDS, script
 from demi.authoring.workloads.actions import Action
 from demi.authoring.workloads.builder import DEFAULT_SECONDS, OPERATIONS, replicated_in
-from demi.authoring.workloads.checks import Promises
 from demi.core.errors import DemiError, TargetError, nearest
 from demi.core.invariant import View
 from demi.core.target import Target
 from demi.core.text_files import read_text
 from demi.history.invariants import Linearizable
 from demi.history.models import find_model
+from demi.history.workloads.checker import Promises
 from demi.interpose.framing.base import Lines, MakeDecoder
 from demi.interpose.processes.programs.program import Server, unknown_names
 from demi.servers import ready_made

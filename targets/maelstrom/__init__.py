@@ -18,14 +18,14 @@ from functools import cache, partial
 from pathlib import Path
 
 from demi.authoring.workloads.builder import with_steady_client
-from demi.authoring.workloads.checks import Promises
 from demi.authoring.workloads.invariants import add_checks
-from demi.authoring.workloads.ledger import LedgerReader
 from demi.core.errors import TargetError, nearest
 from demi.core.invariant import View
 from demi.core.locations import WORKLOAD_CLIENT, WORKLOAD_FILE
 from demi.core.target import Config, Target
 from demi.history.cycles import LEVELS
+from demi.history.workloads.checker import Promises
+from demi.history.workloads.ledger import LedgerReader
 from demi.interpose.processes.output.maelstrom import SERVICES_NODE, grid
 from demi.interpose.processes.programs.program import Server
 from demi.targets.maelstrom import released

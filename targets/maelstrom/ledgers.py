@@ -11,20 +11,24 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
 
-from demi.authoring.workloads.checks import (
-    Promises,
-    RegisterChecker,
-    SetChecker,
-    TransactionChecker,
+from demi.core.client_lines import FAILS, OK, format_ranges, server_of
+from demi.core.evidence import (
+    MISSING,
+    OUTAGE,
+    WRONG_RESULT,
+    cite,
 )
-from demi.authoring.workloads.client import FAILS, OK, SECOND, UNKNOWN, to_ranges
-from demi.authoring.workloads.ledger import Call, Ledger
 from demi.core.invariant import Detail
+from demi.core.operations import Call
 from demi.history import operations as history
 from demi.history.invariants import LIST_APPEND, RW_REGISTER, find_anomalies
+from demi.history.workloads.checker import Promises
+from demi.history.workloads.ledger import EVENT_TYPES, Ledger
+from demi.history.workloads.registers import RegisterChecker
+from demi.history.workloads.sets import SetChecker
+from demi.history.workloads.transactions import TransactionChecker, describe_anomaly
 
 READ_UNCOMMITTED = "read-uncommitted"
-_EVENT_TYPES = {OK: history.OK, FAILS: history.FAIL, UNKNOWN: history.INFO}
 
 
 class _Nodes(Ledger):
@@ -66,7 +70,13 @@ class _Nodes(Ledger):
             return outage
         last = self._failed[min(self._failed)]
         rows = (("last", str(last), last.outcome),)
-        return Detail((), f"{last.name} has never succeeded", "never served", rows=rows)
+        return Detail(
+            (),
+            f"{last.name} has never succeeded",
+            "never served",
+            rows=rows,
+            evidence=cite(OUTAGE, last),
+        )
 
     def has_recovered(self, last: Call) -> bool:
         # While a value is missing no write is tried, and that is a loss rather than an outage.
@@ -112,7 +122,11 @@ class Echo(_Nodes):
     def judge(self, call: Call) -> Detail | None:
         if call.status != OK or call.result == call.arguments[0]:
             return None
-        return Detail((call.server,), f"{call} returned {json.dumps(call.result)}")
+        return Detail(
+            (call.server,),
+            f"{call} returned {json.dumps(call.result)}",
+            evidence=cite(WRONG_RESULT, call),
+        )
 
 
 class UniqueIds(_Nodes):
@@ -133,7 +147,7 @@ class UniqueIds(_Nodes):
         if first is call:
             return None
         text = f"{call.server} generated {identifier}, which {first.server} had generated before"
-        return Detail((call.server,), text, "duplicate")
+        return Detail((call.server,), text, "duplicate", evidence=cite(WRONG_RESULT, call, [first]))
 
 
 class Broadcast(_Reusing):
@@ -145,7 +159,7 @@ class Broadcast(_Reusing):
 
     def judge(self, call: Call) -> Detail | None:
         is_read = call.name == "read" and call.status == OK
-        return super().judge(replace(call, result=to_ranges(call.result)) if is_read else call)
+        return super().judge(replace(call, result=format_ranges(call.result)) if is_read else call)
 
 
 class GrowingSet(Broadcast):
@@ -185,10 +199,14 @@ class Counter(_Nodes):
             expected = f"{lowest}" if lowest == highest else f"between {lowest} and {highest}"
             text = f"{call.server} reads {call.result}, but the additions sum to {expected}"
             key = "too low" if call.result < lowest else "too high"
-            self._wrong[call.server] = Detail((call.server,), text, key)
+            self._wrong[call.server] = Detail(
+                (call.server,), text, key, evidence=cite(WRONG_RESULT, call)
+            )
         elif call.result not in sums and self.model > 1:
             text = f"{call.server} reads {call.result}, which is the sum of no possible additions"
-            self._wrong[call.server] = Detail((call.server,), text, "no sum")
+            self._wrong[call.server] = Detail(
+                (call.server,), text, "no sum", evidence=cite(WRONG_RESULT, call)
+            )
         return None
 
     def forget_reads(self, call: Call) -> None:
@@ -234,8 +252,12 @@ class Kafka(_Nodes):
             # Some nodes store the offset after the last one that was committed.
             if offset > self._committed.get(key, 0) + 1:
                 text = f"{call.server} lists the offset {offset} of {key}, which nobody committed"
-                return Detail((call.server,), text, "never committed")
+                return self._blame(call, text, "never committed")
         return None
+
+    def _blame(self, call: Call, text: str, key: str, *values: int) -> Detail:
+        sends = filter(None, map(self._sends.get, values))
+        return Detail((call.server,), text, key, evidence=cite(WRONG_RESULT, call, sends, values))
 
     def _read(self, poll: Call) -> Detail | None:
         for key, log in poll.result.items():
@@ -243,7 +265,7 @@ class Kafka(_Nodes):
             for offset, value in log:
                 if polled and offset <= polled[-1]:
                     text = f"{poll.server} returned the offset {offset} of {key} after {polled[-1]}"
-                    return Detail((poll.server,), text, "nonmonotonic poll")
+                    return self._blame(poll, text, "nonmonotonic poll")
                 polled.append(offset)
                 if anomaly := self._place(poll, key, offset, value):
                     return anomaly
@@ -251,27 +273,39 @@ class Kafka(_Nodes):
 
     def _place(self, call: Call, key: str, offset: int, value: int) -> Detail | None:
         """Remember where a message is, and return how that contradicts what is known."""
-        send, nodes = self._sends.get(value), (call.server,)
+        send = self._sends.get(value)
         if send is None or send.status == FAILS or send.arguments[0] != key:
-            return Detail(nodes, f"{key} holds {value}, which was not sent to it", "never written")
+            return self._blame(
+                call, f"{key} holds {value}, which was not sent to it", "never written", value
+            )
         if (other := self._messages.setdefault((key, offset), value)) != value:
             text = f"the offset {offset} of {key} holds both {other} and {value}"
-            return Detail(nodes, text, "inconsistent offsets")
+            return self._blame(call, text, "inconsistent offsets", other, value)
         if (earlier := self._offsets.setdefault(value, offset)) != offset:
-            return Detail(
-                nodes, f"{value} has the offsets {earlier} and {offset} of {key}", "duplicate"
+            return self._blame(
+                call, f"{value} has the offsets {earlier} and {offset} of {key}", "duplicate", value
             )
         return None
 
     def _find_skip(self) -> Detail | None:
         for (client, key), polled in self._polled.items():
-            got, server = set(polled), client.removesuffix(SECOND)
+            got, server = set(polled), server_of(client)
             for (of, offset), value in self._messages.items():
                 if of == key and polled and offset < polled[-1] and offset not in got:
                     text = (
                         f"the polls of {server} passed over {value} at the offset {offset} of {key}"
                     )
-                    return Detail((server,), text, "skipped")
+                    return Detail(
+                        (server,),
+                        text,
+                        "skipped",
+                        evidence=cite(
+                            WRONG_RESULT,
+                            self.latest.get((server, "poll")),
+                            [self._sends[value]],
+                            [value],
+                        ),
+                    )
         return None
 
     def find_loss(self) -> Detail | None:
@@ -279,7 +313,12 @@ class Kafka(_Nodes):
         for value, send in self._sends.items():
             if send.status == OK and (send.arguments[0], send.result) not in seen:
                 text = f"{value} was acknowledged, and no poll has ever returned it"
-                return Detail((send.server,), text, "never read")
+                return Detail(
+                    (send.server,),
+                    text,
+                    "never read",
+                    evidence=cite(MISSING, None, [send], [value]),
+                )
         return None
 
 
@@ -314,23 +353,23 @@ class RegisterTransactions(_Nodes):
     def __init__(self, servers: Sequence[str], promises: Promises, model: int = 2) -> None:
         super().__init__(servers, promises, model)
         self._events: list[history.ClientEvent] = []
+        self._transactions: dict[int, Call] = {}
 
     def begin(self, call: Call) -> None:
         if call.name in self.operations:
             self._record(call, history.INVOKE, call.arguments[0])
 
     def judge(self, call: Call) -> Detail | None:
-        self._record(call, _EVENT_TYPES[call.status], call.result)
+        self._record(call, EVENT_TYPES[call.status], call.result)
         is_uncommitted = self.promises.level == READ_UNCOMMITTED
         level = "read-committed" if is_uncommitted else self.promises.level
         for anomaly in find_anomalies(history.pair(self._events), level, self.workload):
             if not (is_uncommitted and anomaly.name.startswith("G1")):
-                clients = (one.process for one in anomaly.transactions)
-                servers = tuple(dict.fromkeys(client.removesuffix(SECOND) for client in clients))
-                return Detail(servers, anomaly.sentence, anomaly.name)
+                return describe_anomaly(anomaly, call, self._transactions)
         return None
 
     def _record(self, call: Call, kind: str, steps: object) -> None:
+        self._transactions[len(self._events)] = call
         self._events.append(history.ClientEvent(call.client, kind, "txn", history.hashable(steps)))
 
 

@@ -12,10 +12,10 @@ import pytest
 from starter import run_demi
 
 import demi
-from demi.authoring.workloads.checks import Promises
 from demi.core.target import configure
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.run import one_run
+from demi.history.workloads.checker import Promises
 from demi.interpose.processes.output.maelstrom import first_lines, host_of, read_line
 from demi.scheduler.execute import Subject
 from demi.targets.maelstrom import services, target

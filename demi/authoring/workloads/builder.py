@@ -19,11 +19,7 @@ from demi.authoring.options import TargetOptions, faults_of, require_flags
 from demi.authoring.programs import DEFAULT_TIMERS, Command, processes_in
 from demi.authoring.workloads import administration, client, side_clients
 from demi.authoring.workloads.actions import Action, actions_of, plan_actions, servers_among
-from demi.authoring.workloads.checks import CHECKERS, Promises
 from demi.authoring.workloads.invariants import Failover, add_checks
-from demi.authoring.workloads.ledger import LedgerReader
-from demi.authoring.workloads.legacy import NEWEST_VERSION, VERSION, legacy_of
-from demi.authoring.workloads.replicas import REPLICAS_AGREE
 from demi.authoring.workloads.variables import read_named_variables
 from demi.core import membership
 from demi.core.errors import TargetError, nearest, user_frame, user_line
@@ -33,6 +29,11 @@ from demi.core.locations import WORKLOAD_CLIENT, WORKLOAD_FILE
 from demi.core.target import SteadyClients
 from demi.faults.kinds import BY_NAME
 from demi.history.cycles import LEVELS
+from demi.history.workloads.checker import Promises
+from demi.history.workloads.checks import CHECKERS
+from demi.history.workloads.ledger import LedgerReader
+from demi.history.workloads.legacy import NEWEST_VERSION, VERSION, legacy_of
+from demi.history.workloads.replicas import REPLICAS_AGREE
 from demi.interpose.framing.base import MakeDecoder
 from demi.interpose.processes.programs.launch import missing
 from demi.interpose.processes.programs.program import Server, split_command, unknown_names

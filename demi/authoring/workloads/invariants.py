@@ -9,13 +9,13 @@ from typing import Any, NamedTuple
 
 from demi.authoring.builder import TargetBuilder, declare_obligation
 from demi.authoring.workloads.client import OK
-from demi.authoring.workloads.ledger import FAILOVER, Ledger, LedgerReader
-from demi.authoring.workloads.legacy import NEWEST_VERSION, VERSION, legacy_of
 from demi.core.errors import TargetError
 from demi.core.exercise import ACTION, STATE_CHANGE, Exercise
-from demi.core.invariant import Detail, Memory, View
+from demi.core.invariant import FAILOVER, Detail, Memory, View
 from demi.core.target import Config
 from demi.faults.in_force import find_sole_victim
+from demi.history.workloads.ledger import Ledger, LedgerReader
+from demi.history.workloads.legacy import NEWEST_VERSION, VERSION, legacy_of
 
 
 @dataclass(frozen=True, slots=True)

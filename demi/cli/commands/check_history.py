@@ -180,9 +180,9 @@ def _reject_other_kind(text: str, file: Path) -> None:
 
 def _detect_model(operations: list[Operation]) -> str:
     """Return the name of the model that has all operations of a history. Raise UsageError if none has."""
+    from demi.history.dependencies import TRANSFERS, are_accounts
     from demi.history.invariants import workload_of
     from demi.history.models import MODELS
-    from demi.history.workloads import TRANSFERS, are_accounts
 
     used = {operation.f for operation in operations}
     if used == {"txn"}:
@@ -420,7 +420,7 @@ def _check_transactions(
 def _check_bank(session: CommandSession, operations: list[Operation]) -> ExitCode:
     """Check that every read of all accounts adds up to the same total."""
     from demi.console.messages import summary
-    from demi.history.workloads import check_totals
+    from demi.history.dependencies import check_totals
 
     found = check_totals(operations)
     for number, (read, total) in enumerate(found.wrong, 1):

@@ -24,12 +24,9 @@ from math import inf
 from pathlib import Path
 from typing import Any
 
-from demi.authoring.workloads.checks import CHECKERS, Promises
 from demi.authoring.workloads.client import ADMIN, BACKGROUND, PLAN_FILE
-from demi.authoring.workloads.ledger import FAILOVER
-from demi.authoring.workloads.replicas import REPLICAS_AGREE
 from demi.confinement import seccomp
-from demi.core.invariant import Detail
+from demi.core.invariant import FAILOVER, Detail
 from demi.core.locations import WORKLOAD_CLIENT
 from demi.core.membership import RESTART_SECONDS, Standing, parse_standing
 from demi.export.native.disks import Disk
@@ -38,6 +35,9 @@ from demi.export.native.likeness import is_same_crash
 from demi.export.native.namespaces import PATH, NamespaceError, Network, tool
 from demi.export.native.points import Point
 from demi.faults.point_remarks import NEVER_READY
+from demi.history.workloads.checker import Promises
+from demi.history.workloads.checks import CHECKERS
+from demi.history.workloads.replicas import REPLICAS_AGREE
 from demi.linux.calls import IS_SUPPORTED
 from demi.linux.constants import CRASH_SIGNALS
 

@@ -11,10 +11,10 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
-from demi.authoring.workloads.checks import Promises
 from demi.core.quoting import visible_lines
 from demi.export.native import run, stand_in
 from demi.export.native.faults import TimedFault
+from demi.history.workloads.checker import Promises
 from demi.interpose.processes.programs.program import Server, command_of
 from demi.interpose.processes.programs.project_files import (
     copy_packages,

@@ -2,17 +2,18 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from typing import NamedTuple
 
 from demi.core.branching import SharedStart, share_start
+from demi.core.client_lines import OK
 from demi.core.errors import DemiError
 from demi.core.events import BACKGROUND, External, number
 from demi.core.exercise import Exercise
 from demi.core.invariant import HANG, Violation
 from demi.core.locations import WORKLOAD_CLIENT
+from demi.core.operations import parse_events
 from demi.core.target import EPISODES, Config, Scenario, offer
 from demi.core.world import now_of
 from demi.faults import kinds
@@ -42,7 +43,6 @@ from demi.trace.model import Trace
 
 LEAST_WATCH_SECONDS = 5.0
 """A run goes on for at least so long after its last injection, since damage may show late."""
-_SUCCESS = re.compile(r"\S+ (\w+)\(.*?\) ok\b")
 
 
 @dataclass(frozen=True, slots=True)
@@ -134,7 +134,7 @@ def _estimate_times(subject: Subject, trace: Trace) -> list[float]:
 
 
 def _list_successes(lines: Iterable[str]) -> frozenset[str]:
-    return frozenset(found[1] for line in lines if (found := _SUCCESS.match(line)))
+    return frozenset(event.name for event in parse_events(lines) if event.status == OK)
 
 
 def find_undeclared(subject: Subject, plan: FaultPlan) -> str:

@@ -117,7 +117,7 @@ class Experimenter:
             return False
         if violation is None or violation.fingerprint != self._violation.fingerprint:
             return None
-        self._facts.note_failing(run.log, violation.detail.text)
+        self._facts.note_failing(run.log, violation.detail)
         if self._code is not None:
             self._code.note_failing(shared_steps, run.lines, run.waits)
         return True

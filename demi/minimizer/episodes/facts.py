@@ -11,8 +11,9 @@ from collections.abc import Sequence
 from functools import lru_cache
 from typing import NamedTuple
 
+from demi.core.invariant import Detail, list_cited_values
 from demi.core.locations import WORKLOAD_CLIENT
-from demi.core.log_lines import distinctive_values, kind_of_line, without_prefix
+from demi.core.log_lines import kind_of_line, without_prefix
 from demi.minimizer.episodes.candidate import (
     ExecutedStep,
 )
@@ -53,7 +54,9 @@ class Facts:
         failing_runs: The number of failing runs that have been compared.
     """
 
-    def __init__(self, names: Sequence[str], log: Sequence[ExecutedStep], violation: str) -> None:
+    def __init__(
+        self, names: Sequence[str], log: Sequence[ExecutedStep], violation: Detail
+    ) -> None:
         self._names, self._log, self._violation = names, log, violation
         self.routine: set[str] = set()
         self.failing_runs = 1
@@ -64,8 +67,8 @@ class Facts:
         """Learn the routine from steps of a cluster that has started and had no fault."""
         self.routine |= {short_kind(line) for step in log for line in step.log}
 
-    def note_failing(self, log: Sequence[ExecutedStep], violation: str) -> None:
-        """Refute the facts that another failing run lacks. `violation` is its text."""
+    def note_failing(self, log: Sequence[ExecutedStep], violation: Detail) -> None:
+        """Refute the facts that another failing run lacks."""
         facts = {occurrence.fact for occurrence in self._read(log, violation)}
         # A step that was withheld comes late, and a freeze may join two episodes or add one.
         kinds = {fact.kind for fact in facts if fact.episode != CITED}
@@ -79,7 +82,7 @@ class Facts:
         self.failing_runs += 1
 
     def note_passing(self, log: Sequence[ExecutedStep]) -> None:
-        self._passing.append({occurrence.fact for occurrence in self._read(log, "")})
+        self._passing.append({occurrence.fact for occurrence in self._read(log, None)})
 
     def find_unrefuted(self) -> list[Occurrence]:
         """Return where the run first shows each fact that all failing runs have, on each node."""
@@ -90,8 +93,8 @@ class Facts:
         """Return the share of the passing runs that have a fact too."""
         return sum(fact in facts for facts in self._passing) / (len(self._passing) or 1)
 
-    def _read(self, log: Sequence[ExecutedStep], violation: str) -> list[Occurrence]:
-        cited = distinctive_values(violation)
+    def _read(self, log: Sequence[ExecutedStep], violation: Detail | None) -> list[Occurrence]:
+        cited = list_cited_values(violation) if violation else ()
         found: dict[tuple[int, Fact], Occurrence] = {}
         for position, step in enumerate(log):
             node = step.node

@@ -8,9 +8,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
+from demi.core.client_lines import BEGINS
 from demi.core.events import Kind
+from demi.core.invariant import list_cited_values
 from demi.core.locations import SENDS, SENT, SERVER_TASK, WORKLOAD_CLIENT
-from demi.core.log_lines import distinctive_values
+from demi.core.operations import parse_events
 from demi.trace.locations import Location, locations_in
 from demi.trace.model import Entry, Trace
 
@@ -20,7 +22,7 @@ def _is_message(entry: Entry) -> bool:
 
 
 def _cite_values(trace: Trace) -> list[str]:
-    return sorted(distinctive_values(trace.violation.detail.text)) if trace.violation else []
+    return sorted(list_cited_values(trace.violation.detail)) if trace.violation else []
 
 
 def find_first_carriers(trace: Trace) -> list[int]:
@@ -38,10 +40,11 @@ def find_first_carriers(trace: Trace) -> list[int]:
 def find_acknowledgements(trace: Trace) -> list[int]:
     """Return the steps in which the client gets the response to its write of each cited value."""
     responses = [
-        (position, line.partition(")")[0])  # What follows the call is its result.
+        (position, event.arguments)
         for position, entry in enumerate(trace)
-        for line in entry.log
-        if entry.name.node == WORKLOAD_CLIENT and _is_message(entry) and not line.endswith("begins")
+        if entry.name.node == WORKLOAD_CLIENT and _is_message(entry)
+        for event in parse_events(entry.log)
+        if event.status != BEGINS
     ]
     first = (
         next((position for position, call in responses if value in call), None)

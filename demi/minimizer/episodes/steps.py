@@ -162,7 +162,7 @@ class StepTester:
             self._summary.watch_seconds,
         )
         names = self._problem.subject.world.names
-        self._facts = results.facts = Facts(names, control.log, self._violation.detail.text)
+        self._facts = results.facts = Facts(names, control.log, self._violation.detail)
         if not self._episodes:
             results.untested = "no step was tested, since the run needs no input or fault"
             self._watch_best_run(LineQuery(frozenset(), with_stacks=True), 0)

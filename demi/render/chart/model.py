@@ -9,27 +9,23 @@ from enum import Enum
 from operator import attrgetter
 from typing import NamedTuple
 
+from demi.core.client_lines import OK, is_write
 from demi.core.locations import WORKLOAD_CLIENT
+from demi.core.operations import Call
 from demi.core.target import EPISODES
 from demi.faults import kinds
 from demi.faults.kinds import Scope
 from demi.faults.leader_terms import SHOWS_ROLE, Term, find_terms
 from demi.faults.roles import IS_USED
 from demi.render.chart.faults import FaultPeriod, Input, find_faults, list_inputs
-from demi.render.chart.operations import (
-    OK,
-    Operation,
-    WrongResult,
-    find_wrong_result,
-    read_operations,
-)
+from demi.render.chart.operations import WrongResult, find_wrong_result
+from demi.trace.calls import find_cited, find_evidence, read_operations
 from demi.trace.model import Trace
 from demi.trace.sequence import SEQUENCE
 
 MARGIN_SHARE = 0.25
 """Of the time from the first fault to the failure, so much is shown before the one and after the other."""
 MIN_MARGIN_SECONDS = 5.0
-WRITES = "add", "remove", "append", "write", "enqueue", "acquire", "release", "transact"
 DOUBTFUL_FAILURES = 2
 """A single write may fail at a leader for many reasons, such as a connection that a fault has broken."""
 
@@ -75,7 +71,7 @@ class Chart:
     """The time after each step, with that of the start at index 0."""
     terms: Sequence[Term]
     faults: Sequence[FaultPeriod]
-    operations: Sequence[Operation]
+    operations: Sequence[Call]
     wrong: WrongResult | None
     confirmed: Sequence[Term]
     """The terms as they are drawn: without the periods in which their leaders keep failing writes."""
@@ -83,6 +79,8 @@ class Chart:
     """The periods in which one server has answered the writes of all clients."""
     inputs: Sequence[Input] = ()
     """Those of a minimized run, which the failure needs. An original has too many to show."""
+    causes: Sequence[Call] = ()
+    """The operations that the wrong result contradicts."""
 
     @property
     def failing_step(self) -> int:
@@ -169,7 +167,7 @@ def _make_chart(trace: Trace) -> Chart | None:
     violation, servers = trace.violation, list_servers(trace)
     if violation is None or trace.footer is None or not servers:
         return None
-    operations = read_operations(trace) if WORKLOAD_CLIENT in trace.header.nodes else []
+    operations = read_operations(trace)
     if not (operations or trace.header.strategy == EPISODES or SEQUENCE in trace.footer.extra):
         return None
     times = [0.0]
@@ -180,25 +178,29 @@ def _make_chart(trace: Trace) -> Chart | None:
         return None
     faults = find_faults(trace, servers)
     last_fault_step = max((fault.repair_step or fault.step for fault in faults), default=0)
-    wrong = find_wrong_result(violation, operations, last_fault_step)
+    evidence = find_evidence(violation, operations)
+    causes = find_cited(evidence.causes, operations) if evidence else []
+    wrong = evidence and find_wrong_result(violation, evidence, operations, last_fault_step)
     # Whoever has led before anything worked has led something else, such as the cluster's metadata.
     ready = next((one.step for one in operations if one.status == OK), 0)
     terms = [term for term in find_terms(trace.entries, trace.header.nodes) if term.end >= ready]
     used = [term for term in terms if term.evidence == IS_USED]
     terms = [term for term in terms if term.evidence != IS_USED]
-    writes = [one for one in operations if one.name in WRITES]
+    writes = [one for one in operations if is_write(one.name)]
     confirmed = [part for term in terms for part in _split_at_outages(term, writes)]
     inputs = list_inputs(trace) if trace.header.parent else []
-    return Chart(trace, servers, times, terms, faults, operations, wrong, confirmed, used, inputs)
+    return Chart(
+        trace, servers, times, terms, faults, operations, wrong, confirmed, used, inputs, causes
+    )
 
 
-def _split_at_outages(term: Term, writes: Sequence[Operation]) -> Iterator[Term]:
+def _split_at_outages(term: Term, writes: Sequence[Call]) -> Iterator[Term]:
     """Yield a term without the periods in which its leader keeps failing writes, and no server accepts one.
 
     It may have stepped down then, which few servers log in words that demi could know.
     """
     start, end = (bisect_right(writes, at, key=attrgetter("step")) for at in (term.first, term.end))
-    first, failed = term.first, list[Operation]()
+    first, failed = term.first, list[Call]()
     for write in writes[start:end] if term.evidence != SHOWS_ROLE else ():
         if write.status == OK:
             if len(failed) >= DOUBTFUL_FAILURES:

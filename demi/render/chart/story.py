@@ -10,16 +10,17 @@ from itertools import groupby
 from textwrap import wrap
 from typing import NamedTuple
 
+from demi.core.client_lines import FAILS, OK
 from demi.core.error_lines import find_first_error, without_colours
 from demi.core.formatting import plural
 from demi.core.invariant import CRASH
 from demi.core.log_lines import without_prefix
+from demi.core.operations import Call
 from demi.faults.kinds import Role
 from demi.faults.plan_recorder import RARE_COUNT, classify_line
 from demi.render.cells import Row, clip, join_rows, safe, styled_row
 from demi.render.chart.faults import FaultPeriod, join_words
 from demi.render.chart.model import Chart
-from demi.render.chart.operations import OK, Operation, find_holder, find_writes
 from demi.render.value_story import find_unsynced
 from demi.trace.sequence import sequence_of
 
@@ -60,11 +61,8 @@ class _LogLine(NamedTuple):
 def tell_story(chart: Chart) -> list[StoryEvent]:
     """Return the faults, inputs, changes of leader, writes at issue and the failure, in their order."""
     assert chart.trace.violation is not None
-    writes = find_writes(chart.trace.violation, chart.operations)
-    writes = [one for one in writes if not chart.wrong or one != chart.wrong.operation][
-        -MAX_WRITES:
-    ]
-    writes += filter(None, [find_holder(chart.trace.violation, chart.operations)])
+    wrong = chart.wrong and chart.wrong.operation
+    writes = [one for one in chart.causes if one is not wrong][-MAX_WRITES:]
     events = [
         *_describe_leaders(chart),
         *_describe_used_servers(chart),
@@ -166,18 +164,18 @@ def _describe_inputs(chart: Chart) -> Iterator[StoryEvent]:
         yield StoryEvent(first.step, Rank.FAULT, text)
 
 
-def _describe_write(chart: Chart, write: Operation) -> StoryEvent:
-    outcome = "is refused" if write.status == "fails" else "has an unknown outcome"
-    text = f"{write.call} at {write.server} {outcome}"
+def _describe_write(chart: Chart, write: Call) -> StoryEvent:
+    outcome = "is refused" if write.status == FAILS else "has an unknown outcome"
+    text = f"{write.text} at {write.server} {outcome}"
     if write.status == OK:
         verb = "grants" if write.name == "acquire" else "acknowledges"
-        text = f"{write.server} {verb} {write.call}"
+        text = f"{write.server} {verb} {write.text}"
     if chart.wrong is not None and (read := chart.wrong.last_right) is not None:
         text += f"; {read.server} still reads it at {chart.times[read.step]:.1f} s"
     return StoryEvent(write.step, Rank.WRITE, text)
 
 
-def _describe_rare_line(chart: Chart, writes: Sequence[Operation]) -> Iterator[StoryEvent]:
+def _describe_rare_line(chart: Chart, writes: Sequence[Call]) -> Iterator[StoryEvent]:
     """Yield the line nearest to the last write, or else to the failure, that a healthy cluster lacks."""
     entries, times = chart.trace.entries, chart.times
     anchor = writes[-1].step if writes else chart.failing_step
@@ -229,7 +227,7 @@ def _describe_failure(chart: Chart) -> StoryEvent:
     if chart.wrong is not None:
         operation = chart.wrong.operation
         first, *others = chart.wrong.difference
-        call = f"{operation.server} {operation.call}"
+        call = f"{operation.server} {operation.text}"
         if not first.startswith(("- ", "+ ")):
             error = wrap(" ".join(others), ERROR_CELLS, max_lines=ERROR_ROWS, placeholder=" ...")
             return StoryEvent(step, Rank.FAILURE, f"{call} {first}", error)

@@ -3,8 +3,9 @@
 import pytest
 
 import demi
-from demi.authoring.workloads.checks import CHECKERS, Promises
 from demi.faults.in_force import faults_after, find_sole_victim
+from demi.history.workloads.checker import Promises
+from demi.history.workloads.checks import CHECKERS
 
 FAULT = "fault"
 WELL = [f"{one} {call}" for one in "abc" for call in ("add(1) ok", 'read() ok: "1"')]

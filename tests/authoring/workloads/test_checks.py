@@ -7,8 +7,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from demi.authoring.workloads.checks import CHECKERS, Promises
 from demi.authoring.workloads.client import CommandOutput, from_ranges, to_ranges
+from demi.history.workloads.checker import Promises
+from demi.history.workloads.checks import CHECKERS
 
 FAULT = "fault"
 

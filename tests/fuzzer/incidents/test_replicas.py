@@ -3,8 +3,8 @@
 import pytest
 from small_cluster import SmallCluster
 
-from demi.authoring.workloads.relapses import SETTLING_READS, RelapseWatch
 from demi.authoring.workloads.side_clients import describe_state
+from demi.history.workloads.relapses import SETTLING_READS, RelapseWatch
 from demi.trace.codec import digest, load
 
 on_processes = pytest.mark.needs("ptrace")

@@ -2,32 +2,39 @@
 
 from __future__ import annotations
 
-import json
 import re
 from collections import Counter
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
-from typing import Any, Generic, TypeVar
+from typing import Generic, TypeVar
 
-from demi.authoring.workloads.client import (
+from demi.core.client_lines import (
     BEGINS,
+    FAILS,
     IN_BACKGROUND,
     MALFORMED,
     OK,
     OPERATOR,
     RESTS,
-    SECOND,
+    SETUP,
+    UNKNOWN,
     VERSION_LINE,
     WORKS,
 )
-from demi.authoring.workloads.legacy import legacy_of
-from demi.authoring.workloads.replicas import ReplicaStates
+from demi.core.evidence import (
+    OUTAGE,
+    WRONG_RESULT,
+    Evidence,
+    cite,
+)
 from demi.core.invariant import Detail, View
 from demi.core.locations import WORKLOAD_CLIENT
 from demi.core.membership import Standing, parse_standing
+from demi.core.operations import Call, History, parse_event
 from demi.faults.point_remarks import DAMAGED_VALUE, OVER, has_remark
+from demi.history import operations as history
+from demi.history.workloads.legacy import legacy_of
+from demi.history.workloads.replicas import ReplicaStates
 
-_LINE = re.compile(r"(\S+) (\w+)\((.*?)\) (begins|ok|fails|unknown|malformed)(?:: (.*))?")
 _NOT_THE_LEADER = re.compile(
     r"^Refused:|(?:not|only|ask|try|use)[ _]?(?:the |a |writable)?(?:leader|primary|master)(?![ _]key)"
     r"|\b(?:follower|redirect)(?!\w*\.py)|\bleader is (?!un|not|down|lost|none)"
@@ -40,63 +47,27 @@ _MENTIONS_A_ROLE = re.compile(
 )
 """What counted as such an error up to version 2 of the workloads."""
 _VERSION = re.compile(rf"{VERSION_LINE} (\d+)")
-FAILOVER = "failover"
-"""The name of the invariant that asks `find_late_failover`."""
+EVENT_TYPES = {OK: history.OK, FAILS: history.FAIL, UNKNOWN: history.INFO}
 REFUSALS_OF_A_FOLLOWER = 3
 """A server that declines an operation so often after another has served it is not merely starting."""
 
 
-@dataclass(slots=True)
-class Call:
-    """One operation of a client. Its positions count the lines of the history, from 1."""
-
-    server: str
-    name: str
-    arguments: list[Any]
-    began: int
-    ended: int = 0
-    status: str = BEGINS
-    result: Any = None
-    reason: str = ""
-    client: str = ""
-    """The name of its server, with a mark if it comes from that server's second client."""
-    is_declined: bool = False
-    """Whether the server has answered that it is not the one to serve this call."""
-    seconds: float = 0.0
-    """When it began, if the client has logged that."""
-
-    def __post_init__(self) -> None:
-        self.client = self.client or self.server
-
-    def __str__(self) -> str:
-        return f"{self.client} {self.name}({', '.join(map(str, self.arguments))})"
-
-    @property
-    def outcome(self) -> str:
-        """The status, with the reason for a failure."""
-        return (
-            f"{self.status}: {self.reason}"
-            if self.reason
-            else self.status.replace(BEGINS, "pending")
-        )
-
-
-class Ledger:
+class Ledger(History):
     """The operations of a run so far. A subclass checks those of one kind of workload."""
 
     operations: Sequence[str] = ()
     """The names of the operations that every server must serve."""
+    has_keys = False
+    """Whether the first argument of each operation is a key."""
 
     def __init__(self, servers: Sequence[str]) -> None:
+        super().__init__()
         self.servers = servers
-        self.position = 0
         self.last_fault = 0
         """The position at which a fault last began or was repaired."""
         self.anomaly: Detail | None = None
         """The first thing that has happened and that no later operation can explain."""
         self.malformed: Call | None = None
-        self.pending: dict[str, Call] = {}
-        """The call in progress, by client."""
         self.legacy = legacy_of(1)
         """The switches of the version of the workloads that the first line of the history states."""
         self.latest: dict[tuple[str, str], Call] = {}
@@ -147,65 +118,56 @@ class Ledger:
             self.legacy = legacy_of(int(stated[1]))
         elif (standing := parse_standing(line)[1]) is not None:
             self._note_standing(server, standing)
-        elif (found := _LINE.fullmatch(line)) is None:
+        elif (event := parse_event(line)) is None:
             self.replicas.add_line(line)
-        elif server.endswith(IN_BACKGROUND):
-            _, name, _, status, reason = found.groups("")
+        elif event.mark == IN_BACKGROUND:
             self.optional_calls.append(
-                Call(server, name, [], self.position, status=status, reason=reason)
+                Call(
+                    server, event.name, [], self.position, status=event.status, reason=event.detail
+                )
             )
-        elif server.endswith(OPERATOR):
-            self._add_action(*found.groups(""))
-        elif server.removesuffix(SECOND) in self.servers:
-            self._add_call(*found.groups(""))
+        elif event.mark == OPERATOR:
+            self._note_action(self.add_event(event))
+        elif event.server in self.servers:
+            self._note_call(self.add_event(event))
 
     def _note_standing(self, server: str, standing: Standing) -> None:
         self._standings[server] = standing
         if not standing.owes_service:
             self.forget_reads(Call(server, "read", [], self.position))
 
-    def _add_action(self, client: str, name: str, arguments: str, status: str, detail: str) -> None:
-        self.position += 1
-        if status == BEGINS:
-            server, values = client.removesuffix(OPERATOR), json.loads(f"[{arguments}]")
-            self.pending[client] = Call(server, name, values, self.position, client=client)
-        elif (call := self.pending.pop(client, None)) is not None:
-            call.ended, call.status, call.reason = self.position, status, detail
-            self.optional_calls.append(call)
-            # A change of members that fails again and again must not keep the run from being judged.
-            if status == OK or not call.arguments:
-                self.note_fault()
+    def _note_action(self, call: Call) -> None:
+        if call.status == BEGINS:
+            return
+        self.optional_calls.append(call)
+        # A change of members that fails again and again must not keep the run from being judged.
+        if call.status == OK or not call.arguments:
+            self.note_fault()
 
-    def _add_call(self, client: str, name: str, arguments: str, status: str, detail: str) -> None:
-        server = client.removesuffix(SECOND)
-        self.position += 1
+    def _note_call(self, call: Call) -> None:
+        client, server, name, status = call.client, call.server, call.name, call.status
         if status == BEGINS:
-            values = json.loads(f"[{arguments}]")
-            call = self.pending[client] = Call(server, name, values, self.position, client=client)
-            call.seconds = float(detail or 0)
             self._call_times.append(call.seconds)
             self.begin(call)
             return
-        call = self.pending.pop(client)
         # A second client works too seldom to show that its server has recovered.
         if client == server or (status == OK and (server, name) not in self.latest):
             self.latest[server, name] = call
-        call.ended, call.status = self.position, status
         if status == OK:
-            call.result = json.loads(detail or "null")
             self._served.add((server, name))
             if not self.last_fault:  # It was only slow to start.
                 del self._declined[server, name]
         else:
-            call.reason = detail
             self._note_failure(call)
         if status == MALFORMED and self._is_after_point and call.began > self.last_fault:
             # The operation has worked throughout the survey, so it is the data that is wrong.
-            text = f"{call} returns damaged data: {detail}"
-            self.anomaly = self.anomaly or Detail((server,), text, DAMAGED_VALUE)
+            text = f"{call} returns damaged data: {call.reason}"
+            self.anomaly = self.anomaly or Detail(
+                (server,), text, DAMAGED_VALUE, evidence=cite(WRONG_RESULT, call)
+            )
         elif status == MALFORMED:
             self.malformed = self.malformed or call
-        elif name != "setup":
+        elif name != SETUP:
             self.anomaly = self.anomaly or self.end(call)
         if server not in self.members:
             self.forget_reads(call)
@@ -250,6 +212,20 @@ class Ledger:
         """Note that an operation has ended, and return the anomaly that it shows, if any."""
         return None
 
+    def to_operation(self, call: Call) -> history.Operation:
+        """Return a call in the form in which users' functions get it."""
+        key, argument, result = self.split_call(call)
+        status = EVENT_TYPES.get(call.status, history.INFO)
+        back = None if status == history.INFO else call.ended
+        return history.Operation(
+            call.client, call.name, argument, result, status, call.began, back, key
+        )
+
+    def split_call(self, call: Call) -> tuple[object, object, object]:
+        """Return the key, the argument and the result of a call. Several arguments become a tuple."""
+        key, arguments = (call.key, call.arguments[1:]) if self.has_keys else (None, call.arguments)
+        return key, tuple(arguments) if arguments[1:] else next(iter(arguments), None), call.result
+
     def why_stopped(self) -> str:
         """Return why the checker has given up on this run, or an empty string."""
         return ""
@@ -260,7 +236,7 @@ class Ledger:
 
     def find_unready(self) -> str | None:
         """Return which operation has never succeeded, with its last outcome."""
-        setup = self.latest.get((self.servers[0], "setup"))
+        setup = self.latest.get((self.servers[0], SETUP))
         if setup is not None and setup.status != OK:
             return f"setup never succeeded; last: {setup.outcome}"
         for server in self.servers:
@@ -281,7 +257,11 @@ class Ledger:
         """
         for call in self.pending.values():
             if call.client.endswith(OPERATOR) and not call.arguments:
-                return Detail((call.server,), f"the action {call.name} has not ended")
+                return Detail(
+                    (call.server,),
+                    f"the action {call.name} has not ended",
+                    evidence=Evidence(OUTAGE),
+                )
         for server in self.members:
             for name in self.operations:
                 last = self.latest.get((server, name))
@@ -290,7 +270,8 @@ class Ledger:
                 if last is not None and not self.has_recovered(last):
                     # The text must stay the same while the errors vary, since a new one is progress.
                     text = f"{server} does not serve {name}, although all faults are repaired"
-                    return Detail((server,), text, rows=(("last", str(last), last.outcome),))
+                    rows = (("last", str(last), last.outcome),)
+                    return Detail((server,), text, rows=rows, evidence=cite(OUTAGE, last))
         return self._find_stuck_change()
 
     def _find_stuck_change(self) -> Detail | None:
@@ -307,7 +288,9 @@ class Ledger:
                 text = (
                     f"{server} {standing.value} without success, although all faults are repaired"
                 )
-                return Detail((server,), text, "change of members", rows=rows)
+                return Detail(
+                    (server,), text, "change of members", rows=rows, evidence=Evidence(OUTAGE)
+                )
         return None
 
     def has_read_since_fault(self) -> bool:
@@ -340,7 +323,7 @@ class Ledger:
                 text = f"{last.server} has not served {name} for {seconds:g} s"
                 rows = ("first", str(first), first.outcome), ("last", str(last), last.outcome)
                 text = f"{text}, although only {victim} has a fault"
-                return Detail((last.server, victim), text, rows=rows)
+                return Detail((last.server, victim), text, rows=rows, evidence=cite(OUTAGE, last))
         return None
 
     def has_recovered(self, last: Call) -> bool:

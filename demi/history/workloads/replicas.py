@@ -6,8 +6,7 @@ import json
 from collections import Counter
 from contextlib import suppress
 
-from demi.authoring.workloads.client import BEGINS, OK
-from demi.authoring.workloads.side_clients import COMPARISON, ENDS
+from demi.core.client_lines import BEGINS, COMPARISON, ENDS, OK
 from demi.core.invariant import Detail
 
 REPLICAS_AGREE = "replicas_agree"

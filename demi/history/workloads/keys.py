@@ -1,0 +1,90 @@
+"""Check the history of keys whose reads may be stale."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Sequence
+
+from demi.core.client_lines import OK
+from demi.core.evidence import (
+    DISAGREEMENT,
+    MISSING,
+)
+from demi.core.invariant import MISSING_ON_A_SERVER, NEVER_READ, READ_THEN_LOST, Detail
+from demi.core.operations import Call
+from demi.history.workloads.checker import Promises, ValueChecker
+
+
+class KeysChecker(ValueChecker):
+    """With `stale_reads`: every server ends up with a value for every acknowledged key, and with the same."""
+
+    operations = "write", "read"
+    has_keys = True
+
+    def __init__(self, servers: Sequence[str], promises: Promises) -> None:
+        super().__init__(servers, promises)
+        self._acknowledged: dict[str, Call] = {}
+        """The first acknowledged write of each key."""
+        self._reads = defaultdict[str, dict[str, Call]](dict)
+        """The latest read of each key on each server."""
+        self._suspects: dict[str, int] = {}
+        """The keys that are missing or differ, with how many reads have shown that."""
+
+    def begin(self, call: Call) -> None:
+        if call.name == "write":
+            self.writes[call.arguments[1]] = call
+
+    def end(self, call: Call) -> Detail | None:
+        key, value = call.arguments[0], call.result
+        if call.status == OK and call.name == "write":
+            self._acknowledged.setdefault(key, call)
+        if call.status != OK or call.name != "read":
+            return None
+        if value in self.writes and self.writes[value].arguments[0] != key:
+            text = f"{call.server} returned {value} for {key}, but it was written to another key"
+            return self.describe(value, call, text, "never written", f"returns {value}")
+        if key in self._acknowledged and call.began > self._acknowledged[key].ended:
+            self._reads[key][call.server] = call
+            self._suspects[key] = self._suspects.get(key, 0) + 1
+            if self._find_wrong_read(key) is None:
+                del self._suspects[key]
+        return self.note_read(call, [] if value is None else [value])
+
+    def forget_reads(self, call: Call) -> None:
+        for reads in self._reads.values() if call.name == "read" else ():
+            reads.pop(call.server, None)
+
+    def find_causes(self, value: int) -> list[Call]:
+        return [write for write in self.writes.values() if write.key == self.writes[value].key]
+
+    def _find_wrong_read(self, key: str) -> Call | None:
+        reads = sorted(self._reads[key].values(), key=lambda read: read.server)
+        wrong = [read for read in reads if read.result is None]
+        return next(iter(wrong or (read for read in reads if read.result != reads[0].result)), None)
+
+    def find_loss(self) -> Detail | None:
+        for key, reads in self._suspects.items():
+            write, read = self._acknowledged[key], self._find_wrong_read(key)
+            # Replication takes time, so a key is due after a round of reads, or a fault.
+            if read is not None and (reads > len(self.servers) or write.ended <= self.last_fault):
+                return self._describe_loss(key, write.arguments[1], read)
+        return None
+
+    def _describe_loss(self, key: str, value: int, read: Call) -> Detail:
+        if read.result is not None:
+            text = f"the servers disagree on {key}, which concurrent clients have written"
+            return self.describe(
+                read.result, read, text, "servers disagree", f"returns {read.result}", DISAGREEMENT
+            )
+        if any(other.result is not None for other in self._reads[key].values()):
+            kind, text = (
+                MISSING_ON_A_SERVER,
+                f"{read.server} lacks it, although other servers have it",
+            )
+        elif value in self.first_reads:
+            kind, text = READ_THEN_LOST, "read back, but now no server has it"
+        else:
+            kind, text = NEVER_READ, "no server has ever returned it"
+        return self.describe(
+            value, read, f"{value} was acknowledged, and {text}", kind, f"lacks {value}", MISSING
+        )
