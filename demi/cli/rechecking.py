@@ -152,6 +152,7 @@ class Rechecker(NamedTuple):
                 timed_out=result.has_timed_out,
                 outcome=result.verdict,
                 complete=result.is_complete,
+                suggests_fix=result.suggests_fix,
                 counts=counts,
                 remarks=result.list_remarks(),
             )

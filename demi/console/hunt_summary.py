@@ -89,7 +89,10 @@ def summarize(prepared: PreparedHunt, finished: HuntFinished) -> Message:
     lines = [
         *_known_lines(finished),
         *verdict_lines(
-            plan, result, uses_seed, has_known=bool(finished.known or finished.uncompared)
+            plan,
+            result,
+            uses_seed,
+            has_known=bool(finished.known or finished.uncompared or finished.returned),
         ),
     ]
     can = prepared.subject.world.capabilities
@@ -118,6 +121,7 @@ def summarize(prepared: PreparedHunt, finished: HuntFinished) -> Message:
         seed=plan.seed,
         strategy=plan.strategy,
         violations=len(result.found),
+        returned=list(finished.returned),
         others=result.others,
         refused=result.lost,
         able=eligible_runs(result),
@@ -287,6 +291,8 @@ def _known_lines(finished: HuntFinished) -> list[Line]:
             if new.match is not None:
                 (line,) = finding_message(new.match).lines
                 lines.append(replace(line, text=f"{line.text} ({new.violation.fingerprint})"))
+    for number in finished.returned:
+        lines.append(Line("back", f"finding {number} seemed fixed, and fails again", "bad"))
     if finished.too_many_known and not finished.result.interrupted:
         text = f"after {plural(len(known), 'run')} with known findings; --max-time lets it continue"
         lines.append(Line("stopped", text, "warn"))
@@ -352,6 +358,8 @@ def _next_commands(
     loaded, subject = prepared.loaded, prepared.subject
     if finished.result.found:
         return next_commands(loaded, subject, finished.findings[0])
+    if finished.returned:
+        return [command("debug", finished.returned[0])]
     settings = prepared.settings
     base = ["fuzz", loaded.spec, *prepared.options]
     base += ["--new-only"] if prepared.mode.new_only else []

@@ -31,6 +31,7 @@ from demi.core.formatting import plural
 from demi.core.invariant import Violation, worst_first
 from demi.core.target import configure_recorded
 from demi.core.world import Step
+from demi.engine.recheck_progress import SavedProgress
 from demi.engine.recheck_request import CALIBRATION_FAILURES, UNKNOWN_DISCOVERY_RUNS, RecheckRequest
 from demi.faults.points import find_point
 from demi.fuzzer.clusters.trials import (
@@ -68,6 +69,8 @@ ATTEMPTS_PER_PASS = 4
 MAX_FLAWS_IN_A_ROW = 10
 """With either many attempts for too few passes, or so many in a row without one, a check gives up."""
 CALIBRATION_RUNS = 16
+MAX_CHANCE_OF_PASSES = 0.05
+"""An unfinished check suggests a fix if the faulty program would pass its variations at most so often."""
 TICK_STEPS, TICK_SECONDS = 100, 0.2
 _OWN = "a variation of its faults"
 
@@ -164,6 +167,14 @@ class ClusterRecheck:
         return not (self.is_still or self.obstacle or self.has_timed_out)
 
     @property
+    def suggests_fix(self) -> bool:
+        """Whether the passes are so unlikely on the faulty program that a later failure is a return."""
+        if not self.calibration.can_fail:
+            return False
+        passing_share = 1 - len(self.calibration.failed) / self.calibration.runs
+        return passing_share**self.passes <= MAX_CHANCE_OF_PASSES
+
+    @property
     def verdict(self) -> str:
         if self.is_still:
             return STILL
@@ -248,6 +259,7 @@ def recheck_cluster(
         check = _Check(subject, trace, request, progress, resources)
         with suppress(_StopCheck):
             check.gather_evidence()
+        check.save_progress()
         result, shown = check.result, check.failing or (check.passing if records_pass else None)
         if shown is not None:
             with suppress(DemiError):  # The verdict stands without the trace.
@@ -283,6 +295,8 @@ class _Check:
         calibration = stored_in_footer(trace.footer, VARIATIONS, Calibration) or Calibration()
         self.result = ClusterRecheck(calibration, is_sample=request.variations > 0)
         self._scenarios = Exercise()
+        self._saved = SavedProgress(subject, trace, request, TrialResult)
+        self._results: list[TrialResult] = []
         self.failing: Trial | None = None
         self.passing: Trial | None = None
         self._pool: Workers[_Task, TrialResult] | None = None
@@ -313,6 +327,10 @@ class _Check:
         self._collect(variations, PASSES - EARLY_PASSES, _OWN)
         self._search(fresh)
         result.obstacle = result.find_lost_timing()
+
+    def save_progress(self) -> None:
+        """Keep the results, unless there was an obstacle, which may be that of this machine."""
+        self._saved.save(() if self.result.obstacle else self._results)
 
     def _search(self, runs: int) -> None:
         """Make the runs of a new search, which begins with the target's scenarios."""
@@ -383,10 +401,10 @@ class _Check:
 
     def _run_trials(self, runs: Sequence[tuple[str, Trial]]) -> Iterator[TrialResult]:
         """Yield the results of some runs in their order, after adding each to the evidence."""
-        done: dict[int, TrialResult] = {}
-        for position, (_, trial) in enumerate(runs if self._pool else ()):
-            assert self._pool is not None
-            self._pool.submit(_Task(position, trial))
+        done = dict(enumerate(self._saved.earlier[len(self._results) :]))
+        for position, (_, trial) in enumerate(runs):
+            if self._pool is not None and position not in done:
+                self._pool.submit(_Task(position, trial))
         for position, (where, trial) in enumerate(runs):
             while position not in done:
                 self._tick()
@@ -399,6 +417,7 @@ class _Check:
                         if isinstance(answer, Killed)
                         else answer
                     )
+            self._results.append(done[position])
             self._record_result(where, trial, done[position])
             yield done[position]
 
@@ -407,7 +426,10 @@ class _Check:
         return lambda task: run_trial(subject, task.trial)
 
     def _tick(self) -> None:
-        if not self._progress(self.result.passes + self.result.other_passes, self.result.planned):
+        has_time = self._progress(
+            self.result.passes + self.result.other_passes, self.result.planned
+        )
+        if not has_time and self._saved.may_stop_after(len(self._results)):
             self.result.has_timed_out = True
             raise _StopCheck
 

@@ -45,10 +45,8 @@ class FindingMatch:
 
     @property
     def has_returned(self) -> bool:
-        """Whether the finding was gone when it was last checked."""
-        from demi.store.findings import GONE
-
-        return self.before is not None and self.before.verdict == GONE
+        """Whether the finding seemed fixed when it was last checked."""
+        return self.before is not None and self.before.seemed_fixed
 
     @property
     def is_new(self) -> bool:

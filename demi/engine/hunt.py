@@ -212,6 +212,8 @@ def make_job(prepared: PreparedHunt) -> HuntJob:
 
 def verdict_of(finished: HuntFinished) -> HuntVerdict:
     """Return the verdict of a finished search."""
+    if finished.returned and not finished.result.interrupted:
+        return HuntVerdict.VIOLATED
     return decide_result(finished.result).verdict
 
 

@@ -210,7 +210,7 @@ class HuntStore:
         """Return the findings that are not gone, have a violation's fingerprint, and are as certain."""
         if not self._exists:
             return []
-        from demi.store.findings import GONE, findings_of_symptom
+        from demi.store.findings import findings_of_symptom
 
         def read(store: Store) -> list[Finding]:
             hunt_id, target = self._ensure_hunt(store), self._purpose.target
@@ -218,7 +218,7 @@ class HuntStore:
                 store, hunt_id, target, violation.fingerprint, self._programs
             )
 
-        found = [finding for finding in self._use(read) or () if finding.verdict != GONE]
+        found = [finding for finding in self._use(read) or () if not finding.seemed_fixed]
         for finding in found:
             if finding.trace not in self._is_certain:  # Its severity is only in its long trace.
                 self._is_certain[finding.trace] = finding.severity.fails()

@@ -6,7 +6,7 @@ calls, and all that are near the recorded one or its neighbours get its effect.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 
@@ -15,11 +15,12 @@ from demi.core.formatting import plural
 from demi.core.invariant import worst_first
 from demi.engine.cluster_recheck import Calibration, ClusterRecheck, Progress, recheck_cluster
 from demi.engine.points import PointSearch, Pool, start_workers
+from demi.engine.recheck_progress import SavedProgress
 from demi.engine.recheck_request import RecheckRequest
 from demi.faults.points import KILL, AtDiskCall, find_point
 from demi.fuzzer.points.causes import Cause, is_same_error
 from demi.fuzzer.points.selection import PointTrial
-from demi.fuzzer.points.trial import read_error, record_trial
+from demi.fuzzer.points.trial import PointResult, read_error, record_trial
 from demi.linux.disk_calls import pattern_of
 from demi.scheduler.execute import Subject
 from demi.trace.model import Trace
@@ -27,9 +28,16 @@ from demi.trace.model import Trace
 
 @dataclass
 class PointRecheck(ClusterRecheck):
-    """`absent_call` is the recorded call, if the program no longer makes it in that phase."""
+    """`absent_call` is the recorded call, if the program no longer makes it in that phase. The first
+    `recorded_trials` trials hit that call.
+    """
 
     absent_call: str = ""
+    recorded_trials: int = 0
+
+    @property
+    def suggests_fix(self) -> bool:
+        return self.recorded_trials > 0 and self.passes >= self.recorded_trials
 
     def describe(self) -> str:
         if self.violation is not None or self.obstacle:
@@ -58,14 +66,17 @@ def recheck_faults(
     with Subject(
         replace(recorded.target, machine=0, shared_start=None), recorded.config
     ) as subject:
+        saved = SavedProgress(subject, trace, request, PointResult)
         with start_workers(subject, max(1, request.workers)) as pool:
-            for _ in _search_around(search, pool, point, result):
+            for _ in _search_around(search, pool, point, result, saved.earlier):
                 if any(_is_recorded_cause(trace, cause) for cause in search.causes):
                     break
-                if not progress(len(search.results), len(search.trials)):
+                has_time = progress(len(search.results), len(search.trials))
+                if not has_time and saved.may_stop_after(len(search.results)):
                     result.has_timed_out = True
                     break
         failing = _record_evidence(search, trace, result)
+        saved.save(() if result.obstacle else search.results)
         with suppress(DemiError):  # The verdict stands without the trace.
             if failing is not None:
                 result.run = record_trial(subject, failing.task)
@@ -79,7 +90,11 @@ def _list_calls(point: AtDiskCall) -> set[str]:
 
 
 def _search_around(
-    search: PointSearch, pool: Pool, point: AtDiskCall, result: PointRecheck
+    search: PointSearch,
+    pool: Pool,
+    point: AtDiskCall,
+    result: PointRecheck,
+    earlier: Sequence[PointResult],
 ) -> Iterator[None]:
     try:
         yield from search.make_survey(pool)
@@ -108,6 +123,10 @@ def _search_around(
     if not search.trials:
         result.obstacle = "no server that may crash writes a file any more"
     search.trials.sort(key=lambda trial: (not is_near(trial), trial.point.call != point.call))
+    result.recorded_trials = sum(
+        is_near(trial) and trial.point.call == point.call for trial in search.trials
+    )
+    search.adopt(earlier)
     yield from search.make_trials(pool)
 
 

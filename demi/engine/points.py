@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import hashlib
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 
@@ -100,7 +100,11 @@ class PointSearch:
                 where="--resume",
                 remedy="name another file, or delete this one to start over",
             )
-        for result in self._saved.results[: len(self.trials)]:
+        self.adopt(self._saved.results)
+
+    def adopt(self, results: Sequence[PointResult]) -> None:
+        """Take over the results that an earlier search got for the first trials."""
+        for result in results[: len(self.trials)]:
             self._accept(result)
 
     def make_trials(self, pool: Pool) -> Iterator[None]:

@@ -34,8 +34,8 @@ from demi.core.invariant import Severity, same_bug
 from demi.core.target import RUNS
 from demi.engine.recheck_request import CALIBRATION_FAILURES, UNKNOWN_DISCOVERY_RUNS, RecheckRequest
 from demi.engine.references import TRACE_LOST, finding_target_options
-from demi.store.findings import GONE, STILL, UNCLEAR, Finding
-from demi.store.originals import list_originals
+from demi.store.findings import GONE, PROBABLY_GONE, STILL, UNCLEAR, Finding
+from demi.store.originals import folder_of, list_originals
 from demi.trace.codec import load
 
 ENDS_PROCESS = "crash/ProcessDied"
@@ -96,6 +96,13 @@ class Reproduction:
     remarks: tuple[str, ...] = ()
     is_sample: bool = False
     """The fixed number of variations that was asked for has passed, which is too few for `GONE`."""
+    suggests_fix: bool = False
+    """The check is unfinished, but runs that failed before have passed."""
+
+    @property
+    def stored_verdict(self) -> str:
+        """The verdict for `store_recheck_result`."""
+        return PROBABLY_GONE if self.suggests_fix else self.verdict
 
     @property
     def passes(self) -> bool:
@@ -107,11 +114,11 @@ class Reproduction:
         """Whether the check was conclusive, and did not show the violation."""
         return self.verdict == GONE
 
-    def identity_of(self, finding: Finding) -> Identity:
-        """Return the identity of a stored finding, with the severity that it has now."""
-        identity = Identity(finding.fingerprint, self.severity)
+    def identity_of(self, trace: Path, fingerprint: str) -> Identity:
+        """Return the identity of a finding, with the severity that it has now."""
+        identity = Identity(fingerprint, self.severity)
         with suppress(TraceError):
-            violation = load(finding.trace).violation
+            violation = load(trace).violation
             identity = identify(violation) if violation else identity
         return identity._replace(severity=self.severity) if self.verdict == STILL else identity
 
@@ -292,7 +299,9 @@ def _interpret_cluster(orders: Mapping[str, Any], summary: Mapping[str, Any]) ->
         return replace(result, severity=Severity(summary["severity"]))
     if orders["complete"]:
         return replace(result, other=seen, is_sample=verdict == UNCLEAR and not seen)
-    return replace(result, remedy=MORE_TIME if orders["timed_out"] else NEW_SEARCH)
+    if orders["timed_out"]:
+        return replace(result, remedy=MORE_TIME, suggests_fix=orders["suggests_fix"])
+    return replace(result, remedy=NEW_SEARCH)
 
 
 def without_known_others(result: Reproduction, stored: Sequence[Finding]) -> Reproduction:
@@ -361,12 +370,17 @@ def recheck_stored(
     seconds: float = DEFAULT_SECONDS,
     discovery: int = 0,
     workers: int = 1,
+    keeps_progress: bool = False,
     **callbacks: Any,
 ) -> Reproduction:
     """Check a finding of the project in `root` with its originals; see `recheck_finding`."""
     if not finding.trace.is_file():
         return Reproduction(UNCLEAR, TRACE_LOST)
     originals = tuple(str(path.resolve()) for path in list_originals(finding))
+    request = RecheckRequest(discovery, workers=workers, originals=originals, saves=True)
+    if keeps_progress:
+        folder = folder_of(finding.trace.resolve().parent, finding.id)
+        request = replace(request, progress=str(folder / "recheck.msgpack"))
     result = recheck_finding(
         finding.trace.resolve(),
         finding.fingerprint,
@@ -374,7 +388,7 @@ def recheck_stored(
         root,
         os.environ,
         seconds=seconds,
-        request=RecheckRequest(discovery, workers=workers, originals=originals, saves=True),
+        request=request,
         **callbacks,
     )
     if result.is_gone and not originals and load(finding.trace).has_replaced_faults:

@@ -28,6 +28,7 @@ class RecheckRequest:
         originals: The paths of a cluster's runs before they were minimized.
         variations: If not 0, make only so many variations of a cluster's plan, and no other run.
         saves: Write a new run that fails into the project's folder of traces.
+        progress: The file in which the check of a cluster keeps its results for the next night, or "".
     """
 
     discovery: int = 0
@@ -37,6 +38,7 @@ class RecheckRequest:
     originals: tuple[str, ...] = ()
     variations: int = 0
     saves: bool = False
+    progress: str = ""
 
     def encode(self) -> str:
         return msgspec.json.encode(self).decode()

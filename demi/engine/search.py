@@ -100,6 +100,8 @@ class HuntFinished:
     """The time spent on rechecks and on runs that showed known findings."""
     new_seconds: float = 0.0
     """The time spent on recording and minimizing the other violations."""
+    returned: tuple[int, ...] = ()
+    """The findings that seemed fixed, and have failed their recheck before a nightly search."""
 
     def raise_error(self) -> None:
         """Raise the first error, if there was one. Everything else has been saved by now."""

@@ -23,6 +23,7 @@ from pathlib import Path
 from types import FunctionType
 from typing import Any
 
+from demi.core.branching import starting_cold
 from demi.core.errors import is_user_file
 from demi.core.locations import IMAGES
 from demi.core.target import Target
@@ -131,6 +132,25 @@ def _program_versions(world: World) -> dict[str, str]:
     scripts = (str(path) for path in files.values() if path.suffix == ".py")
     digests = {name: _digest_file(path, path.stat().st_mtime_ns) for name, path in files.items()}
     return dict(_scan_imports(tuple(scripts))[0]) | digests
+
+
+def digest_installation(target: Target, world: World) -> str:
+    """Return a digest of a target with all that its programs use at their start. This begins a run."""
+    parts = [own_code_of(target), repr(recorded_versions(target, world)), images_of(world)]
+    if world.capabilities.how == "processes":
+        from demi.interpose.processes.programs.used_files import list_used_files  # needs Linux
+        from demi.interpose.processes.world import processes
+
+        if (programs := processes(world)) is not None:
+            with starting_cold(world):
+                world.reset(0)
+            files = list_used_files(programs)
+            parts += sorted(_digest_file(path, path.stat().st_mtime_ns) for path in files)
+            parts += (
+                repr((server.words, server.environment, server.files))
+                for server in programs.servers.values()
+            )
+    return _digest(map(os.fsencode, parts))
 
 
 @cache

@@ -54,6 +54,8 @@ _PROVISIONAL = f"{_UNREDUCED}-"  # begins the classes of a provisional finding
 _NO_PROGRAM = '[""]'  # what `_program` returns for a target without a file or a choice of programs
 TRACES = "traces"  # in the folder of the database
 GONE, STILL, UNCLEAR = "gone", "still there", "cannot be said"
+PROBABLY_GONE = "probably gone"
+"""Is stored for an unfinished check that suggests a fix, and is read as `UNCLEAR`."""
 STATES = ("open", "known", "gone")
 _STATE = (
     "CASE WHEN known THEN 'known' WHEN 'gone' = (SELECT verdict FROM verdicts WHERE finding = findings.id"
@@ -85,6 +87,7 @@ class Finding:
     verdict: the result of the last `demi again`, or "" if there was none.
     reason, checked: the reason for that result, and the commit on which it was checked.
     members: the ids of the findings that were merged into it.
+    seemed_fixed: whether the last check that showed anything spoke for a fix. A failure is then a return.
     """
 
     id: int
@@ -102,6 +105,7 @@ class Finding:
     reason: str = ""
     checked: str = ""
     members: tuple[int, ...] = ()
+    seemed_fixed: bool = False
 
     @property
     def state(self) -> str:
@@ -520,7 +524,7 @@ def record(
             was_unreduced = str(row["classes"]).startswith(_UNREDUCED)
             is_better = is_reduced and order <= 0 and (has_identity or was_unreduced)
             is_worse = violation.severity.fails() and not before.severity.fails()
-            is_outdated = before.verdict == GONE or not before.trace.is_file()
+            is_outdated = before.seemed_fixed or not before.trace.is_file()
             if is_better or is_worse or is_outdated:
                 save(minimized, _trace_file(store, name))
                 change.execute(
@@ -540,7 +544,7 @@ def record(
         if code is not None:
             earlier = load_code(store.folder / TRACES, row_id)
             save_code(store.folder / TRACES, row_id, earlier.joined(code) if earlier else code)
-        if before is not None and before.verdict == GONE:
+        if before is not None and before.seemed_fixed:
             _insert_verdict(
                 change, before.id, STILL, "it was found again", before.checked, timestamp
             )
@@ -712,6 +716,11 @@ def _load_finding(store: Store, row: sqlite3.Row, merged: Mapping[int, tuple[int
         row["id"],
     )
     verdict, reason, checked = map(str, checks[0]) if checks else ("", "", "")
+    conclusive = store.rows(
+        "SELECT verdict FROM verdicts WHERE finding = ? AND verdict != ? ORDER BY id DESC LIMIT 1",
+        row["id"],
+        UNCLEAR,
+    )
     return Finding(
         int(row["id"]),
         str(row["target"]),
@@ -724,10 +733,11 @@ def _load_finding(store: Store, row: sqlite3.Row, merged: Mapping[int, tuple[int
         int(store.rows(f"SELECT COUNT(*) {of_finding}")[0][0]),
         first,
         last,
-        verdict,
+        UNCLEAR if verdict == PROBABLY_GONE else verdict,
         reason,
         checked,
         members,
+        seemed_fixed=any(check[0] in (GONE, PROBABLY_GONE) for check in conclusive),
     )
 
 
@@ -876,10 +886,17 @@ def _delete_unused(change: sqlite3.Connection, trace: Path) -> None:
         remove(trace)
 
 
+def sort_by_last_check(store: Store, found: Sequence[Finding]) -> list[Finding]:
+    """Return findings in the order in which they have waited for a check, the longest first."""
+    rows = store.rows("SELECT finding, MAX(id) FROM verdicts GROUP BY finding")
+    last_checks = {row[0]: row[1] for row in rows}
+    return sorted(found, key=lambda one: last_checks.get(one.id, 0))
+
+
 def store_recheck_result(
     store: Store, number: int, verdict: str, reason: str, place: str, timestamp: int
 ) -> None:
-    """Store the result of checking a finding on a commit: GONE, STILL or UNCLEAR."""
+    """Store the result of checking a finding on a commit: GONE, PROBABLY_GONE, STILL or UNCLEAR."""
     with store.change() as change:
         _insert_verdict(change, number, verdict, reason, place, timestamp)
 

@@ -118,6 +118,65 @@ def test_the_night_fails_only_for_what_is_new(demi):
     assert demi("fuzz", "odd.py", "--nightly").code == 2
 
 
+def recheck_briefly(demi, limit="0.5"):
+    """Return the exit code and the recheck of a night, which by default has time for one run of that."""
+    night = demi(
+        "fuzz",
+        "odd.py",
+        "--nightly",
+        "--max-time",
+        limit,
+        "-n",
+        1,
+        "-j",
+        1,
+        "--out",
+        "found",
+        "--json",
+    )
+    return night.code, next(one for one in night.json if "counts" in one)
+
+
+def test_a_recheck_continues_until_the_program_changes_and_a_return_fails_the_night(demi):
+    edit(demi, "server.py", "import sys\n", "import sys\nimport helper\n")
+    demi.write("helper.py", "")
+    forget_on_restart(demi)
+    assert demi("fuzz", "odd.py", "--seed", 1, "-j", 1).code == 1
+    edit(demi, "server.py", '"w+"', '"a+"')
+    assert [recheck_briefly(demi)[1]["counts"]["variations"] for _ in range(2)] == [1, 2]
+    demi.write("helper.py", "LIMIT = 2")
+    assert recheck_briefly(demi)[1]["counts"]["variations"] == 1
+    forget_on_restart(demi)
+    assert recheck_briefly(demi)[0] == 1 and any((demi.folder / "found").iterdir())
+    assert recheck_briefly(demi)[0] != 1
+
+
+def test_a_finding_that_is_gone_is_rechecked_and_fails_the_night_when_it_returns(demi):
+    forget_on_restart(demi)
+    assert demi("fuzz", "odd.py", "--seed", 1, "-j", 1).code == 1
+    edit(demi, "server.py", '"w+"', '"a+"')
+    _, complete = recheck_briefly(demi, "10h")
+    assert complete["about"] == "gone" and recheck_briefly(demi)[1] == complete
+    (progress,) = demi.folder.glob(".demi/**/recheck.msgpack")
+    progress.write_bytes(progress.read_bytes()[:-5])
+    assert recheck_briefly(demi)[1]["counts"]["variations"] == 1
+    assert [one.state for one in stored(demi)] == ["gone"]
+    forget_on_restart(demi)
+    assert recheck_briefly(demi)[0] == 1
+
+
+def test_a_trace_file_is_checked_without_a_store(demi):
+    forget_on_restart(demi)
+    demi("fuzz", "odd.py", "--seed", 1, "-j", 1, "--no-minimize", "--out", "found")
+    shutil.rmtree(demi.folder / ".demi")
+    check = "again", *(demi.folder / "found").iterdir(), "-j", 1, "--max-time", "0.01"
+    assert demi(*check, "--target", "odd.py").code == 1
+    assert "--target" in demi(*check).out
+    edit(demi, "server.py", '"w+"', '"a+"')
+    assert demi(*check, "--target", "odd.py").code == 5
+    assert demi("again", "absent.jsonl").code == 2
+
+
 def test_a_known_bug_does_not_hide_another_with_its_symptom(demi):
     search = "fuzz", "three_defects.py", "--seed", 1, "-n", 30, "-j", 1, "--new-only"
     for defect in "tail", "expiry":

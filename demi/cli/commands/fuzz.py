@@ -107,7 +107,7 @@ def fuzz(
         bool,
         typer.Option(
             "--nightly",
-            help="Recheck the open findings, search until --max-time, and fail only for what is new.",
+            help="Recheck the findings, search until --max-time, and fail only for what is new or back.",
         ),
     ] = False,
     coverage: Annotated[
@@ -152,7 +152,7 @@ def fuzz(
     from demi.console.progress import report_slow_start
     from demi.console.violation import write_notice
     from demi.engine.hunt import run_beyond, run_hunt, settings_beyond, verdict_of
-    from demi.engine.nightly import recheck_open_findings
+    from demi.engine.nightly import recheck_findings
     from demi.webapp.slow_start import limiting_starts
 
     session: CommandSession = context.obj
@@ -196,10 +196,11 @@ def fuzz(
         with prepared.subject:
             if lcov:
                 _check_lcov(prepared, Path(lcov))
+            returned: tuple[int, ...] = ()
             if nightly and not resume:
-                prepared = recheck_open_findings(prepared, partial(write_notice, session))
+                prepared, returned = recheck_findings(prepared, partial(write_notice, session))
             with HuntReporter(session, prepared, ui) as reporter:
-                finished = run_hunt(prepared, reporter)
+                finished = replace(run_hunt(prepared, reporter), returned=returned)
             beyond = settings_beyond(prepared, finished)
             is_chosen = any(word.lstrip("-").startswith(tuple(beyond)) for word in prepared.options)
             more = [] if is_chosen else [format_set(*item) for item in beyond.items()]

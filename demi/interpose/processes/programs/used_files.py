@@ -1,0 +1,58 @@
+"""List the real files of which a world's programs consist, so that a change to them can be noticed."""
+
+from __future__ import annotations
+
+import os
+import shutil
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from demi.interpose.processes.kernel.process import mapped
+from demi.interpose.processes.programs.program import search_path
+from demi.interpose.processes.programs.project_files import with_shell_words
+
+if TYPE_CHECKING:
+    from demi.interpose.processes.world import ProcessWorld
+
+_OF_THE_HOST = "/proc/", "/sys/", "/dev/", "/etc/host", "/etc/resolv.conf", "/etc/ld.so.cache"
+"""These differ between two machines that have the same software."""
+
+
+def list_used_files(world: ProcessWorld) -> list[Path]:
+    """Return the files outside a run that its nodes got copies of, and those that they name or have opened.
+
+    The run must just have begun.
+    """
+    # This folder also holds demi's substitutes for the files of the system.
+    own = f"{world.workspace.path.parent}/"
+    paths = {os.path.abspath(path) for path in _list_candidates(world) if path}
+    return [
+        Path(path)
+        for path in sorted(paths)
+        if not path.startswith((own, *_OF_THE_HOST)) and os.path.isfile(path)
+    ]
+
+
+def _list_candidates(world: ProcessWorld) -> Iterator[str]:
+    for host in world.kernel.hosts:
+        server, folder = world.servers[host.name], world.workspace.path / host.name
+        if server.image:  # It has a digest of its own.
+            continue
+        for copy in folder.rglob("*"):
+            for origin in (world.beside, world.beside / server.folder):
+                yield _source_of(str(origin / copy.relative_to(folder)))
+        for word in with_shell_words(server.words):
+            yield shutil.which(word, path=search_path()) or ""
+        yield from (_source_of(path) for path in host.opened if path.startswith("/"))
+        for process in host.processes:
+            with suppress(OSError):  # It has ended.
+                yield from (part.path for part in mapped(process.pid, " /"))
+                yield from map(os.readlink, Path(f"/proc/{process.pid}/fd").iterdir())
+
+
+def _source_of(path: str) -> str:
+    """Return a path, or the source of cached bytecode, which contains the time of its installation."""
+    folder, cache, name = path.rpartition("__pycache__/")
+    return f"{folder}{name.partition('.')[0]}.py" if cache else path
