@@ -1,0 +1,50 @@
+"""The target of the cell whose words are in the file `switches`."""
+
+from pathlib import Path
+
+import demi
+
+ON = {*Path(__file__).with_name("switches").read_text().split()}
+OPERATIONS = {
+    "set": {"add": "add", "read": "read"},
+    "removal": {"add": "add", "read": "read", "remove": "remove"},
+    "log": {"append": "add", "read": "read"},
+    "keys": {"write": "put", "read": "get"},
+    "register": {"write": "put", "read": "get"},
+    "queue": {"enqueue": "add", "dequeue": "take"},
+    "lock": {"acquire": "acquire", "release": "release"},
+    "transactions": {"transact": "transact"},
+}
+OPTIONS = {
+    "state": "operations.py:state",
+    "endpoints": ["n1"],
+    "recovery": 20,
+    "background": {"ping": "operations.py:ping"},
+    "exactly_once": True,
+    "period": 0.7,
+}
+(workload,) = ON & {*OPERATIONS}
+target = demi.replicated(
+    "matrix",
+    {"n1": "python3 -S store.py n1 {n2} switches", "n2": "python3 -S store.py n2 {n1} switches"},
+    connect="operations.py:connect",
+    faults=["cut" if "cut" in ON else "crash"],
+    stale_reads=workload == "keys",
+    **{name: f"operations.py:{function}" for name, function in OPERATIONS[workload].items()},
+    **{name: value for name, value in OPTIONS.items() if name in ON},
+)
+
+
+@target.scenario
+def trigger(run):
+    yield run.seconds(30 if "forgets_oldest" in ON else 4)
+    if "cut" in ON:
+        yield run.isolate("n2")
+        yield run.seconds(8)
+    else:
+        yield [demi.crash("n1"), demi.crash("n2")]
+        yield run.seconds(1)
+    yield run.repairs()
+    # No rule can see a defect that takes effect after the run has ended.
+    if ON & {"forgets_later", "goes_deaf", "keeps_removed", "flickers"}:
+        yield run.seconds(11)
