@@ -76,7 +76,7 @@ PROCESS_FLOORS = (
     "lifecycle",
     "inspection",
     "world",
-    "checkpoints",
+    "checkpoints used_files",
     "self_check",
 )
 """The parts of `interpose/processes`, from the bottom up. A part imports only from lower floors."""

@@ -433,6 +433,9 @@ class SupportsDerivedSettings(Protocol):
     def derived_settings(self) -> Mapping[str, str]:
         """Return the settings that the world has chosen."""
 
+    def keep_defaults(self) -> None:
+        """Choose nothing anew. If a trace lacks such a setting, it was recorded with the default."""
+
 
 @runtime_checkable
 class SupportsSecrets(Protocol):

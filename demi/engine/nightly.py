@@ -100,9 +100,7 @@ class _Rechecks:
             text += "; the next night continues from there"
         self._report(Notice(text, word, data={"id": finding.id, "counts": dict(result.counts)}))
         has_returned = result.verdict == table.STILL and finding.seemed_fixed
-        if has_returned and self._ledger.fails(
-            result.identity_of(finding.trace, finding.fingerprint)
-        ):
+        if has_returned and self._ledger.fails(result.identity_of(finding)):
             self.returned.append(finding.id)
             self._publish(Path(result.saved or finding.trace))
 

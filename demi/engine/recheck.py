@@ -114,8 +114,12 @@ class Reproduction:
         """Whether the check was conclusive, and did not show the violation."""
         return self.verdict == GONE
 
-    def identity_of(self, trace: Path, fingerprint: str) -> Identity:
-        """Return the identity of a finding, with the severity that it has now."""
+    def identity_of(self, finding: Finding) -> Identity:
+        """Return the identity of a stored finding, with the severity that it has now."""
+        return self.identify_trace(finding.trace, finding.fingerprint)
+
+    def identify_trace(self, trace: Path, fingerprint: str) -> Identity:
+        """Do the same for a trace file. `fingerprint` stands in if that cannot be read."""
         identity = Identity(fingerprint, self.severity)
         with suppress(TraceError):
             violation = load(trace).violation

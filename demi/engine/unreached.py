@@ -26,6 +26,7 @@ MAX_PARTS = 4
 MAX_THRESHOLDS = 2
 MIN_THRESHOLD = 100
 _CONDITION = re.compile(r"\b(?:if|elif|while)\b")
+_FURTHER_CONDITION = re.compile(r"&&|!\s*\(|\b(?:and|not)\b")
 _UPPER_LIMIT = re.compile(r"(?<![-=>])>=?\s*(?:\w+\.)*(\d[\d_]*(?:\s*(?:\*|<<)\s*\d+)*|\w+)")
 _PRODUCT = r"\d[\d_]{0,18}(?:\s*\*\s*\d{1,12})*(?:\s*<<\s*\d\d?)?"
 
@@ -133,6 +134,10 @@ def _find_thresholds(path: str, file: FileReach, folder: Path) -> Iterator[Thres
         if line not in file.hits or following in file.hits or line > len(source):
             continue
         condition = source[line - 1].strip()
+        if _FURTHER_CONDITION.search(
+            " ".join(source[line - 1 : following - 1])
+        ) or _FURTHER_CONDITION.match("".join(source[line : line + 1]).lstrip()):
+            continue  # The number may have been passed, while another part of the condition was false.
         operands = _UPPER_LIMIT.findall(condition) if _CONDITION.search(condition) else ()
         limit = max((_evaluate(operand, text) for operand in operands), default=0)
         if limit >= MIN_THRESHOLD:

@@ -21,8 +21,21 @@ class Rules:
     older traces still replay. The defaults are those of the newest version.
     """
 
-    machine: int = 7
+    machine: int = 8
     """The version number that traces store."""
+
+    # ---- the behaviour of versions 1 to 7
+
+    folder_names_user: bool = False
+    """The path under which programs see their folder has the id of the user."""
+    loader_takes_time: bool = False
+    """The dynamic loader moves the clock when it times itself, which each build does differently often."""
+    lone_spins_delay_others: bool = False
+    """No other node runs while a process without threads and sockets polls the clock for seconds."""
+    buries_fatal_lines: bool = False
+    """A failure quotes the last lines of a program, instead of the one that has matched `Server.fatal`."""
+    ignores_volume_options: bool = False
+    """A named volume lies on the disk, even if its `driver_opts` make it a tmpfs."""
 
     # ---- the behaviour of versions 1 to 6
 
@@ -256,7 +269,16 @@ class Rules:
 
 
 NEWEST = Rules()
-_VERSION_6 = Rules(
+_VERSION_7 = Rules(
+    machine=7,
+    folder_names_user=True,
+    loader_takes_time=True,
+    lone_spins_delay_others=True,
+    buries_fatal_lines=True,
+    ignores_volume_options=True,
+)
+_VERSION_6 = replace(
+    _VERSION_7,
     machine=6,
     exchanges_starve_timers=True,
     shells_hide_packages=True,
@@ -371,7 +393,16 @@ _VERSION_1 = replace(
 )
 _RULES = {
     rules.machine: rules
-    for rules in (_VERSION_1, _VERSION_2, _VERSION_3, _VERSION_4, _VERSION_5, _VERSION_6, NEWEST)
+    for rules in (
+        _VERSION_1,
+        _VERSION_2,
+        _VERSION_3,
+        _VERSION_4,
+        _VERSION_5,
+        _VERSION_6,
+        _VERSION_7,
+        NEWEST,
+    )
 }
 
 

@@ -95,8 +95,10 @@ def host_traits(world: World) -> tuple[dict[str, str], dict[str, str]]:
     if world.capabilities.how != "processes":
         return {}, {}
     from demi.interpose.processes.programs.host import USUAL_TRAITS, unusual_traits  # needs Linux
+    from demi.interpose.processes.world import processes
 
-    return USUAL_TRAITS, unusual_traits()
+    programs = processes(world)
+    return USUAL_TRAITS, unusual_traits(programs is not None and programs.shows_own_path)
 
 
 def images_of(world: World) -> str:
@@ -111,9 +113,10 @@ def recorded_versions(target: Target, world: World) -> dict[str, str]:
 
 
 def _program_versions(world: World) -> dict[str, str]:
-    """Return a digest of each program and script that a node starts, and the packages that those import."""
+    """Return a digest of each program and script that a node starts, and the versions of their libraries."""
     if world.capabilities.how != "processes":
         return {}
+    from demi.interpose.processes.programs.host import read_libc_version
     from demi.interpose.processes.programs.program import search_path  # needs Linux
     from demi.interpose.processes.world import processes
 
@@ -131,14 +134,14 @@ def _program_versions(world: World) -> dict[str, str]:
     files = {name: path for name, path in sorted(files.items()) if os.path.isfile(path)}
     scripts = (str(path) for path in files.values() if path.suffix == ".py")
     digests = {name: _digest_file(path, path.stat().st_mtime_ns) for name, path in files.items()}
-    return dict(_scan_imports(tuple(scripts))[0]) | digests
+    return dict(_scan_imports(tuple(scripts))[0]) | digests | {"libc": read_libc_version()}
 
 
 def digest_installation(target: Target, world: World) -> str:
     """Return a digest of a target with all that its programs use at their start. This begins a run."""
     parts = [own_code_of(target), repr(recorded_versions(target, world)), images_of(world)]
     if world.capabilities.how == "processes":
-        from demi.interpose.processes.programs.used_files import list_used_files  # needs Linux
+        from demi.interpose.processes.used_files import list_used_files  # needs Linux
         from demi.interpose.processes.world import processes
 
         if (programs := processes(world)) is not None:

@@ -123,7 +123,7 @@ class Config:
     left_out: set[str]
     notes: list[str]
     definitions: dict[tuple[str, str], Definition] = field(default_factory=dict)
-    """Each entry of the sections `configs`, `secrets` and `networks`, by section and name."""
+    """Each entry of the sections `configs`, `secrets`, `networks` and `volumes`, by section and name."""
     files: set[Path] = field(default_factory=set)
     """The Compose files that were read, and the places of their `.env`."""
 
@@ -305,7 +305,8 @@ class _Reader:
                 )
             self._know(content, _TOP, path, tree)
             self.left_out |= {name for name in _TOP[4:] if name in content}
-            for section in ("configs", "secrets", "networks"):
+            volumes = () if self.legacy.ignores_volume_options else ("volumes",)
+            for section in ("configs", "secrets", "networks", *volumes):
                 if isinstance(entries := content.get(section), dict):
                     self._define(section, entries, self.folders.get(path, path.parent))
             found = self.documents[path] = content, tree

@@ -204,7 +204,11 @@ def container_fields(config: Config, name: str, folder: Path) -> dict[str, Any]:
     }
     mounts = fields.get("volumes") or {}
     tmpfs = [os.path.normpath(str(one).partition(":")[0]) for one in fields.get("tmpfs") or ()]
-    tmpfs += [path for path, mount in mounts.items() if mount.is_tmpfs]
+    tmpfs += [
+        path
+        for path, mount in mounts.items()
+        if mount.is_tmpfs or _is_in_memory(config, mount.source)
+    ]
     read_only = [path for path, mount in mounts.items() if mount.is_read_only]
     if is_true(fields.get("read_only")):
         read_only.append("/")
@@ -268,6 +272,18 @@ def _count_mounts(config: Config, *, only_writable: bool = False) -> Counter[Pat
     return Counter(mount.source for mount in mounts if not (only_writable and mount.is_read_only))
 
 
+def _read_volume(config: Config, source: Path | str) -> dict[str, Any]:
+    fields = config.definitions.get(("volumes", str(source)), _UNDEFINED).fields
+    return fields if isinstance(fields, dict) else {}
+
+
+def _is_in_memory(config: Config, source: Path | str) -> bool:
+    """Return whether a named volume is the tmpfs of one service. A shared one would outlast a restart."""
+    options = _read_volume(config, source).get("driver_opts")
+    is_tmpfs = isinstance(options, dict) and options.get("type") in ("tmpfs", "ramfs")
+    return is_tmpfs and _count_mounts(config)[source] == 1
+
+
 def _volumes_of(config: Config, name: str) -> dict[str, str]:
     service, users, found = config.services[name], _count_mounts(config), {}
     for path, (source, *_) in (service.fields.get("volumes") or {}).items():
@@ -327,6 +343,10 @@ def describe_ignored(config: Config) -> list[str]:
         notes.append("networks: all services share one")
     writers = _count_mounts(config, only_writable=True)
     for source, count in _count_mounts(config).items():
+        volume = _read_volume(config, source)
+        has_options = volume.get("driver_opts") or volume.get("driver", "local") != "local"
+        if has_options and not _is_in_memory(config, source):
+            notes.append(f"{source}: driver and driver_opts are ignored, so it lies on the disk")
         if isinstance(source, Path) and count > 1 and writers[source] and not source.is_file():
             notes.append(
                 f"{source.name}: each service has its own copy, unlike that of a named volume"

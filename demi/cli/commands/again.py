@@ -114,7 +114,7 @@ def again(
                 except StoreError as error:
                     store_error = error
             results.append((check, result))
-            identity = result.identity_of(check.trace, check.fingerprint)
+            identity = result.identify_trace(check.trace, check.fingerprint)
             if result.verdict == STILL and not check.is_known and ledger.fails(identity):
                 failing.append(check)
             session.writer.emit(_result_message(check, result, ledger.is_known(identity)))

@@ -186,6 +186,7 @@ class ProcessWorld(ProcessInspection):
         self.outputs = [NodeOutput(server) for server in self._servers]
         self._beside = beside
         self._given_date = parse_date(start_date) if start_date else None
+        self._keeps_defaults = False
         self._certificates = find_certificates(self._servers, beside)
         self._observe = observe
         self._inputs = dict(inputs or {})
@@ -231,7 +232,7 @@ class ProcessWorld(ProcessInspection):
         """Clear all that the last run has left, and start the programs."""
         self.seed = seed
         self.note_silent_ports()
-        self._place = self._place or Workspace(follows_tmpdir=self.legacy.host_shows_through)
+        self._place = self._place or Workspace(self.legacy)
         self._calls_before_run = self.kernel.traps
         self.kernel.reset(seed)
         self._set_start_date()
@@ -277,7 +278,9 @@ class ProcessWorld(ProcessInspection):
         """Return the date at which runs begin: the given one, or one at which the certificates are valid."""
         if self._given_date is not None:
             return self._given_date
-        return EPOCH_SECONDS if self.legacy.opaque_tls else choose_date(self._certificates)
+        if self._keeps_defaults or self.legacy.opaque_tls:
+            return EPOCH_SECONDS
+        return choose_date(self._certificates)
 
     def _set_start_date(self) -> None:
         """Give every node the start date, and warn if a certificate is not yet valid at a given one."""
@@ -313,6 +316,16 @@ class ProcessWorld(ProcessInspection):
             IMAGES: describe_images(self.servers),
         }
         return {name: value for name, value in derived.items() if value}
+
+    def keep_defaults(self) -> None:
+        self._keeps_defaults = True
+
+    @property
+    def shows_own_path(self) -> bool:
+        """Whether this host has kept demi from showing the programs the folder that they have elsewhere."""
+        return bool(
+            self._place and self._place.shows_own_path and not self.legacy.folder_names_user
+        )
 
     def reseed(self, seed: int) -> None:
         """Switch to the random streams of `seed` in mid-run, so that runs which have shared their

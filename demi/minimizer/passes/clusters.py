@@ -327,8 +327,9 @@ def try_adopt_subject(problem: Problem, smaller: Subject, ways: Sequence[Way] = 
     plan = translate_plan(problem.best.plan, names, smaller.world.names)
     known: set[Match] = set()
     refused = problem.refusals, problem.refusal
-    problem.subject = smaller
+    best = problem.best
     try:
+        problem.subject = smaller
         for way in ways:
             asked = way(plan)
             if known and {want.match for want in asked if want.external is None} <= known:
@@ -341,10 +342,10 @@ def try_adopt_subject(problem: Problem, smaller: Subject, ways: Sequence[Way] = 
                 problem.moved(trial.run)
                 return True
             known.update(trial.same)
-    except BaseException:
-        problem.subject = before
-        raise
-    problem.subject = before
+    finally:
+        # Ctrl-C may come just after a run was adopted, and that run replays only on the smaller system.
+        if problem.best is best:
+            problem.subject = before
     return False
 
 

@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 
+from demi.interpose.processes.programs.mounts import can_make_common_folder
 from demi.interpose.processes.programs.program import Server
 from demi.interpose.processes.world import ProcessWorld
 
@@ -84,8 +85,10 @@ def test_a_node_has_the_same_folder_in_every_worker_and_with_any_tmpdir(monkeypa
     unshare = ["unshare", "-m" if os.geteuid() == 0 else "-Urm", "mount", "--bind", "/tmp", "/tmp"]
     if not shutil.which("unshare") or subprocess.run(unshare, check=False).returncode:
         pytest.skip("this system allows no mounts")
+    if not can_make_common_folder():
+        pytest.skip("this system uses /var/local")
     source = "result = [os.path.realpath('.'), os.getuid()]"
-    expected = [f"{os.path.realpath('/tmp')}/demi-{os.getuid()}/run/n1", os.getuid()]
+    expected = ["/var/local/demi-machine/n1", os.getuid()]
     with closing(ProcessWorld({"n1": Server("sleep 9")})) as other_worker:
         other_worker.reset(0)
         assert evaluate(source) == expected

@@ -308,7 +308,7 @@ def test_a_runtime_that_looks_for_work_is_no_event(
 
 
 def test_nodes_that_only_look_at_their_clocks_are_at_rest(world: ProcessWorld) -> None:
-    world._inputs["run"] = lambda args: ["sh", "-c", "while :; do sleep 60; done"]
+    world._inputs["run"] = lambda args: ["sh", "-c", "while :; do sleep 61; done"]
     give(world, demi.input("shell", "run", {"word": "x"}))
     ticks = 0
     while world.enabled():

@@ -808,6 +808,13 @@ class BranchingWorld:
         """Return the settings that the real world has chosen by itself."""
         return self._world.derived_settings()
 
+    def keep_defaults(self) -> None:
+        self._world.keep_defaults()
+
+    @property
+    def shows_own_path(self) -> bool:
+        return self._world.shows_own_path
+
     def redactor(self) -> Redactor:
         """Return what removes the secrets of the real world."""
         return self._world.redactor()

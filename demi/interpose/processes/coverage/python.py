@@ -16,6 +16,7 @@ from typing import NamedTuple
 from zlib import crc32
 
 from demi.core.locations import CodePoint, FunctionShape, FunctionShapes, LineQuery
+from demi.interpose.processes.coverage.python_hooks import is_startup_hook
 from demi.interpose.processes.coverage.traps import LineTraps, Stack
 from demi.interpose.processes.kernel.clock import spare_instruction
 from demi.interpose.processes.kernel.process import Process, Thread, mapped
@@ -94,7 +95,7 @@ class CodeReader(PythonInterpreter):
         return filter(None, (self.read_code(address - _TYPE) for address in found))
 
     def read_code(self, address: int) -> CodeObject | None:
-        """Return the living code object at an address, unless it is one of the standard library."""
+        """Return the living code object at an address, if it is part of the program itself."""
         layout = self._layout()
         with suppress(OSError, ValueError, OverflowError):  # Other objects refer to the type, too.
             is_alive = 0 < self._pointer(address) < _MAX_REFERENCES
@@ -102,6 +103,8 @@ class CodeReader(PythonInterpreter):
                 return None
             path = self._string(layout, self._pointer(address + layout.file))
             if not path or not path.isprintable() or is_standard_library(CodePoint(path, 0, "")):
+                return None
+            if is_startup_hook(self._process, path):
                 return None
             name = self._string(layout, self._pointer(address + layout.name))
             table, start = self._pointer(address + layout.line_table), address + layout.bytecode

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from bisect import bisect_right
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence
 
 from demi.core.locations import CodePoint
@@ -53,11 +53,14 @@ def assign_functions(lines: Iterable[CodePoint], firsts: Sequence[CodePoint]) ->
     users: defaultdict[tuple[str, int], set[str]] = defaultdict(set)
     for point in set(lines):
         users[point.path, point.line].add(point.function)
+    overloads = Counter((path, name) for path, _, name in {first[:3] for first in firsts})
     assigned = set()
     for (path, line), names in users.items():
         index = bisect_right(declared[path], line, key=lambda first: first.line)
         owner = declared[path][index - 1].function if index else ""
         is_own = owner in names or any(_SPLIT_OFF.sub("", name) == owner for name in names)
+        if overloads[path, owner] > 1:
+            owner = f"{owner}@{declared[path][index - 1].line}"
         assigned.add(CodePoint(path, line, owner if is_own else ""))
     return assigned
 

@@ -206,6 +206,7 @@ class ProcessNode(NodeHost):
         self.time = clock
         self.network: Any = None
         self.may_slow_loops: Callable[[], bool] = bool  # see `LongExchanges`
+        self.delays_others: Callable[[ProcessNode], bool] = lambda node: False
         self.substitute: Callable[[str], str | None] = lambda path: None
         self.room: Callable[[str], str] = lambda name: name
         self.listed: dict[str, str] = {}  # see `Workspace.listed`

@@ -19,6 +19,7 @@ from demi.interpose.processes.output.exits import (
     diagnose_start,
     error_output,
     exit_output,
+    fatal_output,
 )
 from demi.interpose.processes.output.unsupported import UnsupportedFeatureError
 
@@ -76,6 +77,11 @@ class NodeExits(NodeCommands):
 
     def _quote_exit(self, host: ProcessNode) -> str:
         """Return the output that says why a node's program has ended."""
+        output = self.outputs[host.index]
+        if output.fatal and not self.legacy.buries_fatal_lines:
+            # The line comes first, since a report shortens this text. What follows it may be its details.
+            following = output.lines[output.lines.index(output.fatal_line) :]
+            return fatal_output(self._redactor.data(following))
         # Secrets are masked before one can be cut in two.
         lines = self._redactor.data([*self.outputs[host.index].lines])
         is_starting = self.current.event[0] == Kind.START or (

@@ -35,6 +35,12 @@ def exit_output(lines: Sequence[str]) -> str:
     return " / ".join(lines[-_SHOWN_LINES:]) or "no output"
 
 
+def fatal_output(lines: Sequence[str]) -> str:
+    """Return the first of some lines, which is fatal, with the first error among the others."""
+    error = find_first_error(_without_frames(lines[1:]))
+    return f"{lines[0]} ... {error}" if error else lines[0]
+
+
 def error_output(lines: Sequence[str], start: int = 0) -> str:
     """Return a program's first error from the line `start` on, and its last lines.
 

@@ -39,6 +39,7 @@ class NodeOutput:
         lines: All printed lines.
         fields: What the patterns of `Server.shows` have matched, by name.
         fatal: Whether a line has matched `Server.fatal`.
+        fatal_line: The first of those lines.
         journal: The operations of the node as a client.
         replies: The successes and failures that a long-running client has reported.
     """
@@ -49,6 +50,7 @@ class NodeOutput:
         "_open",
         "_patterns",
         "fatal",
+        "fatal_line",
         "fields",
         "journal",
         "lines",
@@ -63,7 +65,7 @@ class NodeOutput:
         self.journal = Journal()
         self.replies: list[Reply] = []
         self.fields: dict[str, object] = dict.fromkeys(server.shows)
-        self.fatal = False
+        self.fatal, self.fatal_line = False, ""
         self._patterns = {name: re.compile(pattern) for name, pattern in server.shows.items()}
         self._fatal = [re.compile(pattern) for pattern in server.fatal_patterns]
         # The main program's pending operations, oldest first, with None for a set-up step.
@@ -84,8 +86,8 @@ class NodeOutput:
             if found is not None:
                 groups = found.groups()
                 self.fields[name] = groups if len(groups) > 1 else groups[0] if groups else line
-        if self._fatal and any(pattern.search(line) for pattern in self._fatal):
-            self.fatal = True
+        if self._fatal and not self.fatal and any(pattern.search(line) for pattern in self._fatal):
+            self.fatal, self.fatal_line = True, line
 
     def begins(self, label: str | None, args: Any, process: int | None) -> None:
         """Record the start of an operation, in its own `process` or, for None, in the main program.

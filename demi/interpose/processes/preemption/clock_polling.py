@@ -15,7 +15,7 @@ _READS_PER_NS, _MAX_READ_NS = 400, 3000
 """A read costs one more nanosecond for so many earlier ones, up to a limit. The thread may also be working,
 so these guesses let its first million reads take little more than a second."""
 START_READS = 50_000_000
-"""A program may calibrate its timers with so many reads, and still starts in one step. MariaDB needs 40
+"""A program may calibrate its timers with so many reads, and they keep their usual cost. MariaDB needs 40
 million, which are four virtual seconds."""
 
 
@@ -34,6 +34,8 @@ def sleeps_before_read(node: ProcessNode, thread: Thread) -> bool:
             if thread.clock_reads > START_READS or not _is_starting(thread):
                 read_ns = min(thread.clock_reads // _READS_PER_NS, _MAX_READ_NS)
                 node.sleep(thread, now + reads * read_ns)
+            elif not node.legacy.lone_spins_delay_others and node.delays_others(node):
+                node.sleep(thread, now + cost)
         else:
             thread.clock_reads = 0
     thread.next_clock_period = period + 1

@@ -7,8 +7,8 @@ the last process that sees it. A node's first process makes the mounts, and late
 The overlays need root. Without them, a node sees the folders themselves. The files of applications do not
 depend on this module: `copy_on_write.py` protects them for every user.
 
-One more mount shows the folder of the run under the same path in every worker. An ordinary user makes that
-one in a user namespace, if the system allows those.
+One more mount shows the folder of the run under the same path for every worker and user. An ordinary user
+makes that one in a user namespace, if the system allows those.
 """
 
 from __future__ import annotations
@@ -25,13 +25,26 @@ from weakref import finalize
 
 from demi.interpose.processes.tracer.ptrace import OWN, WALL, begin_process, reap
 from demi.linux.calls import NUMBERS, numbers_of
-from demi.linux.constants import AT_FDCWD, CLONE_NEWNS, CLONE_NEWUSER, MS_BIND, MS_PRIVATE, MS_REC
+from demi.linux.constants import (
+    AT_FDCWD,
+    CLONE_NEWNS,
+    CLONE_NEWUSER,
+    MS_BIND,
+    MS_PRIVATE,
+    MS_RDONLY,
+    MS_REC,
+    MS_REMOUNT,
+)
 
 LAYERED = "/run", "/var", "/dev/shm", "/tmp"
 MOUNTS = numbers_of("mount", "mkdirat", "fchmodat", "unshare", "setns")
 """The mount-related system calls, whose failure does not prevent a program from starting."""
 LAYERS = "layers"
 """The folder of a run on which each node mounts a tmpfs for its overlays."""
+COMMON_FOLDER = "/var/local/demi-machine"
+"""Where programs see the folder of their run. It exists only in their mount namespace, below a folder of
+root's, since the owner of a mount point in `/tmp` could replace it under the runs of other users."""
+_COMMON_PARENT = os.path.dirname(COMMON_FOLDER)
 Calls = list[tuple[int, ...]]
 
 
@@ -46,12 +59,35 @@ def own_mounts(place: str, seen: str, layers: bool, put: Callable[[bytes], int])
         """Store a string for the new process, and return its address."""
         return put(os.fsencode(word))
 
+    layered = _list_layerable() if layers else []
     return [
         (NUMBERS["unshare"], CLONE_NEWNS),
         (NUMBERS["mount"], 0, text("/"), 0, MS_PRIVATE | MS_REC),
         (NUMBERS["chdir"], text(place)),  # An overlay may hide this path.
-        *(_layers(place, seen, text) if layers else []),
+        *(_layers(place, seen, layered, text) if layers else []),
+        *(_make_common_folder(layered, text) if seen == COMMON_FOLDER else []),
         (NUMBERS["mount"], text("."), text(seen), 0, MS_BIND | MS_REC),
+    ]
+
+
+def can_make_common_folder() -> bool:
+    """Return whether the folder above `COMMON_FOLDER` exists, and has nothing that a mount would hide."""
+    with suppress(OSError):
+        return os.path.realpath(_COMMON_PARENT) == _COMMON_PARENT and not os.listdir(_COMMON_PARENT)
+    return False
+
+
+def _make_common_folder(layered: list[str], text: Callable[[str], int]) -> Calls:
+    """Return the calls that create the mount point, in the overlay of `/var` or else in a tmpfs."""
+    create = NUMBERS["mkdirat"], AT_FDCWD, text(COMMON_FOLDER), 0o755
+    if "/var" in layered:
+        return [create]
+    parent = text(_COMMON_PARENT)
+    return [
+        (NUMBERS["mount"], text("none"), parent, text("tmpfs"), 0, text("mode=755")),
+        create,
+        # Later runs use this namespace again, so a program must leave nothing here.
+        (NUMBERS["mount"], 0, parent, 0, MS_REMOUNT | MS_BIND | MS_RDONLY),
     ]
 
 
@@ -86,16 +122,13 @@ def _make_user_namespace() -> int:
         reap(pid)
 
 
-def _layers(place: str, seen: str, text: Callable[[str], int]) -> Calls:
+def _layers(place: str, seen: str, layered: list[str], text: Callable[[str], int]) -> Calls:
     """Return the calls that mount overlays; their upper layers are on a tmpfs, which always qualifies."""
     made: Calls = [
         (NUMBERS["mount"], text("none"), text(LAYERS), text("tmpfs"), 0, text("mode=755")),
     ]
-    with open("/proc/self/mountinfo", encoding="utf-8") as file:
-        mounted = [line.split(" ", 5)[4] for line in file]
-    for number, folder in enumerate(LAYERED):
-        if not _may_be_layered(folder, mounted):
-            continue
+    for folder in layered:
+        number = LAYERED.index(folder)
         upper, work = f"{LAYERS}/{number}", f"{LAYERS}/{number}.work"
         mode = stat.S_IMODE(os.stat(folder).st_mode)
         options = f"lowerdir={folder},upperdir={upper},workdir={work}"
@@ -106,10 +139,16 @@ def _layers(place: str, seen: str, text: Callable[[str], int]) -> Calls:
             (NUMBERS["mount"], text("none"), text(folder), text("overlay"), 0, text(options)),
         ]
     for above in dict.fromkeys(map(os.path.dirname, (seen, place))):
-        if above.startswith(tuple(f"{folder}/" for folder in LAYERED)):
+        if above != _COMMON_PARENT and above.startswith(tuple(f"{folder}/" for folder in LAYERED)):
             # This lets servers of other users in, only in the overlay.
             made.append((NUMBERS["fchmodat"], AT_FDCWD, text(above), 0o711))
     return [*made, (NUMBERS["mount"], text("."), text(place), 0, MS_BIND | MS_REC)]
+
+
+def _list_layerable() -> list[str]:
+    with open("/proc/self/mountinfo", encoding="utf-8") as file:
+        mounted = [line.split(" ", 5)[4] for line in file]
+    return [folder for folder in LAYERED if _may_be_layered(folder, mounted)]
 
 
 def _may_be_layered(folder: str, mounted: list[str]) -> bool:

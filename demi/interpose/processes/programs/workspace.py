@@ -17,8 +17,16 @@ from pathlib import Path
 from demi.confinement.scratch import remove_tree
 from demi.confinement.shadow import Shadow
 from demi.core.errors import EnvironmentFailure, TargetError
-from demi.interpose.processes.programs.mounts import LAYERS, Spaces, overlaid_folders, upper_layers
+from demi.interpose.processes.programs.mounts import (
+    COMMON_FOLDER,
+    LAYERS,
+    Spaces,
+    can_make_common_folder,
+    overlaid_folders,
+    upper_layers,
+)
 from demi.interpose.processes.programs.program import SYSTEM_PATH
+from demi.machine.rules import NEWEST, Rules
 
 PLACES = 100
 """The number of worlds that one user can have at the same time."""
@@ -40,38 +48,47 @@ def own_folder(parent: str) -> Path:
     return folder
 
 
+def _pad(parent: Path, name: str, legacy: Rules) -> Path:
+    """Return a path that is as long as `COMMON_FOLDER`, for the hosts on which programs see it instead."""
+    width = 0 if legacy.folder_names_user else len(COMMON_FOLDER) - len(f"{parent}/")
+    return parent / name.rjust(width, "0")
+
+
+def _choose_mount_point(own: Path, legacy: Rules) -> Path:
+    if not legacy.folder_names_user and can_make_common_folder():
+        return Path(COMMON_FOLDER)
+    if not legacy.host_shows_through:
+        with suppress(OSError, TargetError):
+            own = own_folder("/tmp")  # It only gets an empty folder to mount on.
+    point = _pad(own, "run", legacy)
+    point.mkdir(exist_ok=True)
+    return point
+
+
 class Workspace:
     """The locked folder of one world, which holds a subfolder for each node.
-
-    Args:
-        follows_tmpdir: Whether `seen_as` depends on TMPDIR, as it did when old traces were recorded.
 
     Attributes:
         path: The real folder.
         seen_as: The path under which programs see it, where mounts are allowed.
         born: When it was created, in nanoseconds by the file system's clock.
+        shows_own_path: Whether a program has seen a path of this user's instead of `COMMON_FOLDER`.
         spaces: The mount namespace of each node.
         layered: The system folders on which nodes have private overlays, each with a final slash.
         listed: For some of those, the folder whose entries a program gets when it lists them.
     """
 
-    def __init__(self, *, follows_tmpdir: bool = False) -> None:
+    def __init__(self, legacy: Rules = NEWEST) -> None:
         """Lock and empty the first free numbered folder in the temporary directory. Raise TargetError if
         all are in use.
-
-        Programs see the folder at `seen_as`, which is under `/tmp` if possible, or under TMPDIR with
-        `follows_tmpdir`.
         """
         self.spaces, self.layered = Spaces(), tuple[str, ...]()
         self.listed: dict[str, str] = {}
         self._shadows: dict[str, Shadow] = {}
         self._unchecked_steps = 0
-        base = shown = own_folder(tempfile.gettempdir())
-        if not follows_tmpdir:
-            with suppress(OSError, TargetError):
-                shown = own_folder("/tmp")  # It only gets an empty folder to mount on.
-        self.seen_as = shown / "run"
-        self.seen_as.mkdir(exist_ok=True)
+        self.shows_own_path = False
+        base = own_folder(tempfile.gettempdir())
+        self.seen_as = _choose_mount_point(base, legacy)
         for place in range(PLACES):
             self._lock = os.open(
                 base / f"{place:02}.lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600
@@ -81,7 +98,7 @@ class Workspace:
             except BlockingIOError:
                 os.close(self._lock)
                 continue
-            self.path = base / f"{place:02}"
+            self.path = _pad(base, f"{place:02}", legacy)
             remove_tree(self.path)
             # Servers of other users may enter; the parent keeps everybody else out.
             self.path.mkdir(0o711)
@@ -141,11 +158,13 @@ class Workspace:
         """Keep the mount namespace of a node's first process, and find out which overlays it has."""
         found = overlaid_folders(pid)
         self.spaces.keep(node, pid, f"{self.seen_as}/{LAYERS}" if found else "")
+        self.shows_own_path = self.spaces.of(node) < 0 or str(self.seen_as) != COMMON_FOLDER
         self.layered = tuple(f"{folder}/" for folder in found)
         self.listed = upper_layers(str(self.path), found)
         # Without an overlay, servers of other users need the real folders opened.
         if not self.layered and not os.getuid():
-            self.seen_as.parent.chmod(0o711)
+            if str(self.seen_as) != COMMON_FOLDER:
+                self.seen_as.parent.chmod(0o711)
             self.path.parent.chmod(0o711)
 
     def _start_cleaner(self) -> None:

@@ -84,9 +84,7 @@ class StartupState:
         reading the clock unless it is in the dynamic loader, which only times itself.
         """
         if self._loader is None:
-            found = [part for part in mapped(process.pid) if part.first <= address < part.last]
-            is_loader = found and os.path.basename(found[0].path).startswith("ld")
-            self._loader = range(found[0].first, found[0].last) if is_loader else range(0)
+            self._loader = find_loader_at(process, address)
         self.has_read_clock |= address not in self._loader
 
     def ends_at(self, thread: Thread) -> bool:
@@ -101,6 +99,14 @@ class StartupState:
         if is_over:
             process.startup = None
         return is_over
+
+
+def find_loader_at(process: Process, address: int) -> range:
+    """Return the addresses of the dynamic loader's code if they include this one, and else none."""
+    for part in mapped(process.pid, "/ld"):
+        if part.first <= address < part.last and os.path.basename(part.path).startswith("ld"):
+            return range(part.first, part.last)
+    return range(0)
 
 
 def _is_unnoticed(thread: Thread) -> bool:

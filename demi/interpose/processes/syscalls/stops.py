@@ -54,7 +54,7 @@ from demi.interpose.processes.programs.launch import (
 )
 from demi.interpose.processes.programs.runtime_options import add_runtime_options
 from demi.interpose.processes.syscalls.mapped_code import emulate_random, hide_all
-from demi.interpose.processes.syscalls.startup_state import StartupState
+from demi.interpose.processes.syscalls.startup_state import StartupState, find_loader_at
 from demi.interpose.processes.tracer.c_library import libc
 from demi.interpose.processes.tracer.processor import rdtsc
 from demi.interpose.processes.tracer.ptrace import WALL, Tracee, limit
@@ -100,6 +100,7 @@ def _prepare_program(node: ProcessNode, thread: Thread) -> None:
     startup = process.startup
     chance = node.random.randbytes(16) if startup is None else startup.draw(16)
     hide_all(process)
+    process.is_loading = not node.legacy.loader_takes_time
     process.function_traps = process.line_traps = None
     if node.function_pattern:
         watch_process(node, process)
@@ -365,7 +366,9 @@ def _emulate_counter(node: ProcessNode, thread: Thread) -> bool:
         return False
     if process.startup is not None:
         process.startup.note_counter_read(process, tracee.pc)
-    rdtsc.emulate(tracee, code, node.read_clock(process))
+    if process.is_loading:
+        process.is_loading = tracee.pc in find_loader_at(process, tracee.pc)
+    rdtsc.emulate(tracee, code, node.time.now if process.is_loading else node.read_clock(process))
     return True
 
 

@@ -7,14 +7,11 @@ import shutil
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from demi.interpose.processes.kernel.process import mapped
 from demi.interpose.processes.programs.program import search_path
 from demi.interpose.processes.programs.project_files import with_shell_words
-
-if TYPE_CHECKING:
-    from demi.interpose.processes.world import ProcessWorld
+from demi.interpose.processes.world import ProcessWorld
 
 _OF_THE_HOST = "/proc/", "/sys/", "/dev/", "/etc/host", "/etc/resolv.conf", "/etc/ld.so.cache"
 """These differ between two machines that have the same software."""
