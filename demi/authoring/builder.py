@@ -51,6 +51,7 @@ from demi.core.world import World
 from demi.faults.in_force import group_long_stops
 from demi.faults.kinds import Runtime, Scope, declarable
 from demi.faults.recognize import resolve_name, with_distinct_name
+from demi.history.workloads.ledger import Ledger
 from demi.interpose.service_model import MODELED, ModelCovers, ServiceModel, without_models
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -133,6 +134,7 @@ class TargetBuilder:
         self._states: Callable[[Config], Iterable[State]] | None = None
         self._conjectures: list[Conjecture] = []
         self._undecorated: list[Premise] = []  # of `leads_to`
+        self._read_ledger: Callable[[View], Ledger] | None = None
         self._readiness: list[Readiness] = []
         self._abstract: Callable[[View], object] | None = None
         adapter.prepare(self._settings)
@@ -466,9 +468,12 @@ class TargetBuilder:
     def history(self, function: Any = None, /, *, name: str = "") -> Any:
         """Declare a function of the clients' operations that must hold whenever an operation ends.
 
-        Clients record their operations in a `Journal` stored as `self.history`.
+        Clients record their operations in a `Journal` stored as `self.history`. Those of
+        `demi.replicated` need none.
         """
-        return self._declare_property(function, name, 1, ObservedHistory)
+        return self._declare_property(
+            function, name, 1, partial(ObservedHistory, read_ledger=self._read_ledger)
+        )
 
     @overload
     def calls(self, function: F, /) -> F:
@@ -696,6 +701,11 @@ class TargetBuilder:
                     remedy=nearest(str(name), self._adapter.names),
                 )
         return tuple(nodes) or tuple(self._adapter.names)
+
+
+def offer_history(target: TargetBuilder, read_ledger: Callable[[View], Ledger]) -> None:
+    """Give the operations of a workload to the functions under `@target.history`."""
+    target._read_ledger = read_ledger
 
 
 def declare_obligation(

@@ -58,6 +58,7 @@ from demi.core.target import (
 )
 from demi.faults.kinds import BY_NAME, Runtime
 from demi.faults.recognize import kind_of_choice
+from demi.history.workloads.legacy import NEWEST_VERSION, VERSION, legacy_of
 from demi.history.workloads.replicas import REPLICAS_AGREE
 from demi.interpose.framing.base import MakeDecoder
 from demi.interpose.framing.recognize import check_formats
@@ -420,12 +421,15 @@ class _ProcessBuilder(TargetBuilder):
         servers = self._adapter.known_servers({**self._settings, **config})
         roles = Roles(servers)
         installed = tuple(name for name in servers if _is_installed(servers[name]))
+        clients = self.steady_clients
+        if clients is not None and legacy_of(config.get(VERSION, NEWEST_VERSION)).has_frozen_client:
+            clients = replace(clients, operations=(), has_bursts=False)
         profile = replace(
             profile,
             prefix=(*roles.prefix(), *profile.prefix),
             scripts=tuple(roles.scripts),
             installed_servers=installed,
-            steady_clients=self.steady_clients,
+            steady_clients=clients,
             has_own_programs=any(servers[name].words for name in servers.keys() - installed),
         )
         if "strategy" not in options:

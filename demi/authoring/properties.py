@@ -21,6 +21,7 @@ from demi.core.invariant import (
 )
 from demi.history.invariants import has_completed_operation, history_of, read_new_events
 from demi.history.operations import INVOKE, Operation, pair
+from demi.history.workloads.ledger import Ledger
 from demi.interpose.payload import Freezer
 
 _WORD = re.compile(r"[A-Za-z_][A-Za-z0-9_.\-]*")
@@ -232,10 +233,17 @@ class ObservedHistory(PropertyInvariant):
     """An invariant on all client operations so far, including open ones, checked whenever one ends."""
 
     local: bool = False
+    read_ledger: Callable[[View], Ledger] | None = None
+    """Returns the history of a workload's clients, which keep no journal."""
+
+    def _find_ledger(self, view: View) -> Ledger | None:
+        """Return the workload's history, once one of its operations has ended."""
+        ledger = self.read_ledger(view) if self.read_ledger else None
+        return ledger if ledger and ledger.latest and not ledger.legacy.hides_history else None
 
     def premise(self, view: View) -> bool:
         """Return whether an operation has completed, so that the invariant applies."""
-        return has_completed_operation(view)
+        return self._find_ledger(view) is not None or has_completed_operation(view)
 
     def start(self) -> Memory:
         """Return the initial memory: no journal events read, and an empty history."""
@@ -243,6 +251,16 @@ class ObservedHistory(PropertyInvariant):
 
     def check(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:
         """Read the new journal events and, if an operation has ended, check the whole history."""
+        if (ledger := self._find_ledger(view)) is None:
+            return self._check_journals(view, memory)
+        journals, detail = self._check_journals(view, memory[:2])
+        ended = len(ledger.calls) - len(ledger.pending)
+        # A target whose own clients keep journals has written its function for those.
+        if memory[2:] != (ended,) and not journals[1] and (operations := ledger.list_operations()):
+            detail = self.judge.evaluate(view, operations)
+        return (*journals, ended), detail
+
+    def _check_journals(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:
         progress, known = memory
         progress, new = read_new_events(view, progress, history_of)
         if not new:

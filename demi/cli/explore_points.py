@@ -16,7 +16,7 @@ from demi.core.atomic_write import remove
 from demi.core.errors import DivergenceError, EngineGone
 from demi.core.invariant import worst_first
 from demi.dpor.tally import SearchEnd
-from demi.engine.explore import Procedure
+from demi.engine.explore import Procedure, list_versions
 from demi.engine.loader import LoadedTarget
 from demi.engine.points import PointSearch, Pool, record_cause, start_workers
 from demi.engine.project import load_entry_point
@@ -63,7 +63,8 @@ def explore_points(
     is_interrupted = stop is SearchEnd.INTERRUPTED
     seconds, rest = time.monotonic() - began, None
     if search.trials and not search.is_finished:
-        search.save(rest := resume or Path(settings.out) / f"{name}.rest.json")
+        rest = resume or Path(settings.out) / f"{name}.rest.json"
+        search.save(rest, list_versions(loaded.target, subject.config))
     # All minimizations together get as long as the search had.
     share = procedure.seconds / max(1, len(search.causes))
     settings = replace(settings, max_time=share, minimize=settings.minimize and not is_interrupted)

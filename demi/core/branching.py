@@ -23,6 +23,8 @@ class SharedStart(NamedTuple):
     inputs: int
     """So many external events belong to the start. With the next one, the nodes begin to draw from the
     run's own seed."""
+    steps: int = 0
+    """Unless it is 0, they do so after this many events at the latest, even in a run without faults."""
 
     def seed_for(self, seed: int) -> int:
         """Return the seed with which the programs start in the run that has the given seed."""

@@ -27,13 +27,30 @@ RESTS, WORKS = "rests", "works"
 VERSION_LINE = "workload version"
 """Begins the first line, which tells the checker which rules apply."""
 COMPARISON, ENDS = "comparison", "ends"
-SETUP = "setup"
-_NOT_WRITES = "read", "dequeue", "poll", SETUP
+SETUP, STATE, ADMIN, BACKGROUND = "setup", "state", "admin", "background"
+CLIENT_ERROR = "demi_client error"
+"""Begins a line that ends the search with an error in the target."""
+NO_NEW_KEYS = "bursts use only the keys k1 and k2, since a value under a new key was not read back"
+SET_UP_AGAIN = "set up again"
+"""The order that follows an erasure of all disks by the control of a search."""
+DO, LOAD, WAKE, BURST_ORDER = "do", "load", "wake", "burst"
+GENERATED, LISTED, PROBES = "generated", "listed", "probes"
+BURST_BEGINNING, BURST_END = f"{BURST_ORDER} {BEGINS}: ", f"{BURST_ORDER} {ENDS}"
+BURST_CLIENTS = 6
+FIRST_BURST_ADDRESS = 1001
+"""To Maelstrom's nodes, the clients of a burst are c1001, c1002 and so on."""
+PLAN_FILE = "demi_workload.json"
+SEED_LINK = "/dev/demi-seed"
+"""On the simulated machine, the client reads the seed of its run as the target of this link."""
+
+
+def is_read_only(operation: str) -> bool:
+    return operation.startswith("read")
 
 
 def is_write(operation: str) -> bool:
     """Return whether the success of an operation with this name shows that its server accepts writes."""
-    return operation not in _NOT_WRITES
+    return not is_read_only(operation) and operation not in ("dequeue", "poll", SETUP)
 
 
 def server_of(client: str) -> str:

@@ -62,6 +62,8 @@ TIME_PASSES = "time_passes"
 
 BACKGROUND = "demi_background"
 """The label of the input that starts a background operation of a workload, by its `name`."""
+BURST = "demi_burst"
+"""The label of the input that starts a burst of further clients."""
 REST = "demi_rest"
 """The label of the input with which the minimizer makes a steady client leave out operations. It only
 takes work away, so it does not count among a run's inputs."""

@@ -4,7 +4,10 @@ from collections.abc import Callable
 from importlib import import_module
 
 MODULES: dict[str, str] = {
-    "demi.authoring.workloads.checks": "demi.history.workloads.checks",
+    "demi.authoring.workloads.administration": "demi.authoring.workloads.legacy_client.administration",
+    "demi.authoring.workloads.side_clients": "demi.authoring.workloads.legacy_client.side_clients",
+    "demi.targets.maelstrom.steady_client": "demi.targets.maelstrom.legacy_client",
+    "demi.authoring.workloads.checks": "demi.history.workloads.checker",
     "demi.authoring.workloads.ledger": "demi.history.workloads.ledger",
     "demi.authoring.workloads.legacy": "demi.history.workloads.legacy",
     "demi.authoring.workloads.relapses": "demi.history.workloads.relapses",

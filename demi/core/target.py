@@ -161,6 +161,9 @@ class SteadyClients:
         background: The names of the unchecked operations that a run may start.
         least_fault_seconds: How long a fault must last for the target's promises to be tested.
         set_up_again: Makes the clients repeat their `setup`, if they have one.
+        operations: Those that a run can give the clients, with the names of their arguments. The clients
+            of older traces take none, and do not ask for the run's seed either.
+        has_bursts: Whether a run may start a burst of further clients.
     """
 
     rests: tuple[tuple[External, External], ...]
@@ -175,6 +178,8 @@ class SteadyClients:
     endpoints: tuple[str, ...] = ()
     background: tuple[str, ...] = ()
     set_up_again: External | None = None
+    operations: tuple[tuple[str, tuple[str, ...]], ...] = ()
+    has_bursts: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -22,6 +22,7 @@ from demi.core.formatting import plural
 from demi.core.target import Profile, Target, variable_settings
 from demi.engine.loader import LoadedTarget
 from demi.engine.project import load_entry_point, make_subject
+from demi.history.workloads.legacy import VERSION
 
 if TYPE_CHECKING:
     from demi.dpor.bounds import Bounds
@@ -386,11 +387,28 @@ def load_checkpoint(path: Path | None) -> dict[str, object] | None:
     return saved
 
 
+_FIRST_VERSIONS = {VERSION: 4, "model": 3}
+"""The first explorations of fault points do not state these versions of the workloads and of Maelstrom."""
+
+
+def list_versions(target: Target, config: Mapping[str, Any]) -> dict[str, int]:
+    """Return the settings that select a version of demi's clients and models."""
+    names = (name for name in _FIRST_VERSIONS if name in target.since)
+    return {name: config[name] for name in names if type(config.get(name)) is int}
+
+
 def config_of_saved(
     target: Target, config: Mapping[str, Any], saved: Mapping[str, object] | None
 ) -> dict[str, Any]:
     """Return a configuration in which the settings that a saved exploration lacks have their old meaning."""
     recorded = saved.get("config") if saved else None
+    stated = saved.get("versions", _FIRST_VERSIONS) if saved and "points" in saved else recorded
+    if isinstance(stated, dict):
+        versions = list_versions(target, stated).items()
+        config = {
+            **config,
+            **{name: one for name, one in versions if config[name] == target.defaults[name]},
+        }
     if not isinstance(recorded, dict):
         return dict(config)
     return {

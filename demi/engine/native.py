@@ -17,7 +17,6 @@ from demi.export.native.folder import SHARED_DISK, write_nodes, write_plan
 from demi.export.native.likeness import describe_crash
 from demi.faults.point_remarks import ENDLESS_LOOP, NEVER_READY
 from demi.history.workloads.checker import Checker
-from demi.history.workloads.checks import CHECKERS
 from demi.history.workloads.replicas import REPLICAS_AGREE
 from demi.interpose.processes.programs.program import STARTED
 from demi.interpose.processes.world import ProcessWorld
@@ -125,7 +124,7 @@ def _key_in_ledger(violation: Violation) -> str:
 def _require_workload(subject: Subject, trace: Trace) -> Consistency:
     """Return the checker of a ready-made workload. Raises UsageError unless the finding is one of that."""
     checks = (one for one in subject.invariants if isinstance(one, Consistency))
-    check = next((one for one in checks if type(one.make_ledger()) in CHECKERS.values()), None)
+    check = next((one for one in checks if isinstance(one.make_ledger(), Checker)), None)
     if check is None:
         remedy = "for any other target, share the output of demi report"
         raise UsageError("only findings of demi.replicated can run natively", remedy=remedy)

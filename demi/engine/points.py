@@ -38,6 +38,7 @@ class _Saved(msgspec.Struct):
     points: str
     seed: int
     results: list[PointResult]
+    versions: dict[str, int] = {}
 
 
 def start_workers(subject: Subject, count: int) -> Pool:
@@ -168,8 +169,13 @@ class PointSearch:
     def _digest(self) -> str:
         return hashlib.blake2b(repr(self.trials).encode(), digest_size=8).hexdigest()
 
-    def save(self, path: Path) -> None:
-        write(path, msgspec.json.encode(_Saved("explore", self._digest(), self.seed, self.results)))
+    def save(self, path: Path, versions: dict[str, int]) -> None:
+        write(
+            path,
+            msgspec.json.encode(
+                _Saved("explore", self._digest(), self.seed, self.results, versions)
+            ),
+        )
 
 
 def record_cause(subject: Subject, cause: Cause, *, locate: bool = False) -> Trace:

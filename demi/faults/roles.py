@@ -217,7 +217,8 @@ class RoleTracker:
             self.elected = None
         if status == OK:
             self.success_count += 1
-        if not is_write(call.name):
+        # The writes of a burst share their messages, and often fail by conflicts.
+        if not is_write(call.name) or call.mark[1:]:
             return
         if status == BEGINS:
             self._begun[call.client] = self.message_count

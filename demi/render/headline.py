@@ -6,7 +6,7 @@ import re
 
 from demi.core.client_lines import OK
 from demi.core.error_lines import find_first_error
-from demi.core.events import BACKGROUND, Kind
+from demi.core.events import BACKGROUND, BURST, Kind
 from demi.core.evidence import (
     DISAGREEMENT,
     MISSING,
@@ -38,6 +38,7 @@ from demi.trace.sequence import sequence_of
 PLACE_CELLS = 42
 _FAILURE = re.compile(r"error\b|\bcrashed\b", re.I)
 _BLACK_HOLE = re.compile(r"packets (\S+) > (\S+) vanish at (.+) \(way: [^()]*\) \(persistent\)")
+_INPUTS = {BACKGROUND: "background operation", BURST: "client burst"}
 _LOSSES = {
     READ_THEN_LOST: "An acknowledged write is lost: {value}",
     NEVER_READ: "An acknowledged write is lost, and was never read: {value}",
@@ -112,7 +113,7 @@ def describe_needs(trace: Trace, original: Trace | None = None, *, is_minimal: b
         return f"not known until it is minimized; this run has {plural(len(faults), 'fault')}"
     nouns = [fault.noun for fault in faults]
     labels = (one.label for one in inputs)
-    nouns += ("background operation" if one == BACKGROUND else f"{one} input" for one in labels)
+    nouns += (_INPUTS.get(one, f"{one} input") for one in labels)
     text = count_in_words(nouns) or "no fault"
     sequence = sequence_of(trace)
     if sequence is not None:

@@ -113,7 +113,9 @@ class RunHeader:
         """
         found = self.extra.get(SHARED_START)
         numbers = (
-            [found.get(name) for name in SharedStart._fields] if isinstance(found, dict) else []
+            [found.get(name, SharedStart._field_defaults.get(name)) for name in SharedStart._fields]
+            if isinstance(found, dict)
+            else []
         )
         is_valid = numbers and all(isinstance(number, int) for number in numbers)
         return SharedStart._make(numbers) if is_valid else None

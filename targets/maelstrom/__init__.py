@@ -2,7 +2,7 @@
 
     demi fuzz maelstrom --command "python3 node.py" --workload broadcast
 
-Copies of the user's program are the nodes. `steady_client.py` performs the workload, `services.py` provides
+Copies of the user's program are the nodes. `kinds.py` has the workloads, `services.py` provides
 Maelstrom's key-value stores, and `ledgers.py` checks the client's log. The faults and the recovery are
 those of `demi.replicated`. The default program is `node.py` in this folder, which loses messages and serves
 stale reads. `released.py` and `client.py` only replay the traces of release 0.4.0 and earlier ones.
@@ -16,9 +16,12 @@ from collections.abc import Callable
 from dataclasses import replace
 from functools import cache, partial
 from pathlib import Path
+from typing import Any
 
 from demi.authoring.workloads.builder import with_steady_client
+from demi.authoring.workloads.bundle import bundle
 from demi.authoring.workloads.invariants import add_checks
+from demi.authoring.workloads.workload import describe_kinds
 from demi.core.errors import TargetError, nearest
 from demi.core.invariant import View
 from demi.core.locations import WORKLOAD_CLIENT, WORKLOAD_FILE
@@ -29,8 +32,8 @@ from demi.history.workloads.ledger import LedgerReader
 from demi.interpose.processes.output.maelstrom import SERVICES_NODE, grid
 from demi.interpose.processes.programs.program import Server
 from demi.targets.maelstrom import released
-from demi.targets.maelstrom.ledgers import LEDGERS, READ_UNCOMMITTED
-from demi.targets.maelstrom.steady_client import PERIOD_SECONDS, TIMEOUT_SECONDS
+from demi.targets.maelstrom.kinds import KINDS
+from demi.targets.maelstrom.ledgers import READ_UNCOMMITTED
 
 HERE = Path(__file__).parent
 DEFAULTS = {
@@ -41,10 +44,11 @@ DEFAULTS = {
     "nemesis": "partition",
     "level": "",
     "recovery": 30.0,
-    "model": 3,
+    "model": 4,
 }
 """In version 1 of the `model`, the nodes begin at n1, each has one client, and every `cas` is right.
-Up to version 2, the limit for a recovery can expire before a client has tried again."""
+Up to version 2, the limit for a recovery can expire before a client has tried again.
+Up to version 3, the client is `legacy_client.py`."""
 NEMESES = {
     "partition": {"isolate": 2.0, "cut": 1.0, "cut_one_way": 0.5},
     "pause": {"pause": 1.0},
@@ -53,7 +57,9 @@ NEMESES = {
 }
 """The faults behind each word of the setting `nemesis`, with their weights."""
 DEFAULT_LEVELS = {"txn-rw-register": "read-committed", "txn-list-append": "strict-serializable"}
-STARTUP_SECONDS = 30.0
+PERIOD_SECONDS, TIMEOUT_SECONDS, STARTUP_SECONDS = 1.0, 5.0, 30.0
+WORKLOAD_VERSIONS = {4: 5}
+"""The version of the workloads for each model that uses their client."""
 MAX_NODES = 25
 
 
@@ -68,13 +74,36 @@ def _faults_of(nemesis: str, nodes: int) -> dict[str, float]:
     return faults
 
 
-def _own_program(file: str, installed_as: str, *arguments: str) -> Server:
+def _own_program(source: bytes, installed_as: str, *arguments: str) -> Server:
     """Describe a node that runs a program of this folder. Its bytes are copied as they are."""
     return Server(
         [sys.executable, "-S", installed_as, *arguments],
-        files={installed_as: (HERE / file).read_bytes()},
+        files={installed_as: source},
         maelstrom=True,
     )
+
+
+def _make_client(workload: str, names: list[str], neighbours: object, model: int) -> Server:
+    if model not in WORKLOAD_VERSIONS:
+        version = {} if model == 1 else {"model": model}
+        plan = json.dumps({"workload": workload, "nodes": names, "topology": neighbours, **version})
+        return _own_program((HERE / "legacy_client.py").read_bytes(), WORKLOAD_FILE, plan)
+    plan = json.dumps(
+        {
+            "version": WORKLOAD_VERSIONS[model],
+            "endpoints": names,
+            "topology": neighbours,
+            "kinds": describe_kinds(KINDS[workload]),
+            "operations": [],
+            "is_concurrent": True,
+            "period": PERIOD_SECONDS,
+            "timeout": TIMEOUT_SECONDS,
+        }
+    )
+    program = bundle(
+        ("demi.targets.maelstrom.messages",), f"main({KINDS[workload].generate.__name__})"
+    )
+    return _own_program(program, WORKLOAD_FILE, plan)
 
 
 @cache
@@ -89,26 +118,33 @@ def _build(
     model: int,
 ) -> Target:
     """Return the target for one combination of the settings. Raises TargetError for an invalid one."""
-    if workload not in LEDGERS:
+    if workload not in KINDS:
         what = f"Maelstrom has no workload called {workload!r}"
-        raise TargetError(what, remedy=nearest(workload, LEDGERS))
+        raise TargetError(what, remedy=nearest(workload, KINDS))
     if level and level not in (levels := (READ_UNCOMMITTED, *LEVELS)):
         raise TargetError(f"unknown isolation level {level!r}", remedy=nearest(level, levels))
     first = 1 if model == 1 else 0
     names = [f"n{number}" for number in range(first, first + nodes)]
     neighbours = grid(names) if topology and workload == "broadcast" else None
-    version = {} if model == 1 else {"model": model}
-    plan = json.dumps({"workload": workload, "nodes": names, "topology": neighbours, **version})
     programs = {
         **dict.fromkeys(names, released.node(command, topology=False)),
-        SERVICES_NODE: _own_program("services.py", "demi_services.py"),
-        WORKLOAD_CLIENT: _own_program("steady_client.py", WORKLOAD_FILE, plan),
+        SERVICES_NODE: _own_program((HERE / "services.py").read_bytes(), "demi_services.py"),
+        WORKLOAD_CLIENT: _make_client(workload, names, neighbours, model),
     }
     faults = _faults_of(nemesis, nodes)
+    kinds = describe_kinds(KINDS[workload]) if model in WORKLOAD_VERSIONS else {}
     builder = with_steady_client(
-        HERE, "maelstrom", programs, names, names, None, {"faults": faults}
+        HERE,
+        "maelstrom",
+        programs,
+        names,
+        names,
+        None,
+        {"faults": faults},
+        operations=tuple((name, kind["arguments"]) for name, kind in kinds.items()),
+        has_bursts=bool(kinds),
     )
-    ledger = LEDGERS[workload]
+    ledger: Any = KINDS[workload].check
     promises = Promises(level=level or DEFAULT_LEVELS.get(workload, "serializable"))
     reader = LedgerReader(partial(ledger, names, promises, model))
     seconds = {"startup": STARTUP_SECONDS, "recovery": recovery}
@@ -140,7 +176,7 @@ target = replace(
         **_default.allowed,
         "nodes": range(1, MAX_NODES + 1),
         "recovery": range(1, 3601),
-        "model": (1, 2, 3),
+        "model": (1, 2, 3, 4),
     },
     since={**_default.since, "model": 1},
     conditions=_conditions,

@@ -1,4 +1,4 @@
-"""Check the log of `steady_client.py` for each of Maelstrom's workloads.
+"""Check the history of each of Maelstrom's workloads.
 
 Where `demi.replicated` has a checker for the same promise, it is used. An operation with an unknown outcome
 may take effect at any later time, or never.
@@ -377,17 +377,3 @@ class ListTransactions(RegisterTransactions):
     """The same for transactions that append to lists."""
 
     workload = LIST_APPEND
-
-
-LEDGERS: dict[str, type[_Nodes]] = {
-    "echo": Echo,
-    "unique-ids": UniqueIds,
-    "broadcast": Broadcast,
-    "g-set": GrowingSet,
-    "g-counter": Counter,
-    "pn-counter": Counter,
-    "kafka": Kafka,
-    "lin-kv": KeyValue,
-    "txn-rw-register": RegisterTransactions,
-    "txn-list-append": ListTransactions,
-}

@@ -1,6 +1,6 @@
 """What a workload takes for a granted lock, and for a secret of a server."""
 
-from demi.authoring.workloads.client import to_decision
+from demi.authoring.workloads.client.results import to_decision
 from demi.core.secrets import mask_text
 
 

@@ -19,7 +19,7 @@ from demi.history.workloads.checker import Promises
 from demi.interpose.processes.output.maelstrom import first_lines, host_of, read_line
 from demi.scheduler.execute import Subject
 from demi.targets.maelstrom import services, target
-from demi.targets.maelstrom.ledgers import LEDGERS
+from demi.targets.maelstrom.kinds import KINDS
 
 FINDINGS = {
     "g-counter": "nothing_lost/too low",
@@ -119,7 +119,7 @@ DIRTY = (
     ],
 )
 def test_the_checkers(workload: str, lines: list[str], key: str | None) -> None:
-    ledger = LEDGERS[workload](["n1", "n2"], Promises(level="read-committed"))
+    ledger = KINDS[workload].check(["n1", "n2"], Promises(level="read-committed"))
     for line in lines:
         ledger.add_line(f"{line[: line.index(') ') + 1]} begins")
         ledger.add_line(line)

@@ -1,5 +1,6 @@
-"""Ready-made workloads for replicated systems.
+"""Workloads for replicated systems.
 
-The user gives the servers and a few operations. `client` is the program that performs them, `ledger`
-reads its log, `checks` holds the checker of each kind of workload, and `builder` makes the target.
+The user gives the servers and a few operations. `workload` defines what a workload is, `kinds` has the
+built-in ones, `client` is the program that runs one, and `builder` makes the target. The checkers are in
+`history/workloads`.
 """

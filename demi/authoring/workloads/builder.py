@@ -2,59 +2,53 @@
 
 from __future__ import annotations
 
-import json
-import os
-import re
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from types import ModuleType
 from typing import Any, Unpack
 
 from demi.authoring.builder import TargetBuilder
 from demi.authoring.faults import SCENARIOS, make_action, make_assumed_power_loss
-from demi.authoring.inputs import bind, with_parameters
+from demi.authoring.inputs import with_parameters
 from demi.authoring.options import TargetOptions, faults_of, require_flags
 from demi.authoring.programs import DEFAULT_TIMERS, Command, processes_in
-from demi.authoring.workloads import administration, client, side_clients
 from demi.authoring.workloads.actions import Action, actions_of, plan_actions, servers_among
+from demi.authoring.workloads.client.generators import DRAIN_ROUNDS
+from demi.authoring.workloads.client_node import Operation, describe_operation, make_client_node
 from demi.authoring.workloads.invariants import Failover, add_checks
-from demi.authoring.workloads.variables import read_named_variables
-from demi.core import membership
+from demi.authoring.workloads.kinds import KINDS, OWN_KIND, SET_WITH_REMOVALS, make_checker
+from demi.authoring.workloads.selection import SUPPORTING, select_workload
+from demi.authoring.workloads.workload import Workload, describe_kinds
+from demi.core.client_lines import (
+    ADMIN,
+    BACKGROUND,
+    BURST_CLIENTS,
+    BURST_ORDER,
+    RESTS,
+    SET_UP_AGAIN,
+    SETUP,
+    STATE,
+    WORKS,
+)
 from demi.core.errors import TargetError, nearest, user_frame, user_line
-from demi.core.events import REST, External, Kind
+from demi.core.events import Kind
 from demi.core.invariant import NEVER_READ, READ_THEN_LOST
-from demi.core.locations import WORKLOAD_CLIENT, WORKLOAD_FILE
+from demi.core.locations import WORKLOAD_CLIENT
 from demi.core.target import SteadyClients
 from demi.faults.kinds import BY_NAME
+from demi.faults.load import make_client_order
 from demi.history.cycles import LEVELS
 from demi.history.workloads.checker import Promises
-from demi.history.workloads.checks import CHECKERS
 from demi.history.workloads.ledger import LedgerReader
-from demi.history.workloads.legacy import NEWEST_VERSION, VERSION, legacy_of
+from demi.history.workloads.legacy import NEWEST_VERSION, VERSION
 from demi.history.workloads.replicas import REPLICAS_AGREE
 from demi.interpose.framing.base import MakeDecoder
 from demi.interpose.processes.programs.launch import missing
-from demi.interpose.processes.programs.program import Server, split_command, unknown_names
 
-Operation = str | Sequence[str] | Callable[..., object] | None
-
-WORKLOADS = {
-    "set": ("add", "read"),
-    "register": ("write", "read"),
-    "log": ("append", "read"),
-    "queue": ("enqueue", "dequeue"),
-    "lock": ("acquire", "release"),
-    "transactions": ("transact",),
-}
-"""The operations that make up each kind of workload."""
 OPERATIONS = (
-    *dict.fromkeys(name for names in WORKLOADS.values() for name in names),
-    "remove",
-    "connect",
-    "setup",
-    client.STATE,
+    *dict.fromkeys(name for one in (*KINDS.values(), SET_WITH_REMOVALS) for name in one.operations),
+    *SUPPORTING,
 )
 
 
@@ -65,22 +59,16 @@ class _Assumed(float):
 
 
 DEFAULT_SECONDS = {"period": 1.0, "timeout": 3.0, "recovery": _Assumed(40.0), "startup": 60.0}
-_ARGUMENTS = {
-    **dict.fromkeys(("add", "remove", "append", "enqueue"), ("value",)),
-    **dict.fromkeys(("acquire", "release"), ("owner",)),
-    "write": ("key", "value"),
-    "transact": ("steps",),
-    client.STATE: ("server",),
-}
 DEFAULT_FAULTS = {"crash": 1.0, "cut": 1.0, "pause": 1.0, "isolate": 1.0, "crash_all": 0.5}
 DEFAULT_FAULTS["cut_one_way"] = 0.5  # The only one under which a server lags without noticing.
 BLACK_BOX_FAULTS = tuple(DEFAULT_FAULTS)  # The others need intercepted system calls.
 DEFAULT_FAULTS |= {"slow_disk": 0.5, "terminate": 0.5}
+FEWER_WRITES = "fewer writes"
+"""An order that minimized traces of earlier releases have."""
 ACTIONS_WEIGHT = 2.0
 """The weight of all administrative actions together."""
 ASSUMED_POWER_LOSS_WEIGHT = 0.5
 """The default faults also have power losses of one server or of all. What needs one is only possible."""
-_FUNCTION_IN_FILE = re.compile(r"(\S+\.py):(\w+)")
 
 
 def replicated(
@@ -99,6 +87,8 @@ def replicated(
     remove: Operation = None,
     connect: Operation = None,
     setup: Operation = None,
+    workload: Workload | None = None,
+    operations: Mapping[str, Operation] | None = None,
     endpoints: Sequence[str] | None = None,
     admin: Mapping[str, Operation | Action] | None = None,
     spares: Sequence[str] = (),
@@ -130,6 +120,8 @@ def replicated(
         remove: Takes a `value` out of a set, to which it must never return.
         connect: Returns the `client` for a `host`. It is called again after any error or timeout.
         setup: Is repeated on the first server until it succeeds, before any other operation.
+        workload: A `demi.Workload` of your own, in place of a built-in one.
+        operations: The function or command for each of its operations, by name.
         endpoints: The servers that get a client, if not all do. The others, such as a coordinator, get
             only faults.
         admin: What an operator does to the cluster, by name. Each is a function or a command, as an operation
@@ -158,10 +150,14 @@ def replicated(
     """
     frame = user_frame()
     file = Path(frame.f_code.co_filename) if frame is not None else Path("target.py")
+    if operations is not None and not hasattr(operations, "keys"):
+        remedy = 'give each a name, as in operations={"transfer": transfer}'
+        raise TargetError(f"operations={operations!r}"[:200], where=user_line(), remedy=remedy)
     operations = {
         **{"add": add, "write": write, "append": append, "read": read, "transact": transact},
         **{"enqueue": enqueue, "dequeue": dequeue, "acquire": acquire, "release": release},
-        **{"remove": remove, "connect": connect, "setup": setup, client.STATE: state},
+        **{"remove": remove, "connect": connect, "setup": setup, STATE: state},
+        **(operations or {}),
     }
     seconds = {"period": period, "timeout": timeout, "recovery": recovery, "startup": startup}
     promises = Promises(fresh_reads, exactly_once, level, failover, stale_reads)
@@ -178,6 +174,7 @@ def replicated(
         admin,
         spares,
         background,
+        workload,
     )
 
 
@@ -194,18 +191,24 @@ def replicated_in(
     admin: Mapping[str, Operation | Action] | None = None,
     spares: Sequence[str] = (),
     background: Mapping[str, Operation] | None = None,
+    own_workload: object = None,
+    definition: Mapping[str, str] | None = None,
 ) -> TargetBuilder:
-    """Do the work of `replicated` for a target that is defined in `file`."""
+    """Do the work of `replicated` for a target that is defined in `file`.
+
+    If that is no Python file, `definition` has the `file` of `own_workload`, and its name as `function`.
+    """
     given = {label: how for label, how in operations.items() if how is not None}
-    kind, names = _kind_of(given, promises), [*servers]
+    kind, workload = select_workload(given, promises, own_workload)
+    kinds, names = describe_kinds(workload), [*servers]
     _validate(names, promises, seconds)
     spares = servers_among(spares, names, "`spares`")
     served = sorted(_endpoints_among(names, endpoints), key=spares.__contains__)  # for `setup`
     actions = actions_of(
         {} if admin is None else admin,
-        [*(one for one in OPERATIONS if one != client.STATE or one in given), *names],
+        [*(one for one in OPERATIONS if one != STATE or one in given), *kinds, *names],
     )
-    unchecked = _background_of(background, [*OPERATIONS, *names, *actions])
+    unchecked = _background_of(background, [*OPERATIONS, *kinds, *names, *actions])
     action_plans = plan_actions(actions, names, served, spares)
     timeouts = {
         label: seconds["timeout"] if action.timeout is None else action.timeout
@@ -214,10 +217,10 @@ def replicated_in(
     given |= {label: action.run for label, action in actions.items()}
     settings = [*options.get("settings", {})]
     described = {
-        label: _describe(
+        label: describe_operation(
             label,
             how,
-            _arguments_of(label, kind, unchecked),
+            _arguments_of(label, kinds, unchecked),
             file,
             settings,
             names,
@@ -226,34 +229,40 @@ def replicated_in(
         for label, how in (given | unchecked).items()
     }
     plan = {"name": name, "kind": kind, "servers": names, "operations": described, **seconds}
-    plan["endpoints"] = served
+    plan |= {"endpoints": served, "kinds": kinds, "is_concurrent": workload.is_concurrent}
+    if kind == OWN_KIND:
+        plan["workload"] = definition or {"file": file.name, "function": ""}
     for label, timeout in timeouts.items():
         _validate_seconds("timeout", timeout)
         described[label]["timeout"] = timeout
     if actions:
-        plan |= {client.ADMIN: action_plans, "spares": spares}
+        plan |= {ADMIN: action_plans, "spares": spares}
     if unchecked:
-        plan[client.BACKGROUND] = [*unchecked]
-    if has_state := operations.get(client.STATE) is not None:
-        plan[client.STATE] = True
+        plan[BACKGROUND] = [*unchecked]
+    if has_state := operations.get(STATE) is not None:
+        plan[STATE] = True
     if promises.failover is not None:
         plan["failover"] = promises.failover
-    make_client = with_parameters([*settings, VERSION], partial(_make_client, plan, file.parent))
+    make_client = with_parameters(
+        [*settings, VERSION], partial(make_client_node, plan, file.parent)
+    )
     nodes = {**servers, WORKLOAD_CLIENT: make_client}
     options = {
         **options,
         "settings": {**options.get("settings", {}), VERSION: NEWEST_VERSION},
         "since": {**options.get("since", {}), VERSION: 1},
     }
-    checker = CHECKERS[kind]
-    reader = LedgerReader(partial(checker, served, promises))
+    reader = LedgerReader(partial(make_checker, workload, served, promises))
+    checker = reader.make()
     assumed = (
         ("nothing_lost", "available", REPLICAS_AGREE)
         if isinstance(seconds["recovery"], _Assumed)
         else ()
     )
-    # A lock is the one workload that may forget everything.
-    guards = (checker.invariant, "nothing_lost", "available") if kind != "lock" else ()
+    # A lock may forget everything, and nobody knows what the user's own workload must keep.
+    guards = (
+        (checker.invariant, "nothing_lost", "available") if kind not in ("lock", OWN_KIND) else ()
+    )
     target = with_steady_client(
         file.parent,
         name,
@@ -266,9 +275,11 @@ def replicated_in(
         # A queue may hide a value until the lease of a lost consumer has expired.
         final_keys=(READ_THEN_LOST,) if kind == "queue" else (READ_THEN_LOST, NEVER_READ),
         data_checks=guards,
-        set_up_again=_make_client_order(client.SET_UP_AGAIN) if "setup" in given else None,
+        set_up_again=make_client_order(SET_UP_AGAIN) if "setup" in given else None,
         actions=tuple(actions),
         spares=tuple(spares),
+        operations=tuple((name, kind["arguments"]) for name, kind in kinds.items()),
+        has_bursts=workload.is_concurrent,
         background=tuple(unchecked),
         least_fault_seconds=_least_fault_seconds(promises.failover, seconds),
     )
@@ -300,7 +311,7 @@ def _retry_seconds(kind: str, seconds: Mapping[str, float]) -> float:
     A call that began before the repair may first have to time out.
     The client then pauses for up to two periods after each round of operations.
     """
-    rounds = client.DRAIN_ROUNDS if kind == "queue" else 1
+    rounds = DRAIN_ROUNDS if kind == "queue" else 1
     return seconds["timeout"] + 2 * rounds * seconds["period"]
 
 
@@ -322,7 +333,7 @@ def with_steady_client(
     options: TargetOptions,
     **facts: Any,
 ) -> TargetBuilder:
-    """Begin a target whose `nodes` include a client that logs its operations as `client.py` does.
+    """Begin a target whose `nodes` include a client that logs its operations as `client/` does.
 
     Faults hit the servers in `names`, and the client works with those in `served`. `facts` are
     further fields of `SteadyClients`.
@@ -343,7 +354,8 @@ def with_steady_client(
     target = processes_in(
         folder, name, nodes, framing, DEFAULT_TIMERS, options, steady_clients=clients
     )
-    target.input(WORKLOAD_CLIENT, weight=0, order=[client.FEWER_WRITES])(demi_rest)
+    target.input(WORKLOAD_CLIENT, weight=0, order=[FEWER_WRITES])(demi_rest)
+    target.input(WORKLOAD_CLIENT, weight=0, rounds=[BURST_CLIENTS])(demi_burst)
     for word, (places, weight) in faults.items():
         among = [*(places or names)]
         if word in SCENARIOS:
@@ -365,8 +377,8 @@ def _background_of(background: object, taken: Sequence[str]) -> dict[str, Operat
     for name in background:
         if not (isinstance(name, str) and name.isidentifier() and name.isascii()) or name in (
             *taken,
-            client.RESTS,
-            client.WORKS,
+            RESTS,
+            WORKS,
         ):
             remedy = (
                 "use letters, digits and underscores, and no name of a server, operation or action"
@@ -381,38 +393,25 @@ def _background_of(background: object, taken: Sequence[str]) -> dict[str, Operat
 
 def demi_background(name: str) -> str:
     """Start a background operation. The function's name is the label `BACKGROUND`."""
-    return f"{client.BACKGROUND} {name}"
+    return f"{BACKGROUND} {name}"
 
 
-def _arguments_of(label: str, kind: str, background: Collection[str]) -> tuple[str, ...]:
+def demi_burst(rounds: int) -> str:
+    """Start a burst of further clients. The function's name is the label `BURST`."""
+    return f"{BURST_ORDER} {rounds}"
+
+
+def _arguments_of(
+    label: str, kinds: Mapping[str, Any], background: Collection[str]
+) -> tuple[str, ...]:
     """Return what an operation or an action may take, beside what all of them may."""
     if label in background:
         return "server", "value"
-    if label == "read" and kind in ("register", "keys"):
-        return ("key",)
-    return _ARGUMENTS.get(label, () if label in OPERATIONS else ("server",))
-
-
-def _kind_of(given: Mapping[str, Operation], promises: Promises) -> str:
-    names = given.keys() - {"connect", "setup", client.STATE}
-    if promises.stale_reads:
-        if names != {"write", "read"} or promises.fresh_reads:
-            remedy = "it is for write and read; a set or log allows stale reads unless it has fresh_reads"
-            raise TargetError(
-                "stale_reads does not fit this workload", where=user_line(), remedy=remedy
-            )
-        return "keys"
-    for kind, needed in WORKLOADS.items():
-        if names == set(needed) or (kind == "set" and names == {*needed, "remove"}):
-            return kind
-    known = "; ".join(f"{' and '.join(needed)} ({kind})" for kind, needed in WORKLOADS.items())
-    raise TargetError(
-        f"no workload has the operations {', '.join(sorted(names))}"
-        if names
-        else "the workload has no operations",
-        where=user_line(),
-        remedy=f"give one of these: {known}. A set may also have remove",
-    )
+    if label in kinds:
+        return kinds[label]["arguments"] or (
+            ("owner",) if label in KINDS["lock"].operations else ()
+        )
+    return () if label in ("connect", SETUP) else ("server",)
 
 
 def _validate(servers: Sequence[str], promises: Promises, seconds: Mapping[str, float]) -> None:
@@ -456,89 +455,9 @@ def demi_rest(order: str) -> str:
     return order
 
 
-def _make_client_order(order: str) -> External:
-    return External(Kind.INJECT, (WORKLOAD_CLIENT,), REST, {"order": order})
-
-
 def _rests_of(servers: Sequence[str]) -> SteadyClients:
     rests = [
-        (_make_client_order(f"{name} {client.RESTS}"), _make_client_order(f"{name} {client.WORKS}"))
+        (make_client_order(f"{name} {RESTS}"), make_client_order(f"{name} {WORKS}"))
         for name in servers
     ]
-    return SteadyClients(tuple(rests), _make_client_order(client.FEWER_WRITES))
-
-
-def _describe(
-    label: str,
-    how: Operation,
-    arguments: Sequence[str],
-    file: Path,
-    settings: Sequence[str],
-    servers: Sequence[str],
-    has_connect: bool,
-) -> dict[str, object]:
-    """Check an operation, and return how the client finds it."""
-    offered = ["host", "hosts", "addresses", *arguments, *settings]
-    if callable(how):
-        takes_client = has_connect and label != "connect"
-        bind(how, [*offered, "client"] if takes_client else offered, "the operation")
-        code, function = getattr(how, "__code__", None), getattr(how, "__name__", "")
-        if code is not None and getattr(how, "__globals__", {}).get(function) is how:
-            return {"file": _path_from(file.parent, Path(code.co_filename)), "function": function}
-        return {"file": file.name, "function": ""}
-    if isinstance(how, str) and (found := _FUNCTION_IN_FILE.fullmatch(how)):
-        path, function = found.groups()
-        if not (file.parent / path).is_file():
-            remedy = "give its path relative to the target's file"
-            raise TargetError(f"{label}: there is no file {path}", where=user_line(), remedy=remedy)
-        return {"file": path, "function": function}
-    words = split_command(how) if isinstance(how, str | list | tuple) else []
-    if not words or label == "connect":
-        raise TargetError(
-            f"the operation {label} is {how!r}"[:200],
-            where=user_line(),
-            remedy="give a function" if label == "connect" else "give a function, or a command",
-        )
-    for wrong in unknown_names(words, [*offered, *servers]):
-        raise TargetError(
-            f"the command of {label} has the unknown placeholder {{{wrong}}}",
-            where=user_line(),
-            remedy=nearest(wrong, [*offered, *servers]),
-        )
-    return {"command": words}
-
-
-def _path_from(folder: Path, file: Path) -> str:
-    """Return the path by which the client opens a file. One in the target's folder is copied for it."""
-    file, folder = file.resolve(), folder.resolve()
-    return str(file.relative_to(folder) if file.is_relative_to(folder) else file)
-
-
-def _make_client(plan: Mapping[str, Any], folder: Path, /, **settings: object) -> Server:
-    if (version := settings.pop(VERSION)) != 1:
-        plan = {**plan, "version": version}
-    described = plan["operations"].values()
-    words = [word for how in described for word in how.get("command") or [how["file"]]]
-    # The client ignores these arguments. Files that a command names are copied into its node's folder.
-    files = [
-        word for word in dict.fromkeys(words) if "{" not in word and os.path.isfile(folder / word)
-    ]
-    modules: dict[str, ModuleType] = {}
-    if client.ADMIN in plan:
-        modules |= {client.ADMIN_MODULE: administration, "demi_membership": membership}
-    if client.BACKGROUND in plan or client.STATE in plan:
-        modules[client.SIDE_MODULE] = side_clients
-    sources = {
-        f"{name}.py": Path(str(module.__file__)).read_bytes() for name, module in modules.items()
-    }
-    imported = {folder / how["file"] for how in described if "file" in how}
-    withholds_variables = legacy_of(plan.get("version", 1)).withholds_variables
-    return Server(
-        ["python3", WORKLOAD_FILE, *(f"{{{server}}}" for server in plan["servers"]), *files],
-        environment={} if withholds_variables else read_named_variables(imported),
-        files={  # As bytes, since a text would have the names of nodes replaced.
-            WORKLOAD_FILE: Path(client.__file__).read_bytes(),
-            **sources,
-            client.PLAN_FILE: json.dumps({**plan, "settings": settings}).encode(),
-        },
-    )
+    return SteadyClients(tuple(rests), make_client_order(FEWER_WRITES))

@@ -7,8 +7,8 @@ from dataclasses import dataclass
 from functools import lru_cache
 from typing import Any, NamedTuple
 
-from demi.authoring.builder import TargetBuilder, declare_obligation
-from demi.authoring.workloads.client import OK
+from demi.authoring.builder import TargetBuilder, declare_obligation, offer_history
+from demi.core.client_lines import OK
 from demi.core.errors import TargetError
 from demi.core.exercise import ACTION, STATE_CHANGE, Exercise
 from demi.core.invariant import FAILOVER, Detail, Memory, View
@@ -52,7 +52,7 @@ class Consistency:
 
     def remarks(self, view: View) -> Sequence[str]:
         """Return what the checks of this run have taken for granted, for the summary of a search."""
-        return [*self.target_remarks] + [
+        return [*self.target_remarks, *self.read(view).remarks] + [
             f"{server} was taken for a follower, since it refused {name} at the start of a run"
             for server, name in self.read(view).find_followers()
         ]
@@ -132,12 +132,19 @@ def add_checks(
 
     def read(view: View) -> Ledger:
         ledger: Ledger = reader.read(view)
+        if ledger.client_error:
+            raise TargetError(
+                ledger.client_error,
+                remedy="correct the workload or its client; no server is to blame",
+            )
         if (call := ledger.malformed) is not None:
             raise TargetError(
                 f"{call} has a result of the wrong shape: {call.reason}",
                 remedy=f"correct the operation {call.name}; it should raise an exception if it fails",
             )
         return ledger
+
+    offer_history(target, read)
 
     @target.ready(within=seconds["startup"])
     def serves_every_operation(view: View) -> str | None:

@@ -18,14 +18,16 @@ import sys
 import time
 from collections import deque
 from collections.abc import Callable, Collection, Mapping, Sequence
-from contextlib import suppress
+from contextlib import chdir, suppress
 from functools import partial
 from math import inf
 from pathlib import Path
 from typing import Any
 
-from demi.authoring.workloads.client import ADMIN, BACKGROUND, PLAN_FILE
+from demi.authoring.workloads.client.functions import Operations
+from demi.authoring.workloads.kinds import KINDS, make_checker
 from demi.confinement import seccomp
+from demi.core.client_lines import ADMIN, BACKGROUND, BURST_ORDER, PLAN_FILE
 from demi.core.invariant import FAILOVER, Detail
 from demi.core.locations import WORKLOAD_CLIENT
 from demi.core.membership import RESTART_SECONDS, Standing, parse_standing
@@ -36,7 +38,6 @@ from demi.export.native.namespaces import PATH, NamespaceError, Network, tool
 from demi.export.native.points import Point
 from demi.faults.point_remarks import NEVER_READY
 from demi.history.workloads.checker import Promises
-from demi.history.workloads.checks import CHECKERS
 from demi.history.workloads.replicas import REPLICAS_AGREE
 from demi.linux.calls import IS_SUPPORTED
 from demi.linux.constants import CRASH_SIGNALS
@@ -68,6 +69,7 @@ ACTIONS = (
     "restart",
     ADMIN,
     BACKGROUND,
+    BURST_ORDER,
     SET_POINT,
     AWAIT_POINT,
     *_OF_DISKS,
@@ -197,7 +199,9 @@ class Attempt:
         self._standings = dict.fromkeys(self._nodes, Standing.MEMBER)
         self._standings |= dict.fromkeys(workload.get("spares", ()), Standing.SPARE)
         promises = Promises(**self._plan["promises"])
-        self._ledger = CHECKERS[workload["kind"]](workload["endpoints"], promises)
+        with chdir(settings.parent):
+            kind = KINDS.get(workload["kind"]) or Operations(workload).load_workload()
+        self._ledger = make_checker(kind, workload["endpoints"], promises)
         self._selector.register(sys.stdin, selectors.EVENT_READ)
         if self._point is not None:
             self._point.node = self._find_early_victim()
@@ -365,10 +369,10 @@ class Attempt:
             self._down.discard(name)
             if name not in self._running:
                 self._start(name)
-        elif word in (ADMIN, BACKGROUND):
+        elif word in (ADMIN, BACKGROUND, BURST_ORDER):
             orders = self._running[WORKLOAD_CLIENT].stdin
             assert orders is not None
-            order = f"{name} {ADMIN}" if word == ADMIN else BACKGROUND
+            order = f"{name} {ADMIN}" if word == ADMIN else word
             os.write(orders.fileno(), f"{order} {fault['action']}\n".encode())
         elif word in _OF_LINKS:
             self._change_link(word, nodes)

@@ -8,9 +8,9 @@ from collections.abc import Sequence
 from math import inf
 from typing import NamedTuple
 
-from demi.authoring.workloads import client
+from demi.core import client_lines
 from demi.core.errors import UsageError
-from demi.core.events import BACKGROUND, REST
+from demi.core.events import BACKGROUND, BURST, REST
 from demi.core.invariant import Fault
 from demi.core.locations import WORKLOAD_CLIENT
 from demi.export.native.attempt import AWAIT_POINT, CALM_SECONDS, find_busiest
@@ -52,7 +52,7 @@ class TimedFault(NamedTuple):
 def require_native_faults(trace: Trace) -> None:
     """Raise UsageError if a trace has an event that only a simulation can make."""
     for step, entry in enumerate(trace, 1):
-        if not entry.is_external or entry.name.label in (REST, BACKGROUND):
+        if not entry.is_external or entry.name.label in (REST, BACKGROUND, BURST):
             continue
         kind = kind_of_entry(entry)
         if kind is None or not kind.native:
@@ -77,11 +77,12 @@ def timetable(trace: Trace, times: Sequence[float]) -> list[TimedFault]:
     for episode in plan.with_repairs(CALM_SECONDS, restarts_all=True).episodes:
         for injection in episode.injections:
             external, now = injection.external, injection.seconds
-            if external.label == BACKGROUND:
-                name = str(arguments_of(external).get("name"))
-                faults.append(
-                    TimedFault(round(now, 3), client.BACKGROUND, external.nodes, action=name)
+            if external.label in (BACKGROUND, BURST):
+                word = (
+                    client_lines.BURST_ORDER if external.label == BURST else client_lines.BACKGROUND
                 )
+                name = " ".join(map(str, arguments_of(external).values()))
+                faults.append(TimedFault(round(now, 3), word, external.nodes, action=name))
                 steps.append(step_of[injection.name])
             if (kind := kinds.CRASH if injection.name in crashes else kind_of(external)) is None:
                 continue

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
-from demi.authoring.workloads.client import Inert
+from demi.authoring.workloads.client.functions import Inert
+from demi.authoring.workloads.workload import Workload
+
+__all__ = ["Action", "Refused", "Workload"]
 
 
 class Refused(Exception):

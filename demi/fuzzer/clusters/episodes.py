@@ -28,6 +28,7 @@ from demi.core.locations import WORKLOAD_CLIENT
 from demi.core.log_lines import kind_of_line
 from demi.core.target import EPISODES, Profile, Scenario, Target
 from demi.core.world import Step, World
+from demi.fuzzer.clusters.bursts import count_bursts, run_burst
 from demi.fuzzer.clusters.cluster_run import LAST_EPISODE_AT, STEP_SECONDS, ClusterRun
 from demi.fuzzer.clusters.episode_draws import Action, EpisodeDraws, EpisodeParameters
 from demi.fuzzer.clusters.plain_scripts import (
@@ -98,6 +99,7 @@ class Episodes(PlanStrategy):
         self._parts: list[Part] = []
         self._turn = find_turn(profile, session.seed)
         self._follower: ScenarioFollower | None = None
+        self._is_in_burst = False
 
     def begin(self, world: World, seed: int, boot: Step) -> bool:
         """Reset the strategy for a run with this seed, and return True."""
@@ -128,8 +130,12 @@ class Episodes(PlanStrategy):
 
     @property
     def has_script_left(self) -> bool:
-        """Whether the run follows a plain script or a scenario, and has not reached its end."""
-        return bool(self._parts) or (self._follower is not None and not self._follower.is_over)
+        """Whether the run follows a plain script, a scenario or a burst, and has not reached its end."""
+        return (
+            bool(self._parts)
+            or self._is_in_burst
+            or (self._follower is not None and not self._follower.is_over)
+        )
 
     def record_scenarios(self) -> Exercise | None:
         """Return what a run without a violation has done for the target's scenarios, if it has any."""
@@ -194,13 +200,24 @@ class Episodes(PlanStrategy):
         if self._follower is not None:
             yield from self._follower.follow()
         elif not self._profile.choices:
-            yield from self._run.work(FAULTLESS_SECONDS if self._profile.steady_clients else 0.0)
+            if not (yield from self._run_bursts()) and self._profile.steady_clients:
+                yield from self._run.work(FAULTLESS_SECONDS)
             yield from self._run.recover()
         else:
+            yield from self._run_bursts()
             if not self._parts:
                 yield from self._run_episodes()
             # After episodes, the script may still isolate the server that clients use.
             yield from self._script.follow()
+
+    def _run_bursts(self) -> Orders[bool]:
+        """Return whether the run has had a burst. Half of those before faults go on into them."""
+        has_begun, self._is_in_burst = False, True
+        for _ in range(count_bursts(self._run, self._turn.number)):
+            waits = not self._profile.choices or bool(self._draws.below(2))
+            has_begun |= yield from run_burst(self._run, waits=waits)
+        self._is_in_burst = False
+        return has_begun
 
     def _start_background(self) -> Orders[None]:
         """In half of the runs, start some background operations. One feature can hide another's bug."""

@@ -18,6 +18,7 @@ from demi.core.target import EPISODES, Config, Scenario, offer
 from demi.core.world import now_of
 from demi.faults import kinds
 from demi.faults.arguments import action_of, arguments_of
+from demi.faults.load import make_burst
 from demi.faults.plan import FaultPlan
 from demi.faults.plan_recorder import read_plan
 from demi.faults.recognize import is_disturbance, is_fault, is_repair, is_request, kind_of
@@ -150,6 +151,8 @@ def find_undeclared(subject: Subject, plan: FaultPlan) -> str:
     declared.update(
         f"the background operation {name}" for name in (clients.background if clients else ())
     )
+    if clients is not None and clients.has_bursts:
+        declared.add(_name_of(make_burst(0)))
     if profile.scenarios:  # They may inject any fault or input.
         events = (one.external for one in plan.injections)
         declared.update(

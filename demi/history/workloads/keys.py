@@ -29,10 +29,20 @@ class KeysChecker(ValueChecker):
         """The latest read of each key on each server."""
         self._suspects: dict[str, int] = {}
         """The keys that are missing or differ, with how many reads have shown that."""
+        self._overwrites: dict[int, list[Call]] = {}
+        """For a value, the later writes of its key on a server that had returned it."""
 
     def begin(self, call: Call) -> None:
         if call.name == "write":
             self.writes[call.arguments[1]] = call
+            seen = self._reads[call.key].get(call.server)
+            if seen and seen.result is not None and not self.legacy.ignores_overwrites:
+                self._overwrites.setdefault(seen.result, []).append(call)
+
+    def _find_overwrite(self, read: Call) -> Call | None:
+        """Return an acknowledged write that had replaced the value of a read before that began."""
+        writes = self._overwrites.get(read.result, ())
+        return next((one for one in writes if one.status == OK and one.ended < read.began), None)
 
     def end(self, call: Call) -> Detail | None:
         key, value = call.arguments[0], call.result
@@ -59,7 +69,7 @@ class KeysChecker(ValueChecker):
 
     def _find_wrong_read(self, key: str) -> Call | None:
         reads = sorted(self._reads[key].values(), key=lambda read: read.server)
-        wrong = [read for read in reads if read.result is None]
+        wrong = [read for read in reads if read.result is None or self._find_overwrite(read)]
         return next(iter(wrong or (read for read in reads if read.result != reads[0].result)), None)
 
     def find_loss(self) -> Detail | None:
@@ -71,6 +81,12 @@ class KeysChecker(ValueChecker):
         return None
 
     def _describe_loss(self, key: str, value: int, read: Call) -> Detail:
+        if (overwrite := self._find_overwrite(read)) is not None:
+            value = overwrite.arguments[1]
+            text = f"{value} was acknowledged, but {read.server} keeps the older {read.result} for {key}"
+            return self.describe(
+                value, read, text, "lost overwrite", f"returns {read.result}", MISSING
+            )
         if read.result is not None:
             text = f"the servers disagree on {key}, which concurrent clients have written"
             return self.describe(

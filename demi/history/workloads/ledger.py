@@ -9,9 +9,11 @@ from typing import Generic, TypeVar
 
 from demi.core.client_lines import (
     BEGINS,
+    CLIENT_ERROR,
     FAILS,
     IN_BACKGROUND,
     MALFORMED,
+    NO_NEW_KEYS,
     OK,
     OPERATOR,
     RESTS,
@@ -68,6 +70,11 @@ class Ledger(History):
         self.anomaly: Detail | None = None
         """The first thing that has happened and that no later operation can explain."""
         self.malformed: Call | None = None
+        self.client_error = ""
+        """A mistake of the target that the client has reported."""
+        self.remarks: list[str] = []
+        """What the client has left out."""
+        self._converted: dict[int, history.Operation] = {}
         self.legacy = legacy_of(1)
         """The switches of the version of the workloads that the first line of the history states."""
         self.latest: dict[tuple[str, str], Call] = {}
@@ -116,6 +123,10 @@ class Ledger(History):
             (self.resting.add if verb == RESTS else self.resting.discard)(server)
         elif stated := _VERSION.fullmatch(line):
             self.legacy = legacy_of(int(stated[1]))
+        elif line.startswith(f"{CLIENT_ERROR}: ") and not self.legacy.has_frozen_client:
+            self.client_error = self.client_error or line.partition(": ")[2]
+        elif line == NO_NEW_KEYS:
+            self.remarks.append(line)
         elif (standing := parse_standing(line)[1]) is not None:
             self._note_standing(server, standing)
         elif (event := parse_event(line)) is None:
@@ -212,8 +223,17 @@ class Ledger(History):
         """Note that an operation has ended, and return the anomaly that it shows, if any."""
         return None
 
-    def to_operation(self, call: Call) -> history.Operation:
-        """Return a call in the form in which users' functions get it."""
+    def list_operations(self) -> list[history.Operation]:
+        """Return the workload's calls so far, in the form in which users' functions get them."""
+        operations = []
+        for call in self.calls:
+            if call.name != SETUP and not call.client.endswith(OPERATOR):
+                operations.append(self._converted.get(call.began) or self._to_operation(call))
+                if call.ended:
+                    self._converted[call.began] = operations[-1]
+        return operations
+
+    def _to_operation(self, call: Call) -> history.Operation:
         key, argument, result = self.split_call(call)
         status = EVENT_TYPES.get(call.status, history.INFO)
         back = None if status == history.INFO else call.ended

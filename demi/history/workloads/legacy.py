@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 VERSION = "workload_version"
 """The setting by which traces of earlier releases keep their clients and checks."""
-NEWEST_VERSION = 4
+NEWEST_VERSION = 5
 
 
 class WorkloadLegacy(NamedTuple):
@@ -30,6 +30,12 @@ class WorkloadLegacy(NamedTuple):
     """The client gets none of the user's environment variables."""
     blames_client_pauses: bool
     """The limit for a recovery can expire before a client has tried again."""
+    has_frozen_client: bool
+    """The client is that of `legacy_client/`, which seeds itself and takes no operations."""
+    hides_history: bool
+    """A function under `@target.history` does not get the workload's operations."""
+    ignores_overwrites: bool
+    """With `stale_reads`, a key may keep a value that has been overwritten."""
 
 
 def legacy_of(version: int) -> WorkloadLegacy:
@@ -43,4 +49,7 @@ def legacy_of(version: int) -> WorkloadLegacy:
         ignores_stuck_changes=version < 4,
         withholds_variables=version < 4,
         blames_client_pauses=version < 4,
+        has_frozen_client=version < 5,
+        hides_history=version < 5,
+        ignores_overwrites=version < 5,
     )

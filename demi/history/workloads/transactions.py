@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
@@ -18,8 +19,6 @@ from demi.history.transactions import READ, Anomaly
 from demi.history.workloads.checker import Checker, Promises
 from demi.history.workloads.ledger import EVENT_TYPES
 from demi.history.workloads.sets import SetChecker
-
-KEYS = "k1", "k2"
 
 
 def describe_anomaly(anomaly: Anomaly, last: Call, calls: Mapping[int, Call]) -> Detail:
@@ -42,7 +41,7 @@ class TransactionChecker(Checker):
         self._monitor = ListMonitor(promises.level)
         self._transactions: dict[int, Call] = {}
         """The call of each event that the monitor has got, by its position there."""
-        self._lists = {key: SetChecker(servers, Promises()) for key in KEYS}
+        self._lists = defaultdict[str, SetChecker](lambda: SetChecker(servers, Promises()))
 
     def begin(self, call: Call) -> None:
         if call.name in self.operations:
@@ -70,7 +69,9 @@ class TransactionChecker(Checker):
             one.forget_reads(replace(call, name="read"))
 
     def find_loss(self) -> Detail | None:
-        return next(filter(None, (one.find_loss() for one in self._lists.values())), None)
+        return next(
+            filter(None, (self._lists[key].find_loss() for key in sorted(self._lists))), None
+        )
 
     def _record(self, call: Call, kind: str, steps: object) -> None:
         self._transactions[len(self._transactions) + 1] = call

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from itertools import groupby
 from typing import NamedTuple
 
-from demi.core.events import BACKGROUND, REST
+from demi.core.events import BACKGROUND, BURST, REST
 from demi.faults import kinds
 from demi.faults.arguments import action_of, arguments_of, duration_of
 from demi.faults.in_force import ends
@@ -116,6 +116,8 @@ def list_inputs(trace: Trace) -> list[Input]:
 
 
 def _describe_input(entry: Entry) -> str:
+    if entry.name.label == BURST:
+        return "a burst of further clients begins"
     if entry.name.label == BACKGROUND:
         name = arguments_of(entry.external()).get("name")
         return f"the clients begin the background operation {name}"

@@ -20,7 +20,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from heapq import heapify, heappop, heappush
 
-from demi.core.events import FIRST_EXTERNAL, Event, External, Kind
+from demi.core.client_lines import BURST_BEGINNING, BURST_END
+from demi.core.events import BURST, FIRST_EXTERNAL, Event, External, Kind
 from demi.core.target import Profile
 from demi.core.world import Step, World, due_of, now_of
 from demi.faults import kinds
@@ -36,6 +37,8 @@ _OUTSIDE: Event = (int(Kind.START), -1, -1, -1)
 
 SHUFFLING_MACHINE = 7
 """In traces of earlier machines a backlog arrives oldest first, which must not count as a deviation."""
+MAX_OVERTAKERS = 256
+"""In a burst of clients, most messages are overtaken by a few others, and some by up to so many. A guess."""
 _NEVER = 1 << 62
 _TIMER = int(Kind.TIMER)
 Due = tuple[bool, float, int]
@@ -44,12 +47,13 @@ Due = tuple[bool, float, int]
 class OrdinaryOrder:
     """Computes the default schedule, in which events happen oldest first. It must be given every step."""
 
-    __slots__ = ("_age", "_count", "_world")
+    __slots__ = ("_age", "_count", "_delays", "_world")
 
     def __init__(self, world: World, boot: Step) -> None:
         self._world = world
         self._count = 0
         self._age: dict[Event, int] = {}
+        self._delays: Draws | None = None
         self.note(boot)
 
     def note(self, step: Step) -> None:
@@ -57,11 +61,24 @@ class OrdinaryOrder:
         self._age.pop(step.event, None)
         for gone in (*step.lost, *step.cancelled):
             self._age.pop(gone, None)
+        if step.log and (self._delays is not None or step.event[0] == Kind.INJECT):
+            self._follow_burst(step)
         for event in (*step.sent, *step.armed):
             self._count += 1
             self._age[event] = self._count
+            if self._delays is not None and event[0] == Kind.DELIVER:
+                self._age[event] += int(MAX_OVERTAKERS ** (self._delays.unit() ** 2)) - 1
         if step.event[0] >= FIRST_EXTERNAL and self._ends_a_wait(step.event):
             self._shuffle_backlog(step.sent)
+
+    def _follow_burst(self, step: Step) -> None:
+        """The delays depend only on a number that the client logs, so they belong to the default schedule."""
+        if BURST_END in step.log:
+            self._delays = None
+        elif step.event[0] == Kind.INJECT and self._world.label(step.event) == BURST:
+            for line in step.log:
+                if (number := line.removeprefix(BURST_BEGINNING)).isdecimal():
+                    self._delays = Draws(int(number))
 
     def _ends_a_wait(self, event: Event) -> bool:
         """Return whether an event lets processes get the messages that have waited for them."""

@@ -3,16 +3,16 @@
 import pytest
 
 import demi
+from demi.authoring.workloads.kinds import KINDS
 from demi.faults.in_force import faults_after, find_sole_victim
 from demi.history.workloads.checker import Promises
-from demi.history.workloads.checks import CHECKERS
 
 FAULT = "fault"
 WELL = [f"{one} {call}" for one in "abc" for call in ("add(1) ok", 'read() ok: "1"')]
 
 
 def ledger(*lines, **promises):
-    made = CHECKERS["set"](("a", "b", "c"), Promises(**promises))
+    made = KINDS["set"].check(("a", "b", "c"), Promises(**promises))
     for line in lines:
         if line == FAULT:
             made.note_fault()

@@ -7,16 +7,17 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from demi.authoring.workloads.client import CommandOutput, from_ranges, to_ranges
+from demi.authoring.workloads.client.results import CommandOutput, to_values
+from demi.authoring.workloads.kinds import KINDS
+from demi.core.client_lines import format_ranges, from_ranges
 from demi.history.workloads.checker import Promises
-from demi.history.workloads.checks import CHECKERS
 
 FAULT = "fault"
 
 
 def ledger(kind, *steps, **promises):
     """Return the ledger after some steps. `a add(1) ok` stands for the beginning and the end of a call."""
-    made = CHECKERS[kind](("a", "b"), Promises(**promises))
+    made = KINDS[kind].check(("a", "b"), Promises(**promises))
     for step in steps:
         if step == FAULT:
             made.last_fault = made.position
@@ -145,24 +146,24 @@ def test_a_lock_that_stays_taken_is_an_outage():
 
 @given(st.lists(st.integers(-5, 20)))
 def test_ranges_keep_the_values_and_their_order(values):
-    assert from_ranges(to_ranges(values)) == values
+    assert from_ranges(format_ranges(to_values(values))) == values
 
 
 @pytest.mark.parametrize("result", [[b"1", b"2"], {"2", "1"}, CommandOutput("1\n2"), ("1", 2)])
 def test_values_may_come_back_as_text(result):
-    assert to_ranges(result) == "1-2"
+    assert format_ranges(to_values(result)) == "1-2"
 
 
 @pytest.mark.parametrize("result", [None, "12", {"values": []}, ["ok"], True])
 def test_other_results_are_malformed(result):
     with pytest.raises((TypeError, ValueError)):
-        to_ranges(result)
+        format_ranges(to_values(result))
 
 
 @pytest.mark.slow
 def test_a_register_checker_that_gives_up_says_so():
     servers = [f"n{number}" for number in range(25)]
-    checker = CHECKERS["register"](servers, Promises())
+    checker = KINDS["register"].check(servers, Promises())
     for value, server in enumerate(servers):
         checker.add_line(f'{server} write("k1", {value}) begins')
     assert not checker.why_stopped()
@@ -210,7 +211,7 @@ def test_a_server_that_has_taken_writes_at_the_start_must_take_them_again():
 
 def current(kind, *steps):
     """Return a ledger of the newest version of the workloads."""
-    made = CHECKERS[kind](("a", "b", "c"), Promises())
+    made = KINDS[kind].check(("a", "b", "c"), Promises())
     made.add_line("workload version 3")
     for step in steps:
         made.add_line(f"{step[: step.index(') ') + 1]} begins")
@@ -254,7 +255,7 @@ def test_zones_find_an_anomaly_at_the_same_line_as_the_search():
     verdicts = set()
     for seed in range(150):
         random, pending, values = Random(seed), {}, [None]
-        zones, search = current("register"), CHECKERS["register"]("abc", Promises())
+        zones, search = current("register"), KINDS["register"].check("abc", Promises())
         while len(values) < 7 and not search.anomaly:
             client = random.choice("abc")
             if client in pending:

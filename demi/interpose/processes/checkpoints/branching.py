@@ -23,6 +23,7 @@ import weakref
 from collections import deque
 from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress
+from math import inf
 from typing import Any, NamedTuple, TypeVar
 
 from demi.core.branching import SharedStart
@@ -175,6 +176,7 @@ class BranchingWorld:
         self._seed: int | None = None
         self._is_repeating = self._is_cold = self._is_past_branch_point = False
         self._inputs_until_reseed: int | None = None
+        self._steps_until_reseed = inf
         self._is_located = False
         """Whether `locate_before` has announced the next step."""
         self._locations_after: Sequence[Suspension] = ()
@@ -272,6 +274,7 @@ class BranchingWorld:
             self._left_at = self._position
         self._is_repeating, self._seed = seed == self._seed, seed
         self._inputs_until_reseed = start.inputs if start is not None else None
+        self._steps_until_reseed = start.steps if start is not None and start.steps else inf
         self._stop_recording()
         self._is_behind = self._is_past_branch_point = self._is_located = False
         self._view, self._saved_seconds = BranchingView(self), 0.0
@@ -326,7 +329,8 @@ class BranchingWorld:
             self._repeat_with_syncs()
         if self._inputs_until_reseed is not None:
             self._inputs_until_reseed -= event[0] >= FIRST_EXTERNAL
-            if self._inputs_until_reseed < 0:
+            self._steps_until_reseed -= 1
+            if self._inputs_until_reseed < 0 or self._steps_until_reseed < 0:
                 self._inputs_until_reseed = None
                 self._apply(("reseed", self._seed), "reseed", self._seed)
         # A run that is recorded must find the locations of the steps that it shares with others.

@@ -343,6 +343,11 @@ class ProcessNode(NodeHost):
         self.random = Stream(stream_seed(self._seed, f"{self.name}/{self.epoch}"))
         self._processor = None
 
+    def reveal_seed(self) -> int:
+        """Return the seed itself, which unlike a random number does not depend on earlier draws."""
+        self.random.randbytes(8)  # `has_drawn` must notice this use.
+        return self._seed
+
     def reserve_random(self, size: int) -> None:
         """Move the next random bytes to `reserved_random`, which does not yet count as drawing them."""
         self._reserved_bytes, self.reserved_random = size, self.random.set_aside(size)

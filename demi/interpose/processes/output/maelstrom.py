@@ -15,6 +15,7 @@ from collections.abc import Sequence
 from math import ceil, sqrt
 from typing import NamedTuple
 
+from demi.core.client_lines import BURST_CLIENTS, FIRST_BURST_ADDRESS
 from demi.core.locations import WORKLOAD_CLIENT
 from demi.interpose.framing.base import FramedMessage, json_or_text
 
@@ -30,7 +31,11 @@ def host_of(address: str, names: Sequence[str]) -> str:
     if address in SERVICES:
         return SERVICES_NODE
     clients = CLIENTS_OF_A_NODE * sum(1 for name in names if _NODE.fullmatch(name))
-    return WORKLOAD_CLIENT if _CLIENT.fullmatch(address) and int(address[1:]) <= clients else ""
+    if not _CLIENT.fullmatch(address):
+        return ""
+    number = int(address[1:])
+    is_for_bursts = 0 <= number - FIRST_BURST_ADDRESS < BURST_CLIENTS * clients
+    return WORKLOAD_CLIENT if number <= clients or is_for_bursts else ""
 
 
 class Addressed(NamedTuple):

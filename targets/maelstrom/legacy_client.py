@@ -1,8 +1,4 @@
-"""The clients of a Maelstrom workload, two for each node: `steady_client.py PLAN`, with the plan in JSON.
-
-This file runs as a node of the system under test, so it imports only the standard library. It logs its
-operations and obeys the minimizer's orders as `demi/authoring/workloads/client.py` does, but its requests
-and their replies are lines on its standard output and input. Stored traces contain its timers and lines.
+"""The client of the models up to version 3. Stored traces contain its timers and lines, so it is frozen.
 
 The second client of a node begins some of its rounds together with the first, so that their requests
 overlap. Version 1 of the model has no second clients.

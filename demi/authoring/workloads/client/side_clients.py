@@ -1,7 +1,7 @@
 """Run the background operations of a workload, and compare the states of its servers.
 
-This file is copied to the client's node if a target has either, so it imports only the standard library. The
-line `background lease` on the client's standard input starts an operation, which then repeats for good:
+The line `background lease` on the client's standard input starts an operation,
+which then repeats for good:
 
     n1~ lease() ok
     comparison begins
@@ -15,14 +15,22 @@ import json
 import random
 import threading
 import time
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-if TYPE_CHECKING or __package__:
-    from demi.authoring.workloads import client
-else:
-    import __main__ as client
+from demi.authoring.workloads.client.functions import describe_error
+from demi.authoring.workloads.client.sessions import ServerSession
+from demi.authoring.workloads.client.threads import Extension, Performer
+from demi.core.client_lines import (
+    BACKGROUND,
+    BEGINS,
+    COMPARISON,
+    ENDS,
+    IN_BACKGROUND,
+    OK,
+    STATE,
+    UNKNOWN,
+)
 
-COMPARISON, ENDS = "comparison", "ends"
 FIRST_BACKGROUND_VALUE = 900_001
 STATE_CHARACTERS = 120
 """A longer state is logged with its beginning and a digest."""
@@ -31,79 +39,82 @@ FIRST_REST_PERIODS, REST_GROWTH, MAX_REST_SHARE = 0.5, 3, 1 / 3
 between, since the cause may be a fault that is still in force."""
 
 
-class SideClients:
+class SideClients(Extension):
     """Has a thread for each background operation that was started, and one for `state`."""
 
-    def __init__(self, workload: client.Workload) -> None:
-        self._workload, self._plan = workload, workload.plan
+    def __init__(self, performer: Performer) -> None:
+        super().__init__(performer)
         self._values = itertools.count(FIRST_BACKGROUND_VALUE)
-        self._sessions: dict[tuple[str, str], client.Client] = {}
-        self.holds_clients = False
-        """Whether all clients leave out their operations, so that the servers can come to agree."""
+        self._sessions: dict[tuple[str, str], ServerSession] = {}
+        if STATE in self.plan:
+            self.schedule.on_start = threading.Thread(
+                target=self._compare, name=STATE, daemon=True
+            ).start
 
-    def start_comparing(self) -> None:
-        if client.STATE in self._plan:
-            threading.Thread(target=self._compare, name=client.STATE, daemon=True).start()
-
-    def start_background(self, name: str) -> None:
-        if name in self._plan.get(client.BACKGROUND, ()):
-            threading.Thread(target=self._repeat, args=(name,), name=name, daemon=True).start()
+    def obey(self, order: str) -> bool:
+        word, _, name = order.partition(" ")
+        if word != BACKGROUND or name not in self.plan.get(BACKGROUND, ()):
+            return False
+        threading.Thread(target=self._repeat, args=(name,), name=name, daemon=True).start()
+        return True
 
     def _list_members(self) -> list[str]:
-        return [server for server in self._plan["endpoints"] if self._workload.is_member(server)]
+        return [server for server in self.plan["endpoints"] if self.schedule.is_member(server)]
 
     def _repeat(self, name: str) -> None:
-        draws = random.Random()  # Under demi, its seed comes from the seed of the run.
+        draws = random.Random(f"{self.schedule.read_seed()} {name}")
         for turn in itertools.count():
-            if not self.holds_clients:
+            if not self.schedule.is_held:
                 members = self._list_members()
                 server = members[turn % len(members)]
                 status, result = self._call(server, name, {"value": next(self._values)})
-                call = f"{server}{client.IN_BACKGROUND} {name}()"
-                client.log(call, status, "" if status == client.OK else result)
-            time.sleep(self._plan["period"] * draws.uniform(0.5, 1.5))
+                call = f"{server}{IN_BACKGROUND} {name}()"
+                self.log(call, status, "" if status == OK else result)
+            time.sleep(self.plan["period"] * (0.5 + draws.random()))
 
     def _compare(self) -> None:
-        period = self._plan["period"]
+        period = self.plan["period"]
         rest = FIRST_REST_PERIODS * period
         time.sleep(period / 4)
         while True:
             end = time.monotonic() + rest
             while (differ := self._read_states()) and (left := end - time.monotonic()) > 0:
-                self.holds_clients = True
+                self.schedule.is_held = True
                 time.sleep(max(min(left, rest / 3), 0.001))
-            self.holds_clients = False
-            longer = min(REST_GROWTH * rest, MAX_REST_SHARE * self._plan["recovery"])
+            self.schedule.is_held = False
+            longer = min(REST_GROWTH * rest, MAX_REST_SHARE * self.plan["recovery"])
             rest = longer if differ else FIRST_REST_PERIODS * period
-            time.sleep(min(2 * period, self._plan["recovery"] / 4))
+            time.sleep(min(2 * period, self.plan["recovery"] / 4))
 
     def _read_states(self) -> bool:
         """Log the state of each member, and return whether all have answered but differ."""
-        client.log(COMPARISON, client.BEGINS)
+        self.log(COMPARISON, BEGINS)
         states = {}
         for server in self._list_members():
-            status, result = self._call(server, client.STATE, {})
-            states[server] = status, describe_state(result) if status == client.OK else result
-        client.log(COMPARISON, ENDS, json.dumps(states))
-        have_answered = all(status == client.OK for status, _ in states.values())
+            status, result = self._call(server, STATE, {})
+            states[server] = status, describe_state(result) if status == OK else result
+        self.log(COMPARISON, ENDS, json.dumps(states))
+        have_answered = all(status == OK for status, _ in states.values())
         return have_answered and len({*states.values()}) > 1
 
     def _call(self, server: str, name: str, arguments: dict[str, Any]) -> tuple[str, Any]:
         """Call an operation within the timeout, and return its status with its result or its error."""
-        workload, timeout = self._workload, self._plan["timeout"]
-        session = self._sessions.pop((server, name), None) or client.Client(workload, server)
-        outcomes: list[tuple[str, Any]] = [(client.UNKNOWN, f"no response within {timeout:g} s")]
+        timeout = self.plan["timeout"]
+        session = self._sessions.pop((server, name), None) or self.performer.open_session(server)
+        outcomes: list[tuple[str, Any]] = [(UNKNOWN, f"no response within {timeout:g} s")]
 
         def perform() -> None:
             try:
                 result = session.call(
-                    name, {"server": server, **arguments}, name in workload.take_client
+                    name,
+                    {"server": server, **arguments},
+                    name in self.performer.operations.take_client,
                 )
             except (Exception, SystemExit) as error:
-                outcomes.append((client.UNKNOWN, client.describe_error(error)))
+                outcomes.append((UNKNOWN, describe_error(error)))
                 session.disconnect()
             else:
-                outcomes.append((client.OK, result))
+                outcomes.append((OK, result))
                 self._sessions[server, name] = session
 
         thread = threading.Thread(target=perform, name=name, daemon=True)

@@ -1,0 +1,135 @@
+"""Load the functions and commands with which a target performs its operations."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import importlib.util
+import inspect
+import json
+import os
+import re
+import subprocess
+import sys
+import traceback
+from collections.abc import Callable
+from typing import Any
+
+from demi.authoring.workloads.client.results import CommandOutput
+from demi.core.client_lines import (
+    ADMIN,
+    BACKGROUND,
+)
+
+REASON_CHARACTERS = 200
+Operation = Callable[[dict[str, Any]], Any]
+
+
+class Inert:
+    """Stands for the target while its file is imported for the operations alone."""
+
+    def __getattr__(self, name: str) -> Inert:
+        return self
+
+    def __call__(self, *args: object, **options: object) -> Inert:
+        return self
+
+
+class Operations:
+    """Turns the description of each operation in the plan into a function of its arguments."""
+
+    def __init__(self, plan: dict[str, Any]) -> None:
+        self._plan = plan
+        self._modules: dict[str, Any] = {}
+        self._passed: dict[str, Any] = {}
+        self.take_client: set[str] = set()
+        """The names of those that have the parameter `client`."""
+        self.by_name = {name: self._make(name, how) for name, how in plan["operations"].items()}
+
+    def _make(self, name: str, how: dict[str, Any]) -> Operation:
+        if "command" in how:
+            timeout = how.get("timeout", self._plan["timeout"])
+            return functools.partial(self._run_command, how["command"], timeout)
+        module = self._import(how["file"])
+        function = getattr(module, how["function"]) if how["function"] else self._passed[name]
+        names = [*inspect.signature(function).parameters]
+        if "client" in names:
+            self.take_client.add(name)
+        return lambda given: function(**{name: given[name] for name in names if name in given})
+
+    def load_workload(self) -> Any:
+        """Return the `demi.Workload` that the user has written."""
+        how = self._plan["workload"]
+        module = self._import(how["file"])
+        return getattr(module, how["function"]) if how["function"] else self._passed["workload"]
+
+    def _import(self, file: str) -> Any:
+        if file not in self._modules:
+            with contextlib.suppress(ImportError):
+                vars(importlib.import_module("demi"))["replicated"] = self._capture
+            sys.path.insert(0, os.path.dirname(os.path.abspath(file)))
+            spec = importlib.util.spec_from_file_location(f"operations_{len(self._modules)}", file)
+            assert spec is not None and spec.loader is not None
+            module = sys.modules[spec.name] = importlib.util.module_from_spec(spec)
+            spec.loader.exec_module(module)
+            self._modules[file] = module
+        return self._modules[file]
+
+    def _capture(self, name: str, *args: object, **options: Any) -> Inert:
+        """Replace `demi.replicated`, to get hold of operations that have no name, such as lambdas."""
+        if name == self._plan["name"]:
+            actions = {**(options.get(ADMIN) or {}), **(options.get(BACKGROUND) or {})}.items()
+            self._passed = (
+                options
+                | (options.get("operations") or {})
+                | {name: getattr(how, "run", how) for name, how in actions}
+            )
+        return Inert()
+
+    def _run_command(self, words: list[str], timeout: float, given: dict[str, Any]) -> object:
+        def fill(found: re.Match[str]) -> str:
+            if found[1] not in given:
+                return found[0]
+            value = given[found[1]]
+            return value if isinstance(value, str) else json.dumps(value)
+
+        given = {**self._plan["addresses"], **given, "hosts": ",".join(given["hosts"])}
+        command = [re.sub(r"\{([\w.-]+)\}", fill, word) for word in words]
+        done = subprocess.run(
+            command,
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            errors="replace",
+            timeout=timeout,
+            check=False,
+        )
+        if done.returncode:
+            output = (done.stderr or done.stdout).strip()
+            raise RuntimeError(f"{' '.join(command)} exited with {done.returncode}: {output}")
+        try:
+            return json.loads(done.stdout)
+        except ValueError:
+            return CommandOutput(done.stdout.strip())
+
+
+def describe_error(error: BaseException) -> str:
+    """Describe an exception in one line, with the last place in the user's own files."""
+    frames = traceback.extract_tb(error.__traceback__)
+    own = [
+        frame for frame in frames if os.path.dirname(os.path.abspath(frame.filename)) == os.getcwd()
+    ]
+    own = [frame for frame in own if os.path.basename(frame.filename) != os.path.basename(__file__)]
+    place = f" ({os.path.basename(own[-1].filename)}:{own[-1].lineno})" if own else ""
+    return " ".join(f"{type(error).__name__}: {error}".split())[:REASON_CHARACTERS] + place
+
+
+def shorten_tracebacks() -> None:
+    """Let libraries log an exception in one line. While a server is down they log one for every attempt,
+    and a traceback reads each of its source files.
+    """
+    vars(importlib.import_module("linecache"))["checkcache"] = lambda filename=None: None
+    if (logging := sys.modules.get("logging")) is not None and logging.lastResort is not None:
+        formatter = logging.Formatter()
+        formatter.formatException = lambda error: f"{type(error[1]).__name__}: {error[1]}"
+        logging.lastResort.setFormatter(formatter)

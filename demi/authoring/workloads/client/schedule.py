@@ -1,0 +1,366 @@
+"""Decide which client begins which operation at what time, and log the history. Nothing here performs one.
+
+Each server has a first client, which makes a round in every period, and a second, which joins it now and
+then. These lines on the standard input change that:
+
+    burst 48                    further clients make so many rounds, almost without a pause
+    load listed                 the clients finish their rounds, and then perform only what `do` asks for
+    do ["n1", "add", [500001]]  that client performs this operation, after its earlier ones
+    load probes                 the first clients make rounds that show a recovery, with values of their own
+    load generated              all clients work as at the start
+    wake 0.25                   sets a timer, since the virtual clock stops only where one is due
+    n1 rests, n1 works          in between, the clients of n1 make no rounds
+"""
+
+from __future__ import annotations
+
+import itertools
+import json
+import os
+import random
+from collections import deque
+from collections.abc import Callable, Generator
+from math import inf
+from time import monotonic_ns
+from typing import Any
+
+from demi.authoring.workloads.client.rounds import (
+    Generate,
+    Invocation,
+    Knowledge,
+    Known,
+    Pause,
+    Result,
+    Round,
+)
+from demi.core.client_lines import (
+    BEGINS,
+    BURST_CLIENTS,
+    BURST_ORDER,
+    DO,
+    ENDS,
+    GENERATED,
+    LISTED,
+    LOAD,
+    OK,
+    PROBES,
+    RESTS,
+    SECOND,
+    SEED_LINK,
+    SETUP,
+    VERSION_LINE,
+    WAKE,
+    WORKS,
+    server_of,
+)
+
+FIRST_VALUE, FIRST_LATER_VALUE = 700_001, 800_001
+"""Values have six digits, so that they stand out in the servers' messages and logs. Those after a list of
+operations have a range of their own, and so do not depend on that list."""
+MEETING_PERIODS = 3
+"""Operations take milliseconds, so they overlap only by design: all clients meet once in so many periods."""
+BURST_PAUSE_SHARE, BURST_PAUSE_SECONDS = 1 / 3, 0.01
+"""Timers wait for messages, so these pauses make the clients of a burst begin together in waves. Guesses."""
+TIMER_SLACK_SECONDS = 0.002
+"""A client is due this much early, since event loops round their timers to milliseconds."""
+
+_Life = Generator[Invocation | None, Result, None]
+
+
+class GeneratorError(Exception):
+    """The generator of a workload has failed, or has yielded something else than one of its operations."""
+
+
+def read_clock() -> float:
+    return monotonic_ns() / 1e9
+
+
+class LogicalClient:
+    """A sequence of operations on one server.
+
+    Attributes:
+        due: While it has no call, when it needs to be advanced again.
+        call: The operation in progress.
+        listed: The operations that it has been given and has not begun.
+    """
+
+    def __init__(self, name: str, follow: Callable[[LogicalClient], _Life]) -> None:
+        self.name, self.server = name, server_of(name)
+        self.is_for_bursts = name[len(self.server) + 1 :].isdigit()
+        self.due = self.next_round = 0.0
+        self.call: Invocation | None = None
+        self.listed = deque[Invocation]()
+        self.rounds, self.seed, self.random = 0, "", random.Random(0)
+        self.life = follow(self)
+
+    def is_due(self) -> bool:
+        return self.due <= read_clock() + TIMER_SLACK_SECONDS
+
+
+class Schedule:
+    """The clients of a run. Only one thread at a time may use it.
+
+    Args:
+        wake: Gets a client that is new, or has become due before its time.
+        output: The file descriptor of the log.
+
+    Attributes:
+        is_member: Says whether a server owes its clients service.
+        is_held: While it is true, no client makes a round.
+        on_start: Is called once `setup` has succeeded.
+    """
+
+    def __init__(
+        self,
+        plan: dict[str, Any],
+        generate: Generate,
+        wake: Callable[[LogicalClient], None],
+        output: int,
+    ) -> None:
+        self.plan, self._generate, self._wake, self._output = plan, generate, wake, output
+        self.clients: dict[str, LogicalClient] = {}
+        self.values = itertools.count(FIRST_VALUE)
+        self.is_member: Callable[[str], bool] = lambda server: True
+        self.is_held = False
+        self.on_start: Callable[[], None] = lambda: None
+        self._load, self._resting = GENERATED, set[str]()
+        self._alarms: list[float] = []
+        self._burst_rounds, self._in_burst = 0, set[str]()
+        self._history: list[tuple[str, Invocation, Result]] = []
+        self._knowledge: dict[type[Knowledge], Any] = {}
+        self._lines: list[str] = []
+        self._own_seed = ""
+        self.log(VERSION_LINE, str(plan["version"]))
+
+    @property
+    def is_probing(self) -> bool:
+        return self._load == PROBES
+
+    def list_working(self) -> list[str]:
+        """Return the servers whose clients make rounds."""
+        servers = self.plan["endpoints"]
+        return [one for one in servers if one not in self._resting and self.is_member(one)]
+
+    def recall(self, kind: type[Known]) -> Known:
+        """Return the run's one instance of a class, which has been told of every operation so far."""
+        if kind not in self._knowledge:
+            self._knowledge[kind] = kind()
+            for ended in self._history:
+                self._knowledge[kind].note(*ended)
+        known: Known = self._knowledge[kind]
+        return known
+
+    def find_next_alarm(self) -> float:
+        self._alarms = [alarm for alarm in self._alarms if alarm > read_clock()]
+        return min(self._alarms, default=inf)
+
+    # ---- the log
+
+    def log(self, subject: str, status: str, detail: str = "") -> None:
+        self._add_line(subject, status, detail)
+        self._flush()
+
+    def _add_line(self, subject: str, status: str, detail: str) -> None:
+        self._lines.append(f"{subject} {status}{': ' if detail else ''}{detail}\n")
+
+    def _flush(self) -> None:
+        if self._lines:
+            text, self._lines = "".join(self._lines), []
+            os.write(self._output, text.encode(errors="replace"))
+
+    def _add_call(self, client: LogicalClient, call: Invocation, status: str, detail: str) -> None:
+        if call.is_logged:
+            self._add_line(
+                f"{client.name} {call.name}({json.dumps(call.arguments)[1:-1]})", status, detail
+            )
+
+    # ---- what a performer calls
+
+    def start(self) -> None:
+        self._rouse(self.plan["endpoints"][0])
+
+    def advance(self, client: LogicalClient, result: Result | None = None) -> Invocation | None:
+        """Take the result of a client's call, and return its next one, or None if it waits until `due`."""
+        if client.call is not None and result is not None:
+            self._note_result(client, client.call, result)
+            client.call = client.life.send(result)
+        else:
+            self._wake_others(client)
+            client.call = next(client.life)
+        if client.call is not None:
+            self._add_call(
+                client,
+                client.call,
+                BEGINS,
+                f"{read_clock():.3f}" if "failover" in self.plan else "",
+            )
+        self._flush()
+        return client.call
+
+    def _note_result(self, client: LogicalClient, call: Invocation, result: Result) -> None:
+        detail = result.reason if result.value is None else json.dumps(result.value)
+        self._add_call(client, call, result.status, detail)
+        if call.is_logged and call.name != SETUP:
+            self._history.append((client.name, call, result))
+            for known in self._knowledge.values():
+                known.note(client.name, call, result)
+
+    def _wake_others(self, first: LogicalClient) -> None:
+        """Let clients that are due together begin in one step, however their timers were rounded."""
+        for other in self.clients.values():
+            if other is not first and other.call is None and other.due and other.is_due():
+                self._rouse(other.name)
+
+    def _rouse(self, name: str) -> LogicalClient:
+        if name not in self.clients:
+            self.clients[name] = LogicalClient(name, self._follow)
+        client = self.clients[name]
+        client.due = 0.0
+        if client.call is None:
+            self._wake(client)
+        return client
+
+    def obey(self, order: str) -> None:
+        """Carry out a line of the standard input. An unknown one comes from an earlier release."""
+        word, _, rest = order.partition(" ")
+        if rest in (RESTS, WORKS):
+            (self._resting.add if rest == RESTS else self._resting.discard)(word)
+            self.log(word, rest)
+        elif word == DO:
+            client, name, arguments = json.loads(rest)
+            self._rouse(client).listed.append(Invocation(name, tuple(arguments)))
+        elif word == LOAD:
+            self._switch_load(rest)
+        elif word == WAKE:
+            self._alarms.append(read_clock() + float(rest))
+        elif word == BURST_ORDER:
+            self._begin_burst(int(rest))
+
+    def _switch_load(self, load: str) -> None:
+        self._load, self._burst_rounds = load, 0
+        self.values = itertools.count(max(next(self.values), FIRST_LATER_VALUE))
+        for server in self.plan["endpoints"]:
+            self.obey(f"{server} {RESTS if load == LISTED else WORKS}")
+        if load != LISTED:
+            for client in self.clients.values():
+                if not client.is_for_bursts:
+                    self._rouse(client.name).next_round = 0.0
+
+    def _begin_burst(self, rounds: int) -> None:
+        if not (servers := self.list_working()):
+            return
+        self._burst_rounds = rounds
+        # The scheduler takes the order of the burst's messages from this number.
+        number = random.Random(f"{self.read_seed()} {len(self._history)}").random()
+        self.log(BURST_ORDER, BEGINS, str(int(number * 1e4)))
+        for index in range(BURST_CLIENTS):
+            name = f"{servers[index % len(servers)]}{SECOND}{2 + index // len(servers)}"
+            self._in_burst.add(name)
+            self._rouse(name).next_round = 0.0
+
+    def read_seed(self) -> str:
+        """Return the seed of the run, which changes at the end of a start that runs share."""
+        if not self._own_seed:
+            try:
+                return os.readlink(SEED_LINK)
+            except OSError:  # This is a real machine.
+                self._own_seed = os.urandom(8).hex()
+        return self._own_seed
+
+    # ---- the life of one client
+
+    def _follow(self, client: LogicalClient) -> _Life:
+        if client.name == self.plan["endpoints"][0]:
+            yield from self._set_up(client)
+        elif client.name != client.server and client.name not in self._in_burst:
+            client.next_round = self._time_next_round(client)
+        while True:
+            while client.listed:
+                yield client.listed.popleft()
+            client.due = client.next_round
+            if not client.is_due():
+                yield None
+                continue
+            if (seed := self.read_seed()) != client.seed:
+                client.seed = seed
+                client.random.seed(f"{seed} {client.name}")
+            if self._takes_turn(client):
+                yield from self._make_round(client)
+            client.next_round = self._time_next_round(client)
+
+    def _set_up(self, client: LogicalClient) -> _Life:
+        while SETUP in self.plan["operations"] and not (yield Invocation(SETUP)).is_ok:
+            yield from self._sleep(client, self.plan["period"])
+        for server in self.plan["endpoints"][1:]:
+            self._rouse(server)
+        if self.plan["is_concurrent"]:
+            for server in self.plan["endpoints"]:
+                self._rouse(server + SECOND)
+        self.on_start()
+
+    def _sleep(self, client: LogicalClient, seconds: float) -> _Life:
+        client.due = end = read_clock() + max(seconds, 2 * TIMER_SLACK_SECONDS)
+        while not client.is_due():
+            yield None
+            client.due = end
+
+    def _takes_turn(self, client: LogicalClient) -> bool:
+        if client.is_for_bursts:
+            self._burst_rounds -= 1
+            return self._burst_rounds >= 0 and self.is_member(client.server)
+        is_wanted = client.name == client.server or not self.is_probing
+        return is_wanted and not self.is_held and client.server in self.list_working()
+
+    def _make_round(self, client: LogicalClient) -> _Life:
+        turn = Round(self, client.name, client.rounds, client.random, client.is_for_bursts)
+        client.rounds += 1
+        try:
+            steps = self._generate(turn)
+            step = next(steps)
+            while True:
+                if isinstance(step, Pause):
+                    yield from self._sleep(client, step.seconds)
+                    step = steps.send(Result(OK))
+                elif mistake := self._find_mistake(step):
+                    steps.throw(
+                        TypeError(mistake)
+                    )  # Its traceback then has the line of the `yield`.
+                    raise TypeError(mistake)
+                else:
+                    step = steps.send((yield step))
+        except StopIteration:
+            return
+        except (Exception, SystemExit) as error:
+            raise GeneratorError from error
+
+    def _find_mistake(self, step: object) -> str:
+        kinds = self.plan["kinds"]
+        if not isinstance(step, Invocation):
+            return f"yield the result of the round's call() or pause(), and not {step!r}"
+        if step.name not in kinds:
+            return f"there is no operation {step.name!r}; the workload has {', '.join(kinds)}"
+        if len(step.arguments) != len(names := kinds[step.name]["arguments"]):
+            return f"{step.name} takes ({', '.join(names)}), but got {step.arguments!r}"
+        try:
+            json.dumps(step.arguments)
+        except (TypeError, ValueError) as error:
+            return f"the arguments of {step.name} must be JSON: {error}"
+        return ""
+
+    def _time_next_round(self, client: LogicalClient) -> float:
+        now, servers = read_clock(), self.plan["endpoints"]
+        period: float = max(self.plan["period"], 4 * TIMER_SLACK_SECONDS)
+        if client.is_for_bursts and self._burst_rounds > 0:
+            return now + BURST_PAUSE_SECONDS * (client.random.random() < BURST_PAUSE_SHARE)
+        if self._in_burst == {client.name}:
+            self._add_line(BURST_ORDER, ENDS, "")
+        self._in_burst.discard(client.name)
+        if client.is_for_bursts or self._load == LISTED:
+            return inf
+        interval = MEETING_PERIODS * period
+        meeting: int = int((now + 2 * TIMER_SLACK_SECONDS) / interval + 0.01) + 1
+        if client.name != client.server:  # The servers take turns with their second clients.
+            meeting += (int(servers.index(client.server)) - meeting) % len(servers)
+            return meeting * interval
+        own = now + period * (0.5 + client.random.random())
+        return meeting * interval if meeting * interval < own + period / 2 else own

@@ -1,0 +1,128 @@
+"""Describe the node of a workload's client: its program, its plan and the files of its operations."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+from demi.authoring.inputs import bind
+from demi.authoring.workloads.bundle import bundle
+from demi.authoring.workloads.client import threads
+from demi.authoring.workloads.client.administration import Operator
+from demi.authoring.workloads.client.side_clients import SideClients
+from demi.authoring.workloads.kinds import KINDS
+from demi.authoring.workloads.variables import read_named_variables
+from demi.core import membership
+from demi.core.client_lines import (
+    ADMIN,
+    BACKGROUND,
+    PLAN_FILE,
+    STATE,
+)
+from demi.core.errors import TargetError, nearest, user_line
+from demi.core.locations import WORKLOAD_FILE
+from demi.history.workloads.legacy import VERSION, legacy_of
+from demi.interpose.processes.programs.program import Server, split_command, unknown_names
+
+Operation = str | Sequence[str] | Callable[..., object] | None
+_FUNCTION_IN_FILE = re.compile(r"(\S+\.py):(\w+)")
+
+
+def describe_operation(
+    label: str,
+    how: Operation,
+    arguments: Sequence[str],
+    file: Path,
+    settings: Sequence[str],
+    servers: Sequence[str],
+    has_connect: bool,
+) -> dict[str, object]:
+    """Check an operation, and return how the client finds it."""
+    offered = ["host", "hosts", "addresses", *arguments, *settings]
+    if callable(how):
+        takes_client = has_connect and label != "connect"
+        bind(how, [*offered, "client"] if takes_client else offered, "the operation")
+        code, function = getattr(how, "__code__", None), getattr(how, "__name__", "")
+        if code is not None and getattr(how, "__globals__", {}).get(function) is how:
+            return {"file": _path_from(file.parent, Path(code.co_filename)), "function": function}
+        return {"file": file.name, "function": ""}
+    if isinstance(how, str) and (found := _FUNCTION_IN_FILE.fullmatch(how)):
+        path, function = found.groups()
+        if not (file.parent / path).is_file():
+            remedy = "give its path relative to the target's file"
+            raise TargetError(f"{label}: there is no file {path}", where=user_line(), remedy=remedy)
+        return {"file": path, "function": function}
+    words = split_command(how) if isinstance(how, str | list | tuple) else []
+    if not words or label == "connect":
+        raise TargetError(
+            f"the operation {label} is {how!r}"[:200],
+            where=user_line(),
+            remedy="give a function" if label == "connect" else "give a function, or a command",
+        )
+    for wrong in unknown_names(words, [*offered, *servers]):
+        raise TargetError(
+            f"the command of {label} has the unknown placeholder {{{wrong}}}",
+            where=user_line(),
+            remedy=nearest(wrong, [*offered, *servers]),
+        )
+    return {"command": words}
+
+
+def _path_from(folder: Path, file: Path) -> str:
+    """Return the path by which the client opens a file. One in the target's folder is copied for it."""
+    file, folder = file.resolve(), folder.resolve()
+    return str(file.relative_to(folder) if file.is_relative_to(folder) else file)
+
+
+def make_client_node(plan: Mapping[str, Any], folder: Path, /, **settings: object) -> Server:
+    if (version := settings.pop(VERSION)) != 1:
+        plan = {**plan, "version": version}
+    described = [*plan["operations"].values(), *filter(None, [plan.get("workload")])]
+    words = [word for how in described for word in how.get("command") or [how["file"]]]
+    # The client ignores these arguments. Files that a command names are copied into its node's folder.
+    files = [
+        word for word in dict.fromkeys(words) if "{" not in word and os.path.isfile(folder / word)
+    ]
+    imported = {folder / how["file"] for how in described if "file" in how}
+    legacy = legacy_of(plan.get("version", 1))
+    if legacy.has_frozen_client and "workload" in plan:
+        what = f"a workload of your own does not run with {VERSION}={version}"
+        raise TargetError(what, remedy="leave that setting out; it is only for older traces")
+    return Server(
+        ["python3", WORKLOAD_FILE, *(f"{{{server}}}" for server in plan["servers"]), *files],
+        environment={} if legacy.withholds_variables else read_named_variables(imported),
+        files={  # As bytes, since a text would have the names of nodes replaced.
+            **(_read_legacy_program(plan) if legacy.has_frozen_client else _make_program(plan)),
+            PLAN_FILE: json.dumps({**plan, "settings": settings}).encode(),
+        },
+    )
+
+
+def _make_program(plan: Mapping[str, Any]) -> dict[str, bytes]:
+    """Return the client with only those parts that a plan needs."""
+    extensions: list[type[threads.Extension]] = []
+    if ADMIN in plan:
+        extensions.append(Operator)
+    if BACKGROUND in plan or STATE in plan:
+        extensions.append(SideClients)
+    modules, generator = [threads.__name__, *(one.__module__ for one in extensions)], "None"
+    if (workload := KINDS.get(plan["kind"])) is not None:
+        modules.append(workload.generate.__module__)
+        generator = workload.generate.__name__
+    names = ", ".join(one.__name__ for one in extensions)
+    return {WORKLOAD_FILE: bundle(tuple(modules), f"main({generator}, [{names}])")}
+
+
+def _read_legacy_program(plan: Mapping[str, Any]) -> dict[str, bytes]:
+    folder = Path(__file__).with_name("legacy_client")
+    files = {WORKLOAD_FILE: folder / "client.py"}
+    if ADMIN in plan:
+        files["demi_administration.py"] = folder / "administration.py"
+        files["demi_membership.py"] = Path(membership.__file__)
+    if BACKGROUND in plan or STATE in plan:
+        files["demi_side_clients.py"] = folder / "side_clients.py"
+    return {name: path.read_bytes() for name, path in files.items()}

@@ -1,0 +1,47 @@
+"""Give some runs bursts of further clients, during which messages overtake each other."""
+
+from __future__ import annotations
+
+from math import inf
+
+from demi.core.client_lines import BURST_CLIENTS, BURST_END
+from demi.faults.load import make_burst
+from demi.fuzzer.clusters.cluster_run import LAST_EPISODE_AT, ClusterRun
+from demi.fuzzer.deck import deal
+from demi.scheduler.plans.orders import Inject, Orders
+
+WEIGHTS_WITH_FAULTS, WEIGHTS_WITHOUT_FAULTS = {0: 4, 1: 1}, {4: 7, 0: 1}
+"""The shares of the runs with so many bursts. They are guesses."""
+MAX_ROUNDS = 48
+STEPS_PER_ROUND = 40
+"""A burst has fewer rounds if the step limit leaves less than this for each, so that the run can end."""
+PATIENCE_SECONDS = 60.0
+
+
+def count_bursts(run: ClusterRun, turn: int) -> int:
+    """Return how many bursts the run with this number gets."""
+    clients = run.profile.steady_clients
+    if clients is None or not clients.has_bursts:
+        return 0
+    weights = WEIGHTS_WITH_FAULTS if run.profile.choices else WEIGHTS_WITHOUT_FAULTS
+    return deal("bursts", weights, turn, opens=True)[0]
+
+
+def run_burst(run: ClusterRun, *, waits: bool) -> Orders[bool]:
+    """Begin a burst, and go on to its end or only into it. Return whether the run had room for it."""
+    room = int(LAST_EPISODE_AT * run.profile.steps) - run.session.steps
+    rounds = (
+        MAX_ROUNDS if run.profile.has_default_steps else min(MAX_ROUNDS, room // STEPS_PER_ROUND)
+    )
+    if rounds < BURST_CLIENTS or not (yield Inject(make_burst(rounds))):
+        return False
+
+    tracker = run.executor.recorder.tracker
+    enough = inf if waits else tracker.success_count + rounds // 2 + run.draws.below(rounds // 2)
+
+    def is_far_enough() -> bool:
+        return BURST_END in run.executor.last_step.log or tracker.success_count >= enough
+
+    if not is_far_enough():
+        yield from run.work(PATIENCE_SECONDS, is_far_enough)
+    return True

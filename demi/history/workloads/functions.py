@@ -1,0 +1,83 @@
+"""Check a history with the functions of a workload that the user has written."""
+
+from __future__ import annotations
+
+import traceback
+from collections.abc import Callable, Sequence
+
+from demi.core.client_lines import is_read_only
+from demi.core.errors import TargetError
+from demi.core.evidence import WRONG_RESULT, cite
+from demi.core.invariant import Detail
+from demi.core.operations import Call, list_scalars
+from demi.history.operations import Operation
+from demi.history.workloads.checker import Checker, Promises
+
+
+class FunctionChecker(Checker):
+    """Passes all operations so far to `check` and `eventually`, whenever one has ended."""
+
+    def __init__(
+        self,
+        servers: Sequence[str],
+        promises: Promises,
+        operations: Sequence[str],
+        check: Callable[..., object],
+        eventually: Callable[..., object] | None,
+    ) -> None:
+        super().__init__(servers, promises)
+        self.operations = sorted(
+            operations, key=is_read_only
+        )  # A ledger takes the last for the read.
+        self._check, self._eventually = check, eventually
+        self._loss: Detail | None = None
+        if (name := getattr(check, "__name__", "")).isidentifier():
+            self.invariant = name
+
+    def end(self, call: Call) -> Detail | None:
+        if self._eventually is not None:
+            self._loss = self._evaluate(self._eventually, call)
+        return self._evaluate(self._check, call)
+
+    def find_loss(self) -> Detail | None:
+        return self._loss
+
+    def _evaluate(self, function: Callable[..., object], last: Call) -> Detail | None:
+        name, code = getattr(function, "__name__", "check"), getattr(function, "__code__", None)
+        try:
+            verdict = function(self.list_operations())
+        except (Exception, SystemExit) as error:
+            frames = traceback.extract_tb(error.__traceback__)
+            *_, frame = [
+                one for one in frames if code and one.filename == code.co_filename
+            ] or frames
+            raise TargetError(
+                f"the checker {name} raised {type(error).__name__}: {error}",
+                where=f"{frame.filename}:{frame.lineno}",
+                remedy="it also gets operations that have failed or are in progress, whose result is None;"
+                " to report a violation, return a sentence",
+            ) from None
+        match verdict:
+            case None:
+                return None
+            case str(text) if text:
+                return self._describe(text, [last])
+            case (str(text), [*proof]) if all(isinstance(one, Operation) for one in proof):
+                positions = {one.call for one in proof if isinstance(one, Operation)}
+                return self._describe(
+                    text, [one for one in self.calls if one.began in positions] or [last]
+                )
+        raise TargetError(
+            f"the checker {name} returned {verdict!r}"[:200],
+            where=f"{code.co_filename}:{code.co_firstlineno}" if code else "",
+            remedy="return None, a sentence, or a sentence and a list of operations",
+        )
+
+    def _describe(self, text: str, proof: Sequence[Call]) -> Detail:
+        *causes, wrong = sorted(proof, key=lambda call: call.ended)
+        values = (one for call in proof for one in list_scalars(call.arguments) if type(one) is int)
+        evidence = cite(WRONG_RESULT, wrong, causes, values)
+        result = wrong.outcome if wrong.result is None else f"returns {wrong.response}"
+        return Detail(
+            (wrong.server,), text, rows=(("last", str(wrong), result),), evidence=evidence
+        )
