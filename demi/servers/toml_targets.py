@@ -24,7 +24,10 @@ from __future__ import annotations
 import ast
 import os
 import re
+import runpy
+import sys
 import tomllib
+import traceback
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import fields
 from functools import partial
@@ -40,6 +43,7 @@ from demi.authoring.programs import DEFAULT_TIMERS, processes_in
 from demi.authoring.scripts import SCRIPT_FIELDS, script
 from demi.authoring.workloads.actions import Action
 from demi.authoring.workloads.builder import DEFAULT_SECONDS, OPERATIONS, replicated_in
+from demi.authoring.workloads.client_node import merge_operations
 from demi.core.errors import DemiError, TargetError, nearest
 from demi.core.invariant import View
 from demi.core.target import Target
@@ -185,6 +189,9 @@ class TargetFile:
             given,
             [
                 *OPERATIONS,
+                "client",
+                "operations",
+                "definition",
                 "endpoints",
                 "admin",
                 "background",
@@ -196,7 +203,11 @@ class TargetFile:
         )
         if "faults" in self._all:
             options["faults"] = self._all["faults"]
-        operations = {label: given.get(label) for label in OPERATIONS}
+        named = {label: given.get(label) for label in OPERATIONS}
+        operations = self._at(
+            ("workload",),
+            lambda: merge_operations(named, given.get("operations"), given.get("client")),
+        )
         promises = Promises(**{field: given[field] for field in promised if field in given})
         seconds = {field: given.get(field, usual) for field, usual in DEFAULT_SECONDS.items()}
         admin = {label: self._action(label) for label in self._table("workload", "admin")}
@@ -211,9 +222,36 @@ class TargetFile:
             admin,
             given.get("spares", ()),
             self._table("workload", "background"),
+            *self._load_definition(given.get("definition")),
         )
         made: TargetBuilder = self._at(("workload",), lambda: replicated_in(*arguments))
         return made
+
+    def _load_definition(self, reference: object) -> tuple[object, dict[str, str] | None]:
+        """Return the `demi.Workload` that `FILE:NAME` refers to, and where the client finds it."""
+        if reference is None:
+            return None, None
+        file, _, name = str(reference).rpartition(":")
+        path, key = self._path.parent / file, ("workload", "definition")
+        remedy = 'name a file beside the target and a demi.Workload in it, as in "bank.py:bank"'
+        if not path.is_file():
+            raise self.wrong(f"there is no file for {reference!r}", remedy, *key)
+        sys.path.insert(0, str(path.parent))
+        try:
+            names = runpy.run_path(str(path))
+        except Exception as error:
+            lines = [
+                one.lineno
+                for one in traceback.extract_tb(error.__traceback__)
+                if one.filename == str(path)
+            ]
+            place = f"{file}:{lines[-1]}" if lines else file
+            raise self.wrong(f"{place} raised {error!r}", "correct that file", *key) from None
+        finally:
+            sys.path.remove(str(path.parent))
+        if name not in names:
+            raise self.wrong(f"{file} does not define {name!r}", remedy, *key)
+        return names[name], {"file": file, "function": name}
 
     def _action(self, label: str) -> Action:
         """Return an entry of `[workload.admin]`, which is a command or a table like `demi.Action`."""

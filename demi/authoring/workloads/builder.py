@@ -15,7 +15,14 @@ from demi.authoring.options import TargetOptions, faults_of, require_flags
 from demi.authoring.programs import DEFAULT_TIMERS, Command, processes_in
 from demi.authoring.workloads.actions import Action, actions_of, plan_actions, servers_among
 from demi.authoring.workloads.client.generators import DRAIN_ROUNDS
-from demi.authoring.workloads.client_node import Operation, describe_operation, make_client_node
+from demi.authoring.workloads.client.programs import TIMEOUTS_PER_ANSWER
+from demi.authoring.workloads.client_node import (
+    ByProgram,
+    Operation,
+    describe_operation,
+    make_client_node,
+    merge_operations,
+)
 from demi.authoring.workloads.invariants import Failover, add_checks
 from demi.authoring.workloads.kinds import KINDS, OWN_KIND, SET_WITH_REMOVALS, make_checker
 from demi.authoring.workloads.selection import SUPPORTING, select_workload
@@ -88,7 +95,8 @@ def replicated(
     connect: Operation = None,
     setup: Operation = None,
     workload: Workload | None = None,
-    operations: Mapping[str, Operation] | None = None,
+    operations: Mapping[str, Operation] | Sequence[str] | None = None,
+    client: str | Sequence[str] | None = None,
     endpoints: Sequence[str] | None = None,
     admin: Mapping[str, Operation | Action] | None = None,
     spares: Sequence[str] = (),
@@ -121,7 +129,10 @@ def replicated(
         connect: Returns the `client` for a `host`. It is called again after any error or timeout.
         setup: Is repeated on the first server until it succeeds, before any other operation.
         workload: A `demi.Workload` of your own, in place of a built-in one.
-        operations: The function or command for each of its operations, by name.
+        operations: The function or command for each of its operations, by name. With `client`, the
+            names of the operations which that performs.
+        client: The command of a lasting program in any language. It reads an operation as a line of JSON,
+            and answers `{"ok": VALUE}`, `{"fail": REASON}` or `{"info": REASON}`.
         endpoints: The servers that get a client, if not all do. The others, such as a coordinator, get
             only faults.
         admin: What an operator does to the cluster, by name. Each is a function or a command, as an operation
@@ -150,14 +161,10 @@ def replicated(
     """
     frame = user_frame()
     file = Path(frame.f_code.co_filename) if frame is not None else Path("target.py")
-    if operations is not None and not hasattr(operations, "keys"):
-        remedy = 'give each a name, as in operations={"transfer": transfer}'
-        raise TargetError(f"operations={operations!r}"[:200], where=user_line(), remedy=remedy)
-    operations = {
+    named = {
         **{"add": add, "write": write, "append": append, "read": read, "transact": transact},
         **{"enqueue": enqueue, "dequeue": dequeue, "acquire": acquire, "release": release},
         **{"remove": remove, "connect": connect, "setup": setup, STATE: state},
-        **(operations or {}),
     }
     seconds = {"period": period, "timeout": timeout, "recovery": recovery, "startup": startup}
     promises = Promises(fresh_reads, exactly_once, level, failover, stale_reads)
@@ -166,7 +173,7 @@ def replicated(
         name,
         servers,
         endpoints,
-        operations,
+        merge_operations(named, operations, client),
         promises,
         seconds,
         framing,
@@ -183,7 +190,7 @@ def replicated_in(
     name: str,
     servers: Mapping[str, Command],
     endpoints: Sequence[str] | None,
-    operations: Mapping[str, Operation],
+    operations: Mapping[str, Operation | ByProgram],
     promises: Promises,
     seconds: Mapping[str, float],
     framing: Mapping[int, MakeDecoder] | None,
@@ -286,6 +293,9 @@ def replicated_in(
     for label, timeout in timeouts.items():
         generate = make_action(label, action_plans[label]["on"], timeout)
         target.external(weight=ACTIONS_WEIGHT / len(actions))(generate)
+    if any(isinstance(how, ByProgram) for how in given.values()):
+        # A client that hangs must be noticed before its server's time is up.
+        seconds = {**seconds, "timeout": 2 * TIMEOUTS_PER_ANSWER * seconds["timeout"]}
     optional = [label for label in given if label in (*actions, "remove")]
     add_checks(
         target,

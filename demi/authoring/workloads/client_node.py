@@ -6,6 +6,7 @@ import json
 import os
 import re
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
@@ -13,6 +14,7 @@ from demi.authoring.inputs import bind
 from demi.authoring.workloads.bundle import bundle
 from demi.authoring.workloads.client import threads
 from demi.authoring.workloads.client.administration import Operator
+from demi.authoring.workloads.client.programs import ClientPrograms
 from demi.authoring.workloads.client.side_clients import SideClients
 from demi.authoring.workloads.kinds import KINDS
 from demi.authoring.workloads.variables import read_named_variables
@@ -27,14 +29,47 @@ from demi.core.errors import TargetError, nearest, user_line
 from demi.core.locations import WORKLOAD_FILE
 from demi.history.workloads.legacy import VERSION, legacy_of
 from demi.interpose.processes.programs.program import Server, split_command, unknown_names
+from demi.interpose.processes.programs.project_files import list_class_path
 
 Operation = str | Sequence[str] | Callable[..., object] | None
 _FUNCTION_IN_FILE = re.compile(r"(\S+\.py):(\w+)")
 
 
+@dataclass(frozen=True, slots=True)
+class ByProgram:
+    """Stands for an operation that the target's `client` performs."""
+
+    command: Operation
+
+
+def merge_operations(
+    named: Mapping[str, Operation], operations: object, client: Operation
+) -> dict[str, Operation | ByProgram]:
+    """Return how each operation is performed, from the three ways in which a target can say that."""
+    given: dict[str, Operation | ByProgram] = {
+        label: how for label, how in named.items() if how is not None
+    }
+    if client is None and isinstance(operations, Mapping | None):
+        further = {**(operations or {})}
+    elif isinstance(client, str | list | tuple) and isinstance(operations, list | tuple):
+        further = dict.fromkeys(map(str, operations), ByProgram(client))
+    else:
+        raise TargetError(
+            f"client={client!r} does not fit operations={operations!r}"[:200],
+            where=user_line(),
+            remedy='give a command and what it performs, as in client="./client {host}",'
+            ' operations=["add", "read"]; without a client, write operations={"add": add, "read": read}',
+        )
+    for label in sorted(given.keys() & further):
+        raise TargetError(
+            f"the operation {label} is given twice", where=user_line(), remedy="leave one out"
+        )
+    return given | further
+
+
 def describe_operation(
     label: str,
-    how: Operation,
+    how: Operation | ByProgram,
     arguments: Sequence[str],
     file: Path,
     settings: Sequence[str],
@@ -42,6 +77,13 @@ def describe_operation(
     has_connect: bool,
 ) -> dict[str, object]:
     """Check an operation, and return how the client finds it."""
+    if isinstance(how, ByProgram):
+        if label == "connect":
+            raise TargetError(
+                "a client connects by itself", where=user_line(), remedy="leave out connect"
+            )
+        command = describe_operation("client", how.command, (), file, settings, servers, False)
+        return {**command, "is_lasting": True, "arguments": arguments}
     offered = ["host", "hosts", "addresses", *arguments, *settings]
     if callable(how):
         takes_client = has_connect and label != "connect"
@@ -83,14 +125,16 @@ def make_client_node(plan: Mapping[str, Any], folder: Path, /, **settings: objec
         plan = {**plan, "version": version}
     described = [*plan["operations"].values(), *filter(None, [plan.get("workload")])]
     words = [word for how in described for word in how.get("command") or [how["file"]]]
+    programs = [how["command"] for how in described if "is_lasting" in how]
+    words += list_class_path(programs[0], folder) if programs else ()
     # The client ignores these arguments. Files that a command names are copied into its node's folder.
     files = [
         word for word in dict.fromkeys(words) if "{" not in word and os.path.isfile(folder / word)
     ]
     imported = {folder / how["file"] for how in described if "file" in how}
     legacy = legacy_of(plan.get("version", 1))
-    if legacy.has_frozen_client and "workload" in plan:
-        what = f"a workload of your own does not run with {VERSION}={version}"
+    if legacy.has_frozen_client and (programs or "workload" in plan):
+        what = f"a workload or client of your own does not run with {VERSION}={version}"
         raise TargetError(what, remedy="leave that setting out; it is only for older traces")
     return Server(
         ["python3", WORKLOAD_FILE, *(f"{{{server}}}" for server in plan["servers"]), *files],
@@ -105,6 +149,8 @@ def make_client_node(plan: Mapping[str, Any], folder: Path, /, **settings: objec
 def _make_program(plan: Mapping[str, Any]) -> dict[str, bytes]:
     """Return the client with only those parts that a plan needs."""
     extensions: list[type[threads.Extension]] = []
+    if any("is_lasting" in how for how in plan["operations"].values()):
+        extensions.append(ClientPrograms)
     if ADMIN in plan:
         extensions.append(Operator)
     if BACKGROUND in plan or STATE in plan:

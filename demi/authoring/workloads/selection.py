@@ -14,7 +14,7 @@ from demi.history.workloads.checker import Promises
 
 SUPPORTING = "connect", SETUP, STATE
 """What a target can give beside the operations of its workload."""
-_RESERVED_ARGUMENTS = "host", "hosts", "addresses", "client"
+_RESERVED_ARGUMENTS = "host", "hosts", "addresses", "client", "f", "timeout"
 
 
 def select_workload(

@@ -13,6 +13,7 @@ import shlex
 import sys
 from importlib.machinery import PathFinder
 from importlib.resources import files
+from importlib.resources.abc import Traversable
 from pathlib import Path
 from typing import Annotated, NamedTuple
 
@@ -53,6 +54,23 @@ ENGINES = {
 """The servers around an embedded storage engine. They share one target, which is for `demi explore`."""
 
 
+class _Client(NamedTuple):
+    """In its commands, `{path}` and `{name}` stand for those of its source file without the suffix."""
+
+    language: str
+    suffix: str
+    run: str
+    build: str = ""
+
+
+CLIENTS = {
+    "client-go": _Client("Go", ".go", "./{name}", "go build -o {path} {path}.go"),
+    "client-java": _Client("Java", ".java", "java -cp . {name}", "javac {path}.java"),
+    "client-js": _Client("JavaScript", ".mjs", "node {name}.mjs"),
+}
+"""The clients in other languages. They share a target in TOML, with the servers of the kind `cluster`."""
+
+
 def init(
     context: typer.Context,
     kind: Annotated[
@@ -60,6 +78,7 @@ def init(
         typer.Argument(
             help="The kind of system: actor, fastapi, asyncio, threads, process, cluster or openflow."
             " For an embedded storage engine: engine, engine-go or engine-rust."
+            " For a cluster with a client in another language: client-go, client-java or client-js."
             " With compose, a workload for the Compose file in this folder.",
             metavar="[KIND]",
         ),
@@ -98,14 +117,22 @@ def init(
         )
     if kind.endswith(".py") and not file:
         kind, file = "actor", kind
-    if kind not in (*KINDS, *ENGINES):
+    if kind not in (*KINDS, *ENGINES, *CLIENTS):
         raise UsageError(
             f"there is no template {kind!r}",
             where="demi init",
-            remedy=nearest(kind, [*KINDS, *ENGINES, "compose"]),
+            remedy=nearest(kind, [*KINDS, *ENGINES, *CLIENTS, "compose"]),
         )
-    path = _check_file_name(file or f"my_{kind.partition('-')[0]}.py")
-    texts = _fill_templates(kind, path)
+    if kind in CLIENTS:
+        path = Path(file or "my_store.toml")
+        texts, build = _fill_client_templates(kind, path)
+        search, fix = "fuzz", "mode=resend"
+    else:
+        path = _check_file_name(file or f"my_{kind.partition('-')[0]}.py")
+        texts, build = _fill_templates(kind, path), _build_command(kind, path)
+        search, fix = (
+            ("explore", "atomic=true") if kind in ENGINES else ("fuzz", f"{KINDS[kind]}=true")
+        )
     _write_new_files(texts)
     for written in texts:
         session.writer.emit(
@@ -120,11 +147,10 @@ def init(
         text = f"pip install {needs}"
         session.writer.emit(Message("note", {"needs": needs}, (Line("needs", text, "warn"),)))
     target = str(path)
-    search, fix = ("explore", "atomic") if kind in ENGINES else ("fuzz", KINDS[kind])
     commands = [
-        *filter(None, [_build_command(kind, path)]),
+        *filter(None, [build]),
         command(search, target),
-        command(search, target, "--set", f"{fix}=true"),
+        command(search, target, "--set", fix),
         command("targets", target),
     ]
     session.writer.emit(
@@ -252,6 +278,32 @@ def _fill_templates(kind: str, path: Path) -> dict[Path, str]:
         "{{run}}": f"./{program.stem}" if build else f"python3 {program.name}",
         "{{build}}": build and f" Build it first:\n\n    {build}",
     }
+    return _fill(texts, filled)
+
+
+def _fill_client_templates(kind: str, path: Path) -> tuple[dict[Path, str], str]:
+    """Return the files of a cluster with a client in another language, and the command that builds that."""
+    if path.suffix != ".toml" or not path.stem.isidentifier():
+        remedy = "use letters, digits and underscores, as in my_store.toml"
+        raise UsageError(
+            f"{path.name!r} is no name for a target in TOML", where="FILE", remedy=remedy
+        )
+    client, program = CLIENTS[kind], _program_beside(kind, path)
+    source = path.with_name(f"{path.stem}_client{client.suffix}")
+    names = {path: "client", program: "cluster_program", source: kind}
+    filled = {
+        "{{file}}": str(path),
+        "{{language}}": client.language,
+        "{{program}}": program.name,
+        "{{client}}": source.name,
+        "{{class}}": source.stem,
+        "{{run}}": client.run.format(name=source.stem),
+    }
+    texts = _fill({where: SKELETONS / f"{name}.txt" for where, name in names.items()}, filled)
+    return texts, client.build.format(path=shlex.quote(str(source.with_suffix(""))))
+
+
+def _fill(texts: dict[Path, Traversable], filled: dict[str, str]) -> dict[Path, str]:
     results = {}
     for where, text in texts.items():
         if text.is_file():

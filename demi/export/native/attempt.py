@@ -525,6 +525,8 @@ class Attempt:
                 self._output[name].append(line)
             if name == WORKLOAD_CLIENT:
                 self._ledger.add_line(line)
+                if self._ledger.client_error:
+                    raise _Over(NOT_READY, self._ledger.client_error)
                 server, standing = parse_standing(line)
                 if standing is not None:
                     self._standings[server] = standing

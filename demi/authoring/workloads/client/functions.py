@@ -25,6 +25,10 @@ REASON_CHARACTERS = 200
 Operation = Callable[[dict[str, Any]], Any]
 
 
+class ReportedError(Exception):
+    """A failure whose text is its whole description."""
+
+
 class Inert:
     """Stands for the target while its file is imported for the operations alone."""
 
@@ -86,7 +90,9 @@ class Operations:
             )
         return Inert()
 
-    def _run_command(self, words: list[str], timeout: float, given: dict[str, Any]) -> object:
+    def fill_in(self, words: list[str], given: dict[str, Any]) -> list[str]:
+        """Return a command with values in place of the names in braces."""
+
         def fill(found: re.Match[str]) -> str:
             if found[1] not in given:
                 return found[0]
@@ -94,7 +100,10 @@ class Operations:
             return value if isinstance(value, str) else json.dumps(value)
 
         given = {**self._plan["addresses"], **given, "hosts": ",".join(given["hosts"])}
-        command = [re.sub(r"\{([\w.-]+)\}", fill, word) for word in words]
+        return [re.sub(r"\{([\w.-]+)\}", fill, word) for word in words]
+
+    def _run_command(self, words: list[str], timeout: float, given: dict[str, Any]) -> object:
+        command = self.fill_in(words, given)
         done = subprocess.run(
             command,
             stdin=subprocess.DEVNULL,
@@ -115,6 +124,8 @@ class Operations:
 
 def describe_error(error: BaseException) -> str:
     """Describe an exception in one line, with the last place in the user's own files."""
+    if isinstance(error, ReportedError):
+        return str(error)
     frames = traceback.extract_tb(error.__traceback__)
     own = [
         frame for frame in frames if os.path.dirname(os.path.abspath(frame.filename)) == os.getcwd()

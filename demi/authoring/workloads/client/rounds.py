@@ -3,13 +3,10 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Callable, Generator, Sequence
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+from collections.abc import Callable, Generator, Iterator, Sequence
+from typing import Any, NamedTuple, Protocol, TypeVar
 
 from demi.core.client_lines import OK, server_of
-
-if TYPE_CHECKING:
-    from demi.authoring.workloads.client.schedule import Schedule
 
 Item = TypeVar("Item")
 
@@ -56,6 +53,22 @@ class Knowledge:
 Known = TypeVar("Known", bound=Knowledge)
 
 
+class RunState(Protocol):
+    """What generators see of the `Schedule`."""
+
+    plan: dict[str, Any]
+    values: Iterator[int]
+
+    @property
+    def is_probing(self) -> bool: ...
+
+    def list_working(self) -> list[str]: ...
+
+    def recall(self, kind: type[Known]) -> Known: ...
+
+    def log(self, subject: str, status: str, detail: str = "") -> None: ...
+
+
 class Round:
     """One turn of one client. The `generate` function of a `demi.Workload` gets it, and yields its calls.
 
@@ -70,7 +83,7 @@ class Round:
     """
 
     def __init__(
-        self, schedule: Schedule, client: str, number: int, source: random.Random, is_burst: bool
+        self, schedule: RunState, client: str, number: int, source: random.Random, is_burst: bool
     ) -> None:
         self.client, self.server, self.number = client, server_of(client), number
         self.is_burst, self.is_probe = is_burst, schedule.is_probing
@@ -105,7 +118,7 @@ class Round:
         return sorted(items, key=lambda _: self.random())[:count]
 
 
-def schedule_of(turn: Round) -> Schedule:
+def schedule_of(turn: Round) -> RunState:
     """Return the state of the whole run, which only the built-in generators may use."""
     return turn._schedule
 

@@ -19,7 +19,7 @@ import json
 import os
 import random
 from collections import deque
-from collections.abc import Callable, Generator
+from collections.abc import Callable, Generator, Iterator
 from math import inf
 from time import monotonic_ns
 from typing import Any
@@ -119,7 +119,7 @@ class Schedule:
     ) -> None:
         self.plan, self._generate, self._wake, self._output = plan, generate, wake, output
         self.clients: dict[str, LogicalClient] = {}
-        self.values = itertools.count(FIRST_VALUE)
+        self.values: Iterator[int] = itertools.count(FIRST_VALUE)
         self.is_member: Callable[[str], bool] = lambda server: True
         self.is_held = False
         self.on_start: Callable[[], None] = lambda: None

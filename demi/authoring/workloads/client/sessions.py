@@ -9,15 +9,20 @@ import json
 import threading
 from typing import Any
 
-from demi.authoring.workloads.client.functions import REASON_CHARACTERS, Operations, describe_error
+from demi.authoring.workloads.client.functions import (
+    REASON_CHARACTERS,
+    Operations,
+    ReportedError,
+    describe_error,
+)
 from demi.authoring.workloads.client.results import SHAPES
 from demi.authoring.workloads.client.rounds import Invocation, Result
 from demi.authoring.workloads.client.schedule import Schedule
 from demi.core.client_lines import FAILS, MALFORMED, OK, UNKNOWN, is_read_only
 
 
-class NoEffectError(Exception):
-    """An operation failed before it was sent."""
+class NoEffectError(ReportedError):
+    """An operation has failed before it was sent, or has certainly had no effect."""
 
 
 class ServerSession:

@@ -140,7 +140,9 @@ class Performer:
                 if self._sessions[client] is not session:
                     return
                 self._deadlines.pop(client, None)
-                if (call := self.schedule.advance(client, result)) is not None:
+                call = self.schedule.advance(client, result)
+                # A lasting program reports its timeouts by itself.
+                if call is not None and "is_lasting" not in self.plan["operations"][call.name]:
                     self._deadlines[client] = read_clock() + self.plan["timeout"]
                 if result is not None and result.is_ok:
                     for extension in self.extensions:

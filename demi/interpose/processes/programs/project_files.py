@@ -46,6 +46,25 @@ def with_shell_words(words: Sequence[str]) -> list[str]:
     return [*words, *(word for script in scripts for word in re.findall(r"[\w./:-]+", script))]
 
 
+def list_class_path(words: Sequence[str], beside: Path) -> list[str]:
+    """Return the files below the target's folder that a Java command has on its class path."""
+    paths = (
+        word for option, word in pairwise(words) if option in ("-cp", "-classpath", "--class-path")
+    )
+    files: list[Path] = []
+    for entry in (Path(entry) for path in paths for entry in path.split(":")):
+        if entry.is_absolute() or ".." in entry.parts:
+            continue
+        if entry.name == "*":
+            files += (beside / entry.parent).glob("*.jar")
+        elif (beside / entry).is_dir():
+            # The target's own folder also has traces, which change between a run and its replay.
+            files += (beside / entry).rglob("*" if entry.parts else "*.class")
+        else:
+            files.append(beside / entry)
+    return sorted(str(file.relative_to(beside)) for file in files if file.is_file())
+
+
 def copy_packages(words: Sequence[str], folder: Path, beside: Path) -> None:
     """Copy the project's own Python packages that a command names, as in `-m app.main` or `app.main:app`.
 
