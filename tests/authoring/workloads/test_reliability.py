@@ -92,6 +92,7 @@ TABLE = [
         "truncate -cs0 /data/log",
         LOST,
     ),
+    ("client-in-image/case.yaml", "", "", PASSES),
     ("missed-control/case.toml", "", "", UNTESTED),
     ("missed-control/control.toml", "", "", LOST),
     ("missed-control/control.toml", '"crash"', '"pause"', PASSES),
