@@ -54,6 +54,7 @@ class Evidence(NamedTuple):
             "wrong": self.wrong and [*self.wrong],
             "causes": [[*cause] for cause in self.causes],
             "values": [*self.values],
+            "seconds": float(self.seconds),  # An assumed limit is of a subclass.
         }
 
     @classmethod
