@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
+from demi.core.flags import parses_flags
 from demi.core.race_arguments import RACE_ARGUMENTS
 
 if TYPE_CHECKING:
@@ -80,6 +81,7 @@ def pytest_configure(config: pytest.Config) -> None:
     )
 
 
+@parses_flags
 def test(
     *,
     target: str | Target,

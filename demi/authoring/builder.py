@@ -34,6 +34,7 @@ from demi.authoring.properties import (
 from demi.authoring.readiness import START_SECONDS, Readiness
 from demi.core.errors import TargetError, nearest, user_frame, user_line
 from demi.core.events import External, Item
+from demi.core.flags import parses_flags
 from demi.core.invariant import Invariant, View
 from demi.core.target import (
     EPISODES,
@@ -343,6 +344,7 @@ class TargetBuilder:
         """Return a decorator that declares an invariant with these options."""
         ...
 
+    @parses_flags
     def invariant(
         self,
         function: Any = None,
@@ -379,6 +381,7 @@ class TargetBuilder:
         """Return a decorator that declares a transition property with these options."""
         ...
 
+    @parses_flags
     def transition(self, function: Any = None, /, *, name: str = "", restarts: bool = False) -> Any:
         """Declare a function of (before, now) that must hold for any two consecutive states of a node.
 
@@ -709,10 +712,13 @@ def offer_history(target: TargetBuilder, read_ledger: Callable[[View], Ledger]) 
 
 
 def declare_obligation(
-    target: TargetBuilder, function: Callable[[View], object], within: Callable[[Config], float]
+    target: TargetBuilder,
+    function: Callable[[View], object],
+    within: Callable[[Config], float],
+    kind: Callable[[Property], Obligation],
 ) -> None:
     """Do what `target.eventually` does, with a time limit that depends on the run's settings."""
-    target._declare_property(function, "", 1, Obligation, within)
+    target._declare_property(function, "", 1, kind, within)
 
 
 def _obligation_factory(

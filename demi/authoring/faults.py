@@ -14,6 +14,7 @@ from typing import Any, TypeVar
 from demi.authoring.inputs import Draw
 from demi.core.errors import UsageError, nearest, user_line
 from demi.core.events import ASSUMED, SILENT, External, Kind, valid_node_name
+from demi.core.flags import parses_flags
 from demi.faults import kinds
 from demi.faults.arguments import DAMAGES, make_slow_disk
 from demi.faults.kinds import FaultKind, Runtime, Scope, declarable
@@ -100,6 +101,7 @@ def restart(node: str) -> External:
     return External(Kind.RESTART, _nodes("restart", node))
 
 
+@parses_flags
 def cut(a: str, b: str, *, one_way: bool = False, silent: bool = False) -> External:
     """Return an event that cuts the link between two nodes, or with `one_way` only from a to b.
 
@@ -113,6 +115,7 @@ def cut(a: str, b: str, *, one_way: bool = False, silent: bool = False) -> Exter
     return External(Kind.CUT, _check_pair("cut", a, b), args=args, one_way=is_one_way)
 
 
+@parses_flags
 def heal(a: str, b: str, *, one_way: bool = False) -> External:
     """Return an event that restores a cut link, or with `one_way` only from a to b. For all targets."""
     return External(
@@ -259,6 +262,7 @@ def time_passes(node: str, seconds: float) -> External:
     return kinds.TIME_PASSES.at(*_nodes("time_passes", node), args=args)
 
 
+@parses_flags
 def skew(node: str, seconds: float = 3600.0, *, monotonic: bool = False) -> External:
     """Return an event that shifts a node's wall clock by `seconds`. For services and processes.
 

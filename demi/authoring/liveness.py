@@ -191,7 +191,7 @@ class Obligation(PropertyInvariant):
     def _hang(self, view: View, stall: Stall) -> Detail | None:
         """Return a violation if the obligation has made no progress for longer than its limit."""
         if 0 < self.limit_seconds <= stall.seconds:
-            span = f"{self.limit_seconds:g} virtual seconds"
+            span = ""
         elif 0 < self.limit_events <= stall.events:
             span = f"{self.limit_events} events"
         else:
@@ -199,9 +199,14 @@ class Obligation(PropertyInvariant):
         owed = self.judge.outstanding(view)
         if owed is None:
             return None
-        hang = self._verdict(view, owed, HANG, f"no progress for {span}")
-        if hang.evidence is not None:
-            hang = replace(hang, evidence=hang.evidence._replace(seconds=self.limit_seconds))
+        return self.describe_hang(self.judge.add_read_fields(owed, view) or owed, span)
+
+    def describe_hang(self, owed: Detail, span: str = "") -> Detail:
+        """Return the violation for what is still owed after a limit, by default that in seconds."""
+        span = span or f"{self.limit_seconds:g} virtual seconds"
+        text, key = f"{owed.text}; no progress for {span}", f"{owed.key}/{HANG}".strip("/")
+        evidence = owed.evidence and owed.evidence._replace(seconds=float(self.limit_seconds))
+        hang = replace(owed, text=text, key=key, evidence=evidence)
         if not self.is_limit_assumed:
             return hang
         condition = f"{span} without progress are a hang; eventually(within=SECONDS) states a limit"

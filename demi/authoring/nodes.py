@@ -18,6 +18,7 @@ from demi.authoring.builder import TargetBuilder
 from demi.authoring.inputs import Input, InputCall, bind, name_of, place_of
 from demi.authoring.options import TargetOptions
 from demi.core.errors import TargetError, user_line
+from demi.core.flags import parse_flag
 from demi.core.target import LATENCY, Config
 from demi.faults.kinds import Runtime
 from demi.interpose.actors.node import Node
@@ -53,6 +54,7 @@ def actors(
         timers: "free", "ordered" or "bounded(SECONDS)".
         lossy: Whether a FIFO link may lose messages.
     """
+    lossy = parse_flag("lossy", lossy)
     world = {"network": network, "timers": timers, "lossy": lossy}
     return TargetBuilder(name, _Actors(nodes, world), options)
 
@@ -262,6 +264,7 @@ def services(
         models: A model that replaces a service if the setting `modeled` names it. Otherwise, demi
             checks that the model allows what the real service does.
     """
+    threads = parse_flag("threads", threads)
     world: dict[str, Any] = {
         "timers": timers,
         "codec": codec,

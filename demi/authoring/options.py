@@ -102,15 +102,6 @@ def _check_values(option: str, name: str, values: object, default: object) -> No
             )
 
 
-def require_flags(**given: object) -> None:
-    """Raise TargetError for a flag that is no truth value. The text `no` would count as true."""
-    for name, value in given.items():
-        if value not in (True, False, None):
-            raise _option_error(
-                f"{name}={value!r} is no truth value", "write true or false, without quotes"
-            )
-
-
 def weight_of(given: object) -> float:
     """Return a weight as a float. Raises TargetError if it is not a positive number."""
     if isinstance(given, bool) or not isinstance(given, int | float) or not 0 < given < 1e9:

@@ -31,11 +31,12 @@ from demi.authoring.assertions import (
 from demi.authoring.builder import TargetBuilder
 from demi.authoring.inputs import Input, InputCall, bind, place_of
 from demi.authoring.nodes import names_of
-from demi.authoring.options import TargetOptions, require_flags
+from demi.authoring.options import TargetOptions
 from demi.authoring.scripts import ClientScript, ReadyMadeServer, Roles
 from demi.authoring.thread_checks import tried_checks
 from demi.core.errors import TargetError, nearest, user_frame, user_line
 from demi.core.events import Wait
+from demi.core.flags import parse_flag
 from demi.core.invariant import AVAILABLE, Invariant
 from demi.core.locations import IMAGES, WORKLOAD_CLIENT
 from demi.core.target import (
@@ -359,10 +360,12 @@ def processes(
     patterns of its Server found) and `history`.
     Raises TargetError for arguments of a wrong type and for a function that needs something else.
     """
+    black_box = parse_flag("black_box", black_box)
+    one_machine = parse_flag("one_machine", one_machine)
     frame = user_frame()
     folder = Path(frame.f_code.co_filename).parent if frame is not None else Path()
     if holds is not None:
-        options["settings"] = {HOLDS: bool(holds), **(options.get("settings") or {})}
+        options["settings"] = {HOLDS: parse_flag("holds", holds), **(options.get("settings") or {})}
     return processes_in(folder, name, nodes, framing, timers, options, black_box, one_machine)
 
 
@@ -382,7 +385,6 @@ def processes_in(
     against `folder`. `sources` lists further files that may contain Antithesis SDK assertions.
     """
     check_formats(framing)
-    require_flags(one_machine=one_machine, black_box=black_box)
     adapter = _Processes(nodes, folder, framing or {}, str(timers), black_box, one_machine, sources)
     if steady_clients is not None:
         adapter.replicas = [node for node in nodes if node != WORKLOAD_CLIENT]

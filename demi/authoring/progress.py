@@ -38,10 +38,10 @@ def measure_stall(before: Stall | None, text: str, run: RunFacts, counts_events:
     """Update `before`, the time and events for which a liveness property has made no progress, by one
     step. A new `text` (what the property still waits for) or an active fault resets the count.
     """
-    is_disturbed = _is_disturbed(run)
+    has_fault = is_disturbed(run)
     is_reset = before is not None and not before.seconds and text in before.texts
     # The step of the repair is disturbed too, and measures all that the one after it needs.
-    if before and is_reset and is_disturbed and not counts_events and _awaits_repair(run):
+    if before and is_reset and has_fault and not counts_events and _awaits_repair(run):
         return before
     now = run.now()
     runnable, next_due = [], inf
@@ -61,7 +61,7 @@ def measure_stall(before: Stall | None, text: str, run: RunFacts, counts_events:
     waited = dict(before.waiting) if before else {}
     waiting = tuple((event, waited.get(event, -1) + 1) for event in runnable)
     texts = before.texts if before else ()
-    if before is None or text not in texts or is_disturbed:
+    if before is None or text not in texts or has_fault:
         texts = texts if text in texts else (*texts[1 - REMEMBERED_TEXTS :], text)
         return Stall(texts, 0.0, 0, now, idle_until, waiting)
     # Where no timer was skipped, the whole step was spent waiting, however many timers it fired.
@@ -78,7 +78,7 @@ def _awaits_repair(run: RunFacts) -> bool:
     return any(fault.until == inf and not fault.is_final for fault in run.faults())
 
 
-def _is_disturbed(run: RunFacts) -> bool:
+def is_disturbed(run: RunFacts) -> bool:
     """Return whether a fault awaits its repair or happened at most one step ago. The extra step covers
     the `stall` fault, which takes effect one step late.
     """

@@ -8,12 +8,13 @@ from dataclasses import replace
 from pathlib import Path
 
 from demi.console.messages import notice
-from demi.console.points import PointSummary, cause_message, describe_progress
+from demi.console.points import PointSummary, cause_message, describe_progress, explain_nothing
 from demi.console.session import CommandSession
 from demi.console.violation import keep_and_show
 from demi.console.writer import Line
 from demi.core.atomic_write import remove
 from demi.core.errors import DivergenceError, EngineGone
+from demi.core.exercise import Exercise
 from demi.core.invariant import worst_first
 from demi.dpor.tally import SearchEnd
 from demi.engine.explore import Procedure, list_versions
@@ -41,8 +42,11 @@ def explore_points(
     resume: Path | None,
     require_complete: bool,
     full_screen: bool,
-) -> int:
-    """Search, report the findings and the summary, and return the exit code."""
+) -> int | None:
+    """Search, report the findings and the summary, and return the exit code.
+
+    Return None if the target works, but has no fault points.
+    """
     name, clients = loaded.target.name, loaded.target.profile(subject.config).steady_clients
     assert clients is not None
     if len(clients.servers) > 1:
@@ -61,6 +65,10 @@ def explore_points(
     except EngineGone as error:
         errors.append(error)
     is_interrupted = stop is SearchEnd.INTERRUPTED
+    if search.survey and not (search.trials or search.survey.left_out or is_interrupted):
+        why = explain_nothing(search, clients.servers)
+        session.writer.emit(notice("points", f"none, so orders are explored instead: {why}"))
+        return None
     seconds, rest = time.monotonic() - began, None
     if search.trials and not search.is_finished:
         rest = resume or Path(settings.out) / f"{name}.rest.json"
@@ -84,6 +92,8 @@ def explore_points(
         raise errors[0]
     if resume is not None and search.is_finished and not is_interrupted:
         remove(resume)
+    may_pass = search.results and not (failures or is_interrupted)
+    record = _weigh_evidence(session, search, subject) if may_pass else Exercise()
     report = PointSummary(
         search,
         name,
@@ -94,9 +104,16 @@ def explore_points(
         seconds,
         stop,
         require_complete,
+        record,
     )
     session.writer.emit(report.message())
     return int(report.decision.exit_code)
+
+
+def _weigh_evidence(session: CommandSession, search: PointSearch, subject: Subject) -> Exercise:
+    with session.progress() as line:
+        line.update("making the control run")
+        return search.weigh_evidence(subject)
 
 
 def _search(

@@ -20,6 +20,7 @@ from demi.core.exercise import (
     FINAL_READS,
     FUNCTION,
     NOTICED,
+    READ_OF,
     RECENT,
     TIMER,
     Exercise,
@@ -82,11 +83,11 @@ def activity_lines(result: HuntResult) -> list[Line]:
     if not stats.runs:
         return []
     endings = [f"{count(runs)} {_ENDINGS.get(end, end)}" for end, runs in result.ends.items()]
-    style = "head" if stats.inputs else "warn"
+    style = "head" if stats.inputs or stats.passed else "warn"
     lines = [Line("runs", "; ".join([_describe_inputs(result), *endings]), style)]
     if stats.goals & {FINAL_READS} or any(kind == END for kind, _ in stats.goals):
         lines.append(Line("reached", describe_progress(stats)))
-    lines += _control_lines(stats)
+    lines += control_lines(stats)
     if stats.combinations:
         lines.append(Line("faults", COMBINATIONS_TRIED.format(**stats.combinations)))
     if stats.packets:
@@ -138,8 +139,8 @@ def effect_lines(result: HuntResult) -> list[Line]:
         for (kind, name), times in sorted(record.attempts.items())
         if kind == ACTION
     ]
-    rows = ("faults", "took effect", faults), ("actions", "succeeded", actions)
-    return [Line(head, f"{verb}{sample}: {', '.join(row)}") for head, verb, row in rows if row]
+    rows = ("faults", f"took effect{sample}", faults), ("actions", "succeeded", actions)
+    return [Line(head, f"{verb}: {', '.join(row)}") for head, verb, row in rows if row]
 
 
 def first_run_lines(record: Exercise) -> list[Line]:
@@ -147,7 +148,11 @@ def first_run_lines(record: Exercise) -> list[Line]:
     if not record.runs or record.races_requests:
         return []  # The search of a web application announces its own first results.
     made = plural(record.faults(), "fault")
-    if record.requests() or not record.faults():  # Programs that work by themselves need no inputs.
+    if operations := record.count_judged()["successful_operations"]:
+        made = f"{plural(operations, 'operation')}, {made}"
+    elif (
+        record.requests() or not record.faults()
+    ):  # Programs that work by themselves need no inputs.
         made = f"{plural(record.requests(), 'input')}, {made}"
     lines = [Line("run 1", f"{made}; {describe_progress(record)}")]
     doubt = record.doubt
@@ -157,7 +162,7 @@ def first_run_lines(record: Exercise) -> list[Line]:
     return lines
 
 
-def _control_lines(record: Exercise) -> list[Line]:
+def control_lines(record: Exercise) -> list[Line]:
     """Say that the control was noticed. If it was not, the verdict says so."""
     if record.control != NOTICED:
         return []
@@ -230,8 +235,13 @@ def unused_weight_lines(plan: FuzzPlan, result: HuntResult) -> list[Line]:
 def _describe_inputs(result: HuntResult) -> str:
     """Describe the average number of inputs and faults per run."""
     stats = result.activity
+    if stats.passed:
+        operations = stats.count_judged()["successful_operations"]
+        return f"{operations / len(stats.passed):.0f} successful operations per run"
     totals = {"inputs": stats.requests(), "faults": stats.faults()}
     means = [f"{total / stats.runs:.1f} {name}" for name, total in totals.items() if total > 0]
+    if not means and any(kind == READ_OF for kind, _ in stats.reached):
+        return "the clients worked without faults"
     if not means:
         return f"no input happened in {_describe_sample(result)}"
     return f"{'' if stats.runs == result.runs else 'about '}{' and '.join(means)} per run"

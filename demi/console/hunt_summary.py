@@ -21,6 +21,7 @@ from demi.console.activity import (
 from demi.console.messages import command, list_seeds, summary
 from demi.console.reach import reach_data, reach_lines
 from demi.console.violation import MAY_DIFFER, finding_message, next_commands
+from demi.console.workload_summary import arrange
 from demi.console.writer import Line, Message
 from demi.core.exercise import LOOK_RUNS, STEPS_FACTOR, TIMER, Exercise, Gap
 from demi.core.formatting import clock, count, plural
@@ -60,10 +61,7 @@ NO_RACES_IN_STATEMENTS = (
     "threads were preempted at system calls, and those of your programs before source lines; races"
     " inside one statement were not tested"
 )
-NO_ACTIONS = (
-    "what an operator does, such as a compaction, a failover or a change of members; give those as"
-    " admin={NAME: function or command}, or under [workload.admin] in TOML"
-)
+NO_ACTIONS = "what an operator does, such as a compaction; give that as admin="
 KNOWN_IS_APPROXIMATE = (
     "a different bug is also treated as known if it violates the same invariant with the same"
     " types of events"
@@ -110,6 +108,8 @@ def summarize(prepared: PreparedHunt, finished: HuntFinished) -> Message:
     lines += advisory_lines(result.advisories, plan.known)
     notes = list(driver_for(prepared.loaded.target).closing_notes(prepared.config, result))
     lines += [Line("note", text) for text in notes]
+    if plan.profile.steady_clients is not None and not result.found:
+        lines = arrange(lines, result.activity, has_passed=verdict is HuntVerdict.NOT_FOUND)
     return summary(
         verdict.value,
         verdict.exit_code,
@@ -250,6 +250,8 @@ def _describe_runs(plan: FuzzPlan, result: HuntResult, uses_seed: bool) -> str:
     seeds, each = (
         (f"seeds {plan.seed}-{last}", " each") if result.runs > 1 else (f"seed {last}", "")
     )
+    if plan.profile.steady_clients is not None:  # These runs go on until their verdict.
+        return f"{runs} ({seeds})"
     how = f"{describe_strategy(plan)}, at most {count(plan.steps)} steps{each}"
     return f"{runs} ({seeds}, {how})" if uses_seed else f"{runs} ({how})"
 
@@ -324,6 +326,8 @@ def _coverage_lines(prepared: PreparedHunt, finished: HuntFinished) -> list[Line
     rows["limit"] = "; ".join(limits)
     if (clients := plan.profile.steady_clients) is not None and clients.actions == ():
         rows["untested"] = NO_ACTIONS
+    if clients is not None and rows["given"].endswith(NO_RACES_INSIDE_NODES):
+        rows["given"] = prepared.subject.world.capabilities.given
     return [Line(head, text) for head, text in rows.items() if text]
 
 
@@ -331,7 +335,7 @@ def _describe_points(share: ShareState) -> str:
     if not share.listed:
         return ""
     text = f"{count(share.trials - share.unjudged)} of {plural(share.listed, 'trial')} at disk operations"
-    return f"{text}; demi explore makes all, also with errors that the target does not declare"
+    return f"{text}; demi explore makes all"
 
 
 def _describe_tactics(runs: Mapping[str, int]) -> str:
@@ -387,6 +391,8 @@ def _should_suggest_strategy(prepared: PreparedHunt, finished: HuntFinished) -> 
     result = finished.result
     was_hindered = result.refused or _ignore_options(result) or finished.too_many_known
     was_hindered = was_hindered or bool(_missing_options(prepared, finished))
+    if finished.job.plan.profile.steady_clients is not None:
+        return False  # The other strategies do not aim their faults.
     return not was_hindered and driver_for(prepared.loaded.target).seeds_select_runs
 
 
@@ -490,6 +496,10 @@ def _close_gap(
     spec, options, plan = prepared.loaded.spec, prepared.options, finished.job.plan
     inconclusive, runs = decide_result(finished.result).gap, prepared.settings.runs
     assert inconclusive is not None
+    if inconclusive.seed is not None:
+        scenario = ["--scenario", name] if (name := plan.profile.only_scenario) else []
+        scenario = [] if "--scenario" in base else scenario
+        return [*base, *same, *scenario, "--seed", inconclusive.seed, "-n", 1]
     if inconclusive.steps:
         return [*_with_steps(base, inconclusive.steps), *same, "-n", format_runs(runs)]
     if inconclusive.gap is Gap.NO_INVARIANT:

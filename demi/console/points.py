@@ -7,8 +7,10 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+from demi.console.activity import control_lines, describe_omissions, inconclusive_data
 from demi.console.messages import command, summary
 from demi.console.writer import Line, Message
+from demi.core.exercise import Exercise
 from demi.core.formatting import count, plural
 from demi.core.invariant import Verdict
 from demi.core.phase import current_phase
@@ -53,6 +55,22 @@ def cause_message(cause: Cause) -> Message:
     return Message("point", data, tuple(lines))
 
 
+def explain_nothing(search: PointSearch, servers: Sequence[str]) -> str:
+    """Return why no trial was judged."""
+    survey = search.survey
+    if survey is None:
+        return "the survey was not finished; allow more with --max-time"
+    if search.trials:
+        return "no trial was judged"
+    if not any(map(survey.may_kill, servers)):
+        return 'every trial kills a server, and the target lacks faults=["crash", ...]'
+    if survey.visits:
+        return "only servers that may not crash write files"
+    if survey.left_out:
+        return "the servers fail without any fault"
+    return "the servers write no file while they start or work; switch their persistence on"
+
+
 @dataclass(frozen=True, slots=True)
 class PointSummary:
     """Everything that the last message depends on. `target` has the arguments that select the target."""
@@ -66,6 +84,7 @@ class PointSummary:
     seconds: float
     stop: SearchEnd
     require_complete: bool
+    record: Exercise
 
     @property
     def _judged(self) -> int:
@@ -80,23 +99,10 @@ class PointSummary:
     def decision(self) -> Decision:
         lacks = self.require_complete and not self._is_complete
         evidence = completed_runs(self._judged, {"some points": "not tried"} if lacks else {})
+        if gap := self.record.inconclusive:
+            evidence.unchecked["the target"] = gap.why
         is_interrupted = self.stop is SearchEnd.INTERRUPTED and not self.failures
         return decide(self.failures, evidence, is_interrupted=is_interrupted)
-
-    def _explain_nothing(self) -> str:
-        """Return why no trial was judged."""
-        survey = self.search.survey
-        if survey is None:
-            return "the survey was not finished; allow more with --max-time"
-        if self.search.trials:
-            return "no trial was judged"
-        if not any(map(survey.may_kill, self.servers)):
-            return 'every trial kills a server, and the target lacks faults=["crash", ...]'
-        if survey.visits:
-            return "only servers that may not crash write files"
-        if survey.left_out:
-            return "the servers fail without any fault"
-        return "the servers write no file while they start or work; switch their persistence on"
 
     def _list_blind_spots(self) -> Iterator[str]:
         if (survey := self.search.survey) is None:
@@ -107,6 +113,7 @@ class PointSummary:
             yield f"{', '.join(spared)}, which the target does not let crash"
         if survey.mapped_files:
             yield f"stores through mmap, which are no calls: {_list_some(sorted(survey.mapped_files))}"
+        yield from describe_omissions(self.record)
         if growing := survey.list_growing_files():
             yield (
                 f"the cleanup of {_list_some(growing)}, which were created but never removed; lower the"
@@ -131,10 +138,13 @@ class PointSummary:
             )
             for flaw, n in flaws.most_common()
         )
+        lines += control_lines(self.record)
         lines += (Line("not seen", text) for text in unseen)
-        nothing = "" if self._judged else self._explain_nothing()
+        nothing = "" if self._judged else explain_nothing(search, self.servers)
         if nothing:
             lines.append(Line("nothing", f"was tried: {nothing}", "bad"))
+        elif gap := self.record.inconclusive:
+            lines += Line("result", f"inconclusive: {gap.why}.", "bad"), Line("remedy", gap.remedy)
         elif not self.failures:
             found = "only possible or known violations" if search.causes else "no violation"
             lines.append(Line("result", f"{found} in these trials. This is not a proof."))
@@ -171,5 +181,5 @@ class PointSummary:
             bounds="",
             sound=False,
             input_sets=[],
-            inconclusive=None,
+            inconclusive=inconclusive_data(self.record.inconclusive),
         )

@@ -26,7 +26,7 @@ RESTS, WORKS = "rests", "works"
 """Between the lines `n1 rests` and `n1 works`, the clients of n1 leave out their operations."""
 VERSION_LINE = "workload version"
 """Begins the first line, which tells the checker which rules apply."""
-COMPARISON, ENDS = "comparison", "ends"
+COMPARISON, ENDS, RESTED, OMITS = "comparison", "ends", "rested", "omits"
 SETUP, STATE, ADMIN, BACKGROUND = "setup", "state", "admin", "background"
 CLIENT_ERROR = "demi_client error"
 """Begins a line that ends the search with an error in the target."""
@@ -40,6 +40,8 @@ BURST_CLIENTS = 6
 FIRST_BURST_ADDRESS = 1001
 """To Maelstrom's nodes, the clients of a burst are c1001, c1002 and so on."""
 PLAN_FILE = "demi_workload.json"
+FAULT_LINK = "demi-fault-in-force"
+"""The client can read this link in its folder while a fault awaits its repair."""
 SEED_LINK = "/dev/demi-seed"
 """On the simulated machine, the client reads the seed of its run as the target of this link."""
 

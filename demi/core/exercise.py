@@ -61,6 +61,12 @@ SCENARIO = "scenario"
 """The kind of the goal that a run gets to the end of a scenario."""
 ONLY_SCENARIO = SCENARIO, ""
 """It is reached in a search that follows one scenario, and so owes no other fault or action."""
+ANY_VERDICT = "verdict of a run", ""
+"""The goal that a run of a workload passes."""
+READ_OF = "read of"
+"""The kind under which a server is reached whose data or state a client has got."""
+COMPARISON_OF = "comparison of"
+"""The kind of the goal that the states of at least two servers are compared."""
 PING = "answer to the ping"
 """The kind under which the pairs of hosts are counted that ping each other at the end of a run."""
 
@@ -76,7 +82,6 @@ STEPS_FACTOR = 4  # If the step limit was too low, so many times the steps are s
 BAD_STATUS, ERROR_STATUS = 400, 500
 
 NOTICED, UNNOTICED, UNREADABLE = "noticed", "unnoticed", "unreadable"
-STEP_LIMIT_CAME = "the step limit came before"
 REFUSED = "no request succeeded"
 NONDETERMINISTIC_RESPONSES = "the same requests in the same order get other answers"
 
@@ -123,6 +128,29 @@ class Inconclusive(NamedTuple):
     """A higher step limit that can help, or 0."""
     hopeless_after: int | None = LOOK_RUNS
     """After so many runs, further ones are not worth making. None if a later run may close the gap."""
+    seed: int | None = None
+    """That of the one run which is the reason, if there is one."""
+
+
+class PassedRun(NamedTuple):
+    """How many operations have succeeded and failed in a run whose servers have returned all they owe."""
+
+    successes: int
+    failures: int
+    has_faults: bool
+
+
+class UnjudgedRun(NamedTuple):
+    """A run that has neither passed nor failed. `point` describes its fault point, if it has one."""
+
+    seed: int
+    why: str
+    remedy: str
+    point: str = ""
+
+    def __str__(self) -> str:
+        which = f" in which {self.point}" if self.point else ""
+        return f"the run with seed {self.seed}{which} has no verdict: {self.why}"
 
 
 _IN_VAIN = {
@@ -249,6 +277,11 @@ class Exercise:
 
     control: str = ""
     """Whether the checks have `NOTICED` a run in which all stored data was erased, if there was one."""
+    passed_runs: int = field(default=0, kw_only=True)
+    """How many runs of a workload have passed, whether they are in the sample or not."""
+    passed: dict[str, PassedRun] = field(default_factory=dict, kw_only=True)
+    """The same runs by a digest of their history and faults, so that equal ones count once."""
+    unjudged: set[UnjudgedRun] = field(default_factory=set, kw_only=True)
 
     races_requests: bool = False
     """The search races the requests of a web application, so it needs `pairs`."""
@@ -316,10 +349,16 @@ class Exercise:
 
     def _gaps(self, has_enough_runs: bool) -> Iterator[Inconclusive]:
         """Yield every reason for an inconclusive search, each cause before its consequences."""
+        for run in sorted(self.unjudged):
+            seed = None if run.point else run.seed
+            yield Inconclusive(str(run), run.remedy, Gap.UNCHECKED, hopeless_after=None, seed=seed)
         yield from self.scenario_gaps()
         yield from self._unjudged_gaps()
         yield from self._request_gaps(has_enough_runs)
         yield from self._step_limit_gaps(has_enough_runs)
+        if ANY_VERDICT in self.open_goals:
+            why = "the step limit came before the servers were ready"
+            yield Inconclusive(why, "raise --steps", Gap.CUT_OFF, STEPS_FACTOR * self.step_limit)
         yield from self._goal_gaps()
         yield from self._race_gaps()
         if has_enough_runs and not self.is_systematic:
@@ -376,11 +415,6 @@ class Exercise:
         if checks := self._open(WHOLE_CHECK):
             why = f"the check of {checks} gave up in every run"
             remedy = "let fewer operations overlap or time out, or make the runs shorter"
-            if any(reason.startswith(STEP_LIMIT_CAME) for reason in self.left_out.values()):
-                why = "no run got to its reads after the last repair"
-                remedy = (
-                    "raise --steps; if a run is full of one message, see why its sender repeats it"
-                )
             yield Inconclusive(why, remedy, Gap.UNCHECKED, hopeless_after=None)
         for setting, error in sorted(self.failed_tactics.items()):
             why = f"the runs with the setting {setting} could not be set up: {error}"
@@ -528,6 +562,10 @@ class Exercise:
             elif kind == ACTION:
                 why, remedy = f"{name} was never performed", "allow more runs or time"
                 yield Inconclusive(why, remedy, Gap.NO_FAULT, hopeless_after=None)
+            elif kind == COMPARISON_OF:
+                why = f"{name} was compared with no other server: {self.action_errors[name]}"
+                remedy = "let it return the same on every replica, or leave it out"
+                yield Inconclusive(why, remedy, Gap.NO_CHECK, hopeless_after=None)
             elif kind in _IN_VAIN and attempts >= MIN_ATTEMPTS:
                 gap = _IN_VAIN[kind]
                 yield gap._replace(
@@ -600,6 +638,17 @@ class Exercise:
     def ended_programs(self) -> list[str]:
         """The nodes whose program has run to its end in any run."""
         return sorted(name for kind, name in self.reached if kind == END)
+
+    def count_judged(self) -> dict[str, int]:
+        """Return the totals of the runs that have passed. Equal runs count once."""
+        runs = self.passed.values()
+        return {
+            "runs": len(runs),
+            "repeated_runs": self.passed_runs - len(runs),
+            "runs_with_faults": sum(run.has_faults for run in runs),
+            "successful_operations": sum(run.successes for run in runs),
+            "failed_operations": sum(run.failures for run in runs),
+        }
 
     def count_effects(self, kind: str) -> dict[str, int]:
         """Return how often each fault, or each action, has had an effect."""
@@ -825,6 +874,8 @@ class Exercise:
             "ended": self.ended_programs,
             "final_reads": FINAL_READS in self.reached if FINAL_READS in self.goals else None,
             **({"control": self.control} if self.control else {}),
+            **({"judged": self.count_judged()} if self.passed else {}),
+            "unjudged": [run._asdict() for run in sorted(self.unjudged)],
             "missed": sorted(" ".join(goal).strip() for goal in self.open_goals),
             "tactics": dict(sorted(self.tactics.items())),
             "wrote": sorted(self.wrote),
@@ -835,7 +886,7 @@ class Exercise:
         }
 
 
-_SUMS = "runs", "never_quiescent_runs", "runs_with_choice", "failed_inputs"
+_SUMS = "runs", "never_quiescent_runs", "runs_with_choice", "failed_inputs", "passed_runs"
 _MAXIMA = (
     *(
         "startup_wait_seconds",
@@ -851,13 +902,14 @@ _MAXIMA = (
     ),
     *("lacks_invariant", "is_systematic", "races_requests", "requires_write"),
 )
-_SETS = "goals", "reached", "writers", "wrote", "accepted", "pairs"
+_SETS = "goals", "reached", "writers", "wrote", "accepted", "pairs", "unjudged"
 _COUNTS = (
     *("possible", "happened", "vacuous", "unobserved_nodes", "open_obligations", "response_counts"),
     *("inconclusive_reasons", "last_log_lines", "replies", "loopback_only_listeners"),
     *("sent", "delivered", "packets", "injected", "tactics", "attempts", "effects"),
 )
 _MINIMA = (
+    "passed",
     "states",
     "failed_tactics",
     "failed_operations",

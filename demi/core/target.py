@@ -19,6 +19,7 @@ from typing import Any
 from demi.core.branching import SharedStart
 from demi.core.errors import TargetError, UsageError, line_of, nearest, user_line
 from demi.core.events import Drawn, Event, External, Item, Program
+from demi.core.flags import TRUTH_WORDS
 from demi.core.invariant import CRASH, Invariant, View, Violation
 from demi.core.world import World
 
@@ -544,7 +545,7 @@ def _coerce(target: str, key: str, value: object, default: object) -> Any:
     """Convert a setting's value, which may be a string from the command line, to the type of its default."""
     try:
         if isinstance(value, str) and isinstance(default, bool):
-            return {"true": True, "false": False, "1": True, "0": False}[value.lower()]
+            return TRUTH_WORDS[value.lower()]
         if isinstance(value, str) and isinstance(default, (int, float)):
             return type(default)(value)
     except (KeyError, ValueError):

@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, Any
 from demi.confinement.scope import share
 from demi.core.errors import NothingTested, TargetRequiredError, UnknownTargetError, UsageError
 from demi.core.events import External, Program
+from demi.core.flags import parses_flags
 from demi.core.target import RUNS, Config, Target, configure, configure_recorded
 from demi.engine.applications import loading_recorded
 from demi.engine.confined import confined_call, remember_origin
@@ -46,6 +47,7 @@ Report = Callable[[str, int], None]
 
 
 @confined_call
+@parses_flags
 def fuzz(
     target: Targets,
     *,
@@ -155,6 +157,7 @@ def fuzz(
 
 
 @confined_call
+@parses_flags
 def explore(
     target: Targets,
     *,
@@ -250,6 +253,7 @@ def explore(
 
 
 @confined_call
+@parses_flags
 def replay(
     run: Recorded,
     target: Targets | None = None,
@@ -294,7 +298,7 @@ def replay(
             f"only {happened} of {len(trace)} events could happen on {chosen.name};"
             " this order no longer tests anything, find and minimize the bug again",
             NothingTested,
-            stacklevel=5,  # past the wrappers of `confined_call`
+            stacklevel=6,  # past the wrappers of the decorators
         )
     return followed
 
@@ -307,7 +311,7 @@ def _vary_faults(subject: Subject, trace: Trace) -> Trace | None:
     request = RecheckRequest(variations=TEST_VARIATIONS)
     result = recheck_faults(subject, trace, request, records_pass=True)
     if result.obstacle and result.violation is None:
-        warnings.warn(result.obstacle, NothingTested, stacklevel=6)
+        warnings.warn(result.obstacle, NothingTested, stacklevel=7)
     return result.run
 
 

@@ -5,7 +5,8 @@ Any run with the finding's violation means *still*. *Gone* needs all of this:
 - `PASSES` variations that put the plan to the test, and passed;
 - a run with each other declared fault on the same victim;
 - the seeds of the finding's original runs, and some variations of those;
-- `FRESH_RUNS` runs of the default search.
+- `FRESH_RUNS` runs of the default search;
+- no other failure in any of these, and the evidence that a search needs to pass, with its control.
 
 The passes are evidence only if variations can fail, which `calibrate` finds out while the bug is still there.
 Otherwise the search must be `DISCOVERY_FACTOR` times as long as the one that found the bug, and must complete
@@ -26,7 +27,7 @@ from typing import NamedTuple
 from demi.core.branching import share_start
 from demi.core.errors import DemiError
 from demi.core.events import Event
-from demi.core.exercise import Exercise
+from demi.core.exercise import SCENARIO
 from demi.core.formatting import plural
 from demi.core.invariant import Violation, worst_first
 from demi.core.target import configure_recorded
@@ -34,6 +35,7 @@ from demi.core.world import Step
 from demi.engine.recheck_progress import SavedProgress
 from demi.engine.recheck_request import CALIBRATION_FAILURES, UNKNOWN_DISCOVERY_RUNS, RecheckRequest
 from demi.faults.points import find_point
+from demi.fuzzer.clusters.control import weigh_chosen_runs
 from demi.fuzzer.clusters.trials import (
     FailingRun,
     SearchRun,
@@ -137,10 +139,10 @@ class ClusterRecheck:
         runs: How many were made, whether they count or not.
         passes: The variations of the finding's plan that count.
         other_passes: All other runs that count.
-        violation: The recorded one if it has occurred, and else the first that may be another face of it.
+        violation: The recorded one if it has occurred, and else the first other one.
         where: The kind of run that has shown it.
         run: The trace of that run, or of a passing one if that was asked for.
-        unrelated: The fingerprints of the failures that have nothing to do with the finding.
+        milder: The fingerprints of the violations that need an assumption which the finding does not.
         obstacle: Why the check could not be completed, other than for lack of time.
         is_sample: Only a fixed number of variations was asked for.
     """
@@ -157,7 +159,7 @@ class ClusterRecheck:
     where: str = ""
     run: Trace | None = None
     missed_events: Counter[str] = field(default_factory=Counter)
-    unrelated: Counter[str] = field(default_factory=Counter)
+    milder: Counter[str] = field(default_factory=Counter)
     obstacle: str = ""
     has_timed_out: bool = False
 
@@ -210,7 +212,7 @@ class ClusterRecheck:
             f"{event} did not come in {plural(runs, 'run')}, so its fault came by time"
             for event, runs in self.missed_events.most_common(2)
         )
-        others = (f"{plural(n, 'run')} showed {name} instead" for name, n in self.unrelated.items())
+        others = (f"{plural(n, 'run')} showed {name} instead" for name, n in self.milder.items())
         return [*missed, *others]
 
 
@@ -294,7 +296,6 @@ class _Check:
         self._source = read_failing_run(subject, trace, subject.config)
         calibration = stored_in_footer(trace.footer, VARIATIONS, Calibration) or Calibration()
         self.result = ClusterRecheck(calibration, is_sample=request.variations > 0)
-        self._scenarios = Exercise()
         self._saved = SavedProgress(subject, trace, request, TrialResult)
         self._results: list[TrialResult] = []
         self.failing: Trial | None = None
@@ -314,6 +315,7 @@ class _Check:
         if result.is_sample:
             result.planned = self._request.variations
             self._collect(variations, result.planned, _OWN)
+            self._weigh_evidence()
             return
         others, fresh = self._list_other_runs(), FRESH_RUNS
         if not result.calibration.can_fail:
@@ -326,7 +328,18 @@ class _Check:
         self._make_other_runs(others)
         self._collect(variations, PASSES - EARLY_PASSES, _OWN)
         self._search(fresh)
+        self._weigh_evidence()
         result.obstacle = result.find_lost_timing()
+
+    def _weigh_evidence(self) -> None:
+        """Give up if the runs so far would leave a search inconclusive."""
+        records = [found.record for found in self._results if found.record is not None]
+        calibration = self.result.calibration
+        if calibration.can_fail:  # The variations stand in for the scenarios.
+            for record in records:
+                record.goals = {goal for goal in record.goals if goal[0] != SCENARIO}
+        if gap := weigh_chosen_runs(self._subject, self._source.seed, records).inconclusive:
+            self._give_up(f"{gap.why}; {gap.remedy}. {calibration}")
 
     def save_progress(self) -> None:
         """Keep the results, unless there was an obstacle, which may be that of this machine."""
@@ -339,9 +352,6 @@ class _Check:
         if profile.scenarios:
             first = first_scenario_seed(profile, first)
         self._collect((SearchRun(seed, config) for seed in count(first)), runs, "a new search")
-        gap = next(self._scenarios.scenario_gaps(), None)
-        if gap is not None and not self.result.calibration.can_fail:
-            self._give_up(f"{gap.why}. {self.result.calibration}")
 
     def _list_other_runs(self) -> list[tuple[str, Trial]]:
         """Return the runs with the finding's seeds, its other faults and its originals, each described."""
@@ -436,8 +446,12 @@ class _Check:
     def _record_result(self, where: str, trial: Trial, found: TrialResult) -> None:
         result, seen, recorded = self.result, found.violation, self._recorded
         result.runs, result.steps = result.runs + 1, result.steps + found.steps
-        if found.scenarios is not None:
-            self._scenarios.add(found.scenarios)
+        if (
+            found.record
+            and found.record.unjudged
+            and not (seen and is_same_failure(recorded, seen))
+        ):
+            self._weigh_evidence()
         if where == _OWN:
             result.missed_events.update(dict.fromkeys(found.missed_events, 1))
         if seen is None:
@@ -446,15 +460,19 @@ class _Check:
             elif not found.flaw:
                 result.other_passes += 1
             return
-        # One defect can show in several ways, such as a value that was lost before or after it was read.
-        is_related = where == _OWN or recorded is None or seen.invariant == recorded.invariant
         result.is_still = is_same_failure(recorded, seen)
-        if _is_milder(recorded, seen) or not is_related:
-            result.unrelated[f"{seen.fingerprint} ({seen.severity.value})"] += 1
-        elif result.is_still or result.violation is None:
+        if _is_milder(recorded, seen):
+            result.milder[f"{seen.fingerprint} ({seen.severity.value})"] += 1
+            return
+        if result.is_still or result.violation is None or self._is_first_new_kind(seen):
             result.violation, result.where, self.failing = seen, where, trial
         if result.is_still:
             raise _StopCheck
+
+    def _is_first_new_kind(self, seen: Violation) -> bool:
+        """Return whether a failure is no stored finding, unlike the one that would be reported so far."""
+        shown, known = self.result.violation, self._request.known
+        return shown is not None and shown.fingerprint in known and seen.fingerprint not in known
 
 
 class _Ticker:

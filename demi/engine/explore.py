@@ -76,6 +76,11 @@ class ExplorationJob:
             current = self.subject.config[name]
             if others := [str(value) for value in values if value != current]:
                 notes.append(f"{name} is {current}; demi fuzz also tries {', '.join(others)}")
+        if self.loaded.target.profile(self.subject.config).steady_clients is not None:
+            notes.append(
+                "the clients never stop, so every run ends at the depth above, without waiting for a"
+                " recovery; demi fuzz checks for lost writes after faults"
+            )
         if self.prefix:
             events = plural(len(self.prefix), "event")
             notes.append(f"the run begins with {events} in a fixed order")

@@ -14,6 +14,7 @@ from demi.core.errors import DemiError
 from demi.core.formatting import plural
 from demi.core.invariant import worst_first
 from demi.engine.cluster_recheck import Calibration, ClusterRecheck, Progress, recheck_cluster
+from demi.engine.idle_code import find_idle_caller
 from demi.engine.points import PointSearch, Pool, start_workers
 from demi.engine.recheck_progress import SavedProgress
 from demi.engine.recheck_request import RecheckRequest
@@ -75,7 +76,9 @@ def recheck_faults(
                 if not has_time and saved.may_stop_after(len(search.results)):
                     result.has_timed_out = True
                     break
-        failing = _record_evidence(search, trace, result)
+        failing = _record_evidence(search, trace, result, request.known)
+        if result.is_complete:
+            result.obstacle = _find_gap(subject, search, trace)
         saved.save(() if result.obstacle else search.results)
         with suppress(DemiError):  # The verdict stands without the trace.
             if failing is not None:
@@ -83,6 +86,18 @@ def recheck_faults(
             elif records_pass and result.is_complete:
                 result.run = record_trial(subject, search.task_of(search.trials[0]))
     return result
+
+
+def _find_gap(subject: Subject, search: PointSearch, trace: Trace) -> str:
+    """Return why trials that have all been made do not show that a finding is gone, or ""."""
+    assert search.survey is not None
+    if idle := find_idle_caller(subject, trace, (visit.stack for visit in search.survey.visits)):
+        return (
+            f"{idle}, in which the finding has its fault point, is still in the program but has changed"
+            " no file in these runs; lower the threshold at which it runs, or delete it if it is unused"
+        )
+    gap = search.weigh_evidence(subject).inconclusive
+    return f"{gap.why}; {gap.remedy}" if gap else ""
 
 
 def _list_calls(point: AtDiskCall) -> set[str]:
@@ -143,15 +158,21 @@ def _is_recorded_cause(trace: Trace, cause: Cause) -> bool:
     return is_same_error(cause.result.error, read_error(recorded, trace.entries[-1].log))
 
 
-def _record_evidence(search: PointSearch, trace: Trace, result: PointRecheck) -> Cause | None:
+def _record_evidence(
+    search: PointSearch, trace: Trace, result: PointRecheck, known: Sequence[str]
+) -> Cause | None:
     """Enter the evidence of a search in the result, and return the failure that decides it, if any."""
     result.runs, result.planned = len(search.results), len(search.trials)
     result.passes = len([one for one in search.results if not (one.violation or one.flaw)])
     for flaw, count in search.count_flaws().most_common(1):
         result.obstacle = f"{count} of {result.runs} trials do not count: {flaw}"
-    for cause in sorted(search.causes, key=lambda one: not _is_recorded_cause(trace, one)):
+
+    def rank(cause: Cause) -> tuple[bool, bool]:
+        return not _is_recorded_cause(trace, cause), cause.violation.fingerprint in known
+
+    for cause in sorted(search.causes, key=rank):
         violation, is_same = cause.violation, _is_recorded_cause(trace, cause)
-        if is_same or (cause.trials and not _is_milder(trace, cause)):
+        if is_same or not _is_milder(trace, cause):
             result.violation, result.is_still = violation, is_same
             result.where = (
                 f"a run in which {cause.task.trial}"
@@ -159,5 +180,5 @@ def _record_evidence(search: PointSearch, trace: Trace, result: PointRecheck) ->
                 else "a run without a point"
             )
             return cause
-        result.unrelated[f"{violation.fingerprint} ({violation.severity.value})"] += 1
+        result.milder[f"{violation.fingerprint} ({violation.severity.value})"] += 1
     return None

@@ -9,13 +9,14 @@ from collections.abc import Generator, Iterator
 from dataclasses import replace
 
 from demi.core.errors import DemiError
+from demi.core.exercise import Exercise
 from demi.core.target import EPISODES
 from demi.engine.points import PointSearch, record_cause
 from demi.engine.prepare import HuntJob
 from demi.fuzzer.plan import counts
 from demi.fuzzer.points.causes import Cause
 from demi.fuzzer.points.survey import Survey, list_declared
-from demi.fuzzer.points.trial import PointResult, perform
+from demi.fuzzer.points.trial import PointResult, perform, record_of
 from demi.fuzzer.results import Block, FoundRun, ShareState
 from demi.fuzzer.run import add_violation
 from demi.fuzzer.share import Share, TaskRelay, Turn
@@ -119,6 +120,8 @@ class _PointTurns:
                 yield
         trial, result = search.trials[state.trials], search.results[state.trials]
         block.sizes[0] += result.steps
+        if unjudged := record_of(result, search.task_of(trial)).unjudged:
+            block.activity.append((block.first, Exercise(unjudged=unjudged)))
         # The survey's run is repeated once, to leave the checkpoints.
         catching_up = max(0, result.calls_before - state.furthest)
         state = replace(

@@ -15,11 +15,20 @@ import msgspec
 
 from demi.core.atomic_write import write
 from demi.core.errors import DemiError, DivergenceError, TargetError, UsageError
+from demi.core.exercise import Exercise
 from demi.core.real_time import SLOWDOWN
+from demi.fuzzer.clusters.control import weigh_chosen_runs
 from demi.fuzzer.points.causes import Cause
 from demi.fuzzer.points.selection import PointTrial, list_trials
 from demi.fuzzer.points.survey import Survey
-from demi.fuzzer.points.trial import PointResult, SurveyTask, TrialTask, perform, record_trial
+from demi.fuzzer.points.trial import (
+    PointResult,
+    SurveyTask,
+    TrialTask,
+    perform,
+    record_of,
+    record_trial,
+)
 from demi.scheduler.execute import Subject, usual_causes
 from demi.scheduler.workers import Killed, TaskEngine, Workers
 from demi.trace.model import Trace
@@ -150,6 +159,12 @@ class PointSearch:
     @property
     def is_finished(self) -> bool:
         return self.survey is not None and len(self.results) == len(self.trials)
+
+    def weigh_evidence(self, subject: Subject) -> Exercise:
+        """Return the record of the survey and the trials so far, with the control."""
+        assert self.survey is not None
+        records = map(record_of, self.results, map(self.task_of, self.trials))
+        return weigh_chosen_runs(subject, self.seed, [self.survey.record, *records])
 
     def count_flaws(self) -> Counter[str]:
         """Return how many trials were not judged, for each reason."""

@@ -375,13 +375,16 @@ def recheck_stored(
     discovery: int = 0,
     workers: int = 1,
     keeps_progress: bool = False,
+    known: tuple[str, ...] = (),
     **callbacks: Any,
 ) -> Reproduction:
     """Check a finding of the project in `root` with its originals; see `recheck_finding`."""
     if not finding.trace.is_file():
         return Reproduction(UNCLEAR, TRACE_LOST)
     originals = tuple(str(path.resolve()) for path in list_originals(finding))
-    request = RecheckRequest(discovery, workers=workers, originals=originals, saves=True)
+    request = RecheckRequest(
+        discovery, workers=workers, originals=originals, saves=True, known=known
+    )
     if keeps_progress:
         folder = folder_of(finding.trace.resolve().parent, finding.id)
         request = replace(request, progress=str(folder / "recheck.msgpack"))

@@ -29,6 +29,7 @@ class RecheckRequest:
         variations: If not 0, make only so many variations of a cluster's plan, and no other run.
         saves: Write a new run that fails into the project's folder of traces.
         progress: The file in which the check of a cluster keeps its results for the next night, or "".
+        known: The fingerprints of the stored findings. Any other failure is reported before these.
     """
 
     discovery: int = 0
@@ -39,6 +40,7 @@ class RecheckRequest:
     variations: int = 0
     saves: bool = False
     progress: str = ""
+    known: tuple[str, ...] = ()
 
     def encode(self) -> str:
         return msgspec.json.encode(self).decode()

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from demi.core.errors import DemiError, UsageError
+from demi.core.exercise import Exercise
 from demi.core.formatting import plural
 from demi.core.invariant import same_bug
 from demi.core.target import Config, Scenario, Target, configure, restrict_invariants
@@ -22,6 +23,7 @@ from demi.engine.recheck import Reproduction
 from demi.engine.recheck_request import TEST_VARIATIONS
 from demi.export.scenario import SCENARIO, write_scenario
 from demi.faults.points import find_point
+from demi.fuzzer.clusters.control import weigh_chosen_runs
 from demi.fuzzer.clusters.trials import read_failing_run, run_scenario
 from demi.scheduler.execute import Subject
 from demi.store.findings import STILL, UNCLEAR
@@ -77,8 +79,8 @@ def check_scenario(
 ) -> Reproduction:
     """Run a scenario on a cluster until so many runs have passed, each with another start, or one fails.
 
-    A run passes only if it completes the scenario, its actions succeed, and the cluster recovers. A test
-    asserts `passes` of the result.
+    A run passes only if it completes the scenario, its actions succeed, and the cluster recovers.
+    Together, the runs need the same evidence as a search. A test asserts `passes` of the result.
 
     Args:
         scenario: A generator function, as for `@target.scenario`.
@@ -101,16 +103,22 @@ def check_scenario(
 
 
 def _run_variations(subject: Subject, scenario: Scenario, variations: int) -> Reproduction:
-    flaws, seed = Counter[str](), 0
+    flaws, seed, records = Counter[str](), 0, list[Exercise]()
     while seed - flaws.total() < variations:
         seed += 1
         found = run_scenario(subject, scenario, seed)
         if (seen := found.violation) is not None:
             reason = f"variation {seed} shows {seen.fingerprint}: {seen.detail.text}"
             return Reproduction(STILL, reason, severity=seen.severity)
+        assert found.record is not None
+        records.append(found.record)
+        if found.record.unjudged:
+            break
         flaws.update(filter(None, [found.flaw]))
         if flaws.total() > ATTEMPTS_PER_PASS * (1 + seed - flaws.total()):
             ((flaw, runs),) = flaws.most_common(1)
             return Reproduction(UNCLEAR, f"{runs} of {seed} runs do not count: {flaw}")
+    if gap := weigh_chosen_runs(subject, seed, records).inconclusive:
+        return Reproduction(UNCLEAR, gap.why, gap.remedy)
     reason = f"no failure occurred in {plural(variations, 'variation')} of the scenario"
     return Reproduction(UNCLEAR, reason, counts={"variations": variations}, is_sample=True)

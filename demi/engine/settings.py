@@ -18,6 +18,7 @@ from types import MappingProxyType
 from typing import Any
 
 from demi.core.errors import UsageError, nearest
+from demi.core.flags import TRUTH_WORDS
 from demi.core.text_files import read_text
 
 RENAMED = {"keep_going": "max_violations", "min_deliveries": "min_events"}
@@ -127,11 +128,10 @@ def _parse_workers(value: object) -> int:
 
 
 def _parse_bool(value: object) -> bool:
-    """Parse `true`, `false`, `1` or `0` in any letter case. Raise ValueError otherwise."""
-    words = {"true": True, "1": True, "false": False, "0": False}
-    if str(value).lower() not in words:
+    """Parse a word for yes or no, in any letter case. Raise ValueError otherwise."""
+    if str(value).lower() not in TRUTH_WORDS:
         raise ValueError("true or false")
-    return words[str(value).lower()]
+    return TRUTH_WORDS[str(value).lower()]
 
 
 def _parse_string(value: object) -> str:

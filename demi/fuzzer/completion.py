@@ -51,9 +51,9 @@ def complete_record(subject: Subject, plan: FuzzPlan, record: Exercise) -> Exerc
         record.usual_steps = usual if plan.steps < usual else 0
         record.steps_to_end = _steps_to_missed_end(subject, plan, record)
     if plan.profile.steady_clients is not None:
-        from demi.fuzzer.clusters.control import with_control  # Only clusters need it.
+        from demi.fuzzer.clusters.control import complete_evidence  # Only clusters need it.
 
-        record = with_control(subject, plan, record)
+        record = complete_evidence(subject, plan.profile, plan.seed, record)
     return record
 
 

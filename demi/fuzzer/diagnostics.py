@@ -282,7 +282,6 @@ class ActivityWatch:
             # An observer sees a step before the run's log has it.
             current = () if self._has_unread_log else self._followed
             self._check_obligations([name for name in self._owed if name not in current])
-            self._note_own_goals()
         seen.unready = self._describe_unready() if self._steps and not seen.injected else ""
         seen.open_obligations = {
             name: 1 for name, (_, memory) in self._owed.items() if memory is not None
@@ -299,13 +298,6 @@ class ActivityWatch:
         if self.activity.last_log_lines:
             profile = self._subject.target.profile(self._subject.config)
             self.activity.startup_wait_seconds = _startup_wait(profile.prefix)
-
-    def _note_own_goals(self) -> None:
-        """Let the invariants that have goals of their own, as a workload has in its actions, enter them."""
-        for invariant in self._subject.invariants if self._steps else ():
-            if hasattr(invariant, "note_goals"):
-                with suppress(DemiError):  # The run has ended with it.
-                    invariant.note_goals(self._view, self.activity)
 
     def _describe_unready(self) -> str:
         """Return what the first unmet `Readiness` among the invariants is waiting for, or ""."""

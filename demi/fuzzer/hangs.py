@@ -15,9 +15,8 @@ from dataclasses import replace
 from typing import Protocol, runtime_checkable
 
 from demi.core.events import FIRST_EXTERNAL, Event, Kind
-from demi.core.exercise import STEP_LIMIT_CAME
 from demi.core.invariant import HANG, Detail, Invariant, Memory, View, Violation
-from demi.core.target import HANG_LIMIT, Profile
+from demi.core.target import HANG_LIMIT
 from demi.core.world import Step, World, due_of
 from demi.faults.recognize import is_repair
 from demi.interpose.network.model import is_continuation
@@ -102,23 +101,6 @@ def has_open_obligation(session: Session) -> bool:
         memory is not None and is_hang_check(invariant)
         for invariant, memory in zip(session.invariants, session.memory, strict=True)
     )
-
-
-def find_unfinished_checks(session: Session, profile: Profile) -> tuple[tuple[str, str], ...]:
-    """Return each check that has not reached the end of a run without a violation, with the reason.
-
-    A workload finds a loss only in the reads that follow its last repair.
-    """
-    stopped = session.stopped_checks()
-    if stopped or profile.steady_clients is None:
-        return stopped
-    if any(not fault.is_final for fault in session.view.faults):
-        why = f"{STEP_LIMIT_CAME} the faults were repaired"
-    elif has_open_obligation(session):
-        why = f"{STEP_LIMIT_CAME} the servers had recovered"
-    else:
-        return ()
-    return tuple((check.name, why) for check in session.invariants if hasattr(check, "why_stopped"))
 
 
 def look_for_hang(

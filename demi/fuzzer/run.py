@@ -23,17 +23,17 @@ from demi.core.branching import shared_start_of
 from demi.core.connection_effects import CONNECTION_FAULT
 from demi.core.errors import ContractError, DemiError, EndlessStepError, EngineGone, TargetError
 from demi.core.events import Event, External
-from demi.core.exercise import END, WHOLE_CHECK, Exercise
+from demi.core.exercise import END, WHOLE_CHECK, Exercise, UnjudgedRun
 from demi.core.invariant import CRASH, Detail, Severity, Violation
 from demi.core.phase import current_phase, in_phase, set_phase
-from demi.core.target import EPISODES
+from demi.core.target import EPISODES, Profile
 from demi.core.world import CALLS, Step, diagnostics_of
 from demi.faults.recognize import is_disturbance
-from demi.fuzzer.clusters.slow_recovery import follow_recovery
+from demi.fuzzer.clusters.run_verdict import StepLimit, conclude_run, judge_run
+from demi.fuzzer.clusters.slow_recovery import follow_recovery, take_over
 from demi.fuzzer.coverage import Coverage
 from demi.fuzzer.diagnostics import ActivityWatch, coverage_of, in_sample
 from demi.fuzzer.hangs import (
-    find_unfinished_checks,
     has_open_obligation,
     look_for_hang,
     session_with_hang_limit,
@@ -504,9 +504,7 @@ def _add_run_to_block(
         error.__traceback__ = error.__context__ = error.__cause__ = None  # it holds a whole run
         if isinstance(error, TargetError):
             watch = None  # It would evaluate the checks once more, which may be what has raised.
-        block.refused.append((number, error))
-        block.sizes.append(0)
-        block.ends.append(None)
+        _add_error(plan, block, number, error)
         return False
     finally:
         _add_record(subject, block, number, watch, goals)
@@ -533,6 +531,15 @@ def _add_run_to_block(
     block.tactics += [(number, name) for name in recipe.tactics]
     _add_end(subject, plan, block, number, outcome)
     return True
+
+
+def _add_error(plan: FuzzPlan, block: Block, number: int, error: DemiError) -> None:
+    block.refused.append((number, error))
+    block.sizes.append(0)
+    block.ends.append(None)
+    if plan.profile.steady_clients is not None:
+        unjudged = UnjudgedRun(plan.seed + number, error.what, error.remedy)
+        block.activity.append((number, Exercise(unjudged={unjudged})))
 
 
 def _is_stuck_after_fault(error: DemiError, choices: Choices | None) -> bool:
@@ -652,6 +659,9 @@ def execute_recipe(
 
     overtime = overtime_for(subject.world, plan, program, is_unfinished)
     watching = _combine_observers(observer, overtime)
+    limit = StepLimit(
+        episodes if whole_profile.steady_clients else None, overtime.grant if overtime else int
+    )
     outcome = execute_from_start(
         subject,
         start,
@@ -660,21 +670,36 @@ def execute_recipe(
         program=program,
         steps=plan.steps,
         observer=watching,
-        overtime=overtime.grant if overtime else int,
+        overtime=limit.grant,
     )
     if isinstance(strategy, RepetitionLimiter) and strategy.has_ended_run:
         outcome = replace(outcome, reason=ExitReason.REPETITION)
     elif awaits_scripts and outcome.reason is ExitReason.STRATEGY:
         outcome = replace(outcome, reason=ExitReason.QUIESCENCE)
+    if whole_profile.steady_clients and outcome.violation is None:
+        outcome = replace(outcome, reason=ExitReason.STEPS) if limit.is_reached else outcome
+        used = (item.id for item in program.items if isinstance(item, External))
+        last = limit.strategy or take_over(session, (), used)
+        outcome = conclude_run(subject, whole_profile, last, outcome, observer)
     outcome = look_for_hang(subject, session, outcome, observer)
     if follows:
         outcome = follow_recovery(subject, plan.profile, session, outcome)
     if has_loop_tactics(subject.world, plan):
         outcome = look_for_lost_errors(subject, session, outcome, observer)
-    if whole_profile.steady_clients:
+    return _with_record(
+        outcome, session, whole_profile, episodes.record_scenarios() if episodes else None
+    )
+
+
+def _with_record(
+    outcome: Outcome, session: Session, profile: Profile, scenarios: Exercise | None
+) -> Outcome:
+    stopped = session.stopped_checks() if outcome.violation is None else ()
+    record = scenarios if outcome.violation is None else None
+    if profile.steady_clients:
         _note_remarks(session)
-    stopped = find_unfinished_checks(session, whole_profile) if outcome.violation is None else ()
-    record = episodes.record_scenarios() if episodes and outcome.violation is None else None
+        record = record or Exercise()
+        record.add(judge_run(session, profile, outcome.violation))
     return replace(outcome, stopped_checks=stopped, record=record) if stopped or record else outcome
 
 

@@ -63,11 +63,10 @@ class _Nodes(Ledger):
                 return f"{server} has not answered init or topology; does it flush its output?"
         return super().find_unready()
 
-    def find_outage(self) -> Detail | None:
+    def find_standstill(self) -> Detail | None:
         """As in Maelstrom, each kind of operation must also succeed once, on any node."""
-        outage = super().find_outage()
-        if outage is not None or self.model == 1 or not self._failed:
-            return outage
+        if self.model == 1 or not self._failed:
+            return None
         last = self._failed[min(self._failed)]
         rows = (("last", str(last), last.outcome),)
         return Detail(
@@ -92,7 +91,8 @@ class _Reusing(_Nodes):
     def __init__(self, servers: Sequence[str], promises: Promises, model: int = 2) -> None:
         super().__init__(servers, promises, model)
         self.checker = self.checker_class(servers, promises)
-        self.checker.operations = self.operations
+        self.checker.operations, self.checker.owed = self.operations, self.owed
+        self.has_keys, self.is_one_copy = self.checker.has_keys, self.checker.is_one_copy
 
     def begin(self, call: Call) -> None:
         self.checker.begin(call)

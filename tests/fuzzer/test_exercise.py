@@ -12,7 +12,7 @@ import pytest
 
 import demi
 from demi.core.errors import TargetError
-from demi.core.exercise import ANY_FAULT, Exercise, Gap, merge_exercises
+from demi.core.exercise import ANY_FAULT, Exercise, Gap, PassedRun, UnjudgedRun, merge_exercises
 from demi.core.target import TRY_SWITCHES
 from demi.core.world import Reply
 from demi.fuzzer.diagnostics import in_sample
@@ -22,6 +22,8 @@ from tests.fuzzer.test_tactics import program
 def full_record() -> Exercise:
     """Return a record in which no field has its default."""
     special: dict[str, Any] = {
+        "passed": {"digest": PassedRun(3, 1, True)},
+        "unjudged": {UnjudgedRun(1, "why", "remedy")},
         "possible": {("input", "a"): 1},
         "happened": {("input", "a"): 1},
         "states": {7: 1},

@@ -29,6 +29,7 @@ SETS = "set", "removal", "log"
 LOCAL_READS = *SETS, "keys"
 """The workloads in which n2 reads from its own copy. In the others it forwards reads to n1."""
 WITH_DATA = *LOCAL_READS, "register", "queue", "transactions"
+WITH_ROWS = "register", "transactions"
 WORKLOADS = *WITH_DATA, "lock"
 WRONG_DATA = "nothing_lost", "consistent", "Linearizability", "Transactions"
 
@@ -46,10 +47,15 @@ DEFECTS = {
     "forgets_oldest": Defect("a restart erases the first writes", "restart", LOCAL_READS),
     "forgets_later": Defect("everything is erased 10 s after a restart", "restart", LOCAL_READS),
     "forgets_and_wedges": Defect("it also takes no more writes", "restart", LOCAL_READS),
+    "forgets_new_keys": Defect("a restart erases the keys of a burst", "restart", WITH_ROWS),
+    "undoes_overwrites": Defect("a restart keeps each key's first value", "restart", ("keys",)),
     "swallows": Defect("after a restart, writes are only acknowledged", "restart", WORKLOADS),
     "keeps_removed": Defect("after a restart, removals are undone", "restart", ("removal",)),
     "flickers": Defect("after a restart, half of the reads lack a value", "restart", SETS),
     "wedges": Defect("after a restart, it takes no writes", "restart", WORKLOADS, ("available",)),
+    "goes_blind": Defect(
+        "after a restart, it takes no reads", "restart", LOCAL_READS, ("available",)
+    ),
     "misses": Defect("n2 drops what it should catch up on", "cut", WITH_DATA, OF_A_REPLICA),
     "goes_deaf": Defect("from 3 s after a cut, n2 drops copies", "cut", WITH_DATA, OF_A_REPLICA),
 }
@@ -64,12 +70,15 @@ HABITS = {
     "loads": "reads return nothing for 5 s after a restart",
     "primary": "only n1 takes writes",
     "standby": "n2 takes neither reads nor writes",
+    "two_rows": "ignores writes to other keys than k1 and k2",
     "polls": "n2 polls five times a second",
     "lags": "n2 shows a write after 2.5 s",
     "batches": "n2 shows new writes every 5 s",
 }
-COSTLY_HABITS = {"spins": "after a fault, the servers exchange messages without a pause"}
-"""These are never drawn."""
+NEVER_DRAWN = {
+    "spins": "after a fault, the servers exchange messages without a pause",
+    "cached_reads": "the client of a set adds its own writes to what it reads",
+}
 OPTIONS = {
     "state": 0.4,
     "endpoints": 0.2,
@@ -94,6 +103,8 @@ def is_meaningful(cell: str) -> bool:
     """Return whether the habits are harmless under the workload, and the target can see the defect."""
     words, defect = {*cell.split()}, defect_of(cell)
     has_local_reads = not words.isdisjoint(LOCAL_READS)
+    if "two_rows" in words and (words.isdisjoint(WITH_ROWS) or "forgets_new_keys" in words):
+        return False
     if defect and defect.invariants == OF_A_REPLICA and "state" not in words:
         return has_local_reads and words.isdisjoint(("endpoints", "standby"))
     return has_local_reads or "loads" not in words
@@ -131,10 +142,14 @@ class Project:
         self.switch_to(cell)
 
     def switch_to(self, cell: str) -> None:
-        known = {*WORKLOADS, "restart", "cut", *DEFECTS, *HABITS, *COSTLY_HABITS, *OPTIONS}
+        known = {*WORKLOADS, "restart", "cut", *DEFECTS, *HABITS, *NEVER_DRAWN, *OPTIONS}
         assert {*cell.split()} <= known, cell
         self.cell = cell
         (self.folder / "switches").write_text(cell)
+
+    def add_to_target(self, source: str) -> None:
+        with (self.folder / "target.py").open("a") as file:
+            print(source, file=file)
 
     def demi(self, line: str) -> Answer:
         done = run_demi(["--json", "-q", *line.split()], self.folder, os.environ)

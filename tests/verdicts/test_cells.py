@@ -5,13 +5,10 @@ from itertools import islice
 
 import pytest
 
+from tests.starter import run_python
 from tests.verdicts.matrix import FOUND, PASSES, Project, defect_of, describe, draw_cells
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("ptrace")]
-
-
-def wrong(cell):
-    return pytest.param(cell, marks=pytest.mark.xfail(strict=True, reason="a wrong verdict"))
 
 
 def check(project, answer):
@@ -22,22 +19,103 @@ def check(project, answer):
 @pytest.mark.parametrize(
     "cell",
     [
-        wrong("set restart forgets refuses recovery"),
-        wrong("log restart forgets closes_idle"),
-        wrong("set restart forgets_and_wedges recovery"),
-        wrong("set cut misses state endpoints recovery"),
-        wrong("queue restart swallows refuses recovery"),
-        wrong("set cut lags closes_idle state recovery"),
-        "keys restart forgets_oldest recovery",
+        pytest.param("set restart forgets refuses recovery", marks=pytest.mark.always),
+        pytest.param("set cut misses state endpoints recovery", marks=pytest.mark.always),
+        pytest.param("set restart loads bursts recovery", marks=pytest.mark.always),
+        "log restart forgets closes_idle",
+        "set restart forgets_and_wedges recovery",
+        "set restart flickers standby recovery",
         "set cut goes_deaf lags recovery",
-        "lock restart swallows slow",
-        "register restart forgets sheds",
-        "transactions restart forgets primary",
+        "set cut lags closes_idle state recovery",
+        "keys restart undoes_overwrites slow recovery",
+        "keys cut batches refuses recovery",
+        "queue restart swallows closes_idle recovery",
+        "queue cut closes_idle spikes recovery",
+        "lock restart wedges recovery",
+        "register restart forgets_new_keys sheds",
+        "transactions restart two_rows primary",
+        pytest.param("keys restart forgets_oldest refuses recovery", marks=pytest.mark.soak),
     ],
 )
 def test_a_search_tells_the_truth(tmp_path, cell):
     project = Project(tmp_path, cell)
     check(project, project.fuzz())
+
+
+@pytest.mark.parametrize("defect", ["forgets", ""])
+def test_an_exploration_tells_the_truth(tmp_path, defect):
+    project = Project(tmp_path, f"set restart {defect} refuses endpoints recovery")
+    check(project, project.explore())
+
+
+def test_an_unjudged_run_keeps_a_search_from_passing(tmp_path):
+    project = Project(tmp_path, "set restart goes_blind endpoints recovery")
+    project.add_to_target("@target.scenario\ndef harmless(run):\n    yield demi.pause('n2')")
+    code, lines = project.demi("fuzz target.py --ignore available --seed 0 -n 2 -j 1 --no-coverage")
+    summary = lines["summary"]
+    (run,) = summary["activity"]["unjudged"]
+    assert (code, summary["activity"]["judged"]["runs"]) == (5, 1)
+    assert run["why"].startswith("n1 has not returned") and "--ignore" in run["remedy"]
+    assert f"--seed {run['seed']} -n 1" in summary["next"][0]
+
+
+@pytest.mark.parametrize("defect", ["misses", ""])
+def test_a_run_is_followed_beyond_its_step_limit(tmp_path, defect):
+    project = Project(tmp_path, f"set cut {defect} recovery")
+    project.add_to_target(
+        "@target.scenario\ndef endless(run):\n    yield run.isolate('n2')\n    yield run.seconds(900)"
+    )
+    _, lines = project.demi("fuzz target.py --scenario endless --steps 250 -n 1 -j 1 --no-minimize")
+    assert ("violation" in lines) == bool(defect)
+    assert ("judged" in lines["summary"]["activity"]) != bool(defect)
+
+
+@pytest.mark.soak
+def test_a_loss_during_a_flood_of_messages_is_unjudged(tmp_path):
+    code, lines = Project(tmp_path, "set cut misses spins recovery").fuzz("-n 1")
+    assert code == 5 and "--strict" in lines["summary"]["inconclusive"]["remedy"]
+
+
+def test_a_habit_does_not_make_a_finding_go(tmp_path):
+    project = Project(tmp_path, "set restart forgets endpoints recovery")
+    assert project.fuzz().code == 1
+    project.switch_to(f"{project.cell} refuses closes_idle")
+    assert project.demi("again -j 1").lines["summary"]["still"] == 1
+
+
+REGRESSION_TEST = """
+import demi, target
+result = demi.check_scenario(target.trigger, target.target, variations=1)
+print(result.passes, result.verdict, result.reason)
+"""
+
+
+@pytest.mark.parametrize(
+    ("words", "answer"),
+    [
+        ("forgets refuses", "False still"),
+        ("refuses", "True"),
+        ("forgets cached_reads", "False cannot be said no check noticed"),
+    ],
+)
+def test_a_regression_test_tells_the_truth(tmp_path, words, answer):
+    Project(tmp_path, f"set restart {words} endpoints recovery")
+    assert run_python(["-c", REGRESSION_TEST], tmp_path).stdout.startswith(answer)
+
+
+def test_an_exploration_needs_the_control(tmp_path):
+    code, lines = Project(tmp_path, "set restart forgets cached_reads endpoints").explore()
+    assert (code, lines["summary"]["inconclusive"]["gap"]) == (5, "nothing checked")
+
+
+def test_a_passing_summary_fits_a_screen_and_begins_with_its_evidence(tmp_path):
+    Project(tmp_path, "set restart endpoints background")
+    line = "-m demi -q fuzz target.py --scenario trigger --seed 1 -n 2 -j 1"
+    done = run_python(line.split(), tmp_path)
+    rows = done.stdout.splitlines()
+    assert done.returncode == 0 and len(rows) < 24
+    assert rows[0].startswith("judged    2 runs passed, 2 with faults") and "crash 4" in done.stdout
+    assert "the data of n2: nobody has read it" in done.stdout
 
 
 @pytest.mark.soak

@@ -11,7 +11,7 @@ from typing import Any, Unpack
 from demi.authoring.builder import TargetBuilder
 from demi.authoring.faults import SCENARIOS, make_action, make_assumed_power_loss
 from demi.authoring.inputs import with_parameters
-from demi.authoring.options import TargetOptions, faults_of, require_flags
+from demi.authoring.options import TargetOptions, faults_of
 from demi.authoring.programs import DEFAULT_TIMERS, Command, processes_in
 from demi.authoring.workloads.actions import Action, actions_of, plan_actions, servers_among
 from demi.authoring.workloads.client.generators import DRAIN_ROUNDS
@@ -40,6 +40,7 @@ from demi.core.client_lines import (
 )
 from demi.core.errors import TargetError, nearest, user_frame, user_line
 from demi.core.events import Kind
+from demi.core.flags import parse_flag
 from demi.core.invariant import NEVER_READ, READ_THEN_LOST
 from demi.core.locations import WORKLOAD_CLIENT
 from demi.core.target import SteadyClients
@@ -206,6 +207,11 @@ def replicated_in(
     If that is no Python file, `definition` has the `file` of `own_workload`, and its name as `function`.
     """
     given = {label: how for label, how in operations.items() if how is not None}
+    flags: dict[str, Any] = {
+        name: parse_flag(name, getattr(promises, name))
+        for name in ("fresh_reads", "exactly_once", "stale_reads")
+    }
+    promises = replace(promises, **flags)
     kind, workload = select_workload(given, promises, own_workload)
     kinds, names = describe_kinds(workload), [*servers]
     _validate(names, promises, seconds)
@@ -306,7 +312,7 @@ def replicated_in(
         # A run that misses an assumed limit is followed beyond it anyway.
         retry_seconds=0.0 if assumed else _retry_seconds(kind, seconds),
         has_state=has_state,
-        lacks_state=len(served) > 1 and not has_state,
+        lacks_state=len(names) > 1 and not has_state,
     )
     if unchecked:
         target.input(WORKLOAD_CLIENT, weight=0, name=[*unchecked])(demi_background)
@@ -431,7 +437,6 @@ def _validate(servers: Sequence[str], promises: Promises, seconds: Mapping[str, 
             where=user_line(),
             remedy='as in {"n1": "./server {n2}", "n2": "./server {n1}"}; demi adds the client',
         )
-    require_flags(fresh_reads=promises.fresh_reads, exactly_once=promises.exactly_once)
     if str(promises.level) not in LEVELS:
         what = f"unknown isolation level {promises.level!r}"
         raise TargetError(what, where=user_line(), remedy=nearest(str(promises.level), LEVELS))

@@ -14,8 +14,9 @@ from demi.authoring.inputs import bind
 from demi.authoring.workloads.bundle import bundle
 from demi.authoring.workloads.client import threads
 from demi.authoring.workloads.client.administration import Operator
+from demi.authoring.workloads.client.comparison import StateComparison
 from demi.authoring.workloads.client.programs import ClientPrograms
-from demi.authoring.workloads.client.side_clients import SideClients
+from demi.authoring.workloads.client.side_clients import BackgroundClients
 from demi.authoring.workloads.kinds import KINDS
 from demi.authoring.workloads.variables import read_named_variables
 from demi.core import membership
@@ -153,8 +154,10 @@ def _make_program(plan: Mapping[str, Any]) -> dict[str, bytes]:
         extensions.append(ClientPrograms)
     if ADMIN in plan:
         extensions.append(Operator)
-    if BACKGROUND in plan or STATE in plan:
-        extensions.append(SideClients)
+    if BACKGROUND in plan:
+        extensions.append(BackgroundClients)
+    if STATE in plan:
+        extensions.append(StateComparison)
     modules, generator = [threads.__name__, *(one.__module__ for one in extensions)], "None"
     if (workload := KINDS.get(plan["kind"])) is not None:
         modules.append(workload.generate.__module__)

@@ -4,18 +4,22 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
-from functools import lru_cache
-from typing import Any, NamedTuple
+from functools import lru_cache, partial
+from typing import Any
 
 from demi.authoring.builder import TargetBuilder, declare_obligation, offer_history
-from demi.core.client_lines import OK
+from demi.authoring.workloads.obligation import RecoveryObligation
+from demi.core.client_lines import OK, STATE
 from demi.core.errors import TargetError
-from demi.core.exercise import ACTION, STATE_CHANGE, Exercise
-from demi.core.invariant import FAILOVER, Detail, Memory, View
+from demi.core.exercise import ACTION, COMPARISON_OF, READ_OF, STATE_CHANGE, Exercise
+from demi.core.invariant import AVAILABLE, FAILOVER, Detail, Memory, View
 from demi.core.target import Config
 from demi.faults.in_force import find_sole_victim
+from demi.history.workloads.deadlines import Debt
 from demi.history.workloads.ledger import Ledger, LedgerReader
 from demi.history.workloads.legacy import NEWEST_VERSION, VERSION, legacy_of
+from demi.history.workloads.recovery import Debts, list_debts, list_legacy_debts
+from demi.history.workloads.replicas import REPLICAS_AGREE, ReplicaStates
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,9 +50,10 @@ class Consistency:
     def sees_loss(self, view: View) -> bool | None:
         """Return whether the reads since the last fault show a loss, or None if they have all failed."""
         ledger = self.read(view)
-        if ledger.anomaly or (ledger.has_read_since_fault() and ledger.find_loss()):
+        has_read = any(map(ledger.has_returned_data, ledger.servers))
+        if ledger.anomaly or (has_read and ledger.find_loss()):
             return True
-        return False if ledger.has_read_since_fault() or not ledger.find_outage() else None
+        return False if has_read or not ledger.find_outage() else None
 
     def remarks(self, view: View) -> Sequence[str]:
         """Return what the checks of this run have taken for granted, for the summary of a search."""
@@ -57,17 +62,35 @@ class Consistency:
             for server, name in self.read(view).find_followers()
         ]
 
+    def is_starting(self, view: View) -> bool:
+        return self.read(view).find_unready() is not None
+
     def note_goals(self, view: View, record: Exercise) -> None:
-        """Enter in the record of a run how its actions have ended."""
+        """Enter in the record of a run which servers were read, and how its actions have ended."""
         record.goals.update((ACTION, name) for name in self.optional)
         if self.lacks_state:
             record.left_out["comparing the replicas"] = "the target has no state="
-        if agreed := self.read(view).replicas.agreed:
-            record.attempt((STATE_CHANGE, "state"), len(agreed) > 1, agreed.total())
-        for call in self.read(view).optional_calls:
+        ledger = self.read(view)
+        readers = (server for server, name in ledger.succeeded_at if name == ledger.operations[-1])
+        record.reached.update((READ_OF, server) for server in readers)
+        if ledger.replicas.agreed:
+            _note_comparisons(ledger.replicas, record)
+        for call in ledger.optional_calls:
             record.attempt((ACTION, call.name), call.status == OK)
             if call.status != OK:
                 record.action_errors[call.name] = call.reason
+
+
+def _note_comparisons(replicas: ReplicaStates, record: Exercise) -> None:
+    record.reached.update((READ_OF, server) for server in replicas.servers)
+    record.attempt((STATE_CHANGE, STATE), len(replicas.agreed) > 1, replicas.agreed.total())
+    for server, answer in replicas.omitted.items():
+        record.left_out[f"the state of {server}"] = f"it never agreed with the endpoints: {answer}"
+        record.action_errors[STATE] = f"{server} gave {answer}"
+    if replicas.omitted or len(replicas.servers) > 1:
+        record.attempt((COMPARISON_OF, STATE), len(replicas.servers) > 1)
+    else:
+        record.left_out["comparing the replicas"] = "there is only one"
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,11 +117,12 @@ class Failover:
         return None, self.read(view).find_late_failover(victim, self.seconds) if victim else None
 
 
-class _OpenObligations(NamedTuple):
-    """What the servers still owe once all faults are repaired."""
-
-    outage: Detail | None = None
-    loss: Detail | None = None
+_OBLIGATIONS = {
+    "nothing_lost": "Once all faults are repaired, every server has every acknowledged write.",
+    "available": "Once all faults are repaired, every server serves every operation.",
+    "replicas_agree": "Once all faults are repaired and the clients rest, all servers have the same state.",
+}
+"""The description of each field of `Debts`."""
 
 
 def add_checks(
@@ -165,34 +189,27 @@ def add_checks(
     )
 
     @lru_cache(maxsize=1)
-    def find_owed(ledger: Ledger, revision: int) -> _OpenObligations:
-        """Return the outage and the loss that a ledger shows."""
-        if ledger.resting or ledger.find_unready():
-            return _OpenObligations()
-        outage = ledger.find_outage()
-        # What a server that is down last returned says nothing about what it has now.
-        return _OpenObligations(outage, None if outage else ledger.find_loss())
+    def find_debts(ledger: Ledger, revision: int) -> Debts:
+        is_legacy = ledger.legacy.passes_without_evidence
+        return list_legacy_debts(ledger) if is_legacy else list_debts(ledger)
 
-    def nothing_lost(view: View) -> Detail | None:
-        """Once all faults are repaired, every server has every acknowledged write."""
-        return find_owed(read(view), reader.revision).loss
+    def declare(kind: str, name: str) -> None:
+        def find_first(view: View) -> Detail | None:
+            debts: Sequence[Debt] = getattr(find_debts(read(view), reader.revision), kind)
+            return debts[0].detail if debts else None
 
-    nothing_lost.__name__ = loss
-    declare_obligation(target, nothing_lost, choose_limit)
+        def list_all(view: View) -> Sequence[Debt] | None:
+            if (ledger := read(view)).legacy.passes_without_evidence:
+                return None
+            debts: Sequence[Debt] = getattr(find_debts(ledger, reader.revision), kind)
+            return debts
 
-    def available(view: View) -> Detail | None:
-        """Once all faults are repaired, every server serves every operation."""
-        return find_owed(read(view), reader.revision).outage
+        find_first.__name__, find_first.__doc__ = name, _OBLIGATIONS[kind]
+        declare_obligation(
+            target, find_first, choose_limit, partial(RecoveryObligation, list_debts=list_all)
+        )
 
-    declare_obligation(target, available, choose_limit)
-
-    def replicas_agree(view: View) -> Detail | None:
-        """Once all faults are repaired and the clients rest, all servers have the same state."""
-        ledger = read(view)
-        # An outage or a loss says more than the difference that comes with it.
-        if not ledger.replicas.agreed or any(find_owed(ledger, reader.revision)):
-            return None
-        return ledger.replicas.find_difference()
-
+    declare("nothing_lost", loss)
+    declare(AVAILABLE, AVAILABLE)
     if has_state:
-        declare_obligation(target, replicas_agree, choose_limit)
+        declare(REPLICAS_AGREE, REPLICAS_AGREE)

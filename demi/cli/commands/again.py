@@ -98,7 +98,10 @@ def again(
         processes = worker_count(replace(settings, workers=AUTO))
         if _is_given(context, "workers"):
             processes = max(1, worker_count(settings) // max(1, len(checks)))
-        checks = [check._replace(seconds=seconds, workers=processes) for check in checks]
+        stored = tuple(one.fingerprint for one in table.findings(store)) if store else ()
+        checks = [
+            check._replace(seconds=seconds, workers=processes, stored=stored) for check in checks
+        ]
         commit = current_commit()
         for check, checked in _check_all(session, checks, worker_count(settings)):
             result, finding = checked, check.finding
@@ -169,6 +172,7 @@ class _Check(NamedTuple):
         options: Those that name its target in the current folder.
         finding: None for a file.
         root: The folder that holds the store.
+        stored: The fingerprints of all findings in the store.
     """
 
     trace: Path
@@ -180,6 +184,7 @@ class _Check(NamedTuple):
     discovery: int = 0
     seconds: float = 0.0
     workers: int = 1
+    stored: tuple[str, ...] = ()
 
     @property
     def id(self) -> int | None:
@@ -280,6 +285,7 @@ def _recheck(check: _Check, **callbacks: Callable[..., None]) -> Reproduction:
             discovery=check.discovery,
             workers=workers,
             keeps_progress=False,
+            known=check.stored,
             **callbacks,
         )
     request = RecheckRequest(workers=workers, saves=True)

@@ -27,7 +27,7 @@ from typing import Any
 from demi.authoring.workloads.client.functions import Operations
 from demi.authoring.workloads.kinds import KINDS, make_checker
 from demi.confinement import seccomp
-from demi.core.client_lines import ADMIN, BACKGROUND, BURST_ORDER, PLAN_FILE
+from demi.core.client_lines import ADMIN, BACKGROUND, BURST_ORDER, FAULT_LINK, PLAN_FILE
 from demi.core.invariant import FAILOVER, Detail
 from demi.core.locations import WORKLOAD_CLIENT
 from demi.core.membership import RESTART_SECONDS, Standing, parse_standing
@@ -38,18 +38,20 @@ from demi.export.native.namespaces import PATH, NamespaceError, Network, tool
 from demi.export.native.points import Point
 from demi.faults.point_remarks import NEVER_READY
 from demi.history.workloads.checker import Promises
-from demi.history.workloads.replicas import REPLICAS_AGREE
+from demi.history.workloads.deadlines import Clock, advance_clocks, choose_patience, find_oldest
+from demi.history.workloads.recovery import list_debts
 from demi.linux.calls import IS_SUPPORTED
 from demi.linux.constants import CRASH_SIGNALS
 
 PASSES, NOT_READY, ANOTHER = "passes", "not ready", "another failure"
+UNJUDGED = "unjudged"
 MISSED = "missed"
 """The verdict of an attempt in which the call of its fault point has not come."""
 SET_POINT, AWAIT_POINT = "disk_point", "await_point"
 POINT_LEAD_SECONDS = 1.0
 """A point is set so much earlier than recorded, but not before the preceding fault."""
 CALM_SECONDS = 12.0
-"""An attempt passes after so long without a loss or an outage."""
+"""An attempt goes on for at least so long after the servers serve again."""
 ROLE_SECONDS = 2.0
 """The busiest server is judged by the traffic of so many seconds."""
 BUSIEST_FACTOR = 1.3
@@ -164,7 +166,9 @@ class Attempt:
         try:
             self._set_up()
             self._await_start()
-            self._inject_faults()
+            fault_link = self._work / "nodes" / WORKLOAD_CLIENT / FAULT_LINK
+            self._inject_faults(fault_link)
+            fault_link.unlink(missing_ok=True)
             self._await_recovery()
         except _Over as over:
             return over.args[0], over.args[1]
@@ -278,7 +282,7 @@ class Attempt:
                 raise _Over(self._plan["invariant"] if is_same else ANOTHER, why)
             raise _Over(NOT_READY, why)
 
-    def _inject_faults(self) -> None:
+    def _inject_faults(self, fault_link: Path) -> None:
         """Keep the recorded gaps between the faults, and as far as possible the age of the cluster."""
         faults = self._plan["faults"]
         if not faults:
@@ -299,6 +303,8 @@ class Attempt:
                 at = previous + self._pace * (at - previous) - POINT_LEAD_SECONDS
             previous = at
             self._wait_until(zero + at)
+            if fault is faults[0]:
+                fault_link.symlink_to(".")
             self._cast(fault["busiest"])
             nodes = [self._roles[name] for name in fault["nodes"]]
             self._hit.update(nodes)
@@ -418,27 +424,22 @@ class Attempt:
         shutil.copytree(self._folder / "nodes" / name, self._work / "nodes" / name, symlinks=True)
 
     def _await_recovery(self) -> None:
-        """Fail if the same loss or outage lasts for the whole limit. Replication that lags is no loss."""
-        limit, lasting = self._plan["recovery"], dict[str, tuple[str, float]]()
-        repaired = serving_since = time.monotonic()
-        while (now := time.monotonic()) < repaired + 3 * limit + CALM_SECONDS:
-            troubles = {
-                "available": self._ledger.find_outage(),
-                "nothing_lost": self._ledger.find_loss(),
-                REPLICAS_AGREE: self._ledger.replicas.find_difference(),
-            }
-            # Each has its own clock, so that an operation which fails now and then hides no loss.
-            lasting = {
-                name: lasting[name] if one.text in lasting.get(name, ()) else (one.text, now)
-                for name, one in troubles.items()
-                if one
-            }
-            invariant = next(iter(lasting), "")
-            since = lasting[invariant][1] if lasting else now
-            if (trouble := troubles.get(invariant)) and now > since + limit:
-                raise self._judge(invariant, trouble)
-            serving_since = now if "available" in lasting else serving_since
-            if since > serving_since + CALM_SECONDS:
+        """Pass once the servers owe nothing after a time of calm, and fail if a debt is overdue."""
+        limit, clocks = self._plan["recovery"], dict[str, tuple[Clock, ...]]()
+        end, calm_at = time.monotonic() + choose_patience(limit), inf
+        while True:
+            now, owed = time.monotonic(), list_debts(self._ledger)
+            for invariant, debts in zip(owed._fields, owed, strict=True):
+                clocks[invariant] = advance_clocks(clocks.get(invariant, ()), debts, now)
+                if debts:
+                    seconds, oldest = find_oldest(clocks[invariant], debts)
+                    if seconds >= limit:
+                        raise self._judge(invariant, oldest.detail)
+                    if now > end:
+                        raise _Over(UNJUDGED, oldest.detail.text)
+            if not owed.available:
+                calm_at = min(calm_at, now + CALM_SECONDS)
+            if now > calm_at and not any(owed):
                 return
             self._wait_until(now + _TICK_SECONDS)
 

@@ -24,6 +24,7 @@ from demi.export.native.attempt import (
     MISSED,
     NOT_READY,
     PASSES,
+    UNJUDGED,
     Attempt,
     find_program,
 )
@@ -100,6 +101,8 @@ def _repeat(plan: dict[str, Any], folder: Path, attempts: int) -> int:
         summary += f"; in {attempts - ready} more the servers never became ready"
     if missed := verdicts.count(MISSED):
         summary += f"; in {missed} of them the call of the fault point never came"
+    if unjudged := verdicts.count(UNJUDGED):
+        summary += f"; {unjudged} ended while the servers still owed something"
     if others := verdicts.count(ANOTHER):
         summary += f"; {others} ended with another failure, which is quoted above"
     if plan["faults"] and ready:
@@ -111,7 +114,9 @@ def _repeat(plan: dict[str, Any], folder: Path, attempts: int) -> int:
         print(
             "A pass refutes nothing: real time may not have met the order that the failure needs."
         )
-    return REPRODUCED if hits else 0 if ready > missed and not others else INCONCLUSIVE
+    return (
+        REPRODUCED if hits else 0 if ready > missed and not (others or unjudged) else INCONCLUSIVE
+    )
 
 
 def _attempt(folder: Path, title: str, pace: float, number: int, has_faults: bool) -> str:

@@ -46,7 +46,8 @@ LAST_EPISODE_AT = 0.75
 def recovery_patience(session: Session) -> float:
     """Return the seconds after which a cluster that has neither recovered nor hung is given up."""
     limits = (getattr(check, "limit_seconds", 0.0) for check in session.invariants)
-    return 2 * max(DEFAULT_HANG_SECONDS, *limits, 0.0)
+    stated = (getattr(check, "patience_seconds", 0.0) for check in session.invariants)
+    return max(2 * max(DEFAULT_HANG_SECONDS, *limits, 0.0), *stated, 0.0)
 
 
 class ClusterRun:

@@ -8,17 +8,27 @@ finding.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import replace
 
 from demi.core.errors import DemiError
 from demi.core.events import Program, Wait
-from demi.core.exercise import NOTICED, UNNOTICED, UNREADABLE, Exercise
+from demi.core.exercise import (
+    NOTICED,
+    ONLY_SCENARIO,
+    READ_OF,
+    UNNOTICED,
+    UNREADABLE,
+    Exercise,
+    merge_exercises,
+)
+from demi.core.locations import WORKLOAD_CLIENT
 from demi.core.phase import CONTROL, in_phase
+from demi.core.target import Profile, SteadyClients
 from demi.faults import kinds
 from demi.fuzzer.clusters.episodes import Episodes
 from demi.fuzzer.clusters.slow_recovery import MAX_STEPS
 from demi.fuzzer.hangs import has_open_obligation
-from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.warm_up import execute_from_start, keeping_start_rule, start_of
 from demi.scheduler.execute import Subject
 from demi.scheduler.plans.orders import (
@@ -32,20 +42,48 @@ WORK_SECONDS = 1.0, 2.0, 3.0, 5.0, 8.0
 and a register may be overwritten before it is read."""
 
 
-def with_control(subject: Subject, plan: FuzzPlan, record: Exercise) -> Exercise:
-    """Add the result of the control, if one is needed, to the record of a search that has found nothing."""
-    clients, world = plan.profile.steady_clients, subject.world
+def complete_evidence(subject: Subject, profile: Profile, seed: int, record: Exercise) -> Exercise:
+    """Return the record of runs that have found nothing, with the control and the servers left unread."""
+    if profile.steady_clients is None:
+        return record
+    if unread := _list_unread(profile.steady_clients, record):
+        why = "nobody has read it"
+        record = replace(
+            record, left_out={**record.left_out, f"the data of {', '.join(unread)}": why}
+        )
+    return _with_control(subject, profile, seed, record)
+
+
+def weigh_chosen_runs(subject: Subject, seed: int, records: Sequence[Exercise]) -> Exercise:
+    """Return the complete evidence of runs whose faults were given, and which therefore owe no others."""
+    record = merge_exercises(records)
+    record.runs = len(records)
+    record.reached.add(ONLY_SCENARIO)
+    return complete_evidence(subject, subject.target.profile(subject.config), seed, record)
+
+
+def _list_unread(clients: SteadyClients, record: Exercise) -> list[str]:
+    read = {name for kind, name in record.reached if kind == READ_OF}
+    # The client of one server may send its reads to another.
+    called = {name for name in read if f"{WORKLOAD_CLIENT}>{name}" in record.delivered}
+    if called:
+        read &= {*called, *clients.spares}  # The links are those of a sample of the runs.
+    return [name for name in clients.servers if read and name not in read]
+
+
+def _with_control(subject: Subject, profile: Profile, seed: int, record: Exercise) -> Exercise:
+    clients, world = profile.steady_clients, subject.world
     if clients is None or world.capabilities.how != "processes" or not record.runs:
         return record
     checks = [check for check in subject.invariants if check.name in clients.data_checks]
     if not checks or record.inconclusive is not None:
         return record
-    awaited = {item.condition for item in plan.profile.prefix if isinstance(item, Wait)}
+    awaited = {item.condition for item in profile.prefix if isinstance(item, Wait)}
     checks += [check for check in subject.invariants if check.name in awaited]
-    session = Session(world, checks, plan.seed)
+    session = Session(world, checks, seed)
     try:
         with keeping_start_rule(world), in_phase(CONTROL):
-            start, profile = start_of(subject), replace(plan.profile, postfix=())
+            start, profile = start_of(subject), replace(profile, postfix=())
             strategy = _Erasures(session, subject.target, profile, start.prefix_items)
             violation = execute_from_start(
                 subject, start, strategy, session, program=Program(()), steps=MAX_STEPS

@@ -12,6 +12,7 @@ from typing import TypeVar
 
 from demi.core.errors import DemiError, TargetError, is_user_file, line_of, nearest
 from demi.core.events import External
+from demi.core.flags import parses_flags
 from demi.core.locations import WORKLOAD_CLIENT
 from demi.core.target import Scenario
 from demi.faults import kinds
@@ -129,6 +130,7 @@ class ScenarioRun:
         end = session.steps + count
         return Waiting(Proceed(inf if count else 0.0, lambda: session.steps >= end))
 
+    @parses_flags
     def line(
         self, pattern: str, node: str = "", *, within: float = WAIT_SECONDS, required: bool = True
     ) -> Waiting:
@@ -147,6 +149,7 @@ class ScenarioRun:
         failure = f"no line matched {pattern!r} within {within:g} s" if required else ""
         return Waiting(Proceed(self._draw(within, None), has_matched), failure)
 
+    @parses_flags
     def message(
         self,
         pattern: str = "",

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from typing import Any
 
@@ -16,6 +16,7 @@ from demi.scheduler.execute import Subject, execute
 from demi.scheduler.outcome import ExitReason, Outcome
 from demi.scheduler.plans.executor import FixedOrders
 from demi.scheduler.plans.orders import (
+    Order,
     Recover,
 )
 from demi.scheduler.plans.roles import Cluster
@@ -23,14 +24,26 @@ from demi.scheduler.session import Session
 from demi.scheduler.workers import send_interim
 
 FOLLOW_SECONDS = 300.0
+LASTING_SECONDS = 10.0
+"""A shorter series of failures is taken for occasional errors. It is a guess."""
 MAX_STEPS = 200_000
 """This ends a loop of messages in which no time passes."""
 
 
 def _is_available(session: Session) -> bool:
-    """Return False while a server does not serve. It may be the one that has a missing value."""
+    """Return False while a server keeps failing. It may still be loading a missing value."""
     checks = zip(session.invariants, session.memory, strict=True)
-    return all(memory is None for check, memory in checks if check.name == AVAILABLE)
+    outages = (memory for check, memory in checks if check.name == AVAILABLE and memory)
+    return all(outage.stall.seconds < LASTING_SECONDS for outage in outages)
+
+
+def take_over(session: Session, orders: Sequence[Order], used: Iterable[str] = ()) -> FixedOrders:
+    """Return a strategy that continues the run of another, which has `used` some ids for its injections."""
+    strategy = FixedOrders(session, Cluster(frozenset(used)), orders)
+    pending = Step((int(Kind.START), -1, -1, 0))
+    pending.sent = [event for event in session.world.enabled() if event[0] == Kind.DELIVER]
+    strategy.begin(session.world, session.seed, pending)
+    return strategy
 
 
 def follow_recovery(
@@ -51,10 +64,7 @@ def follow_recovery(
         for check in checks
     ]
     session.violation, began = None, session.log.now()
-    strategy = FixedOrders(session, Cluster(), [Recover(0.0, FOLLOW_SECONDS - limit)])
-    pending = Step((int(Kind.START), -1, -1, 0))
-    pending.sent = [event for event in session.world.enabled() if event[0] == Kind.DELIVER]
-    strategy.begin(session.world, session.seed, pending)
+    strategy = take_over(session, [Recover(0.0, FOLLOW_SECONDS - limit)])
     with in_phase("following a slow recovery"):
         execute(subject, strategy, session.seed, steps=session.steps + MAX_STEPS, session=session)
     if session.violation is not None or has_open_obligation(session):

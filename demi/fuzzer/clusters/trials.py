@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from typing import NamedTuple
 
@@ -24,6 +24,7 @@ from demi.faults.plan_recorder import read_plan
 from demi.faults.recognize import is_disturbance, is_fault, is_repair, is_request, kind_of
 from demi.fuzzer.clusters.cluster_run import recovery_patience
 from demi.fuzzer.clusters.episodes import OneScenario
+from demi.fuzzer.clusters.run_verdict import conclude_run, judge_run, list_client_lines
 from demi.fuzzer.clusters.slow_recovery import MAX_STEPS, follow_recovery
 from demi.fuzzer.instrumentation import drawn
 from demi.fuzzer.plan import FuzzPlan, make_plan
@@ -88,7 +89,7 @@ class TrialResult(NamedTuple):
         flaw: Why the run is no pass, although it has no violation.
         is_complete: Whether it has at least come to its end, and recovered.
         missed_events: The triggers that never came.
-        scenarios: For a run of a search, which of the target's scenarios it has followed, and how far.
+        record: What it has tested.
     """
 
     violation: Violation | None = None
@@ -96,7 +97,7 @@ class TrialResult(NamedTuple):
     is_complete: bool = False
     missed_events: tuple[str, ...] = ()
     steps: int = 0
-    scenarios: Exercise | None = None
+    record: Exercise | None = None
 
 
 def read_failing_run(subject: Subject, trace: Trace, config: Config) -> FailingRun:
@@ -191,7 +192,7 @@ def run_trial(
                 flaw,
                 is_complete=True,
                 steps=outcome.steps,
-                scenarios=outcome.record,
+                record=outcome.record,
             )
     except DemiError as error:
         return TrialResult(flaw=error.what)
@@ -204,6 +205,7 @@ def run_scenario(subject: Subject, scenario: Scenario, seed: int) -> TrialResult
     session = subject.session(seed)
     strategy = OneScenario(session, subject.target, profile, scenario)
     outcome = execute(subject, strategy, seed, steps=MAX_STEPS, session=session)
+    outcome = conclude_run(subject, profile, strategy, outcome)
     outcome = follow_recovery(subject, profile, session, outcome)
     if outcome.violation is not None:
         return TrialResult(outcome.violation, steps=outcome.steps)
@@ -211,7 +213,7 @@ def run_scenario(subject: Subject, scenario: Scenario, seed: int) -> TrialResult
         "" if strategy.executor.has_recovered() else "the cluster did not recover"
     )
     flaw = flaw or find_failed_call(session, _list_actions(strategy.executor.recorder.plan()))
-    return TrialResult(None, flaw, steps=outcome.steps)
+    return TrialResult(None, flaw, steps=outcome.steps, record=judge_run(session, profile, None))
 
 
 def record_trial(subject: Subject, trial: Trial) -> Trace:
@@ -253,7 +255,7 @@ def _run_variation(
     outcome = execute(
         subject, strategy, session.seed, steps=MAX_STEPS, observer=observer, session=session
     )
-    return session, strategy, outcome
+    return session, strategy, conclude_run(subject, profile, strategy, outcome, observer)
 
 
 def _seconds_still_held(plan: FaultPlan) -> float:
@@ -270,11 +272,14 @@ def _check_variation(
     subject: Subject, variation: Variation, observer: Observer | None, follows: bool
 ) -> TrialResult:
     session, strategy, outcome = _run_variation(subject, variation, observer)
-    is_slow = outcome.violation is not None
+    is_slow, profile = outcome.violation is not None, subject.target.profile(subject.config)
     if follows:
-        outcome = follow_recovery(subject, subject.target.profile(subject.config), session, outcome)
+        outcome = follow_recovery(subject, profile, session, outcome)
     missed = tuple(str(one.trigger) for one in strategy.failed if isinstance(one, AwaitEvent))
-    result = TrialResult(outcome.violation, missed_events=missed, steps=outcome.steps)
+    record = judge_run(session, profile, outcome.violation)
+    result = TrialResult(
+        outcome.violation, missed_events=missed, steps=outcome.steps, record=record
+    )
     if outcome.violation is not None:
         return result
     if any(isinstance(order, Inject | FollowItems) for order in strategy.unfinished):
@@ -299,9 +304,7 @@ def _find_flaw(source: FailingRun, session: Session, strategy: FixedOrders) -> s
 
 def find_failed_call(session: Session, needed: Iterable[str]) -> str:
     """Name one of some operations and actions that has never succeeded in a run, or return ""."""
-    lines: Sequence[str] = ()
-    if WORKLOAD_CLIENT in session.world.names:
-        lines = session.log.printed(session.world.names.index(WORKLOAD_CLIENT))
+    lines = list_client_lines(session)
     for name in sorted({*needed} - _list_successes(lines)):
         errors = [line.partition(": ")[2] for line in lines if f" {name}(" in line]
         return f"{name} never succeeded" + "".join(f" ({one})" for one in errors[-1:] if one)

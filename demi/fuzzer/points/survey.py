@@ -12,6 +12,7 @@ from typing import NamedTuple
 from demi.core.branching import share_start, starting_cold
 from demi.core.errors import TargetError
 from demi.core.events import BACKGROUND, FIRST_EXTERNAL, Event, External, Kind, number
+from demi.core.exercise import Exercise
 from demi.core.invariant import Violation
 from demi.core.locations import WORKLOAD_CLIENT
 from demi.core.phase import set_phase
@@ -24,6 +25,7 @@ from demi.faults.points import FIRST_START
 from demi.faults.recognize import kind_of
 from demi.fuzzer.clusters.cluster_run import recovery_patience
 from demi.fuzzer.clusters.episode_draws import EpisodeDraws
+from demi.fuzzer.clusters.run_verdict import judge_run
 from demi.fuzzer.clusters.slow_recovery import MAX_STEPS, follow_recovery
 from demi.fuzzer.clusters.trials import find_failed_call
 from demi.fuzzer.share import count_system_calls
@@ -100,6 +102,7 @@ class Survey:
         is_saturated: Whether steady work has ended because nothing new appeared.
         seconds: The real time that its run has taken.
         calls: The system calls of all its runs, a measure of its cost that repeats.
+        record: What its runs have tested.
     """
 
     declared: Mapping[str, set[str]]
@@ -112,6 +115,7 @@ class Survey:
     is_saturated: bool = True
     seconds: float = 0.0
     calls: int = 0
+    record: Exercise = field(default_factory=Exercise)
 
     def may_kill(self, server: str) -> bool:
         stops = kinds.CRASH, kinds.POWER_LOSS, kinds.TORN_WRITE
@@ -136,6 +140,7 @@ def make_survey(subject: Subject, seed: int, max_calls: int = 0) -> Survey | Non
     Return None as soon as it has taken more than a positive `max_calls` system calls.
     """
     left_out, failures, calls = dict[str, str](), list[FailedPhase](), 0
+    record = Exercise()
     while True:
         run = _SurveyRun(subject, seed, left_out, max_calls - calls if max_calls else inf)
         try:
@@ -144,6 +149,7 @@ def make_survey(subject: Subject, seed: int, max_calls: int = 0) -> Survey | Non
             return None
         calls += count_system_calls(subject.world)
         survey, phase = run.survey, run.phase
+        record.add(survey.record)
         if violation is not None:
             failures.append(FailedPhase(phase, survey.injections, violation))
         if flaw:
@@ -152,7 +158,14 @@ def make_survey(subject: Subject, seed: int, max_calls: int = 0) -> Survey | Non
         if not flaw or phase in (FIRST_START, STEADY_WORK):
             visits = [] if flaw else survey.visits
             left_out = survey.left_out | left_out
-            return replace(survey, visits=visits, left_out=left_out, failures=failures, calls=calls)
+            return replace(
+                survey,
+                visits=visits,
+                left_out=left_out,
+                failures=failures,
+                calls=calls,
+                record=record,
+            )
 
 
 def list_declared(profile: Profile, names: Sequence[str]) -> dict[str, set[str]]:
@@ -211,7 +224,11 @@ class _SurveyRun(PlanStrategy):
             for server in servers:
                 server.on_call = server.lasting_on_call = None
         self.survey.seconds = time.monotonic() - began
-        if violation := follow_recovery(subject, self._profile, session, outcome).violation:
+        violation = follow_recovery(subject, self._profile, session, outcome).violation
+        record = self.survey.record = judge_run(session, self._profile, violation)
+        where = f"the survey got to {self.phase}"
+        record.unjudged = {run._replace(point=where) for run in record.unjudged}
+        if violation is not None:
             return f"it shows {violation.fingerprint} without any fault point", violation
         return "" if self._is_complete else "the servers did not recover in time", None
 

@@ -9,12 +9,13 @@ from copy import copy
 from dataclasses import dataclass, replace
 from enum import Enum
 from math import inf
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from demi.core.branching import SupportsBranching, mark_branch_point, starting_cold
 from demi.core.error_lines import find_first_error
 from demi.core.errors import DemiError, TargetError
 from demi.core.events import Event, External, Kind, number
+from demi.core.exercise import Exercise, UnjudgedRun
 from demi.core.invariant import AVAILABLE, CRASH, Violation
 from demi.core.phase import set_phase
 from demi.core.target import EPISODES
@@ -25,6 +26,7 @@ from demi.faults.point_remarks import DAMAGED_VALUE, REACHED, has_remark
 from demi.faults.points import FIRST_START
 from demi.faults.recognize import is_repair
 from demi.fuzzer.clusters.cluster_run import recovery_patience
+from demi.fuzzer.clusters.run_verdict import judge_run, judge_violation
 from demi.fuzzer.clusters.slow_recovery import MAX_STEPS, follow_recovery
 from demi.fuzzer.points.selection import PointTrial
 from demi.fuzzer.points.survey import BOOT, Injections, Survey, make_survey
@@ -78,6 +80,7 @@ class PointResult:
 
     Attributes:
         flaw: Why it was not judged.
+        record: What it has tested, as `Exercise.to_saved` returns it, since results are saved as JSON.
         error: What a server has logged when it ended.
         failing_control: The control that fails too. The violation is then that run's.
         control_flaw: Why a control was not judged.
@@ -96,6 +99,19 @@ class PointResult:
     calls_before: int = 0
     calls: int = 0
     steps: int = 0
+    record: dict[str, Any] | None = None
+
+
+def record_of(result: PointResult, task: TrialTask) -> Exercise:
+    """Return what a trial has tested. One that has hit its call and then got no verdict is unjudged."""
+    record = Exercise.from_saved({key: one for key, one in (result.record or {}).items() if one})
+    unjudged = [*record.unjudged]
+    if result.violation is not None:
+        unjudged = judge_violation(result.violation, task.seed)
+    elif result.record is None and result.flaw not in ("", MISSED):
+        remedy = "remove that cause; DEMI_SLOWDOWN=4 allows a slow machine four times as long"
+        unjudged = [UnjudgedRun(task.seed, result.flaw, remedy)]
+    return replace(record, unjudged={run._replace(point=str(task.trial)) for run in unjudged})
 
 
 def perform(
@@ -186,12 +202,15 @@ class _TrialRun(PlanStrategy):
         session, outcome = self._session, self.make()
         if (violation := outcome.violation) is None:
             stopped = (f"the check {name} gave up: {why}" for name, why in session.stopped_checks())
-            return PointResult(flaw=self._flaw or next(stopped, ""))
+            if self._flaw == MISSED:
+                return PointResult(flaw=MISSED)
+            record = judge_run(session, self._profile, None).to_saved()
+            return PointResult(flaw=self._flaw or next(stopped, ""), record=record)
         result = PointResult(violation, error=read_error(violation, session.log.entry.lines))
         if not self._task.examines:
             return result
         if not follow_recovery(self._subject, self._profile, session, outcome).violation:
-            return PointResult()
+            return PointResult(record=judge_run(session, self._profile, None).to_saved())
         if violation.invariant in (CRASH, AVAILABLE) and violation.detail.nodes:
             with suppress(DemiError):
                 return replace(result, second_start_helps=self._start_again(violation))

@@ -29,12 +29,15 @@ class KeysChecker(ValueChecker):
         """The latest read of each key on each server."""
         self._suspects: dict[str, int] = {}
         """The keys that are missing or differ, with how many reads have shown that."""
+        self._due: dict[Call, int] = {}
+        """Up to which position each read has to show the writes."""
+        self._last_writes: dict[str, Call] = {}
         self._overwrites: dict[int, list[Call]] = {}
         """For a value, the later writes of its key on a server that had returned it."""
 
     def begin(self, call: Call) -> None:
         if call.name == "write":
-            self.writes[call.arguments[1]] = call
+            self.writes[call.arguments[1]] = self._last_writes[call.key] = call
             seen = self._reads[call.key].get(call.server)
             if seen and seen.result is not None and not self.legacy.ignores_overwrites:
                 self._overwrites.setdefault(seen.result, []).append(call)
@@ -54,6 +57,8 @@ class KeysChecker(ValueChecker):
             text = f"{call.server} returned {value} for {key}, but it was written to another key"
             return self.describe(value, call, text, "never written", f"returns {value}")
         if key in self._acknowledged and call.began > self._acknowledged[key].ended:
+            previous = self._reads[key].get(call.server)
+            self._due[call] = self.owed.find_due(call, previous.began if previous else 0)
             self._reads[key][call.server] = call
             self._suspects[key] = self._suspects.get(key, 0) + 1
             if self._find_wrong_read(key) is None:
@@ -70,13 +75,23 @@ class KeysChecker(ValueChecker):
     def _find_wrong_read(self, key: str) -> Call | None:
         reads = sorted(self._reads[key].values(), key=lambda read: read.server)
         wrong = [read for read in reads if read.result is None or self._find_overwrite(read)]
+        if not self.legacy.passes_without_evidence:
+            acknowledged, last = self._acknowledged[key], self._last_writes[key]
+            wrong = [
+                one for one in wrong if self._owes(one, self._find_overwrite(one) or acknowledged)
+            ]
+            reads = [one for one in reads if one.result is not None and self._owes(one, last)]
         return next(iter(wrong or (read for read in reads if read.result != reads[0].result)), None)
+
+    def _owes(self, read: Call, write: Call) -> bool:
+        return 0 < write.ended <= self._due[read]
 
     def find_loss(self) -> Detail | None:
         for key, reads in self._suspects.items():
             write, read = self._acknowledged[key], self._find_wrong_read(key)
-            # Replication takes time, so a key is due after a round of reads, or a fault.
-            if read is not None and (reads > len(self.servers) or write.ended <= self.last_fault):
+            # In an old trace, a key is due after a round of reads, or a fault.
+            is_due = reads > len(self.servers) or write.ended <= self.last_fault
+            if read is not None and (is_due or not self.legacy.passes_without_evidence):
                 return self._describe_loss(key, write.arguments[1], read)
         return None
 

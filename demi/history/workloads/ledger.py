@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Generic, TypeVar
 
 from demi.core.client_lines import (
     BEGINS,
+    BURST_END,
     CLIENT_ERROR,
     FAILS,
     IN_BACKGROUND,
@@ -21,10 +22,12 @@ from demi.core.client_lines import (
     UNKNOWN,
     VERSION_LINE,
     WORKS,
+    is_read_only,
 )
 from demi.core.evidence import (
     OUTAGE,
     WRONG_RESULT,
+    CitedCall,
     Evidence,
     cite,
 )
@@ -35,6 +38,7 @@ from demi.core.operations import Call, History, parse_event
 from demi.faults.point_remarks import DAMAGED_VALUE, OVER, has_remark
 from demi.history import operations as history
 from demi.history.workloads.legacy import legacy_of
+from demi.history.workloads.owed import ANY_SERVER, OwedWrites
 from demi.history.workloads.replicas import ReplicaStates
 
 _NOT_THE_LEADER = re.compile(
@@ -54,6 +58,12 @@ REFUSALS_OF_A_FOLLOWER = 3
 """A server that declines an operation so often after another has served it is not merely starting."""
 
 
+def describe_outage(last: Call) -> Detail:
+    text = f"{last.server} does not serve {last.name}, although all faults are repaired"
+    rows = (("last", str(last), last.outcome),)
+    return Detail((last.server,), text, rows=rows, evidence=cite(OUTAGE, last))
+
+
 class Ledger(History):
     """The operations of a run so far. A subclass checks those of one kind of workload."""
 
@@ -61,6 +71,8 @@ class Ledger(History):
     """The names of the operations that every server must serve."""
     has_keys = False
     """Whether the first argument of each operation is a key."""
+    is_one_copy = False
+    """Whether a read on any server shows the data for all of them."""
 
     def __init__(self, servers: Sequence[str]) -> None:
         super().__init__()
@@ -81,7 +93,15 @@ class Ledger(History):
         """The call that has ended last, by server and operation."""
         self.resting: set[str] = set()
         """The servers whose clients leave out their operations. What they last saw is out of date."""
-        self._served: set[tuple[str, str]] = set()
+        self.succeeded_at: dict[tuple[str, str], int] = {}
+        """Where the latest successful call has begun, by server and operation."""
+        self.failures_in_a_row = Counter[tuple[str, str]]()
+        """These count only the calls since the last fault."""
+        self._refusals_in_a_row = Counter[tuple[str, str]]()
+        self.owed = OwedWrites(servers)
+        self.loss: Detail | None = None
+        self.loss_shown_at = 0
+        """The position of the latest read that has shown `loss`."""
         self._declined = Counter[tuple[str, str]]()
         """How often a server has declined an operation that others serve, before the first fault."""
         self.optional_calls: list[Call] = []
@@ -105,11 +125,17 @@ class Ledger(History):
     def note_fault(self) -> None:
         """Note that a fault or an action has begun or ended."""
         if self.position != self.last_fault:  # The cuts of an isolation count as one fault.
-            self._was_available = Ledger.find_outage(self) is None
+            self._was_available = self._find_unserved() is None
         self.last_fault = self.position
         self._failing.clear()
         self.replicas.note_fault()
         self._call_times.clear()
+        self.failures_in_a_row.clear()
+        if not self.legacy.passes_without_evidence:
+            self.owed.note_fault(self.position)
+            self.loss = None
+            for server in self.servers:
+                self.forget_reads(Call(server, "read", [], self.position))
 
     def note_point(self, *, is_over: bool) -> None:
         """Note that a fault point has been set, has been reached or is over."""
@@ -119,6 +145,8 @@ class Ledger(History):
 
     def add_line(self, line: str) -> None:
         server, _, verb = line.partition(" ")
+        if (verb == WORKS or line == BURST_END) and not self.legacy.passes_without_evidence:
+            self.owed.note_load(self.position)
         if verb in (RESTS, WORKS) and server in self.servers:
             (self.resting.add if verb == RESTS else self.resting.discard)(server)
         elif stated := _VERSION.fullmatch(line):
@@ -130,7 +158,7 @@ class Ledger(History):
         elif (standing := parse_standing(line)[1]) is not None:
             self._note_standing(server, standing)
         elif (event := parse_event(line)) is None:
-            self.replicas.add_line(line)
+            self.replicas.add_line(line, self.position, not self.legacy.has_frozen_client)
         elif event.mark == IN_BACKGROUND:
             self.optional_calls.append(
                 Call(
@@ -165,7 +193,8 @@ class Ledger(History):
         if client == server or (status == OK and (server, name) not in self.latest):
             self.latest[server, name] = call
         if status == OK:
-            self._served.add((server, name))
+            self.succeeded_at[server, name] = call.began
+            self.failures_in_a_row[server, name] = self._refusals_in_a_row[server, name] = 0
             if not self.last_fault:  # It was only slow to start.
                 del self._declined[server, name]
         else:
@@ -184,6 +213,63 @@ class Ledger(History):
             self.forget_reads(call)
         if call.seconds:
             self._follow_failures(call)
+        if not self.legacy.passes_without_evidence and name != SETUP:
+            self._follow_debts(call)
+
+    def _follow_debts(self, call: Call) -> None:
+        owed, self.loss = self.owed, self.find_loss()
+        if call.status == OK:
+            owed.note_success(call, *self.list_keys(call))
+        if self.loss is not None:
+            owed.frozen_at = owed.frozen_at or self.position
+            if call.status == OK and self.shows(call, self.loss):
+                self.loss_shown_at = self.position
+        elif self.find_unread() is None:
+            owed.frozen_at = None
+            if not (owed.is_recovered or self.find_unready() or self._find_unserved()):
+                owed.note_recovery(self.position)
+
+    def list_keys(self, call: Call) -> tuple[Sequence[object], Sequence[object]]:
+        """Return the keys that a successful call has read, and those that must be read because of it."""
+        if call.name not in self.operations or not is_read_only(self.operations[-1]):
+            return (), ()
+        keys = [call.key if self.has_keys else None]
+        return (keys, ()) if is_read_only(call.name) else ((), keys)
+
+    def shows(self, call: Call, loss: Detail) -> bool:
+        """Return whether a successful call confirms a loss, which may otherwise rest on an old read."""
+        evidence = loss.evidence
+        if evidence and evidence.wrong and evidence.symptom != WRONG_RESULT:
+            return evidence.wrong == CitedCall.of(call)
+        return call.name == self.operations[-1] and call.server in loss.nodes
+
+    def list_readers(self) -> list[str]:
+        """Return the servers of which each has to return all data."""
+        if self.is_one_copy:
+            return []
+        return [one for one in self.members if not self._defers(one, self.operations[-1])]
+
+    def _defers(self, server: str, name: str) -> bool:
+        """Return whether a server now leaves an operation to the leader, and is not merely busy."""
+        is_lasting = self._refusals_in_a_row[server, name] >= REFUSALS_OF_A_FOLLOWER
+        return (is_lasting or self.legacy.passes_without_evidence) and self.is_for_leader(name)
+
+    def find_unread(self) -> Detail | None:
+        """Return data that a server has yet to return."""
+        for server in *self.list_readers(), ANY_SERVER:
+            for key in self.owed.unread[server]:
+                what = "the data" if key is None else f"the key {key}"
+                who = f"{server} has not" if server else "no server has"
+                return Detail((), f"{who} returned {what} since the last repair")
+        return None
+
+    def has_returned_data(self, server: str) -> bool:
+        return self.succeeded_at.get((server, self.operations[-1]), 0) > self.last_fault
+
+    def has_served(self, server: str) -> bool:
+        """Return whether any operation has succeeded on a server since the last fault."""
+        times = (self.succeeded_at.get((server, name), 0) for name in self.operations)
+        return max(times) > self.last_fault
 
     def _follow_failures(self, call: Call) -> None:
         if call.status == OK:
@@ -195,12 +281,16 @@ class Ledger(History):
     def _note_failure(self, call: Call) -> None:
         refusal = _MENTIONS_A_ROLE if self.legacy.guesses_followers else _NOT_THE_LEADER
         call.is_declined = refusal.search(call.reason) is not None
+        self.failures_in_a_row[call.server, call.name] += call.began > self.last_fault
         if not call.is_declined:
             return
-        if not self.last_fault and any(name == call.name for _, name in self._served):
+        self._refusals_in_a_row[call.server, call.name] += 1
+        if not self.last_fault and any(name == call.name for _, name in self.succeeded_at):
             self._declined[call.server, call.name] += 1
-        if self.is_for_leader(call.name):
+        if self._defers(call.server, call.name):
             self.forget_reads(call)
+            if call.name == self.operations[-1] and self.loss and call.server in self.loss.nodes:
+                self.owed.retract(call.server)
 
     def is_for_leader(self, name: str) -> bool:
         """Return whether the start has shown that only some servers, such as a leader, take an operation."""
@@ -261,20 +351,28 @@ class Ledger(History):
             return f"setup never succeeded; last: {setup.outcome}"
         for server in self.servers:
             for name in self.operations if server not in self._standings else ():
-                if (server, name) not in self._served and not self._is_follower(server, name):
+                if (server, name) not in self.succeeded_at and not self._is_follower(server, name):
                     last = self.latest.get((server, name))
                     outcome = last.outcome if last else "it was not attempted"
-                    is_served = any(served == name for _, served in self._served)
+                    is_served = any(served == name for _, served in self.succeeded_at)
                     hint = "; if only a leader takes it, raise demi.Refused on the other servers"
                     text = f"{name} never succeeded on {server}; last: {outcome}"
                     return text + hint if is_served else text
         return None
 
     def find_outage(self) -> Detail | None:
-        """Return an operation that a server has not served since the last fault.
+        """Return the first service that the servers have not given since the last fault."""
+        return self._find_unserved() or self.find_standstill()
 
-        Until then a run may not end, which makes the last read of each server a final one.
-        """
+    def _find_unserved(self) -> Detail | None:
+        outages = map(describe_outage, self.list_unserved())
+        return self.find_pending_action() or next(outages, None) or self.find_stuck_change()
+
+    def find_standstill(self) -> Detail | None:
+        """Return what the workload still waits for, even if all its calls succeed."""
+        return None
+
+    def find_pending_action(self) -> Detail | None:
         for call in self.pending.values():
             if call.client.endswith(OPERATOR) and not call.arguments:
                 return Detail(
@@ -282,19 +380,19 @@ class Ledger(History):
                     f"the action {call.name} has not ended",
                     evidence=Evidence(OUTAGE),
                 )
+        return None
+
+    def list_unserved(self) -> Iterator[Call]:
+        """Yield the latest call of each operation that a server is not known to serve now."""
         for server in self.members:
             for name in self.operations:
                 last = self.latest.get((server, name))
                 if last is None and server in self._standings:
                     last = Call(server, name, [], began=0)
                 if last is not None and not self.has_recovered(last):
-                    # The text must stay the same while the errors vary, since a new one is progress.
-                    text = f"{server} does not serve {name}, although all faults are repaired"
-                    rows = (("last", str(last), last.outcome),)
-                    return Detail((server,), text, rows=rows, evidence=cite(OUTAGE, last))
-        return self._find_stuck_change()
+                    yield last
 
-    def _find_stuck_change(self) -> Detail | None:
+    def find_stuck_change(self) -> Detail | None:
         if self.legacy.ignores_stuck_changes:
             return None
         for server, standing in self._standings.items():
@@ -312,11 +410,6 @@ class Ledger(History):
                     (server,), text, "change of members", rows=rows, evidence=Evidence(OUTAGE)
                 )
         return None
-
-    def has_read_since_fault(self) -> bool:
-        """Return whether a server has returned data since the last fault."""
-        reads = (call for call in self.latest.values() if call.name == self.operations[-1])
-        return any(call.status == OK and call.began > self.last_fault for call in reads)
 
     @property
     def fault_seconds(self) -> float:

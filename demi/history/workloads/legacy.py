@@ -36,6 +36,8 @@ class WorkloadLegacy(NamedTuple):
     """A function under `@target.history` does not get the workload's operations."""
     ignores_overwrites: bool
     """With `stale_reads`, a key may keep a value that has been overwritten."""
+    passes_without_evidence: bool
+    """Nothing has to be read back, an outage hides a loss, and any new text restarts a deadline."""
 
 
 def legacy_of(version: int) -> WorkloadLegacy:
@@ -52,4 +54,5 @@ def legacy_of(version: int) -> WorkloadLegacy:
         has_frozen_client=version < 5,
         hides_history=version < 5,
         ignores_overwrites=version < 5,
+        passes_without_evidence=version < 5,
     )

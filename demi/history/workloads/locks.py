@@ -49,9 +49,8 @@ class LockChecker(Checker):
             None if self._last_grant else "acquire never returned True"
         )
 
-    def find_outage(self) -> Detail | None:
+    def find_standstill(self) -> Detail | None:
         if 0 < self._last_grant <= self.last_fault:
             evidence = cite(OUTAGE, self.latest.get((self.servers[0], "acquire")))
-            stuck = Detail((), "no client gets the lock any more", "stuck", evidence=evidence)
-            return super().find_outage() or stuck
-        return super().find_outage()
+            return Detail((), "no client gets the lock any more", "stuck", evidence=evidence)
+        return None

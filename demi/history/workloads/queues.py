@@ -20,42 +20,78 @@ class QueueChecker(ValueChecker):
     """Every acknowledged value is dequeued in the end, and none that was not enqueued."""
 
     operations = "enqueue", "dequeue"
+    is_one_copy = True
 
     def __init__(self, servers: Sequence[str], promises: Promises) -> None:
         super().__init__(servers, promises)
-        self._unknown_dequeues = 0
+        self._unknown_dequeues: list[Call] = []
+        self._due = 0
+        self._emptied_at: dict[str, int] = {}
+        self._idle_dequeues = 0
+        """How many of the failed dequeues have evidently taken nothing."""
         self._emptied: Call | None = None
 
     def end(self, call: Call) -> Detail | None:
         if call.name != "dequeue":
             return None
         if call.status == UNKNOWN:
-            self._unknown_dequeues += 1
+            self._unknown_dequeues.append(call)
         if call.status == OK and call.result is None:
-            self._emptied = call
+            self._note_empty(call)
         if call.result in self.first_reads and self.promises.exactly_once:
             text = f"{call.result} was dequeued twice, although it was enqueued once"
             return self.describe(call.result, call, text, "duplicate", f"has {call.result}")
         return self.note_read(call, [] if call.result is None else [call.result])
 
+    def _note_empty(self, call: Call) -> None:
+        self._emptied, self._due = call, self.owed.find_due(call, call.began)
+        # If failed dequeues come to explain the values that were missing, later ones get a new deadline.
+        missing, all_missing = (len(self._list_missing(due)) for due in (self._due, call.began))
+        if 0 < missing <= len(self._unknown_dequeues) < all_missing and self._is_owed(missing):
+            self._due = self.owed.frozen_at = call.began
+        if self.owed.is_recovered and self.owed.frozen_at is None:
+            emptied_at = self._emptied_at
+            emptied_at[call.server] = call.began
+            over = sum(one.ended < emptied_at.get(one.server, 0) for one in self._unknown_dequeues)
+            self._idle_dequeues = max(self._idle_dequeues, over - all_missing)
+
+    def _list_missing(self, position: int) -> list[int]:
+        return self.find_missing(self.first_reads, position)
+
+    def _is_owed(self, missing: int) -> bool:
+        """Return whether so many missing values keep a run from passing.
+
+        A dequeue that has failed long before, or after they were missed, is too unlikely to have taken one.
+        """
+        missed_at = self.owed.frozen_at or self.position
+        failed = sum(call.began <= missed_at for call in self._unknown_dequeues)
+        return missing > max(0, failed - self._idle_dequeues)
+
+    def list_keys(self, call: Call) -> tuple[Sequence[object], Sequence[object]]:
+        return [None] if call is self._emptied else (), [None] if call.name == "enqueue" else ()
+
     def find_loss(self) -> Detail | None:
         if self._emptied is None:
             return None
-        missing = self.find_missing(self.first_reads, self._emptied.began)
-        # Each dequeue whose response was lost, or is still in flight, may have taken one value.
-        excused = self._unknown_dequeues + sum(c.name == "dequeue" for c in self.pending.values())
-        if len(missing) <= excused:
+        missing, unknown = self._list_missing(self._due), len(self._unknown_dequeues)
+        is_legacy = self.legacy.passes_without_evidence
+        if not is_legacy and self._emptied.began <= self.last_fault:
             return None
+        # Each dequeue whose response was lost, or is still in flight, may have taken one value.
+        if len(missing) <= unknown + sum(one.name == "dequeue" for one in self.pending.values()):
+            if is_legacy or not self._is_owed(len(missing)):
+                return None
+            text = f"the empty queue lacked {missing[-1]}, but a failed dequeue may have taken it"
+            advice = "let dequeue raise demi.Refused where it has taken nothing, or lower recovery="
+            return Detail((), text, advice=advice)
         # Most queues hand out their oldest value, so that is the likeliest to have been taken.
-        taken = 0 if self.legacy.blames_oldest_value else self._unknown_dequeues
+        taken = 0 if self.legacy.blames_oldest_value else unknown
         text = f"{missing[taken]} was acknowledged but never dequeued, and the queue is empty"
         loss = self.describe(missing[taken], self._emptied, text, NEVER_READ, "is empty", MISSING)
         doubt = "missing", f"{len(missing)} values", f"failed dequeues may have taken any {taken}"
         return replace(loss, rows=(*loss.rows, doubt)) if taken else loss
 
-    def find_outage(self) -> Detail | None:
+    def find_standstill(self) -> Detail | None:
         if self.last_fault and (self._emptied is None or self._emptied.began <= self.last_fault):
-            return super().find_outage() or Detail(
-                (), "the queue never becomes empty", evidence=Evidence(OUTAGE)
-            )
-        return super().find_outage()
+            return Detail((), "the queue never becomes empty", evidence=Evidence(OUTAGE))
+        return None

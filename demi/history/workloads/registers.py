@@ -29,7 +29,7 @@ class RegisterChecker(Checker):
     """
 
     operations = "write", "read"
-    has_keys = True
+    has_keys = is_one_copy = True
     invariant = "Linearizability"
 
     def __init__(self, servers: Sequence[str], promises: Promises) -> None:

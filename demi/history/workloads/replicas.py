@@ -1,16 +1,18 @@
-"""Read the comparisons of the servers' own states, which `side_clients.py` logs."""
+"""Read the comparisons of the servers' own states, which the client logs."""
 
 from __future__ import annotations
 
 import json
 from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 
-from demi.core.client_lines import BEGINS, COMPARISON, ENDS, OK
+from demi.core.client_lines import BEGINS, COMPARISON, ENDS, OK, OMITS, RESTED
 from demi.core.invariant import Detail
+from demi.history.workloads.deadlines import Debt
 
 REPLICAS_AGREE = "replicas_agree"
-"""The name of the obligation that asks `find_difference`."""
+"""The name of the obligation that they agree."""
 
 
 class ReplicaStates:
@@ -18,26 +20,65 @@ class ReplicaStates:
 
     Attributes:
         agreed: How often the servers have agreed on each state.
+        omitted: What each server that is no replica has returned or raised.
     """
 
     def __init__(self) -> None:
         self.agreed = Counter[str]()
         self._states: dict[str, tuple[str, str]] = {}
         self._is_current = self._has_begun_since_fault = False
+        self.omitted: dict[str, str] = {}
+        self._difference: Detail | None = None
+        """What the latest comparison has shown in which all servers have answered."""
+        self._comparisons = self._failed_rests = 0
+        self._began_at = self._agreed_at = self._rested_at = -1
+
+    @property
+    def servers(self) -> list[str]:
+        return [*self._states]
 
     def note_fault(self) -> None:
         self._is_current = self._has_begun_since_fault = False
+        self._difference, self._agreed_at = None, -1
 
-    def add_line(self, line: str) -> None:
-        if line == f"{COMPARISON} {BEGINS}":
-            self._has_begun_since_fault = True
-        elif line.startswith(prefix := f"{COMPARISON} {ENDS}: "):
-            with suppress(ValueError):  # The user's operations have printed it.
-                states = json.loads(line.removeprefix(prefix)).items()
-                self._states = {server: (status, text) for server, (status, text) in states}
-                self._is_current = self._has_begun_since_fault
-                if self._compare() is None:
-                    self.agreed.update({text: 1 for _, text in self._states.values()})
+    def add_line(self, line: str, position: int, logs_rests: bool) -> None:
+        if not line.startswith(prefix := f"{COMPARISON} "):
+            return
+        word, _, data = line.removeprefix(prefix).partition(": ")
+        with suppress(ValueError):  # The user's operations have printed it.
+            if word == BEGINS:
+                self._has_begun_since_fault, self._began_at = True, position
+            elif word == ENDS:
+                self._note_states(json.loads(data))
+            elif word == OMITS:
+                self.omitted.update(json.loads(data))
+        if word == (RESTED if logs_rests else ENDS):
+            self._rested_at = position
+            self._failed_rests += self._difference is not None and not self._list_silent()
+
+    def _note_states(self, states: Mapping[str, Sequence[str]]) -> None:
+        self._states = {server: (status, text) for server, (status, text) in states.items()}
+        self._is_current = self._has_begun_since_fault
+        self._comparisons += 1
+        if (difference := self._compare()) is None:
+            self.agreed.update({text: 1 for _, text in self._states.values()})
+        if self._is_current and not self._list_silent():
+            self._difference, self._agreed_at = difference, -1 if difference else self._began_at
+
+    def list_debts(self, owed_until: int, last_write: int) -> Iterator[Debt]:
+        """Yield what is left until the servers have agreed after a position, and the clients work again."""
+        if not self.agreed:
+            return
+        if self._is_current:
+            yield from (Debt(one.nodes, one, self._comparisons) for one in self._list_silent())
+        if self._difference is not None:
+            yield Debt("differ", self._difference, self._failed_rests)
+        elif self._agreed_at < owed_until:
+            yield Debt(
+                "compare", Detail((), "the servers never all returned their states together")
+            )
+        elif last_write <= self._rested_at:  # A fault would find all replicas up to date.
+            yield Debt("work", Detail((), "the clients have not worked since their rest"))
 
     def find_unready(self) -> str | None:
         """Return why the servers have never agreed, which before any fault is a mistake of the target."""
@@ -47,21 +88,31 @@ class ReplicaStates:
         return f"state never returned the same on all servers ({states or 'it was not called'})"
 
     def find_difference(self) -> Detail | None:
-        """Return how the servers differ, unless they have agreed since the last fault and still do."""
+        """Return how the servers differ, unless they have agreed since the last fault and still do.
+
+        This is the rule of old traces.
+        """
         if self._states and not self._is_current:
             return Detail((), "the servers were not compared since the last fault", "no answer")
         return self._compare()
 
+    def _list_rows(self) -> tuple[tuple[str, str, str], ...]:
+        return tuple((server, "state()", text) for server, (_, text) in self._states.items())
+
+    def _list_silent(self) -> list[Detail]:
+        text = "does not return its state, although all faults are repaired"
+        return [
+            Detail((server,), f"{server} {text}", "no answer", rows=self._list_rows())
+            for server, (status, _) in self._states.items()
+            if status != OK
+        ]
+
     def _compare(self) -> Detail | None:
-        # The texts must stay the same while the states move on, since a new one is progress.
-        rows = tuple((server, "state()", text) for server, (_, text) in self._states.items())
-        for server, (status, _) in self._states.items():
-            if status != OK:
-                text = f"{server} does not return its state, although all faults are repaired"
-                return Detail((server,), text, "no answer", rows=rows)
+        if silent := self._list_silent():
+            return silent[0]
         counts = Counter(self._states.values())
         if len(counts) <= 1:
             return None
         odd = min(self._states, key=lambda server: counts[self._states[server]])
         text = "the servers' own states differ, although all faults are repaired and the clients have rested"
-        return Detail((odd,), text, "differ", rows=rows)
+        return Detail((odd,), text, "differ", rows=self._list_rows())

@@ -91,7 +91,7 @@ class SetChecker(ValueChecker):
         if previous is not None and previous.call.began > call.began:
             return self.note_read(call, values) or self._check_freshness(call, values)
         # Replication takes time, so a value is due once it is older than the read before, or a fault.
-        due = min(call.began, max(previous.call.began if previous else 0, self.last_fault))
+        due = self.owed.find_due(call, max(previous.call.began if previous else 0, self.last_fault))
         self._reads[call.server] = _Read(call, set(values))
         self._missing[call.server] = self.find_missing(values, due)
         self._due[call.server] = due
@@ -115,8 +115,9 @@ class SetChecker(ValueChecker):
                 text = (
                     f"{value} was acknowledged, but keeps disappearing from the reads of {server}"
                 )
-                # A new text is progress, so a single relapse never uses up the time limit.
-                text = text if watch.is_persistent else f"{text} ({watch.reads} reads)"
+                # In an old trace, a new text keeps a single relapse from using up the time limit.
+                if self.legacy.passes_without_evidence and not watch.is_persistent:
+                    text = f"{text} ({watch.reads} reads)"
                 return self.describe(
                     value,
                     self._wrong_reads[server],

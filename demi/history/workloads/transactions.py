@@ -56,13 +56,17 @@ class TransactionChecker(Checker):
             return None
         for f, key, values in call.result or ():
             if f == "r":
-                self._lists[key].last_fault = self.last_fault
+                self._lists[key].last_fault, self._lists[key].owed = self.last_fault, self.owed
                 self._lists[key].end(
                     replace(call, name="read", arguments=[key], result=format_ranges(values))
                 )
         if anomaly := self._monitor.find_anomaly():
             return describe_anomaly(anomaly, call, self._transactions)
         return None
+
+    def list_keys(self, call: Call) -> tuple[Sequence[object], Sequence[object]]:
+        steps = call.arguments[0]
+        return [key for f, key, _ in steps if f == READ], [key for f, key, _ in steps if f != READ]
 
     def forget_reads(self, call: Call) -> None:
         for one in self._lists.values():

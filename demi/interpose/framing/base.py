@@ -11,6 +11,7 @@ from typing import Any, NamedTuple, Protocol
 from zlib import crc32
 
 from demi.core.errors import raised_at
+from demi.core.flags import parses_flags
 
 LABEL_MAX = 40
 
@@ -126,6 +127,7 @@ class Header:
             del buffer[:offset]
 
 
+@parses_flags
 def length_prefixed(
     size: int = 4, *, order: Any = "big", label: Label | None = None, inclusive: bool = False
 ) -> MakeDecoder:

@@ -108,6 +108,10 @@ class PlanExecutor:
         """Make these the orders of the run."""
         self._events = self._execute_all(orders)
 
+    def cancel(self) -> None:
+        """Drop the remaining orders."""
+        self._events, self.is_finished = iter(()), True
+
     def choose(self, last: Step | None) -> Event | None:
         """Note the last step, and return the next event, or None when the orders have ended."""
         world, recorder = self._world, self.recorder

@@ -3,7 +3,7 @@
 import pytest
 from small_cluster import SmallCluster
 
-from demi.authoring.workloads.client.side_clients import describe_state
+from demi.authoring.workloads.client.comparison import describe_state
 from demi.history.workloads.relapses import SETTLING_READS, RelapseWatch
 from demi.trace.codec import digest, load
 

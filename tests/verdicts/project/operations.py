@@ -32,6 +32,18 @@ def read(client):
     return ask(client, "all", "items")
 
 
+CACHE = set()
+
+
+def add_to_cache(client, value):
+    add(client, value)
+    CACHE.add(value)
+
+
+def read_cache(client):
+    return CACHE.union(read(client))
+
+
 def take(client):
     return ask(client, "take", "items")
 

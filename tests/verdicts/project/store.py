@@ -17,9 +17,14 @@ PORT = 7070
 NAME, PEER = sys.argv[1], (sys.argv[2], PORT)
 with open("switches") as file:
     ON = {*file.read().split()}
+STEADY_KEYS = "k1", "k2"
 READS = "all", "get"
 HAS_LOCAL_READS = bool(ON & {"set", "removal", "log", "keys"})
 draw = _random.Random().random
+
+
+def has_row(key):
+    return "two_rows" not in ON or key in STEADY_KEYS
 
 
 class Store:
@@ -34,7 +39,7 @@ class Store:
         *lines, rest = os.read(self.disk, 1 << 24).split(b"\n")
         if rest:
             os.ftruncate(self.disk, sum(len(line) + 1 for line in lines))
-        self.log = [(0, eval(line)) for line in lines]
+        self.log = [(0, [*eval(line)]) for line in lines]
         self.lists, self.applied, self.stored = {}, 0, len(lines)
         self.timers, self.forwarded, self.last_used = [], {}, {}
         self.is_spinning = False
@@ -47,6 +52,12 @@ class Store:
             self.forget(self.stored)
         elif "forgets_oldest" in ON:
             self.forget(min(8, self.stored))
+        elif "forgets_new_keys" in ON:
+            for _, changes in self.log:
+                self.drop([change for change in changes if change[1] not in STEADY_KEYS])
+                changes[:] = [change for change in changes if change[1] in STEADY_KEYS]
+        elif "undoes_overwrites" in ON:
+            self.undo_overwrites()
         elif "forgets_later" in ON and self.has_restarted:
             self.after(10, lambda: self.forget(len(self.log)))
         self.beat()
@@ -68,6 +79,13 @@ class Store:
         self.log[:count] = [(0, self.drop(changes)) for _, changes in self.log[:count]]
         self.lists, self.applied = {}, 0
 
+    def undo_overwrites(self):
+        keys = set()
+        for index, (_, changes) in enumerate(self.log):
+            for _, key, _ in changes:
+                self.log[index] = 0, self.drop(changes) if key in keys else changes
+                keys.add(key)
+
     def keep(self, changes, visible=0):
         line = f"{changes!r}\n".encode()
         if os.write(self.disk, line) < len(line):
@@ -76,6 +94,7 @@ class Store:
         self.log.append((visible, changes))
 
     def commit(self, *changes):
+        changes = [change for change in changes if has_row(change[1])]
         self.keep(self.drop(changes) if "swallows" in ON and self.is_upset(0) else changes)
         self.send("push", len(self.log) - 1, [self.log[-1][1]])
 
@@ -132,7 +151,8 @@ class Store:
             is_refused = is_write or ("standby" in ON and verb in READS)
             if is_refused:
                 return "not the leader"
-        if is_write and self.has_restarted and ON & {"wedges", "forgets_and_wedges"}:
+        is_wedged = is_write and ON & {"wedges", "forgets_and_wedges"}
+        if self.has_restarted and (is_wedged or ("goes_blind" in ON and verb in READS)):
             print("DEFECT", flush=True)
             return "wedged"
         is_busy = (
@@ -174,7 +194,7 @@ class Store:
         reads, changes = [], []
         for step, key, value in steps:
             if step == "append":
-                changes.append((True, key, value))
+                changes += [(True, key, value)] * has_row(key)
             else:
                 reads.append(self.values(key) + [own for _, to, own in changes if to == key])
         self.commit(*changes)

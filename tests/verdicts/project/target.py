@@ -15,6 +15,8 @@ OPERATIONS = {
     "lock": {"acquire": "acquire", "release": "release"},
     "transactions": {"transact": "transact"},
 }
+if "cached_reads" in ON:
+    OPERATIONS["set"] = {"add": "add_to_cache", "read": "read_cache"}
 OPTIONS = {
     "state": "operations.py:state",
     "endpoints": ["n1"],
@@ -37,7 +39,9 @@ target = demi.replicated(
 
 @target.scenario
 def trigger(run):
-    yield run.seconds(30 if "forgets_oldest" in ON else 4)
+    if ON & {"forgets_new_keys", "two_rows"}:
+        yield demi.input("client", "demi_burst", {"rounds": 24})
+    yield run.seconds(30 if "forgets_oldest" in ON else 12 if "undoes_overwrites" in ON else 4)
     if "cut" in ON:
         yield run.isolate("n2")
         yield run.seconds(8)

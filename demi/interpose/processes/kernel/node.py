@@ -205,6 +205,7 @@ class ProcessNode(NodeHost):
     def __init__(self, index: int, name: str, clock: ProcessClock) -> None:
         self.time = clock
         self.network: Any = None
+        self.has_fault_in_force: Callable[[], bool] = bool  # on any node or link
         self.may_slow_loops: Callable[[], bool] = bool  # see `LongExchanges`
         self.delays_others: Callable[[ProcessNode], bool] = lambda node: False
         self.substitute: Callable[[str], str | None] = lambda path: None

@@ -21,6 +21,7 @@ from types import MappingProxyType
 from typing import TYPE_CHECKING, Any
 
 from demi.core.errors import TargetError
+from demi.core.flags import TRUTH_WORDS, parse_flag
 from demi.core.moved import forwarder
 from demi.interpose.processes.programs.health_checks import read_health_check
 from demi.interpose.processes.programs.launch import Command
@@ -149,10 +150,9 @@ class Server:
                 remedy='give a list of absolute paths, as in ["/srv/backups"]',
             )
         for name in ("ends", "private_files", "init"):
-            if isinstance(value := getattr(self, name), str) and value:
-                raise TargetError(
-                    f"{name}={value!r} is no truth value"[:200], remedy="write True or False"
-                )
+            object.__setattr__(self, name, parse_flag(name, getattr(self, name)))
+        if isinstance(self.maelstrom, str) and self.maelstrom.lower() in TRUTH_WORDS:
+            object.__setattr__(self, "maelstrom", parse_flag("maelstrom", self.maelstrom))
         self._check_service()
         fatal = (("fatal", pattern) for pattern in self.fatal_patterns)
         for name, pattern in [*self.shows.items(), *fatal, ("functions", self.functions)]:

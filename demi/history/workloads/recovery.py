@@ -1,0 +1,106 @@
+"""List what the servers of a workload still owe. A run can pass only at a moment when that is nothing."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from typing import NamedTuple
+
+from demi.core.invariant import NEVER_READ, READ_THEN_LOST, Detail
+from demi.core.operations import Call
+from demi.history.workloads.deadlines import Debt
+from demi.history.workloads.ledger import Ledger, describe_outage
+
+MISSING_IN_AN_OUTAGE = "missing during an outage"
+_ON_NO_SERVER = READ_THEN_LOST, NEVER_READ
+
+
+class Debts(NamedTuple):
+    """The debts under each obligation of a workload."""
+
+    nothing_lost: Sequence[Debt] = ()
+    available: Sequence[Debt] = ()
+    replicas_agree: Sequence[Debt] = ()
+
+
+def list_debts(ledger: Ledger) -> Debts:
+    """Return what is owed, provided that all faults are repaired."""
+    if ledger.resting or ledger.find_unready():
+        return Debts()
+    data, service = [*_list_data_debts(ledger)], [*_list_service_debts(ledger)]
+    writes = (call for call in ledger.latest.values() if call.name == ledger.operations[0])
+    states = [
+        *ledger.replicas.list_debts(
+            ledger.owed.until, max((call.ended for call in writes), default=0)
+        )
+    ]
+    # That data is gone says more than an outage, and either says more than a difference of states.
+    if any(debt.proof and debt.detail.key in _ON_NO_SERVER for debt in data):
+        service = _as_secondary(service)
+    if any(debt.proof for debt in (*data, *service)):
+        states = _as_secondary(states)
+    return Debts(data, service, states)
+
+
+def list_legacy_debts(ledger: Ledger) -> Debts:
+    """Return the one thing that the run of an old trace owes."""
+    if ledger.resting or ledger.find_unready():
+        return Debts()
+    if outage := ledger.find_outage():
+        return Debts(available=[Debt(None, outage)])
+    if loss := ledger.find_loss():
+        return Debts(nothing_lost=[Debt(None, loss)])
+    difference = ledger.replicas.find_difference() if ledger.replicas.agreed else None
+    return Debts(replicas_agree=[Debt(None, difference)] if difference else ())
+
+
+def _as_secondary(debts: Sequence[Debt]) -> list[Debt]:
+    return [debt._replace(is_secondary=True) for debt in debts]
+
+
+def _list_data_debts(ledger: Ledger) -> Iterator[Debt]:
+    if ledger.legacy.passes_without_evidence:  # Only the native export of an old trace gets here.
+        if loss := ledger.find_loss():
+            yield Debt(loss.text, loss, ledger.position)
+    elif loss := ledger.loss:
+        proof = ledger.loss_shown_at if loss.nodes else 0  # A mere doubt blames no server.
+        yield Debt(ledger.owed.frozen_at, _without_guess(ledger, loss), proof)
+    elif unread := ledger.find_unread():
+        yield Debt(ledger.owed.frozen_at, unread)
+
+
+def _without_guess(ledger: Ledger, loss: Detail) -> Detail:
+    """Do not claim that no server has a value, while one of them returns nothing at all."""
+    silent = [one for one in ledger.list_readers() if not ledger.has_returned_data(one)]
+    if not (silent and loss.key in _ON_NO_SERVER and loss.evidence and loss.evidence.values):
+        return loss
+    text = (
+        f"{loss.evidence.values[0]} is missing on {loss.nodes[0]}, and {silent[0]} cannot be read"
+    )
+    return replace(loss, text=text, key=MISSING_IN_AN_OUTAGE)
+
+
+def _list_service_debts(ledger: Ledger) -> Iterator[Debt]:
+    has_outage = False
+    for last in ledger.list_unserved():
+        identity = ledger.last_fault, last.server, last.name
+        if last.began > ledger.last_fault:
+            has_outage |= (is_proven := _proves_outage(ledger, last))
+            yield Debt(identity, describe_outage(last), last.ended if is_proven else 0)
+        else:
+            text = f"no client has called {last.name} on {last.server} since the last repair"
+            yield Debt(identity, Detail((last.server,), text))
+    # These are the servers' fault only while they respond.
+    proof = max(ledger.succeeded_at.get((one, ledger.operations[-1]), 0) for one in ledger.servers)
+    for stuck in ledger.find_pending_action(), ledger.find_stuck_change(), ledger.find_standstill():
+        if stuck is not None:
+            yield Debt((ledger.last_fault, stuck.text), stuck, proof, has_outage)
+
+
+def _proves_outage(ledger: Ledger, last: Call) -> bool:
+    """Return whether a failed call is more than the occasional error of a server that works."""
+    is_passed_on = last.is_declined and ledger.is_for_leader(last.name)
+    return all(
+        ledger.failures_in_a_row[server, last.name] > 1 or not ledger.has_served(server)
+        for server in (ledger.members if is_passed_on else [last.server])
+    )
