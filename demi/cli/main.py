@@ -59,7 +59,9 @@ def explain(error: BaseException, session: CommandSession) -> tuple[Message, int
     if isinstance(error, DemiError):
         code = int(error.exit_code)
         commands = next_commands(error, session)
-        return failure(error.what, error.where, error.remedy, code, commands), code
+        return failure(
+            error.what + _name_missing(error, session), error.where, error.remedy, code, commands
+        ), code
     if is_parser_error(error):
         return _explain_parser_error(error, session)
     if isinstance(error, MemoryError):
@@ -91,6 +93,16 @@ def explain(error: BaseException, session: CommandSession) -> tuple[Message, int
             f" a bug in demi, so please report {write_error_report(text)}"
         )
     return explain(TargetError(what[:400], where=where, remedy=remedy), session)
+
+
+def _name_missing(error: DemiError, session: CommandSession) -> str:
+    """Return a clause with the recorded versions of what keeps a trace's target from starting, or ""."""
+    if not (session.recorded_versions and isinstance(error, TargetError)):
+        return ""
+    from demi.scheduler.sources import list_missing
+
+    missing = list_missing(session.recorded_versions, f"{error.where} {error.what}")
+    return f"; the trace was recorded with {', '.join(missing)}" if missing else ""
 
 
 def is_parser_error(error: BaseException) -> bool:

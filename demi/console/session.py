@@ -62,6 +62,8 @@ class CommandSession:
     """The first trace argument, once it has been resolved."""
     next_on_error: tuple[str, ...] = ()
     """The commands to suggest if an error follows, where the command knows better than `main`."""
+    recorded_versions: Mapping[str, str] = field(default_factory=dict, repr=False)
+    """Those of the trace whose target was loaded, so that an error can name what is missing here."""
     shown_notices: set[str] = field(default_factory=set, repr=False)
 
     @cached_property
@@ -198,7 +200,7 @@ class CommandSession:
                 where=self.trace,
                 remedy="generate a target from its services and calls",
             )
-        self.target_option = given
+        self.target_option, self.recorded_versions = given, trace.header.versions
         loaded = self.project.load_recorded(trace.header, self.stored_target(given))
         self.target = loaded.spec
         chosen = parse_sets(loaded.target, sets)

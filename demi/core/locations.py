@@ -107,9 +107,13 @@ class LineQuery(NamedTuple):
     only: frozenset[CodePoint] | None = None
     skipped: frozenset[CodePoint] = frozenset()
     with_stacks: bool = False
+    function: str = ""
+    """Unless this is empty, the lines of other functions are skipped too."""
 
     def wants(self, line: CodePoint) -> bool:
         """Return whether a line is watched."""
+        if self.function and line.function != self.function:
+            return False
         return line not in self.skipped if self.only is None else line in self.only
 
 

@@ -85,6 +85,10 @@ def set_masking(enabled: bool) -> None:
     _is_enabled = enabled
 
 
+def is_masking() -> bool:
+    return _is_enabled
+
+
 def mask_setting(name: str, value: Value) -> Value | str:
     """Return a setting's value with its secrets masked: the passwords for `login`, and the header values
     for `header`. Other settings are returned unchanged.
@@ -229,8 +233,13 @@ class Redactor:
     be switched off.
     """
 
-    def __init__(self, secrets: Collection[str] = ()) -> None:
-        self._rules = [(re.compile(pattern), mask) for pattern, mask in _rules_for(secrets)]
+    def __init__(
+        self, secrets: Collection[str] = (), rules: Iterable[tuple[str, str]] = ()
+    ) -> None:
+        """`rules` are further regular expressions, each with its replacement."""
+        self._rules = [
+            (re.compile(pattern), mask) for pattern, mask in (*_rules_for(secrets), *rules)
+        ]
 
     def __bool__(self) -> bool:
         return bool(self._rules)

@@ -274,7 +274,7 @@ def debug(
     without gdb, and TargetError if no program runs on the node.
     """
     require_gdb()
-    goal = None if end else InStep(visit.step)
+    goal = None if end else InStep(visit.step, visit.is_at_point)
     return GdbVisit(subject, trace, visit.node, commands, lenient=lenient).run(goal)
 
 
@@ -290,7 +290,7 @@ def run_gdb_commands(
 ) -> str:
     """Return what gdb prints for some commands or a script, at a step or at the end of the run."""
     require_gdb()
-    goal = None if end else InStep(visit.step)
+    goal = None if end else InStep(visit.step, visit.is_at_point)
     with tempfile.TemporaryFile() as output:
         GdbVisit(subject, trace, visit.node, commands, script, output, lenient).run(goal)
         output.seek(0)

@@ -124,10 +124,11 @@ class ProgramMoment(NamedTuple):
 
 class InStep(NamedTuple):
     """A place for the debugger to stop: the first instruction that the program executes in a step, or the
-    end of the step if there is none.
+    end of the step if there is none. With `is_at_point`, it is the call that a fault point hits instead.
     """
 
     step: int
+    is_at_point: bool = False
 
 
 Goal = ProgramMoment | InStep
@@ -223,6 +224,9 @@ class ProgramVisit:
         self._called: list[_SavedCallState] = []
         self._command = ResumeCommand()
         self._stops_at_crash = False
+        self._difference = (
+            ""  # is reported at the next stop, if the program was down when the run ended
+        )
 
     def run(self, goal: Goal | None) -> None:
         """Stop at a goal, or at the end of the run for None, and continue until `tell` raises VisitOver.
@@ -317,7 +321,7 @@ class ProgramVisit:
             self._stop_between_steps(
                 text=f"{self._name} ends in this step" if self._seeks_end else ""
             )
-        elif goal == InStep(step):
+        elif isinstance(goal, InStep) and goal == InStep(step):
             if self._trace.entries[step - 1].name.node == self._name:
                 self._set_single_stepping(True)
             else:
@@ -344,6 +348,10 @@ class ProgramVisit:
             if done.divergence is not None:  # what was written is not known of the recorded run
                 raise DivergenceError(done.divergence.brief(), remedy=done.divergence.causes)
             raise VisitOver
+        if done.divergence is not None and not self._has_stopped:
+            is_step_wanted = isinstance(self._goal, InStep)
+            if is_step_wanted or not self._lenient:  # Any stop would be at another place.
+                raise DivergenceError(done.divergence.brief(), remedy=done.divergence.causes)
         text = self._describe_end(done)
         while self._is_up():
             self._stop_between_steps(why=_END, text=text)
@@ -362,6 +370,7 @@ class ProgramVisit:
                 remedy="run demi check TARGET to find out why",
             )
         self._goal, self._seeks_end = self._last, True
+        self._difference = text if done.divergence is not None else ""
 
     def _describe_end(self, done: Replayed) -> str:
         """Describe how a replay has ended: its violation, and whether it differed from the recording."""
@@ -514,6 +523,16 @@ class ProgramVisit:
                 self._ending = False
         self.program.on_process_exit(process)
 
+    def reaches_point(self, thread: Thread, remark: str) -> None:
+        if self.only_writes or not self.program.includes(thread.process):
+            return
+        moment = self._moment(thread)
+        if self._goal == InStep(self.step, is_at_point=True) or self._is_due(moment):
+            # The thread has entered its call, so it cannot run a function for gdb.
+            self._here, self._ending = moment, True
+            self._stop(StopEvent(thread), remark)
+            self._ending = False
+
     def _note_end(self, moment: ProgramMoment) -> None:
         """Make the program's end the goal if it is the crash that ends the run, which saves a replay."""
         if self._stops_at_crash and not self._has_stopped and self.step == len(self._trace):
@@ -644,7 +663,7 @@ class ProgramVisit:
         self._remove_hidden_breakpoint()
         if at_start:
             stopped = stopped._replace(why=_BEGIN)
-        lines = [text] if text else []
+        lines, self._difference = [*filter(None, (text, self._difference))], ""
         if not self._has_stopped and stopped.number not in (0, signal.SIGTRAP):
             lines.append(f"{self._name} gets {signal.Signals(stopped.number).name} here")
         if self.step != self._announced_step and self.step <= len(self._trace):
@@ -686,7 +705,9 @@ class ProgramVisit:
     def set_registers(self, thread: Thread, registers: bytes) -> str:
         """Set registers, as gdb does around a function call. Return the reason if refused, or else ""."""
         if thread is not self._stopped or self._ending:
-            return "only the thread that has stopped can call a function, and not while it exits"
+            return (
+                "only the stopped thread can call a function, and not at an exit or a fault point"
+            )
         if not self._is_kept:
             now = (
                 gdb.registers_of(thread.tracee),

@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from demi.core.branching import take_over
+from demi.core.errors import DivergenceError
 from demi.core.invariant import CRASH
 from demi.core.locations import SENT
 from demi.debugger.program import require_code, split_breakpoint, split_line
@@ -211,9 +212,12 @@ class PythonProcessDebugger:
         self._first_stops: dict[Goal, tuple[int, int]] = {}
         """For each goal that was reached: the step, and how often its line was hit in earlier steps."""
 
-    def run(self, goal: Goal) -> VisitEnd:
-        """Stop at a goal, and follow the user's commands until they leave or the run ends."""
-        self._goal = goal
+    def run(self, goal: Goal, is_step_chosen: bool = False) -> VisitEnd:
+        """Stop at a goal, and follow the user's commands until they leave or the run ends.
+
+        Raises DivergenceError if the user has chosen the goal's step, and that does not happen.
+        """
+        self._goal, self._is_step_chosen = goal, is_step_chosen
         while True:
             try:
                 ended = self._replay()
@@ -285,6 +289,11 @@ class PythonProcessDebugger:
     def _before_step(self, step: int) -> None:
         """Note that a step begins, and arm the agents if it is the goal's step."""
         previous = self._step  # A run that has diverged leaves out steps.
+        if previous < self._goal.step < step and self._is_step_chosen and not self._has_stopped:
+            raise DivergenceError(
+                f"step {self._goal.step} of the recording does not happen here",
+                remedy="choose an earlier step, or use --break FILE:LINE",
+            )
         if previous < self._attach_step <= step:
             take_over(self._subject.world)
             self._hits = self._skipped_hits

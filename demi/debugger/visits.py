@@ -8,6 +8,7 @@ from typing import NamedTuple
 from demi.core.errors import UsageError, nearest
 from demi.core.locations import CHANGES, SENT, WORKLOAD_CLIENT, WORKLOAD_FILE
 from demi.core.quoting import decode_length_prefixed
+from demi.faults.point_remarks import REACHED, has_remark
 from demi.render.cause import find_cause
 from demi.render.cells import brief
 from demi.render.network import topology_of
@@ -23,6 +24,8 @@ class Visit(NamedTuple):
 
     step: int
     node: str
+    is_at_point: bool = False
+    """Whether it means the call of the step's fault point, instead of the beginning of the step."""
 
 
 def visit_of(trace: Trace, at: str = "", node: str = "") -> Visit:
@@ -52,6 +55,16 @@ def visit_of(trace: Trace, at: str = "", node: str = "") -> Visit:
             f"the trace has no node {node!r}", where="--node", remedy=nearest(node, names)
         )
     return Visit(step, node or trace.entries[step - 1].name.node)
+
+
+def point_step(trace: Trace, node: str) -> int:
+    """Return the step in which a node reaches a fault point, or 0."""
+    steps = (
+        step
+        for step, entry in enumerate(trace, 1)
+        if entry.name.node == node and has_remark(entry.log, REACHED)
+    )
+    return next(steps, 0)
 
 
 class Start(NamedTuple):

@@ -36,6 +36,7 @@ from demi.render.timeline import StepDiff, losses, story_of, why_lost
 from demi.trace.causality import Causality
 from demi.trace.codec import digest, load, stem
 from demi.trace.deciding import CODE_LEADS
+from demi.trace.home_folders import find_homes, hide_homes
 from demi.trace.locations import SourceLine, locations_in, own_line
 from demi.trace.masking import mask_trace, masker_for
 from demi.trace.message_names import message_name
@@ -79,13 +80,15 @@ class Source:
         return thread_trace(self.trace) or self.trace
 
     def __post_init__(self) -> None:
-        """Mask the secrets in both traces."""
+        """Mask the secrets and the home folders in both traces."""
         # Every export, report and page is made from a Source, so none can forget to mask.
         object.__setattr__(self, "masker", masker_for(self.trace.header, self.trace.entries))
-        object.__setattr__(self, "trace", mask_trace(self.trace))
-        object.__setattr__(
-            self, "original", None if self.original is None else mask_trace(self.original)
-        )
+        homes = find_homes(self.trace, self.name)
+        object.__setattr__(self, "name", homes.text(self.name))
+        object.__setattr__(self, "trace", hide_homes(mask_trace(self.trace), homes))
+        if self.original is not None:
+            original = hide_homes(mask_trace(self.original), find_homes(self.original))
+            object.__setattr__(self, "original", original)
 
 
 def original_of(path: Path, parent: str) -> Path | None:

@@ -33,7 +33,7 @@ from demi.scheduler.candidate import CandidateRecorder
 from demi.scheduler.execute import Subject, execute, header_of, record
 from demi.scheduler.outcome import Observers
 from demi.scheduler.replay import Replayed, StrictReplay, replay
-from demi.scheduler.sources import changes_since
+from demi.scheduler.sources import describe_changes
 from demi.trace.codec import digest
 from demi.trace.masking import redact_trace
 from demi.trace.model import CHOSEN, REPLACED, Trace
@@ -339,13 +339,8 @@ def first_run(subject: Subject, trace: Trace) -> ShorterRun:
     violation = outcome.violation
     if violation is None or follower.divergence is not None:
         what = follower.divergence.brief() if follower.divergence else "no violation appeared"
-        other = changes_since(trace.header.versions, subject.target, subject.world)
-        what += f"; it was recorded with {other}" if other else ""
-        versions = (trace.header.target_version, subject.target.version(subject.config))
-        if versions[0] != versions[1]:
-            what += (
-                f"; it was recorded with version {versions[0] or '?'}, this is {versions[1] or '?'}"
-            )
+        if changes := describe_changes(trace.header, subject.target, subject.config, subject.world):
+            what += f"; {changes}"
         raise DivergenceError(
             f"the trace does not replay: {what}",
             where=f"event {len(planner.plan)} of {len(trace)}",

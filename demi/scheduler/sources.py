@@ -26,12 +26,14 @@ from typing import Any
 from demi.core.branching import starting_cold
 from demi.core.errors import is_user_file
 from demi.core.locations import IMAGES
-from demi.core.target import Target
+from demi.core.target import Config, Target
 from demi.core.world import SupportsDerivedSettings, World, supports
+from demi.trace.model import RunHeader
 
 FILES_MAX = 300  # a larger target is identified by its first files only
 DEPTH_MAX = 8  # how many objects deep to search a target for the user's functions
 _SCRIPTS = ".py", ".js", ".mjs", ".jar", ".rb", ".sh"
+_BUILD, _RELEASE = "build ", re.compile(r"\d+\.\d")
 _MAIN = re.compile(r"([A-Za-z_][\w.]*):[A-Za-z_]\w*")
 
 
@@ -160,7 +162,7 @@ def digest_installation(target: Target, world: World) -> str:
 def _digest_file(path: Path, modified_ns: int) -> str:
     """Return a checksum of a file. The time only keeps the cache from returning an old one."""
     try:
-        return f"build {zlib.crc32(path.read_bytes()):08x}"
+        return f"{_BUILD}{zlib.crc32(path.read_bytes()):08x}"
     except OSError:
         return "unreadable"
 
@@ -169,6 +171,44 @@ def changes_since(recorded: Mapping[str, str], target: Target, world: World) -> 
     """List in what the versions of a trace differ from those that it would get here."""
     usual, _ = host_traits(world)
     return differences({**usual, **recorded}, usual | recorded_versions(target, world))
+
+
+def describe_changes(header: RunHeader, target: Target, config: Config, world: World) -> str:
+    """Say in what this host and target are known to differ from those of a trace, or return ""."""
+    changes = []
+    if (images := images_of(world)) and images != header.config.get(IMAGES):
+        recorded = header.config.get(IMAGES) or "none"
+        changes.append(f"the trace was recorded with the images {recorded}, not with {images}")
+    if versions := changes_since(header.versions, target, world):
+        changes.append(f"the trace was recorded with {versions}")
+    derived = world.derived_settings() if supports(world, SupportsDerivedSettings) else {}
+    here = {**derived, **config}
+    if names := [name for name, value in header.config.items() if here.get(name) != value]:
+        changes.append(f"the settings differ from those of the recording in {', '.join(names)}")
+    if (release := target.version(config)) != header.target_version:
+        recorded = header.target_version or "?"
+        changes.append(
+            f"the trace was recorded with another release, {recorded} (here {release or '?'})"
+        )
+    if header.code and header.code != own_code_of(target):
+        changes.append("the program has changed since the trace was recorded")
+    return "; ".join(changes)
+
+
+def list_missing(recorded: Mapping[str, str], error: str) -> list[str]:
+    """Return the recorded packages that are not installed, and the programs that an error misses."""
+    from importlib import metadata
+
+    missing = []
+    for name, version in recorded.items():
+        if version.startswith(_BUILD):
+            if name in error and not name.endswith(".py") and not shutil.which(name):
+                missing.append(f"{name} {version}")
+        elif name not in ("python", "libc") and _RELEASE.match(version):
+            is_installed_here = any(metadata.distributions(name=name))
+            if not is_installed_here:
+                missing.append(f"{name} {version}")
+    return missing
 
 
 def _root_files(target: Target, *more: str) -> tuple[str, ...]:

@@ -16,7 +16,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 from functools import cached_property
-from itertools import takewhile
+from itertools import takewhile, zip_longest
 from operator import eq
 from typing import Any
 
@@ -147,7 +147,9 @@ class Comparison:
         for part in PARTS:
             expected, seen = getattr(want, part), getattr(got, part)
             if expected != seen and not self._part_matches(part, want, got):
-                return part, *format_both(expected, seen)
+                return part, *(
+                    _format_states(want, got) if part == "st" else format_both(expected, seen)
+                )
         return None
 
     def _part_matches(self, part: str, want: Entry, got: Entry) -> bool:
@@ -221,6 +223,14 @@ class Comparison:
         """Remember one addition for the report, up to a limit."""
         if len(self._new) < NEW_MAX:
             self._new[text] = None
+
+
+def _format_states(want: Entry, got: Entry) -> tuple[str, str]:
+    """Show how two states differ. Their digests are the last resort, since they tell a reader nothing."""
+    if want.delta != got.delta:
+        return format_both(want.delta, got.delta)
+    lines = zip_longest(want.log, got.log, fillvalue="")
+    return format_both(*next((pair for pair in lines if pair[0] != pair[1]), (want.st, got.st)))
 
 
 def _deltas(entry: Entry) -> list[tuple[str, Mapping[str, Any]]]:

@@ -28,6 +28,7 @@ Basis = Literal[
     "unusual",
     "blocked",
     "answered",
+    "carried",
 ]
 BASES: dict[Basis, str] = {
     "raised": "the failure appears here",
@@ -49,6 +50,7 @@ BASES: dict[Basis, str] = {
     "unusual": "runs in all failing runs, not in a healthy cluster",
     "blocked": "waits here in all failing runs, not in a healthy one",
     "answered": "the last response before the violation; the mistake may be earlier",
+    "carried": "like the deciding step of the run from which this one was found again; not tested here",
 }
 """Why a step counts as the deciding one."""
 LEADS: tuple[Basis, ...] = (
@@ -64,6 +66,7 @@ LEADS: tuple[Basis, ...] = (
     "unusual",
     "blocked",
     "answered",
+    "carried",
 )
 """The bases that show where to look, but not that the step is at fault."""
 

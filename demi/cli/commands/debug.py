@@ -17,12 +17,13 @@ from demi.cli.options import Sets, TargetOption, TraceFile
 from demi.console.messages import command
 from demi.console.session import CommandSession
 from demi.console.writer import JsonWriter, Line, Message
-from demi.core.errors import ExitCode, UsageError
+from demi.core.errors import DivergenceError, ExitCode, UsageError
 from demi.core.formatting import plural
 from demi.core.quoting import visible_lines
 from demi.engine.loader import COMMAND_RACES_TARGET, RACES_TARGET
 
 if TYPE_CHECKING:
+    from demi.cli.refinding import LocalRun
     from demi.debugger.visiting import VisitEnd
     from demi.debugger.visits import Start, Visit
     from demi.interpose.python.inspection import Inside
@@ -87,11 +88,14 @@ def debug(
     For programs in other languages it is gdb, in which `continue` and `reverse-continue` move through
     the recorded run. Without --at, it starts at the deciding line, or else where the program ends.
 
+    If the trace diverges here, its failure is found again first, and the exit code is 4 if that fails.
+
     \b
     Examples:
       demi debug traces/raft/raft-45.min.jsonl
       demi debug traces/raft/raft-45.min.jsonl --at 5 --node n2
     """
+    from demi.cli.refinding import LocalRun
     from demi.debugger.program import ProgramFiles, line_in, split_breakpoint
     from demi.debugger.visiting import Breakpoint, DebuggerVisit
     from demi.debugger.visiting import debug as visit_run
@@ -106,12 +110,15 @@ def debug(
             remedy="run demi view, which shows the statements in their order",
         )
     visit = visit_of(run, at, node)
-    start = None if at or node else starting_point(run)
-    visit = visit_of(run, str(start.step), start.node) if start else visit
     loaded, subject = session.load_recorded_target(run, target, list(set_ or []))
-    job = ReplayJob(session, loaded, subject, run, set_ or ())
-    with subject:
+    with LocalRun(session, loaded, subject, run) as local:
         session.warn_of_other_version(run, subject)
+        if not (lenient or set_):
+            _follow_failure(local, visit.step if at else 0)
+        run, subject = local.trace, local.subject
+        job = ReplayJob(session, loaded, subject, run, set_ or ())
+        start = None if at or node else starting_point(run)
+        visit = visit_of(run, str(start.step), start.node) if start else visit_of(run, at, node)
         if subject.target.name == RACES_TARGET:
             return _debug_request(
                 job,
@@ -132,14 +139,7 @@ def debug(
             if code is not None:
                 return code
         if nodes is None:
-            approach: list[str] = []
-            is_end = not at
-            if start is not None and not (break_ or do):
-                step, approach = _native_start(run, start)
-                visit, is_end = visit._replace(step=step or visit.step), not step
-            return _debug_program(
-                job, visit, do or (), break_, end=is_end, lenient=lenient, first=approach
-            )
+            return _debug_program(job, visit, do or (), break_, start, end=not at, lenient=lenient)
         if listen:
             return _debug_in_editor(job, nodes, visit.step, listen)
         files = ProgramFiles(subject.target, nodes)
@@ -172,6 +172,15 @@ def debug(
             remedy=command("watch", *job.arguments, "--line", ":".join(break_.split(":")[:2])),
         )
     return report_end(job, ended, said, lenient)
+
+
+def _follow_failure(local: LocalRun, step: int) -> None:
+    """Replace a trace that diverges before the `step` that was asked for or, for 0, before its end."""
+    if not local.can_be_replaced or (found := local.find_divergence(step or None)) is None:
+        return
+    # A step that begins as recorded is the right one, and the user may want to see why it ends otherwise.
+    if not (step and found.step == step - 1 and found.what not in ("the event", "msg")):
+        local.replace(found, step)
 
 
 def _racing_step(trace: Trace, node: str) -> int:
@@ -268,9 +277,15 @@ def _debug_python_process(
         python_process.make_command_reader(do, write) if do else python_process.read_from_terminal
     )
     debugger = python_process.PythonProcessDebugger(job.subject, world, trace, read, write)
-    ended = debugger.run(goal)
+    ended = debugger.run(goal, is_step_chosen=start is None)
     if ended.stopped:
-        return report_end(job, ended, "".join(printed), lenient=True, place=visit._asdict())
+        return report_end(
+            job,
+            ended,
+            "".join(printed),
+            lenient=True,
+            place={"step": visit.step, "node": visit.node},
+        )
     if break_:
         remedy = (
             "name a line that runs; a program that replaces PYTHONPATH or uses -I cannot be stopped"
@@ -278,10 +293,10 @@ def _debug_python_process(
         raise UsageError(f"the run does not reach {break_}", where="--break", remedy=remedy)
     if not debugger.has_seen_python or goal.mode == python_process.Mode.EXCEPTION:
         return None
+    if ended.divergence is not None:
+        raise DivergenceError(ended.divergence.brief(), remedy=ended.divergence.causes)
     lines = [f"no line of the project runs on {visit.node} from step {visit.step} on; in the end:"]
     lines += python_process.describe_threads(world, visit.node)
-    if ended.divergence is not None:
-        lines.append(f"this run has diverged from the recording at {ended.divergence.title}")
     lines.append("choose another step with --at STEP, and another node with --node NAME")
     data = {"step": visit.step, "node": visit.node, "text": "\n".join(lines)}
     job.session.writer.emit(Message("debug", data, tuple(Line("", line, room=0) for line in lines)))
@@ -351,15 +366,26 @@ def _debug_program(
     visit: Visit,
     do: Sequence[str],
     break_: str,
+    start: Start | None,
     *,
     end: bool,
     lenient: bool,
-    first: Sequence[str] = (),
 ) -> int:
-    """Debug a traced process with gdb. With `end`, stop where it or the run ends. `first` runs first."""
+    """Debug a traced process with gdb. With `end`, stop at `start`, or else where it or the run ends."""
     from demi.debugger import native
-    from demi.debugger.visits import Visit
+    from demi.debugger.visits import Visit, point_step
 
+    first: list[str] = []
+    if (
+        end
+        and not break_
+        and (step := point_step(job.trace, visit.node))
+        and (start is None or start.step == step)
+    ):
+        visit, end = Visit(step, visit.node, is_at_point=True), False
+    elif start is not None and not (break_ or do):
+        step, first = _native_start(job.trace, start)
+        visit, end = visit._replace(step=step or visit.step), not step
     if break_:
         place, _, nth = break_.rpartition(":") if break_.count(":") > 1 else (break_, "", "")
         if not nth.isdigit():  # as in std::list

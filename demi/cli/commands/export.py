@@ -234,6 +234,7 @@ def report(
     sources = [
         source for source in _read_findings(session, files, paths[0]) if source.state != "gone"
     ]
+    target = _from_here(target)
     text = summary(sources, target) if brief else written(sources, target)
     if out == "-":
         print_document(session, "report", "md", text)
@@ -242,6 +243,11 @@ def report(
         line = Line("saved", out, wrap=False)
         session.writer.emit(Message("report", {"format": "md", "saved": out}, (line,)))
     return int(ExitCode.OK)
+
+
+def _from_here(name: str) -> str:
+    """Remove the current folder from a path, which then fits a colleague's checkout and names no user."""
+    return name.removeprefix(f"{Path.cwd()}/")
 
 
 def _is_known(baseline: Baseline, trace: Trace) -> bool:
@@ -271,7 +277,7 @@ def _read_findings(session: CommandSession, files: Sequence[Path], place: Path) 
                 continue
             seen.append(identify(violation))
         is_known = _is_known(baseline, trace)
-        source = Source(trace, str(path), path=os.path.relpath(path), is_known=is_known)
+        source = Source(trace, _from_here(str(path)), path=os.path.relpath(path), is_known=is_known)
         found = find_finding_of(store, trace) if place.is_dir() else None
         if found is None:
             sources.append(source)

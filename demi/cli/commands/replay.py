@@ -18,10 +18,9 @@ from demi.console.messages import describe_rate, notice
 from demi.console.session import CommandSession
 from demi.console.writer import Line, Message
 from demi.core.branching import starting_cold
-from demi.core.errors import ExitCode, UsageError
+from demi.core.errors import DemiError, ExitCode, UsageError
 from demi.core.formatting import count, plural
 from demi.core.identity import TESTS_PREFIX
-from demi.core.locations import IMAGES
 from demi.debugger.expressions import WatchSet
 from demi.engine.drivers import driver_for, needs_fault_plan
 from demi.engine.loader import LoadedTarget
@@ -40,6 +39,7 @@ if TYPE_CHECKING:
     from demi.trace.model import Trace
 
 
+_NOT_REPEATED = "two replays on this machine differ from each other"
 MAX_ABSENT_SHOWN = 8  # absent events that are named without -v
 
 
@@ -170,6 +170,8 @@ def replay(
             replayed = rechecker.try_other_orders(
                 stop, orders, 0 if is_evidence else request.least_runs
             )
+        elif seen is not None and stop == len(run) and not recheck:
+            replayed = _save_changed_run(job, replayed)
     subject.world.close()
     return int(_conclude(job, replayed, expect, is_strict))
 
@@ -219,46 +221,37 @@ def reject_side_effects(job: ReplayJob, watching: WatchSet, found: Divergence | 
         )
 
 
-def known_cause(job: ReplayJob) -> str:
-    """Return why a strict replay was bound to diverge, or "" if no reason is known."""
-    from demi.scheduler.sources import changes_since, images_of, own_code_of
+def known_cause(job: ReplayJob, found: Divergence) -> str:
+    """Return what the evidence says about a divergence, or "" if there is none."""
+    from demi.scheduler.execute import usual_causes
+    from demi.scheduler.replay import UNRECORDED
+    from demi.scheduler.replay import replay as replay_strictly
+    from demi.scheduler.sources import describe_changes
 
-    header, subject = job.trace.header, job.subject
-    other = changes_since(header.versions, subject.target, subject.world)
-    if (images := images_of(subject.world)) and images != header.config.get(IMAGES):
-        other = f"the images {header.config.get(IMAGES) or 'none'}, not with {images}"
-    if other:
-        return (
-            f"the trace was recorded with {other}; use --lenient to see whether the violation"
-            " still occurs"
-        )
-    if any(subject.config.get(name) != value for name, value in header.config.items()):
-        return (
-            "the settings differ from those of the recording; use --lenient to see whether the"
-            " violation still occurs"
-        )
-    if subject.target.version(subject.config) != header.target_version:
-        return (
-            "the trace was recorded with another release; use --lenient to see whether the"
-            " violation still occurs"
-        )
-    if header.code and header.code != own_code_of(subject.target):
-        return (
-            "the program has changed since the trace was recorded; use --lenient to see whether"
-            " the violation still occurs"
-        )
-    return ""
+    subject = job.subject
+    if changes := describe_changes(job.trace.header, subject.target, subject.config, subject.world):
+        return f"{changes}; use --lenient to see whether the violation still occurs"
+    if subject.world.capabilities.how != "processes":
+        return ""
+    with job.session.progress(), starting_cold(subject.world):
+        second = replay_strictly(subject, job.trace).divergence
+    if second is not None and (second.step, second.got) == (found.step, found.got):
+        return f"a second replay differs in the same way, although the versions are as recorded; {UNRECORDED}"
+    return f"{_NOT_REPEATED}; {usual_causes(subject.world)}"
 
 
 def report_divergence(
     job: ReplayJob, found: Divergence, times: str = "", again: str = "replay"
 ) -> None:
     """Report a divergence, and suggest the lenient form of the command `again`."""
-    from demi.console.messages import command, divergence_message
+    from demi.console.messages import command, debug_command, divergence_message
 
-    cause = known_cause(job)
+    cause = known_cause(job, found)
     commands = [command(again, *job.arguments, "--lenient")]
-    commands += [] if cause else [command("check", job.loaded.spec)]
+    if not cause or cause.startswith(_NOT_REPEATED):
+        commands.append(command("check", job.loaded.spec))
+    elif again == "replay" and job.trace.violation is not None and not job.sets:
+        commands += debug_command(job.subject.world, *job.arguments)
     job.session.writer.emit(divergence_message(found, times, commands, cause))
 
 
@@ -364,6 +357,25 @@ def _replay_leniently(
         message = f"{count(len(met))} of {plural(times, 'run')} showed {expect}"
         job.session.writer.emit(notice("expected", message, showed=len(met), times=times))
     return next(iter([*met, *found]), None), not absent
+
+
+def _save_changed_run(job: ReplayJob, replayed: Replayed) -> Replayed:
+    """Save the failing run of a lenient replay, unless the trace itself still replays."""
+    from demi.cli.refinding import save_run
+    from demi.engine.refinding import can_find_again, complete_run, find_divergence
+    from demi.scheduler.replay import follow
+
+    subject, session = job.subject, job.session
+    if not can_find_again(subject) or find_divergence(subject, job.trace) is None:
+        return replayed
+    try:
+        with session.progress():
+            run = complete_run(subject, follow(subject, job.trace)[0], job.trace)
+    except DemiError as error:
+        session.writer.emit(notice("note", f"the failing run is not saved: {error.what}", "warn"))
+        return replayed
+    path = save_run(session, job.loaded, run) if run.violation else None
+    return replayed._replace(run=run, saved=str(path)) if path else replayed
 
 
 def _conclude(job: ReplayJob, replayed: Replayed, expect: str, strict: bool) -> ExitCode:

@@ -15,7 +15,7 @@ from demi.cli.options import Sets, TargetOption, TraceFile
 from demi.console.messages import command, notice
 from demi.console.session import CommandSession
 from demi.console.writer import JsonWriter, Line, Message
-from demi.core.errors import ExitCode, UsageError
+from demi.core.errors import DivergenceError, ExitCode, UsageError
 from demi.core.formatting import plural
 from demi.core.identity import TESTS_PREFIX
 from demi.engine.loader import COMMAND_RACES_TARGET
@@ -65,6 +65,7 @@ def shell(
       demi shell orders.min.jsonl --ask 'GET http://orders:8000/orders'
       demi shell redis.min.jsonl --at 45 --node r1 --core cores
     """
+    from demi.cli.refinding import LocalRun
     from demi.debugger.stopped_system import StoppedSystem
     from demi.debugger.visits import title, visit_of
 
@@ -79,10 +80,18 @@ def shell(
     if run.header.target.startswith(TESTS_PREFIX) and visit.node == "test" and not (ask or core):
         text = "a test runs in your project, so its own folder is empty; use demi debug"
         session.writer.emit(notice("note", text))
-    _, subject = session.load_recorded_target(run, target, list(set_ or []))
-    with subject:
+    loaded, subject = session.load_recorded_target(run, target, list(set_ or []))
+    with LocalRun(session, loaded, subject, run) as local:
         session.warn_of_other_version(run, subject)
-        stopped = StoppedSystem(subject, run, visit.step)
+        try:
+            stopped = StoppedSystem(subject, run, visit.step)
+        except DivergenceError as error:
+            if set_:
+                raise
+            local.recover(error, visit.step if at else 0)
+            run = local.trace
+            visit = visit_of(run, at or str(len(run)), node)
+            stopped = StoppedSystem(local.subject, run, visit.step)
         about = {"step": visit.step, "node": visit.node}
         session.writer.note(
             Message("visit", about, (Line("after", title(run, visit.step), wrap=False),))

@@ -79,6 +79,8 @@ class DiskPoint:
                 self._point, call=call.pattern
             )  # A new start may have other names.
             remark = REACHED + self._point.describe(node.name, str(call))
+            if node.debugger is not None:
+                node.debugger.reaches_point(thread, remark)
             is_cut = effect == NO_SPACE and call.fitting_bytes > 0
             node.stall_notes.append(
                 f"{remark}, after {call.fitting_bytes}{CUT}" if is_cut else remark

@@ -95,6 +95,9 @@ class NodeDebugger(Protocol):
     def signalled(self, thread: Thread, number: int) -> int | None:
         """Handle a signal for a thread; return the status of its next stop, or None to deliver the signal."""
 
+    def reaches_point(self, thread: Thread, remark: str) -> None:
+        """Called before a fault point kills a thread's server or fails its call."""
+
     def ends(self, process: Process, status: int) -> None:
         """Called before a process ends; `status` is a signal number, or 256 times the exit code."""
 

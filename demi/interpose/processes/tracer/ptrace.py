@@ -208,7 +208,8 @@ class Tracee(Registers):
     def stop_at_calls(self, every: bool) -> None:
         """Set whether the thread stops at the entry and exit of every system call."""
         self.at_calls = every
-        self._resume = self._calls[9] = PTRACE_SYSCALL if every else PTRACE_CONT
+        if self._resume != PTRACE_SINGLESTEP:  # A debugger may be waiting for the next instruction.
+            self._resume = self._calls[9] = PTRACE_SYSCALL if every else PTRACE_CONT
 
     def begins_call(self) -> bool:
         """Return whether the thread, stopped at a system call, is at its entry and not its exit."""
