@@ -29,7 +29,7 @@ class Rules:
     folder_names_user: bool = False
     """The path under which programs see their folder has the id of the user."""
     loader_takes_time: bool = False
-    """The dynamic loader moves the clock when it times itself, which each build does differently often."""
+    """The dynamic loader moves the clock when it times itself, and its calls count toward a turn."""
     lone_spins_delay_others: bool = False
     """No other node runs while a process without threads and sockets polls the clock for seconds."""
     buries_fatal_lines: bool = False

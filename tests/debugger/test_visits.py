@@ -28,7 +28,7 @@ TRACE = load(Path(__file__).parents[2] / "traces/raft/raft-45.min.jsonl")
     ],
 )
 def test_a_visit_is_named_by_step_or_event(at, node, expected):
-    assert visit_of(TRACE, at, node) == expected
+    assert visit_of(TRACE, at, node)[:2] == expected
 
 
 @pytest.mark.parametrize(

@@ -244,14 +244,15 @@ def report_divergence(
     job: ReplayJob, found: Divergence, times: str = "", again: str = "replay"
 ) -> None:
     """Report a divergence, and suggest the lenient form of the command `again`."""
-    from demi.console.messages import command, debug_command, divergence_message
+    from demi.console.messages import command, divergence_message
+    from demi.engine.refinding import can_find_again
 
     cause = known_cause(job, found)
     commands = [command(again, *job.arguments, "--lenient")]
     if not cause or cause.startswith(_NOT_REPEATED):
         commands.append(command("check", job.loaded.spec))
     elif again == "replay" and job.trace.violation is not None and not job.sets:
-        commands += debug_command(job.subject.world, *job.arguments)
+        commands += [command("debug", *job.arguments)] if can_find_again(job.subject) else []
     job.session.writer.emit(divergence_message(found, times, commands, cause))
 
 

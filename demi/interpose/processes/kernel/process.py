@@ -201,7 +201,8 @@ class Process:
         self.opens = FIRST_FD // 2  # opens until its descriptors are counted again
         self.completions: dict[int, list[bytes]] = {}  # by context; see `syscalls/aio.py`
         self.handles: list[Any] = []  # the pidfds that refer to it
-        self.is_loading = False  # whether only the dynamic loader has read the counter so far
+        # The code of glibc's dynamic loader, whose work takes no time and no part of a turn.
+        self.loader: range = parent.loader if parent is not None else range(0)
         self.clocks = 0  # the address of the clock offsets in its vDSO
         self.startup: Any = None  # its `StartupState`, until others can notice it
         self.is_restored = False

@@ -459,6 +459,8 @@ def could_answer(node: ProcessNode, thread: Thread) -> None:
 def _patch_site(thread: Thread, site: int) -> None:
     """Lead the `syscall` instruction at `site` to the injected code, if there is room for a jump."""
     process, call = thread.process, thread.tracee.number
+    if site in process.loader:  # The injected code would count its calls toward the turn.
+        return
     used = sum(site < OWN_CODE + OWN_CODE_SIZE for site in process.sites)
     parts = mapped(process.pid, " r-x")
     here = next((part for part in parts if part.first <= site < part.last), None)

@@ -101,10 +101,10 @@ class StartupState:
         return is_over
 
 
-def find_loader_at(process: Process, address: int) -> range:
+def find_loader_at(process: Process, address: int, names: tuple[str, ...] = ("ld",)) -> range:
     """Return the addresses of the dynamic loader's code if they include this one, and else none."""
     for part in mapped(process.pid, "/ld"):
-        if part.first <= address < part.last and os.path.basename(part.path).startswith("ld"):
+        if part.first <= address < part.last and os.path.basename(part.path).startswith(names):
             return range(part.first, part.last)
     return range(0)
 

@@ -100,7 +100,9 @@ def _prepare_program(node: ProcessNode, thread: Thread) -> None:
     startup = process.startup
     chance = node.random.randbytes(16) if startup is None else startup.draw(16)
     hide_all(process)
-    process.is_loading = not node.legacy.loader_takes_time
+    if not node.legacy.loader_takes_time:
+        # A program begins in its loader. That of musl is left out, since it is the C library too.
+        process.loader = find_loader_at(process, thread.tracee.pc, ("ld-linux", "ld-2."))
     process.function_traps = process.line_traps = None
     if node.function_pattern:
         watch_process(node, process)
@@ -366,9 +368,8 @@ def _emulate_counter(node: ProcessNode, thread: Thread) -> bool:
         return False
     if process.startup is not None:
         process.startup.note_counter_read(process, tracee.pc)
-    if process.is_loading:
-        process.is_loading = tracee.pc in find_loader_at(process, tracee.pc)
-    rdtsc.emulate(tracee, code, node.time.now if process.is_loading else node.read_clock(process))
+    is_free = tracee.pc in process.loader
+    rdtsc.emulate(tracee, code, node.time.now if is_free else node.read_clock(process))
     return True
 
 
