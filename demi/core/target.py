@@ -417,6 +417,7 @@ class Target:
         beyond: Given a violation, returns the settings under which runs go on past it, so that a
             search can find what it hides. They are empty if there are none.
         has_raw_http2: A recorded run has named the messages of HTTP/2 after their frames.
+        is_recorded: `machine` is that of a trace, whose runs choose no setting anew, such as their date.
     """
 
     name: str
@@ -459,6 +460,7 @@ class Target:
     earlier: Callable[[Sequence[str]], Target | None] = lambda nodes: None
     beyond: Callable[[Config, Violation], Config] = lambda config, violation: _EMPTY
     has_raw_http2: bool = False
+    is_recorded: bool = False
 
     def pipeline_of(self, config: Config) -> str:
         """Return the name of the minimizer's pipeline for a configuration."""

@@ -30,6 +30,8 @@ class Rules:
     """The path under which programs see their folder has the id of the user."""
     loader_takes_time: bool = False
     """The dynamic loader moves the clock when it times itself, and its calls count toward a turn."""
+    libc_asks_nscd: bool = False
+    """glibc gets the socket with which some of its builds look for nscd."""
     lone_spins_delay_others: bool = False
     """No other node runs while a process without threads and sockets polls the clock for seconds."""
     buries_fatal_lines: bool = False
@@ -273,6 +275,7 @@ _VERSION_7 = Rules(
     machine=7,
     folder_names_user=True,
     loader_takes_time=True,
+    libc_asks_nscd=True,
     lone_spins_delay_others=True,
     buries_fatal_lines=True,
     ignores_volume_options=True,
