@@ -1,21 +1,21 @@
 """Find the failure of a trace again, on a host or in a program where that trace no longer replays.
 
-The recorded events are tried first. Then a cluster gets variations of its fault plan or the trials around its
-fault point, and any other target gets other orders of its inputs. These are the runs of `demi again`.
+The recorded events are tried first. Then processes get variations of their fault plan or the trials around
+their fault point, and any target but a cluster gets other orders of its inputs.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import replace
 
 from demi.core.branching import share_start, starting_cold
 from demi.core.errors import DemiError
 from demi.engine.carried_lead import LeadFinder
-from demi.engine.drivers import driver_for, is_cluster, needs_fault_plan
-from demi.engine.recheck_request import RecheckRequest
+from demi.engine.drivers import driver_for, is_cluster
+from demi.engine.recheck_request import TEST_VARIATIONS, RecheckRequest
 from demi.faults.points import find_point
-from demi.fuzzer.driver import is_same_violation
+from demi.fuzzer.driver import DefaultDriver, is_same_violation
 from demi.scheduler.execute import Recording, Subject, execute
 from demi.scheduler.outcome import Observers
 from demi.scheduler.replay import Divergence, StrictReplay, follow, nondeterminism_error, replay
@@ -46,24 +46,35 @@ def find_divergence(subject: Subject, trace: Trace, until: int | None = None) ->
 
 def find_again(subject: Subject, trace: Trace, progress: Progress) -> Trace | None:
     """Return a run with the violation of a trace, or None. It may need a newer machine than `subject`."""
-    if not needs_fault_plan(subject, trace):
-        run: Trace | None = follow(subject, trace)[0]
-        if run and not (is_same_violation(trace.violation, run.violation) or is_cluster(subject)):
-            driver = driver_for(subject.target)
-            run = driver.recheck(
-                subject, trace, MAX_ORDERS, lambda runs: progress(runs, MAX_ORDERS)
-            ).run
-    elif find_point(trace.entries):
-        from demi.engine.point_recheck import recheck_faults
-
-        result = recheck_faults(subject, trace, RecheckRequest(), progress)
-        run = result.run if result.is_still else None
-    else:
-        run = _vary_plan(subject, trace, progress)
-    return run if run and is_same_violation(trace.violation, run.violation) else None
+    for run in _make_attempts(subject, trace, progress):
+        if run and run.violation and is_same_violation(trace.violation, run.violation):
+            return run
+    return None
 
 
-def _vary_plan(subject: Subject, trace: Trace, progress: Progress) -> Trace | None:
+def _make_attempts(subject: Subject, trace: Trace, progress: Progress) -> Iterator[Trace | None]:
+    from demi.engine.cluster_recheck import is_repeatable
+    from demi.engine.point_recheck import recheck_faults
+
+    driver = driver_for(subject.target)
+    has_programs = subject.world.capabilities.how == "processes" and type(driver) is DefaultDriver
+    if is_cluster(subject) or has_programs:
+        if is_repeatable(subject, trace):
+            yield follow(subject, trace)[0]
+        if find_point(trace.entries):
+            result = recheck_faults(subject, trace, RecheckRequest(), progress)
+            yield result.run if result.is_still else None
+        else:
+            limit = MAX_VARIATIONS if is_cluster(subject) else TEST_VARIATIONS
+            yield _vary_plan(subject, trace, limit, progress)
+    if not is_cluster(subject):
+        yield follow(subject, trace)[0]
+        yield driver.recheck(
+            subject, trace, MAX_ORDERS, lambda runs: progress(runs, MAX_ORDERS)
+        ).run
+
+
+def _vary_plan(subject: Subject, trace: Trace, limit: int, progress: Progress) -> Trace | None:
     from demi.engine.cluster_recheck import Calibration, is_same_failure
     from demi.fuzzer.clusters.trials import (
         Variation,
@@ -77,7 +88,7 @@ def _vary_plan(subject: Subject, trace: Trace, progress: Progress) -> Trace | No
     if find_undeclared(subject, source.plan):
         return None
     calibration = stored_in_footer(trace.footer, VARIATIONS, Calibration) or Calibration()
-    numbers = dict.fromkeys((0, *calibration.failed, *range(MAX_VARIATIONS)))
+    numbers = dict.fromkeys((0, *calibration.failed, *range(limit)))
     errors = 0
     for runs, number in enumerate(numbers):
         if not progress(runs, len(numbers)):
