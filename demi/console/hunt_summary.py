@@ -497,9 +497,7 @@ def _close_gap(
     inconclusive, runs = decide_result(finished.result).gap, prepared.settings.runs
     assert inconclusive is not None
     if inconclusive.seed is not None:
-        scenario = ["--scenario", name] if (name := plan.profile.only_scenario) else []
-        scenario = [] if "--scenario" in base else scenario
-        return [*base, *same, *scenario, "--seed", inconclusive.seed, "-n", 1]
+        return [*base, *same, "--seed", inconclusive.seed, "-n", 1]
     if inconclusive.steps:
         return [*_with_steps(base, inconclusive.steps), *same, "-n", format_runs(runs)]
     if inconclusive.gap is Gap.NO_INVARIANT:

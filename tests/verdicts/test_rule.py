@@ -125,6 +125,17 @@ def test_a_failed_dequeue_excuses_only_a_value_that_was_still_there(failing_roun
     assert (run.could_pass, bool(run.overdue)) == (could_pass, failing_round is None)
 
 
+@pytest.mark.parametrize("repeats", [False, True])
+def test_a_queue_that_stays_full_is_blamed_only_if_it_repeats_itself(repeats):
+    run = Run(QueueChecker, ["n1"])
+    run.call("n1 dequeue()")
+    run.fault()
+    for run.now in range(1, 2 * LIMIT):
+        run.call(f"n1 enqueue({run.now})")
+        run.call("n1 dequeue()", f"ok: {1 if repeats else run.now}")
+    assert bool(run.overdue) == repeats and not run.could_pass
+
+
 def test_equal_runs_count_once_and_one_unjudged_run_outweighs_them():
     record = merge_exercises(
         Exercise(runs=1, passed_runs=1, passed={digest: PassedRun(10, 1, False)})

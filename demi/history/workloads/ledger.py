@@ -372,6 +372,16 @@ class Ledger(History):
         """Return what the workload still waits for, even if all its calls succeed."""
         return None
 
+    @property
+    def last_read(self) -> int:
+        """Where the latest successful read has begun."""
+        return max(self.succeeded_at.get((one, self.operations[-1]), 0) for one in self.servers)
+
+    @property
+    def standstill_shown_at(self) -> int:
+        """Where the latest call has begun that has succeeded, and still made no progress."""
+        return self.last_read
+
     def find_pending_action(self) -> Detail | None:
         for call in self.pending.values():
             if call.client.endswith(OPERATOR) and not call.arguments:

@@ -27,6 +27,8 @@ class QueueChecker(ValueChecker):
         self._unknown_dequeues: list[Call] = []
         self._due = 0
         self._emptied_at: dict[str, int] = {}
+        self._dequeued_at: dict[int, int] = {}
+        self._repeated_at = 0
         self._idle_dequeues = 0
         """How many of the failed dequeues have evidently taken nothing."""
         self._emptied: Call | None = None
@@ -38,6 +40,10 @@ class QueueChecker(ValueChecker):
             self._unknown_dequeues.append(call)
         if call.status == OK and call.result is None:
             self._note_empty(call)
+        elif call.status == OK:
+            if self._dequeued_at.get(call.result, 0) > self.last_fault:
+                self._repeated_at = call.began
+            self._dequeued_at[call.result] = call.began
         if call.result in self.first_reads and self.promises.exactly_once:
             text = f"{call.result} was dequeued twice, although it was enqueued once"
             return self.describe(call.result, call, text, "duplicate", f"has {call.result}")
@@ -90,6 +96,10 @@ class QueueChecker(ValueChecker):
         loss = self.describe(missing[taken], self._emptied, text, NEVER_READ, "is empty", MISSING)
         doubt = "missing", f"{len(missing)} values", f"failed dequeues may have taken any {taken}"
         return replace(loss, rows=(*loss.rows, doubt)) if taken else loss
+
+    @property
+    def standstill_shown_at(self) -> int:
+        return self._repeated_at  # As long as its values are new, the clients are merely behind.
 
     def find_standstill(self) -> Detail | None:
         if self.last_fault and (self._emptied is None or self._emptied.began <= self.last_fault):

@@ -91,8 +91,11 @@ def _list_service_debts(ledger: Ledger) -> Iterator[Debt]:
             text = f"no client has called {last.name} on {last.server} since the last repair"
             yield Debt(identity, Detail((last.server,), text))
     # These are the servers' fault only while they respond.
-    proof = max(ledger.succeeded_at.get((one, ledger.operations[-1]), 0) for one in ledger.servers)
-    for stuck in ledger.find_pending_action(), ledger.find_stuck_change(), ledger.find_standstill():
+    for stuck, proof in (
+        (ledger.find_pending_action(), ledger.last_read),
+        (ledger.find_stuck_change(), ledger.last_read),
+        (ledger.find_standstill(), ledger.standstill_shown_at),
+    ):
         if stuck is not None:
             yield Debt((ledger.last_fault, stuck.text), stuck, proof, has_outage)
 

@@ -65,11 +65,15 @@ class Drains(Knowledge):
 
     def __init__(self) -> None:
         self.unfinished: set[str] = set()
+        self._last_status: dict[str, str] = {}
 
     def note(self, client: str, call: Invocation, result: Result) -> None:
-        # After an unknown outcome it waits for its turn, since each such attempt excuses one lost value.
         if call.name == "dequeue":
+            self._last_status[client] = result.status
             (self.unfinished.add if result.status == FAILS else self.unfinished.discard)(client)
+        # Each unknown outcome excuses one lost value, so the client first waits until its server works.
+        elif result.is_ok and self._last_status.get(client) == UNKNOWN:
+            self.unfinished.add(client)
 
 
 def generate_queue(turn: Round) -> Steps:
