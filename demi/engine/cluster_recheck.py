@@ -3,6 +3,7 @@
 Any run with the finding's violation means *still*. *Gone* needs all of this:
 
 - `PASSES` variations that put the plan to the test, and passed;
+- a run that waits far longer for the moment of the last fault, and for the damage;
 - a run with each other declared fault on the same victim;
 - the seeds of the finding's original runs, and some variations of those;
 - `FRESH_RUNS` runs of the default search;
@@ -53,7 +54,7 @@ from demi.fuzzer.scenario_turns import first_scenario_seed
 from demi.scheduler.candidate import trace_to_candidate
 from demi.scheduler.execute import Subject, execute
 from demi.scheduler.lenient import FollowRecorded
-from demi.scheduler.plans.variations import with_other_faults
+from demi.scheduler.plans.variations import find_marked_fault, with_other_faults
 from demi.scheduler.strategies.long_faults import find_long_faults
 from demi.scheduler.workers import Killed, Workers
 from demi.store.findings import GONE, STILL, UNCLEAR
@@ -329,7 +330,22 @@ class _Check:
         self._collect(variations, PASSES - EARLY_PASSES, _OWN)
         self._search(fresh)
         self._weigh_evidence()
-        result.obstacle = result.find_lost_timing()
+        result.obstacle = result.find_lost_timing() or self._find_idle_code()
+
+    def _find_idle_code(self) -> str:
+        """Return what the servers were doing at the last fault, if they still can but never did, or ""."""
+        from demi.engine.idle_code import can_still_log  # It needs Linux.
+
+        fault = find_marked_fault(self._source.plan)
+        line = fault.last_line if fault else None
+        if line is None or any(found.has_marker for found in self._results):
+            return ""
+        if not can_still_log(self._subject, line.kind):
+            return ""
+        return (
+            f"its last fault followed {line}, which is still in the program but came in no run;"
+            " lower the threshold or the delay after which that code runs"
+        )
 
     def _weigh_evidence(self) -> None:
         """Give up if the runs so far would leave a search inconclusive."""
@@ -362,6 +378,7 @@ class _Check:
             (f"the run of the seed {seed}", SearchRun(seed, config))
             for seed, config in seeds.items()
         ]
+        runs.append(("a run that waits for longer", Variation(source, 0, is_patient=True)))
         declared = find_long_faults(
             subject.target.profile(subject.config).choices, subject.world.names
         )

@@ -35,6 +35,12 @@ def _list_program_files(subject: Subject) -> list[Path]:
     return list_used_files(world)
 
 
+def can_still_log(subject: Subject, line: str) -> bool:
+    """Return whether the longest phrase of a log line is in one of the files of a target's programs."""
+    phrase = max(re.findall(r"[A-Za-z]+(?: [A-Za-z]+)*", line), key=len, default="").encode()
+    return any(phrase in path.read_bytes() for path in _list_program_files(subject))
+
+
 def find_idle_caller(subject: Subject, trace: Trace, stacks: Iterable[Sequence[str]]) -> str:
     """Return a caller of a trace's fault point that still exists but is in none of the `stacks`, or ""."""
     advice = trace.violation.detail.advice if trace.violation else ""

@@ -52,12 +52,14 @@ class Injection:
     Attributes:
         moment: When it came in its run. Without its trigger, it comes by this time.
         leader: The server that led then, if that was known.
+        last_line: The rare log line that has preceded it, even if that is not its trigger.
     """
 
     external: External
     moment: After
     leader: str = field(default="", compare=False)
     trigger: AtEvent | None = field(default=None, compare=False)
+    last_line: AtEvent | None = field(default=None, compare=False)
 
     @property
     def name(self) -> str:

@@ -135,7 +135,7 @@ class PlanRecorder:
         remaining, episodes = iter(self._preceding), []
         for episode in self._episodes:
             injections = tuple(
-                replace(one, trigger=triggers.find(one, next(remaining), is_first=position == 0))
+                triggers.annotate(one, next(remaining), is_first=position == 0)
                 for position, one in enumerate(episode.injections)
             )
             episodes.append(replace(episode, injections=injections))
@@ -150,7 +150,14 @@ class _TriggerFinder:
         self._messages = Counter(map(classify_message, messages))
         self._rare_messages = RARE_MESSAGE_SHARE * len(messages)
 
-    def find(
+    def annotate(
+        self, injection: Injection, preceding: _PrecedingEvents, *, is_first: bool
+    ) -> Injection:
+        trigger = self._find(injection, preceding, is_first=is_first)
+        line = self._find_line(injection.moment, preceding.lines)
+        return replace(injection, trigger=trigger, last_line=line)
+
+    def _find(
         self, injection: Injection, preceding: _PrecedingEvents, *, is_first: bool
     ) -> AtEvent | None:
         exchange = [*map(classify_message, preceding.messages)]

@@ -20,7 +20,7 @@ from demi.faults import kinds
 from demi.faults.arguments import action_of, arguments_of
 from demi.faults.load import make_burst
 from demi.faults.plan import FaultPlan
-from demi.faults.plan_recorder import read_plan
+from demi.faults.plan_recorder import classify_line, read_plan
 from demi.faults.recognize import is_disturbance, is_fault, is_repair, is_request, kind_of
 from demi.fuzzer.clusters.cluster_run import recovery_patience
 from demi.fuzzer.clusters.episodes import OneScenario
@@ -34,15 +34,17 @@ from demi.fuzzer.survey import prepare_run
 from demi.fuzzer.warm_up import keeping_start_rule
 from demi.scheduler.execute import Recording, Subject, execute, with_config
 from demi.scheduler.outcome import Observer, Outcome
-from demi.scheduler.plans.executor import FixedOrders
+from demi.scheduler.plans.executor import FixedOrders, has_line
 from demi.scheduler.plans.orders import AwaitEvent, FollowItems, Inject, Order, Proceed, Recover
 from demi.scheduler.plans.roles import Cluster, describe_cluster, list_fixed
-from demi.scheduler.plans.variations import vary
+from demi.scheduler.plans.variations import find_marked_fault, follow_marker, vary
 from demi.scheduler.session import Session
 from demi.scheduler.strategies.base import Draws
 from demi.scheduler.strategies.long_faults import SAMPLES_PER_CHOICE
 from demi.trace.model import Trace
 
+PATIENT_WATCH_SECONDS = 60.0
+"""It is a guess."""
 LEAST_WATCH_SECONDS = 5.0
 """A run goes on for at least so long after its last injection, since damage may show late."""
 
@@ -66,10 +68,15 @@ class FailingRun:
 
 
 class Variation(NamedTuple):
-    """A run of a plan. All but number 0 have a seed and a start of their own."""
+    """A run of a plan. All but number 0 have a seed and a start of their own.
+
+    One that `is_patient` allows for an edit that has only put off the faulty code: its last fault waits for
+    the line that has preceded it, and it goes on for long after that.
+    """
 
     source: FailingRun
     number: int
+    is_patient: bool = False
 
 
 class SearchRun(NamedTuple):
@@ -90,6 +97,7 @@ class TrialResult(NamedTuple):
         is_complete: Whether it has at least come to its end, and recovered.
         missed_events: The triggers that never came.
         record: What it has tested.
+        has_marker: Whether a server has logged the line that preceded the last fault of the plan.
     """
 
     violation: Violation | None = None
@@ -98,6 +106,7 @@ class TrialResult(NamedTuple):
     missed_events: tuple[str, ...] = ()
     steps: int = 0
     record: Exercise | None = None
+    has_marker: bool = False
 
 
 def read_failing_run(subject: Subject, trace: Trace, config: Config) -> FailingRun:
@@ -242,7 +251,10 @@ def _run_variation(
     session = subject.session(source.seed + variation.number)
     patience, fixed = recovery_patience(session), number((*profile.prefix, *profile.postfix))
     orders: list[Order] = [FollowItems(fixed[: len(profile.prefix)], subject.target)]
-    orders += vary(source.plan, variation.number, patience)
+    if variation.is_patient:
+        orders += *follow_marker(source.plan, patience), Proceed(PATIENT_WATCH_SECONDS)
+    else:
+        orders += vary(source.plan, variation.number, patience)
     orders.append(Recover(source.watch_seconds + _seconds_still_held(source.plan), patience))
     # An action that a fault has interrupted must be seen to work at all.
     for name, action in _list_actions(source.plan).items():
@@ -282,6 +294,10 @@ def _check_variation(
     )
     if outcome.violation is not None:
         return result
+    if (fault := find_marked_fault(variation.source.plan)) and fault.last_line:
+        _, _, output = session.log.read_since(None)
+        logged = {classify_line(line) for _, lines, _ in output for line in lines}
+        result = result._replace(has_marker=has_line(logged, fault.last_line.kind))
     if any(isinstance(order, Inject | FollowItems) for order in strategy.unfinished):
         return result._replace(flaw="the run ended before its last fault or repair")
     if not ((is_slow or strategy.executor.is_finished) and strategy.executor.has_recovered()):

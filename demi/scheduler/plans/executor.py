@@ -249,7 +249,7 @@ class PlanExecutor:
 
     def _is_triggered(self, trigger: AtEvent) -> bool:
         if not trigger.link:
-            return _has_line(map(classify_line, self.last_step.log), trigger.kind)
+            return has_line(map(classify_line, self.last_step.log), trigger.kind)
         sender, receiver = (self._names.get(node, node) for node in trigger.link)
         message = self.last_message
         return message is not None and classify_message(message) == (sender, receiver, trigger.kind)
@@ -291,7 +291,7 @@ class PlanExecutor:
             mark_branch_point(self._world)
 
 
-def _has_line(kinds: Iterable[str], wanted: str) -> bool:
+def has_line(kinds: Iterable[str], wanted: str) -> bool:
     words = {*wanted.split()}
     others = ({*kind.split()} for kind in kinds)
     return any(len(words & other) >= COMMON_WORDS_SHARE * len(words | other) for other in others)

@@ -37,6 +37,31 @@ ROUNDING_SECONDS = 2e-6
 """A trace rounds its times, and a wait must not miss its timer by that."""
 TOGETHER_SECONDS = 0.001
 """Injections that were so close stay together."""
+MARKED_SECONDS, MARKER_PATIENCE_SECONDS = 5.0, 120.0
+"""A line can mark the moment of a fault that follows within so long, and is awaited for so long. Guesses."""
+
+
+def find_marked_fault(plan: FaultPlan) -> Injection | None:
+    """Return the last fault of a plan, if a log line tells what the servers were doing when it came."""
+    faults = [one for one in plan.injections if is_fault(one.external)]
+    for fault in faults:
+        is_last = faults[-1].seconds - fault.seconds < TOGETHER_SECONDS
+        if is_last and fault.last_line and fault.last_line.delay.seconds <= MARKED_SECONDS:
+            return fault
+    return None
+
+
+def follow_marker(plan: FaultPlan, patience: float) -> list[Order]:
+    """Return the recorded orders, but let the marked fault wait for its line, however late that now comes."""
+    orders, fault = vary(plan, 0, patience), find_marked_fault(plan)
+    if fault is None or fault.last_line is None:
+        return orders
+    injections = [at for at, order in enumerate(orders) if isinstance(order, Inject)]
+    index = plan.injections.index(fault)
+    gap = slice(injections[index - 1] + 1 if index else 0, injections[index])
+    roles = [order for order in orders[gap] if isinstance(order, AssignRoles)]
+    orders[gap] = [AwaitEvent(fault.last_line, MARKER_PATIENCE_SECONDS, fault.seconds), *roles]
+    return orders
 
 
 def vary(plan: FaultPlan, number: int, patience: float) -> list[Order]:
