@@ -33,7 +33,7 @@ def read(host):
 bank = demi.Workload({"transfer": ["payer", "payee", "amount"], "read": []}, generate, total_stays)
 target = demi.replicated(
     "bank",
-    {"db": "redis-server --protected-mode no --appendonly yes --appendfsync always"},
+    {"db": "redis-server --protected-mode no --appendonly yes"},
     workload=bank,
     operations={"transfer": transfer, "read": read},
     settings={"atomic": False},

@@ -78,6 +78,18 @@ _TOP = (
     "scenarios",
     *_OPTIONS,
 )
+_WORKLOAD = (
+    *OPERATIONS,
+    "client",
+    "operations",
+    "definition",
+    "endpoints",
+    "admin",
+    "background",
+    "spares",
+    *(field.name for field in fields(Promises)),
+    *DEFAULT_SECONDS,
+)
 _TYPES: Table = {
     **dict.fromkeys(("name", "timers", "linearizable"), str),
     "lines": list[int],
@@ -185,22 +197,7 @@ class TargetFile:
     ) -> TargetBuilder:
         """Begin a target with the ready-made workload of `[workload]`; see `demi.replicated`."""
         given, promised = self._table("workload"), [field.name for field in fields(Promises)]
-        self.know(
-            given,
-            [
-                *OPERATIONS,
-                "client",
-                "operations",
-                "definition",
-                "endpoints",
-                "admin",
-                "background",
-                "spares",
-                *promised,
-                *DEFAULT_SECONDS,
-            ],
-            "workload",
-        )
+        self.know(given, _WORKLOAD, "workload")
         if "faults" in self._all:
             options["faults"] = self._all["faults"]
         named = {label: given.get(label) for label in OPERATIONS}

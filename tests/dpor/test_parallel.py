@@ -32,6 +32,7 @@ def same(made: Made, workers: int = 2, network: str = "fifo", bounds: Bounds | N
         keep=0,
         collect=True,
     )
+    assert one.ids
     assert left.tasks == []
     assert len(whole.ids) == len(set(whole.ids))
     assert set(whole.ids) == set(one.ids)

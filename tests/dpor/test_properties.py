@@ -6,7 +6,7 @@ import random
 from typing import Any
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import assume, given, settings
 from hypothesis import strategies as st
 
 from demi.dpor.bounds import Bounds
@@ -51,7 +51,8 @@ def compare(made: Made, network: str, bounds: Bounds | None = None) -> bool:
 @given(seed=st.integers(0, 2**32))
 def test_random_programs(shape: str, seed: int) -> None:
     network, options = SHAPES[shape]
-    compare(random_program(seed, **options), network)
+    # Hypothesis draws again for a program that is too large, and fails if it gets no other.
+    assume(compare(random_program(seed, **options), network))
 
 
 @pytest.mark.soak

@@ -1,0 +1,63 @@
+"""The references that can be read in a clone are complete.
+
+`python tests/test_reference.py` rewrites that of the API.
+"""
+
+import inspect
+import re
+from dataclasses import fields
+from pathlib import Path
+
+import pytest
+
+import demi
+from demi.servers import toml_targets
+
+ROOT = Path(__file__).parents[1]
+API = ROOT / "docs/python-api.md"
+TABLE = re.compile(r"(?<=<!-- names -->\n).*(?=<!-- end of names -->)", re.S)
+
+
+def describe(module, name):
+    value = getattr(demi, name)
+    is_definition = inspect.isfunction(value) or inspect.isclass(value)
+    summary = " ".join(((is_definition and value.__doc__) or "").partition("\n\n")[0].split())
+    arguments = ""
+    if inspect.isfunction(value):
+        arguments = ", ".join(f"`{one}`" for one in inspect.signature(value).parameters)
+    link = f"[`{name}`](../{module.replace('.', '/')}.py)"
+    return f"| {link} | {summary.replace('|', '&#124;')} | {arguments} |\n"
+
+
+def with_current_names(page):
+    rows = [
+        describe(module, name) for module, names in demi._NAMES.items() for name in names.split()
+    ]
+    table = "\n| Name | What it is | Arguments |\n|---|---|---|\n" + "".join(
+        sorted(rows, key=str.lower)
+    )
+    return TABLE.sub(lambda _: f"{table}\n", page)
+
+
+@pytest.mark.slow
+def test_the_table_of_public_names_is_current():
+    page = API.read_text("utf-8")
+    assert "[`replicated`]" in page
+    assert page == with_current_names(page), "run python tests/test_reference.py"
+
+
+def test_every_key_of_a_toml_target_is_described():
+    keys = {*toml_targets._TOP, *toml_targets._SERVER, *toml_targets._WORKLOAD}
+    keys.update(*toml_targets._FIELDS.values(), (field.name for field in fields(demi.Action)))
+    page = (ROOT / "docs/toml-targets.md").read_text("utf-8")
+    assert keys - {*re.findall(r"`\[?(\w+)", page)} == set()
+
+
+def test_the_index_of_the_examples_has_each():
+    index = (ROOT / "examples/README.md").read_text("utf-8")
+    names = {path.name for path in (ROOT / "examples").glob("[a-z]*")} - {"traces"}
+    assert names == {*re.findall(r"\]\((\w[\w.]*)\)", index)}
+
+
+if __name__ == "__main__":
+    API.write_text(with_current_names(API.read_text("utf-8")), "utf-8")
