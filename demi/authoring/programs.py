@@ -32,6 +32,7 @@ from demi.authoring.builder import TargetBuilder
 from demi.authoring.inputs import Input, InputCall, bind, place_of
 from demi.authoring.nodes import names_of
 from demi.authoring.options import TargetOptions
+from demi.authoring.readiness import Readiness
 from demi.authoring.scripts import ClientScript, ReadyMadeServer, Roles
 from demi.authoring.thread_checks import tried_checks
 from demi.core.errors import TargetError, nearest, user_frame, user_line
@@ -465,9 +466,13 @@ class _ProcessBuilder(TargetBuilder):
             """Return the target's invariants, with those of its scripts and of the Antithesis SDK."""
             roles = Roles(self._adapter.known_servers({**self._settings, **config}))
             conditions.update(roles.conditions())  # No run is made before its invariants.
+            earlier = tuple(roles.readiness())
             return [
-                *roles.readiness(),
-                *plain.invariants(config),
+                *earlier,
+                *(
+                    replace(check, earlier=earlier) if isinstance(check, Readiness) else check
+                    for check in plain.invariants(config)
+                ),
                 *roles.obligations(),
                 *[Assertions()] * bool(self._adapter.sdk_files({**self._settings, **config})),
             ]

@@ -54,6 +54,8 @@ class Readiness(PropertyInvariant):
     seconds: float = START_SECONDS
     has_begun: Callable[[View], bool] = lambda view: True
     """Whether the programs that it waits for have been started."""
+    earlier: tuple[Readiness, ...] = ()
+    """What a run waits for first. Until those hold, the programs that this one needs may not have started."""
     can_be_violated: ClassVar[bool] = False
 
     @property
@@ -66,8 +68,10 @@ class Readiness(PropertyInvariant):
 
     def describe_missing(self, view: View) -> str:
         """Return what the system still lacks, with the last output of its servers, or "" if it is ready."""
-        missing = self.judge.evaluate(view, view)
-        return "" if missing is None else f"{missing.text}{quote_last_output(view)}"
+        if (missing := self.judge.evaluate(view, view)) is None:
+            return ""
+        causes = (check.judge.evaluate(view, view) for check in self.earlier)
+        return f"{next(filter(None, causes), missing).text}{quote_last_output(view)}"
 
     def start(self) -> Memory:
         return False

@@ -218,7 +218,7 @@ _APPEND_ONLY = "--appendonly", "yes"
 RECIPES = {
     "postgres": Recipe(
         _postgres,
-        "ready to accept connections",
+        "ready to accept (?:read.only )?connections",
         {
             "DATABASE_URL": "postgresql://{user}@{host}:5432/{database}",
             "PGHOST": "{host}",

@@ -160,3 +160,24 @@ def test_a_trace_of_the_old_rules_replays_although_the_client_imports_more(tmp_p
     assert found.run.trace.header.machine == 5
     (extras / "xml.dom.minidom").touch()
     assert demi.replay(found.run.trace, f"{file}:target").divergence == ""
+
+
+STANDBY = """
+import dataclasses, demi
+standby = dataclasses.replace(demi.server("postgres"), files={"data/standby.signal": ""})
+servers, values = {"db1": "sleep 1000", "db2": standby}, []
+target = demi.replicated(
+    "standby", servers, add=lambda value: values.append(value), read=lambda: values, faults=[], startup=8
+)
+"""
+
+
+@pytest.mark.needs("postgres")
+def test_a_standby_is_ready_once_it_serves_reads_and_is_named_if_it_never_does(tmp_path):
+    (tmp_path / "hot.py").write_text(STANDBY)
+    assert demi.fuzz(tmp_path / "hot.py", seed=1, runs=1, workers=1).runs == 1
+    (tmp_path / "cold.py").write_text(
+        STANDBY.replace('"postgres"', '"postgres", "--hot_standby=off"')
+    )
+    with pytest.raises(demi.TargetError, match="seconds: db2 has printed no line"):
+        demi.fuzz(tmp_path / "cold.py", seed=1, runs=1, workers=1)
