@@ -18,7 +18,7 @@ from demi.core.formatting import count, plural
 from demi.core.invariant import Severity, as_columns
 from demi.core.secrets import MASK, Masker, mask_arguments
 from demi.engine.settings import UNLIMITED
-from demi.history.report_rows import RACE, REMARKS, REQUEST, RESULT, Row
+from demi.history.report_rows import ANOMALY, RACE, REMARKS, REQUEST, RESULT, Row
 
 if TYPE_CHECKING:
     from demi.core.invariant import Violation
@@ -417,10 +417,17 @@ def _violation_lines(
 def _evidence_lines(violation: Violation, cause: Message | None) -> list[Line]:
     rows = violation.detail.rows
     explanation = cause.lines if cause else ()
+    if rows and rows[0][0] == ANOMALY:
+        return [*anomaly_lines(rows[1:]), *explanation]
     apart = (*REMARKS, REQUEST, *([RACE] if explanation else []))
     table = _table_lines([row for row in rows if row[0] not in apart])
     remarks = [Line(label, text) for label, text, _ in rows if label in REMARKS]
     return [*table, *explanation, *remarks]
+
+
+def anomaly_lines(rows: Sequence[Row]) -> list[Line]:
+    """Return the transactions of an anomaly and its reasons, none of which is cut off."""
+    return [Line(label, ": ".join(filter(None, texts)), hang=2) for label, *texts in rows]
 
 
 def _table_lines(rows: Sequence[Row]) -> list[Line]:

@@ -9,6 +9,8 @@ from demi.core.operations import Call
 
 WRONG_RESULT = "wrong result"
 """One call has returned what no correct system could."""
+ISOLATION = "isolation"
+"""The causes violate an isolation level. The verdict has a row for each in turn, and then the reasons."""
 MISSING, REVIVED = "missing", "revived"
 """A value stays away although it was written, or stays although it was removed."""
 DISAGREEMENT = "disagreement"

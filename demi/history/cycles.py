@@ -16,12 +16,12 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from heapq import heapify, heappop, heappush
-from typing import Any, Generic, TypeVar
+from typing import Generic, TypeVar
 
 from demi.history.operations import Operation, brief
-from demi.history.transactions import Anomaly, boundaries_in_order
+from demi.history.transactions import Anomaly, Edge, boundaries_in_order
 
 E = TypeVar("E")
 
@@ -80,6 +80,10 @@ WW, WR, RW, RT, TO = "ww", "wr", "rw", "rt", ""
 LEVELS: dict[str, tuple[str, ...]] = {
     "read-committed": ("G0", "G1c"),
     "snapshot-isolation": ("G0", "G1c", "G-single", "G-nonadjacent"),
+    "strong-snapshot-isolation": (
+        *("G0", "G1c", "G-single", "G-nonadjacent"),
+        *("G0-realtime", "G1c-realtime", "G-single-realtime", "G-nonadjacent-realtime"),
+    ),
     "serializable": ("G0", "G1c", "G-single", "G2"),
     "strict-serializable": (
         "G0",
@@ -94,6 +98,8 @@ LEVELS: dict[str, tuple[str, ...]] = {
 }
 """The cycles that each level forbids, most severe first. All levels forbid single-read anomalies."""
 COMMITTED, SNAPSHOT, STRICT = "read-committed", "snapshot-isolation", "strict-serializable"
+STRONG_SNAPSHOT = "strong-snapshot-isolation"
+REAL_TIME_LEVELS = STRONG_SNAPSHOT, STRICT
 _KINDS = {
     "G0": {WW, TO},
     "G1c": {WW, WR, TO},
@@ -106,24 +112,6 @@ _KINDS = {
 G-single also has exactly one rw edge, and G-nonadjacent has any number of non-consecutive ones.
 """
 MAX_EDGES_VISITED = 1_000_000  # per kind of cycle; this takes about a second
-
-
-@dataclass(frozen=True, slots=True)
-class Edge:
-    """A dependency that orders one transaction before another.
-
-    Attributes:
-        kind: ww, wr, rw or rt. `TO` marks the second half of an rw edge that passes through an
-            auxiliary node; see `add_missed_writes`.
-        key: The key that the two transactions conflict on.
-        value: The value that was written, read or missed.
-        real_time: Whether the edge holds only at levels that respect real time.
-    """
-
-    kind: str
-    key: object = None
-    value: Any = None
-    real_time: bool = False
 
 
 def add_missed_writes(
@@ -373,4 +361,5 @@ def _describe_cycle(
     names = " -> ".join(f"T{index + 1}" for index, _ in [*found, found[0]])
     kinds = ", ".join(edge.kind for _, edge in found)
     text = f"{name}: {names} ({kinds})"
-    return Anomaly(name, tuple(transactions[index] for index, _ in found), text, steps)
+    members = tuple(transactions[index] for index, _ in found)
+    return Anomaly(name, members, text, steps=steps, edges=tuple(edge for _, edge in found))

@@ -25,13 +25,13 @@ from typing import Any
 from demi.core.errors import UsageError
 from demi.history.cycles import (
     COMMITTED,
+    REAL_TIME_LEVELS,
     RT,
     RW,
     SNAPSHOT,
-    STRICT,
+    STRONG_SNAPSHOT,
     WR,
     WW,
-    Edge,
     Graph,
     add_missed_writes,
     add_real_time,
@@ -39,8 +39,10 @@ from demi.history.cycles import (
 from demi.history.operations import FAIL, OK, Operation, brief
 from demi.history.transactions import (
     APPEND,
+    READ,
     WRITE,
     Anomaly,
+    Edge,
     Writers,
     boundaries_in_order,
     has_result,
@@ -72,6 +74,7 @@ class ListAppend:
         self._writers = Writers(operations, APPEND)
         self._faults: list[Anomaly] = []
         self.order: dict[Hashable, List] = {}
+        self._longest_readers: dict[Hashable, Operation] = {}
         self._complete_reads: list[tuple[int, object, List]] = []
         self.reads = [list(self._external_reads(index)) for index in range(len(operations))]
         read = {(key, value) for key, values in self.order.items() for value in values}
@@ -106,15 +109,21 @@ class ListAppend:
                     f"{transaction.text} read {brief(twice)} twice in {brief(key)}, "
                     "which was appended once"
                 )
-                self._faults.append(Anomaly("duplicate-elements", (transaction,), text))
+                reason = "{0} read {values[0]} twice in {key}."
+                self._faults.append(
+                    Anomaly("duplicate-elements", (transaction,), text, reason, key, (twice,))
+                )
                 continue
             if seen[len(seen) - len(own_appends) :] != own_appends or len(seen) < len(own_appends):
                 text = f"{transaction.text} read {brief(list(seen))} in {brief(key)}, without its own appends"
-                self._faults.append(Anomaly("internal", (transaction,), text))
+                reason = "{0} read {key}, which did not end with its own appends."
+                self._faults.append(
+                    Anomaly("internal", (transaction,), text, reason, key, own_appends)
+                )
                 continue
             self._complete_reads.append((index, key, seen))
             if len(seen) >= len(self.order.get(key, ())):
-                self.order[key] = seen
+                self.order[key], self._longest_readers[key] = seen, transaction
             found[(key, seen[: len(seen) - len(own_appends)])] = None
         yield from found
 
@@ -129,10 +138,17 @@ class ListAppend:
                     if fault is not None:
                         yield fault
         for index, key, seen in self._complete_reads:
-            longest = self.order[key]
-            if longest[: len(seen)] != seen:
-                text = f"{brief(key)} was read as {brief(list(seen))} and as {brief(list(longest))}"
-                yield Anomaly("incompatible-order", (self._operations[index],), text)
+            if self.order[key][: len(seen)] != seen:
+                yield self._describe_divergence(self._operations[index], key, seen)
+
+    def _describe_divergence(self, reader: Operation, key: object, seen: List) -> Anomaly:
+        """Build the anomaly for a read that is no prefix of the longest one."""
+        longest = self.order[key]
+        text = f"{brief(key)} was read as {brief(list(seen))} and as {brief(list(longest))}"
+        values = next(pair for pair in zip(seen, longest, strict=False) if pair[0] != pair[1])
+        reason = "{0} read {values[0]} at the place in {key} where {1} read {values[1]}."
+        witnesses = (self._longest_readers[key],)
+        return Anomaly("incompatible-order", (reader,), text, reason, key, values, witnesses)
 
     def took_effect(self, index: int) -> bool:
         """Return whether any transaction read a value that this one appended."""
@@ -144,7 +160,9 @@ class ListAppend:
         This is needed for snapshot isolation only. At higher levels, or if the order is known, the
         pair forms a cycle.
         """
-        for key, unread in self._unread.items() if level == SNAPSHOT else ():
+        if level not in (SNAPSHOT, STRONG_SNAPSHOT):
+            return
+        for key, unread in self._unread.items():
             last = self.order.get(key, ())
             candidates = [
                 transaction
@@ -165,31 +183,32 @@ class ListAppend:
         writer = self._writers.writer
         up_to_date: dict[Hashable, dict[int, None]] = {}
 
-        def link(
-            source: int | None, target: int | None, kind: str, key: object, value: object
-        ) -> None:
+        def link(source: int | None, target: int | None, edge: Edge) -> None:
             """Add a dependency edge between two distinct, known transactions."""
             if source is not None and target is not None and source != target:
-                graph.add(source, target, Edge(kind, key, value))
+                graph.add(source, target, edge)
 
         for key, values in self.order.items():
             for old, new in pairwise(values):
-                link(writer.get((key, old)), writer.get((key, new)), WW, key, new)
+                link(
+                    writer.get((key, old)), writer.get((key, new)), Edge(WW, key, new, earlier=old)
+                )
             for index, value in self._unread.get(key, ()) if values else ():
-                link(writer.get((key, values[-1])), index, WW, key, value)
+                edge = Edge(WW, key, value, earlier=values[-1], is_unread=True)
+                link(writer.get((key, values[-1])), index, edge)
         for index, reads in enumerate(self.reads):
             for key, seen in reads:
                 order = self.order[key]
                 if seen:
-                    link(writer.get((key, seen[-1])), index, WR, key, seen[-1])
+                    link(writer.get((key, seen[-1])), index, Edge(WR, key, seen[-1]))
                 if len(seen) < len(order):
                     missed = order[len(seen)]
-                    link(index, writer.get((key, missed)), RW, key, missed)
+                    link(index, writer.get((key, missed)), Edge(RW, key, missed))
                 else:
                     up_to_date.setdefault(key, {})[index] = None
         for key, readers in up_to_date.items():
             add_missed_writes(graph, list(readers), self._unread.get(key, ()), key)
-        if level == STRICT:
+        if level in REAL_TIME_LEVELS:
             add_real_time(self._operations, graph)
         return graph
 
@@ -197,7 +216,10 @@ class ListAppend:
 def lost_update(first: Operation, second: Operation, key: object, value: object) -> Anomaly:
     """Describe two transactions that both read the same value and replaced it."""
     text = f"{first.text} and {second.text} both replaced {brief(value)} in {brief(key)}"
-    return Anomaly("lost-update", (first, second), text)
+    steps = *steps_of(first), *steps_of(second)
+    written = tuple(new for verb, other, new in steps if verb != READ and other == key)
+    reason = "{0} and {1} read the same state of {key}, and both changed it."
+    return Anomaly("lost-update", (first, second), text, reason, key, written)
 
 
 REGISTERS = {
@@ -245,9 +267,11 @@ class RwRegister:
             elif has_result(transaction):
                 if found.get(key, value) != value:
                     text = f"{transaction.text} read {brief(value)} in {brief(key)} after {brief(found[key])}"
-                    self._internal.append(
-                        (key in writes, Anomaly("internal", (transaction,), text))
+                    reason = "{0} read {values[0]} in {key} after {values[1]}."
+                    anomaly = Anomaly(
+                        "internal", (transaction,), text, reason, key, (value, found[key])
                     )
+                    self._internal.append((key in writes, anomaly))
                 elif key not in writes:
                     reads[key] = value
                 found[key] = value
@@ -297,7 +321,7 @@ class RwRegister:
                     for reader in readers.get((key, old), ()):
                         if reader != other:
                             graph.add(reader, other, Edge(RW, key, new, timed))
-        if level == STRICT:
+        if level in REAL_TIME_LEVELS:
             add_real_time(self._operations, graph)
         return graph
 
@@ -325,7 +349,7 @@ class RwRegister:
                     if old is not None:
                         order = found[key][1]
                         order.add(old, numbers[(key, value)], False)
-        if level == STRICT:
+        if level in REAL_TIME_LEVELS:
             self._add_real_time_order(found, numbers)
         return found
 

@@ -20,6 +20,7 @@ from typing import Any, NamedTuple
 
 from demi.core.errors import TargetError, UsageError
 from demi.core.invariant import Detail, View
+from demi.history.anomaly_report import report_anomaly
 from demi.history.cycles import LEVELS, STRICT, find_cycles, topological_order
 from demi.history.dependencies import LISTS, REGISTERS, ListAppend, RwRegister
 from demi.history.just_in_time import PendingOperation, Sweep, initial_sweep
@@ -32,6 +33,7 @@ from demi.history.linearizability import (
 )
 from demi.history.models import Model
 from demi.history.operations import FAIL, INVOKE, OK, ClientEvent, Journal, Operation, pair
+from demi.history.report_rows import ANOMALY
 from demi.history.transactions import APPEND, READ, WRITE, Anomaly, has_result, steps_of
 
 LIST_APPEND, RW_REGISTER = "list-append", "rw-register"
@@ -373,7 +375,8 @@ class Transactional(_HistoryInvariant):
     """The invariant that the clients' transactions, recorded as `txn`, satisfy an isolation level.
 
     Attributes:
-        level: `read-committed`, `snapshot-isolation`, `serializable` or `strict-serializable`.
+        level: `read-committed`, `snapshot-isolation`, `strong-snapshot-isolation`, `serializable` or
+            `strict-serializable`.
         name: The name of the violation.
         doc: A one-line description of the invariant.
         read: Extracts the journal's events from a node's observed state.
@@ -392,7 +395,8 @@ class Transactional(_HistoryInvariant):
             return (memory if progress is memory[0] else (progress, so_far)), None
         known = (*so_far, *(event for _, event in events))
         if any(event.type in (OK, FAIL) for _, event in events):
-            anomalies = find_anomalies(pair(known), self.level)
+            history = pair(known)
+            anomalies = find_anomalies(history, self.level)
             if anomalies:
                 first = anomalies[0]
                 nodes = tuple(
@@ -400,5 +404,7 @@ class Transactional(_HistoryInvariant):
                         operation.process.split("/")[0] for operation in first.transactions
                     )
                 )
-                return memory, Detail(nodes, first.sentence, first.name)
+                report = report_anomaly(first, history)
+                rows = (ANOMALY, report.title, ""), *report.rows
+                return memory, Detail(nodes, first.sentence, first.name, rows=rows)
         return (progress, known), None

@@ -25,7 +25,7 @@ class ListMonitor:
 
     def __init__(self, level: str) -> None:
         self._level, self._position = level, 0
-        self._all: list[Operation] = []
+        self.history: list[Operation] = []
         self._pending: dict[str, int] = {}
         self._writers: dict[tuple[Any, Any], int] = {}
         self._effective: dict[int, None] = {}
@@ -38,14 +38,14 @@ class ListMonitor:
         """Note that a transaction has begun or ended."""
         self._position += 1
         if event.type == INVOKE:
-            index = self._pending[event.process] = len(self._all)
+            index = self._pending[event.process] = len(self.history)
             begun = Operation(event.process, event.f, event.value, None, INFO, self._position, None)
-            self._all.append(begun)
+            self.history.append(begun)
             self._writers.update(dict.fromkeys(self._appends(index), index))
             return
         index = self._pending.pop(event.process)
-        self._all[index] = replace(
-            self._all[index],
+        self.history[index] = replace(
+            self.history[index],
             status=event.type,
             result=event.value if event.type == OK else None,
             back=None if event.type == INFO else self._position,
@@ -59,15 +59,15 @@ class ListMonitor:
         """Return the first anomaly that the level forbids, or None."""
         recent = [self._without_settled_values(index) for index in sorted(self._unsettled)]
         if find_anomalies(recent, self._level, LIST_APPEND):
-            return next(iter(find_anomalies(self._all, self._level, LIST_APPEND)), None)
+            return next(iter(find_anomalies(self.history, self._level, LIST_APPEND)), None)
         self._settle()
         return None
 
     def _appends(self, index: int) -> list[tuple[Any, Any]]:
-        return [(key, value) for f, key, value in steps_of(self._all[index]) if f == APPEND]
+        return [(key, value) for f, key, value in steps_of(self.history[index]) if f == APPEND]
 
     def _reads(self, index: int) -> list[tuple[Any, tuple[Any, ...]]]:
-        steps = steps_of(self._all[index]) if has_result(self._all[index]) else ()
+        steps = steps_of(self.history[index]) if has_result(self.history[index]) else ()
         return [(key, values or ()) for f, key, values in steps if f == READ]
 
     def _note_read(self, key: object, values: tuple[Any, ...]) -> None:
@@ -85,7 +85,7 @@ class ListMonitor:
             self._unsettled.append(index)
 
     def _without_settled_values(self, index: int) -> Operation:
-        whole = self._all[index]
+        whole = self.history[index]
         if not has_result(whole):
             return whole
         steps = [

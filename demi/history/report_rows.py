@@ -1,4 +1,4 @@
-"""The labels of the rows in the report of a race. Traces store them, and the views read them."""
+"""The labels of the rows in the report of a race or an anomaly, which traces store and the views read."""
 
 Row = tuple[str, str, str]
 """A label, a request or place, and its response or content."""
@@ -12,5 +12,7 @@ RACE = "race"
 RAISED, DATABASE, CAVEAT, ALSO = "raised", "database", "caveat", "also"
 REMARKS = RAISED, DATABASE, CAVEAT, ALSO
 """The rows that hold a sentence."""
+ANOMALY = "anomaly"
+"""The plain name of a transactional anomaly, where the violation's own text has to stay as it is stored."""
 REQUEST = "request"
 """A shell command that sends one of the racing requests."""

@@ -14,7 +14,30 @@ from demi.core.errors import UsageError
 from demi.history.operations import FAIL, OK, Operation, brief
 
 APPEND, WRITE, READ = "append", "w", "r"
+LOST_APPEND = "lost-append"
 Step = tuple[str, Any, Any]
+
+
+@dataclass(frozen=True, slots=True)
+class Edge:
+    """A dependency that orders one transaction before another.
+
+    Attributes:
+        kind: ww, wr, rw or rt. `TO` marks the second half of an rw edge that passes through an
+            auxiliary node; see `add_missed_writes`.
+        key: The key that the two transactions conflict on.
+        value: The value that was written, read or missed.
+        real_time: Whether the edge holds only at levels that respect real time.
+        earlier: For a ww edge between appends, the value that precedes `value`.
+        is_unread: Whether that order holds only because the longest read of the list lacks `value`.
+    """
+
+    kind: str
+    key: object = None
+    value: Any = None
+    real_time: bool = False
+    earlier: Any = None
+    is_unread: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,13 +48,24 @@ class Anomaly:
         name: The name used in the literature, such as G2.
         transactions: The transactions involved; for a cycle, in its order.
         text: A one-line description, which may refer to transactions by number.
-        steps: One line for each edge of the cycle.
+        reason: Without a cycle, its explanation as a format string, which gets the names of the
+            transactions and the witnesses, `key` and `values`.
+        key: Without a cycle, the key at issue.
+        values: Without a cycle, the values at issue.
+        witnesses: Further transactions whose reads show it.
+        steps: One line for each edge of the cycle, as stored traces and the JSON output have them.
+        edges: For a cycle, the edge that leaves each transaction.
     """
 
     name: str
     transactions: tuple[Operation, ...]
     text: str
+    reason: str = ""
+    key: object = None
+    values: tuple[object, ...] = ()
+    witnesses: tuple[Operation, ...] = ()
     steps: tuple[str, ...] = ()
+    edges: tuple[Edge, ...] = ()
 
     @property
     def sentence(self) -> str:
@@ -73,6 +107,16 @@ def steps_of(operation: Operation) -> tuple[Step, ...]:
 def has_result(operation: Operation) -> bool:
     """Return whether the history records what the transaction read."""
     return operation.status == OK and operation.result is not None
+
+
+def list_reads(
+    history: Sequence[Operation], key: object
+) -> Iterator[tuple[Operation, tuple[Any, ...]]]:
+    """Yield each read of a list, as its transaction and its values."""
+    for transaction in filter(has_result, history):
+        for verb, other, values in steps_of(transaction):
+            if verb == READ and other == key:
+                yield transaction, values or ()
 
 
 class Writers:
@@ -136,4 +180,6 @@ class Writers:
         """Build the anomaly for a transaction that read an impossible value."""
         operation = self._operations[reader]
         both = (operation,) if writer is None else (operation, self._operations[writer])
-        return Anomaly(name, both, f"{operation.text} read {brief(value)} in {brief(key)}, {what}")
+        text = f"{operation.text} read {brief(value)} in {brief(key)}, {what}"
+        reason = "{0} read {values[0]} in {key}, " + f"{what}."
+        return Anomaly(name, both, text, reason, key, (value,))

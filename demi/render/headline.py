@@ -26,6 +26,7 @@ from demi.core.locations import is_of_transport_library
 from demi.core.log_lines import without_prefix
 from demi.faults.point_remarks import OVER, has_remark
 from demi.faults.points import read_fact
+from demi.history.report_rows import ANOMALY
 from demi.render.chart.faults import count_in_words, find_faults, list_inputs
 from demi.render.chart.model import Chart, chart_of, list_servers
 from demi.render.client_story import describe_exit
@@ -50,6 +51,9 @@ _LOSSES = {
 def state_violation(trace: Trace, violation: Violation) -> str:
     """Return the sentence with which every view of a violation begins."""
     text = violation.detail.text
+    for label, title, _ in violation.detail.rows:
+        if label == ANOMALY:
+            return title
     if violation.invariant == CRASH:
         return describe_exit(trace, violation) or _describe_crash(trace, violation) or text
     if found := _BLACK_HOLE.fullmatch(text):

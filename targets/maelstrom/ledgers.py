@@ -363,9 +363,10 @@ class RegisterTransactions(_Nodes):
         self._record(call, EVENT_TYPES[call.status], call.result)
         is_uncommitted = self.promises.level == READ_UNCOMMITTED
         level = "read-committed" if is_uncommitted else self.promises.level
-        for anomaly in find_anomalies(history.pair(self._events), level, self.workload):
+        transactions = history.pair(self._events)
+        for anomaly in find_anomalies(transactions, level, self.workload):
             if not (is_uncommitted and anomaly.name.startswith("G1")):
-                return describe_anomaly(anomaly, call, self._transactions)
+                return describe_anomaly(anomaly, transactions, self._transactions, self.legacy)
         return None
 
     def _record(self, call: Call, kind: str, steps: object) -> None:

@@ -80,8 +80,9 @@ def test_a_cycle_of_transactions_is_named(demi: Demi) -> None:
     name = demi.write("t.jsonl", "\n".join(lines))
     done = demi("check-history", name)
     assert done.code == 1
-    assert "VIOLATED  G2: T1 -> T2 -> T1 (rw, rw)" in done.out
-    assert "1: r x [], append y 1 --rw--> did not see 1 in x" in done.out
+    assert "VIOLATED  Write skew: each transaction misses a write of another (G2)" in done.out
+    assert "T1 < T2   T1 read x without T2's 1." in done.out
+    assert "G2: T1 -> T2 -> T1 (rw, rw)" in demi("--json", "check-history", name).out
     assert demi("check-history", name, "--level", "snapshot-isolation").code == 0
 
 
@@ -97,9 +98,13 @@ def test_registers_of_transactions_are_recognized(demi: Demi) -> None:
     assert (done.code, done.out) == (
         1,
         "history   2 operations of rw.edn, model rw-register\n"
-        "VIOLATED  G-single-realtime: T2 -> T1 -> T2 (rw, rt)\n"
-        "          1: r 1 nothing --rw--> did not see 1 in 1, which the next wrote\n"
-        "          0: w 1 1, r 2 nothing --rt--> had ended before the next began\n"
+        "VIOLATED  Stale read: a transaction misses what was committed before it began\n"
+        "          (G-single-realtime)\n"
+        "T1        0: write 1 to key 1 (+1 on other keys)\n"
+        "T2        1: read key 1 = nothing\n"
+        "T1 < T2   T1 had ended before T2 began.\n"
+        "T2 < T1   T2 read key 1 without T1's 1.\n"
+        "lines     1, 3\n"
         "result    not strict-serializable: 1 found\n",
     )
     assert demi.here("check-history", name, "--level", "serializable").code == 0

@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import random
+import re
 from dataclasses import replace
 from itertools import permutations
 from typing import Any
 
 import pytest
 
-from demi.history.cycles import COMMITTED, SNAPSHOT, STRICT
+from demi.history.anomaly_report import report_anomaly
+from demi.history.cycles import COMMITTED, SNAPSHOT, STRICT, STRONG_SNAPSHOT
 from demi.history.invariants import Database, find_anomalies, find_order
 from demi.history.linearizability import Judgement
 from demi.history.operations import FAIL, INFO, OK, Operation
@@ -82,14 +84,19 @@ def explains(order: tuple[Operation, ...], level: str) -> bool:
     """
     states: list[dict[str, Any]] = [{}]
     for at, one in enumerate(order):
-        if level == STRICT and any(
+        if level in (STRICT, STRONG_SNAPSHOT) and any(
             other.back is not None and other.back < one.call for other in order[at + 1 :]
         ):
             return False
         steps, now = one.result or one.argument, states[-1]
         wrote = {key for f, key, _ in steps if f != READ}
-        free = [s for s in states if all(s.get(key) == now.get(key) for key in wrote)]
-        moments = {COMMITTED: [states], SNAPSHOT: [[state] for state in free]}.get(level, [[now]])
+        ended = [n for n, other in enumerate(order, 1) if (other.back or one.call) < one.call]
+        oldest = max(ended, default=0) if level == STRONG_SNAPSHOT else 0
+        free = [s for s in states[oldest:] if all(s.get(key) == now.get(key) for key in wrote)]
+        snapshots = [[state] for state in free]
+        moments = {COMMITTED: [states], SNAPSHOT: snapshots, STRONG_SNAPSHOT: snapshots}.get(
+            level, [[now]]
+        )
         if one.result and not any(reads_from(steps, some, now) for some in moments):
             return False
         states.append(dict(MODEL.apply(frozenset(now.items()), "txn", steps)[0]))
@@ -150,7 +157,7 @@ def test_anomalies_are_real_and_the_search_finds_what_they_miss(verb: str) -> No
 
 @pytest.mark.slow_after(1)
 @pytest.mark.parametrize("verb", [APPEND, WRITE])
-@pytest.mark.parametrize("level", [COMMITTED, SNAPSHOT, "serializable"])
+@pytest.mark.parametrize("level", [COMMITTED, SNAPSHOT, STRONG_SNAPSHOT, "serializable"])
 def test_each_level_forbids_only_what_no_order_of_commits_gives(verb: str, level: str) -> None:
     """What is missed depends on the order of writes that nobody read."""
     draw, seen = random.Random(verb), {"found": 0, "missed": 0, "holds": 0}
@@ -161,3 +168,28 @@ def test_each_level_forbids_only_what_no_order_of_commits_gives(verb: str, level
         assert not (anomalies and holds), (anomalies, operations)
         seen["holds" if holds else "found" if anomalies else "missed"] += 1
     assert seen["found"] > 30 and seen["missed"] < seen["found"] / 4, seen
+
+
+@pytest.mark.parametrize("verb", [APPEND, WRITE])
+def test_each_read_that_a_report_states_is_in_the_history(verb: str) -> None:
+    draw, checked = random.Random(verb), 0
+    for make in (random_transactions, forgetful_transactions) * 150:
+        operations = make(draw, verb)
+        for anomaly in find_anomalies(operations):
+            report = report_anomaly(anomaly, operations)
+            for _, text, _ in report.rows:
+                if claim := re.match(
+                    r"T(\d) read (?:T\d's (\d+) in )?([xy])(?: (before|without) T\d's (\d+))?[.,]",
+                    text,
+                ):
+                    number, first, key, relation, second = claim.groups()
+                    steps = report.transactions[int(number) - 1].result
+                    reads = [
+                        re.findall(r"\d+", str(v)) for f, k, v in steps if (f, k) == (READ, key)
+                    ]
+                    expected = [*filter(None, [first, relation == "before" and second])]
+                    assert expected in [
+                        [v for v in read if v in (first, second)] for read in reads
+                    ], report
+                    checked += 1
+    assert checked > 10

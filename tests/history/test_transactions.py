@@ -70,10 +70,10 @@ class Clients(View):
 @pytest.mark.parametrize(
     ("transactions", "names"),
     [
-        (LONG_FORK, ["", "G-nonadjacent", "G2", "G2"]),
-        (LOST_UPDATE, ["", "lost-update", "G2", "G2"]),
-        ([txn("a", 1, "ax1"), txn("b", 2, "rx11")], ["duplicate-elements"] * 4),
-        ([txn("a", 1, "rx1", "ax1")], ["future-read"] * 4),
+        (LONG_FORK, ["", "G-nonadjacent", "G-nonadjacent", "G2", "G2"]),
+        (LOST_UPDATE, ["", "lost-update", "lost-update", "G2", "G2"]),
+        ([txn("a", 1, "ax1"), txn("b", 2, "rx11")], ["duplicate-elements"] * 5),
+        ([txn("a", 1, "rx1", "ax1")], ["future-read"] * 5),
     ],
 )
 def test_each_level_names_what_it_forbids(transactions: list[Operation], names: list[str]) -> None:

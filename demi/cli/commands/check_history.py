@@ -59,7 +59,8 @@ def check_history(
     level: Annotated[
         str,
         typer.Option(
-            help="The isolation level of transactions: read-committed, snapshot-isolation, serializable"
+            help="The isolation level of transactions: read-committed, snapshot-isolation,"
+            " strong-snapshot-isolation, serializable"
             " or strict-serializable."
         ),
     ] = "strict-serializable",
@@ -388,7 +389,7 @@ def _check_transactions(
 
     anomalies = find_anomalies(operations, level, workload)
     for anomaly in anomalies:
-        session.writer.emit(_anomaly_message(anomaly))
+        session.writer.emit(_anomaly_message(anomaly, operations))
     if not anomalies and not _observes_anything(operations):
         return _report_untested(session, operations)
     what = plural(len(operations), "transaction")
@@ -446,11 +447,21 @@ def _check_bank(session: CommandSession, operations: list[Operation]) -> ExitCod
     return code
 
 
-def _anomaly_message(anomaly: Anomaly) -> Message:
+def _anomaly_message(anomaly: Anomaly, history: list[Operation]) -> Message:
     """Report one isolation anomaly with the dependencies that form it."""
-    lines = [Line("VIOLATED", anomaly.text, "bad")]
-    lines += [Line("", step, hang=2) for step in anomaly.steps]
+    from demi.console.messages import anomaly_lines
+    from demi.history.anomaly_report import report_anomaly
+
+    report = report_anomaly(anomaly, history)
+    places = ", ".join(str(transaction.at) for transaction in report.transactions)
+    lines = [
+        Line("VIOLATED", f"{report.title} ({report.name})", "bad"),
+        *anomaly_lines(report.rows),
+        Line("lines", places),
+    ]
     data = {
+        "title": report.title,
+        "rows": [list(row) for row in report.rows],
         "name": anomaly.name,
         "text": anomaly.text,
         "steps": list(anomaly.steps),

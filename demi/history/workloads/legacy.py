@@ -32,6 +32,8 @@ class WorkloadLegacy(NamedTuple):
     """The limit for a recovery can expire before a client has tried again."""
     has_frozen_client: bool
     """The client is that of `legacy_client/`, which seeds itself and takes no operations."""
+    has_unnamed_anomalies: bool
+    """An anomaly of transactions is one paragraph, and a lost append may be reported as a cycle."""
     hides_history: bool
     """A function under `@target.history` does not get the workload's operations."""
     ignores_overwrites: bool
@@ -52,6 +54,7 @@ def legacy_of(version: int) -> WorkloadLegacy:
         withholds_variables=version < 4,
         blames_client_pauses=version < 4,
         has_frozen_client=version < 5,
+        has_unnamed_anomalies=version < 5,
         hides_history=version < 5,
         ignores_overwrites=version < 5,
         passes_without_evidence=version < 5,

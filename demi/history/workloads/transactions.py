@@ -6,28 +6,43 @@ from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
-from demi.core.client_lines import UNKNOWN, format_ranges
+from demi.core.client_lines import OK, UNKNOWN, format_ranges
 from demi.core.evidence import (
-    WRONG_RESULT,
+    ISOLATION,
     cite,
 )
 from demi.core.invariant import Detail
 from demi.core.operations import Call
 from demi.history import operations as history
+from demi.history.anomaly_report import report_anomaly
 from demi.history.list_monitor import ListMonitor
-from demi.history.transactions import READ, Anomaly
+from demi.history.lost_appends import DisputedAppends
+from demi.history.transactions import LOST_APPEND, READ, Anomaly
 from demi.history.workloads.checker import Checker, Promises
 from demi.history.workloads.ledger import EVENT_TYPES
+from demi.history.workloads.legacy import WorkloadLegacy
 from demi.history.workloads.sets import SetChecker
 
+MAX_UNDECIDED_COMMITS = 32
+"""A cycle waits so long for the reads that show whether one of its appends is lost. It is a guess."""
 
-def describe_anomaly(anomaly: Anomaly, last: Call, calls: Mapping[int, Call]) -> Detail:
-    """Return an anomaly that shows when `last` ends. `calls` has each transaction under its position."""
-    cited = [calls[one.call] for one in anomaly.transactions]
-    values = [value for call in cited for f, _, value in call.arguments[0] if f != READ]
-    servers = tuple(dict.fromkeys(call.server for call in cited))
-    evidence = cite(WRONG_RESULT, last, cited, values)
-    return Detail(servers, anomaly.sentence, anomaly.name, evidence=evidence)
+
+def describe_anomaly(
+    anomaly: Anomaly,
+    transactions: Sequence[history.Operation],
+    calls: Mapping[int, Call],
+    legacy: WorkloadLegacy,
+) -> Detail:
+    """Return the verdict on an anomaly in a history. `calls` has each transaction under its position."""
+    report = report_anomaly(anomaly, transactions)
+    cited = [calls[one.call] for one in report.transactions]
+    last = max(cited, key=lambda call: call.ended)
+    evidence = cite(ISOLATION, last, cited, (one for one in report.values if isinstance(one, int)))
+    text, key, involved = report.title, report.name, report.transactions
+    if legacy.has_unnamed_anomalies:
+        text, key, involved = anomaly.sentence, anomaly.name, anomaly.transactions
+    servers = tuple(dict.fromkeys(calls[one.call].server for one in involved))
+    return Detail(servers, text, key, rows=report.rows, evidence=evidence)
 
 
 class TransactionChecker(Checker):
@@ -39,6 +54,9 @@ class TransactionChecker(Checker):
     def __init__(self, servers: Sequence[str], promises: Promises) -> None:
         super().__init__(servers, promises)
         self._monitor = ListMonitor(promises.level)
+        self._undecided: Detail | None = None
+        """A cycle that may turn out to be a loss. The run cannot pass with it."""
+        self._undecided_commits = 0
         self._transactions: dict[int, Call] = {}
         """The call of each event that the monitor has got, by its position there."""
         self._lists = defaultdict[str, SetChecker](lambda: SetChecker(servers, Promises()))
@@ -60,8 +78,22 @@ class TransactionChecker(Checker):
                 self._lists[key].end(
                     replace(call, name="read", arguments=[key], result=format_ranges(values))
                 )
-        if anomaly := self._monitor.find_anomaly():
-            return describe_anomaly(anomaly, call, self._transactions)
+        return self._find_anomaly(call)
+
+    def _find_anomaly(self, last: Call) -> Detail | None:
+        anomaly, transactions = self._monitor.find_anomaly(), self._monitor.history
+        if anomaly is None:
+            return self._undecided
+        found = describe_anomaly(anomaly, transactions, self._transactions, self.legacy)
+        self._undecided_commits += last.status == OK
+        if (
+            self.legacy.has_unnamed_anomalies
+            or found.key == LOST_APPEND
+            or self._undecided_commits > MAX_UNDECIDED_COMMITS
+            or not DisputedAppends(anomaly, transactions).may_be_lost()
+        ):
+            return found
+        self._undecided = found
         return None
 
     def list_keys(self, call: Call) -> tuple[Sequence[object], Sequence[object]]:
@@ -74,7 +106,8 @@ class TransactionChecker(Checker):
 
     def find_loss(self) -> Detail | None:
         return next(
-            filter(None, (self._lists[key].find_loss() for key in sorted(self._lists))), None
+            filter(None, (self._lists[key].find_loss() for key in sorted(self._lists))),
+            self._undecided,
         )
 
     def _record(self, call: Call, kind: str, steps: object) -> None:

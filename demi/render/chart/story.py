@@ -12,6 +12,7 @@ from typing import NamedTuple
 
 from demi.core.client_lines import FAILS, OK
 from demi.core.error_lines import find_first_error, without_colours
+from demi.core.evidence import ISOLATION, CitedCall, Evidence
 from demi.core.formatting import plural
 from demi.core.invariant import CRASH
 from demi.core.log_lines import without_prefix
@@ -27,6 +28,7 @@ from demi.trace.sequence import sequence_of
 NEAR_SECONDS = 0.5
 TIME_CELLS = 10
 ERROR_CELLS, ERROR_ROWS = 70, 3
+TRANSACTION_CELLS = 64
 MAX_WRITES = 3
 _OTHER_WORKER = "another worker reads it"
 """The machine adds this remark to a server's log, also after each restart."""
@@ -36,6 +38,7 @@ _STRUCTURED = re.compile(r'\b(?:msg|message|error)"?[:=] ?"((?:[^"\\]|\\.)+)"')
 class Rank(IntEnum):
     """A short screen keeps the events of the lowest ranks."""
 
+    TRANSACTION = -1
     FAILURE = 0
     WRITE = 1
     FAULT = 2
@@ -71,9 +74,12 @@ def tell_story(chart: Chart) -> list[StoryEvent]:
         *(StoryEvent(step, Rank.CLUE, text) for step, text in find_unsynced(chart.trace)),
         *_describe_rare_line(chart, writes),
         *_describe_repeated_line(chart),
-        *(_describe_write(chart, write) for write in writes),
-        _describe_failure(chart),
     ]
+    detail = chart.trace.violation.detail
+    if detail.evidence is not None and detail.evidence.symptom == ISOLATION:
+        events += _describe_transactions(chart, detail.evidence, detail.rows)
+    else:
+        events += [*(_describe_write(chart, write) for write in writes), _describe_failure(chart)]
     return sorted(events, key=lambda event: event.step)
 
 
@@ -175,6 +181,27 @@ def _describe_write(chart: Chart, write: Call) -> StoryEvent:
     return StoryEvent(write.step, Rank.WRITE, text)
 
 
+def _describe_transactions(
+    chart: Chart, evidence: Evidence, rows: Sequence[tuple[str, str, str]]
+) -> Iterator[StoryEvent]:
+    """Yield each transaction of an anomaly at its end, and then the reasons why they cannot all be right."""
+    ends = {CitedCall.of(call): call.step for call in chart.causes}
+    for cited, (name, client, steps) in zip(evidence.causes, rows, strict=False):
+        first, *more = _wrap_row(f"{name} by {client}: {steps}")
+        yield StoryEvent(ends.get(cited, chart.failing_step), Rank.TRANSACTION, first, more)
+    reasons = [
+        line
+        for order, sentence, _ in rows[len(evidence.causes) :]
+        for line in _wrap_row(f"{order}: {sentence}" if order else sentence)
+    ]
+    if reasons:
+        yield StoryEvent(chart.failing_step, Rank.FAILURE, reasons[0], reasons[1:])
+
+
+def _wrap_row(text: str) -> list[str]:
+    return wrap(text, TRANSACTION_CELLS, subsequent_indent="   ")
+
+
 def _describe_rare_line(chart: Chart, writes: Sequence[Call]) -> Iterator[StoryEvent]:
     """Yield the line nearest to the last write, or else to the failure, that a healthy cluster lacks."""
     entries, times = chart.trace.entries, chart.times
@@ -250,7 +277,7 @@ def shorten_story(events: Sequence[StoryEvent], rows: int) -> tuple[list[StoryEv
         chosen = []
         for event in sorted(events, key=lambda event: (event.rank, -event.step)):
             room -= 1 + len(event.more)
-            if room >= 0 or event.rank is Rank.FAILURE:
+            if room >= 0 or event.rank <= Rank.FAILURE:
                 chosen.append(event)
         return [event for event in events if event in chosen]
 
