@@ -28,6 +28,8 @@ def list_debts(ledger: Ledger) -> Debts:
     if ledger.resting or ledger.find_unready():
         return Debts()
     data, service = [*_list_data_debts(ledger)], [*_list_service_debts(ledger)]
+    if not (data or service or ledger.replicas.agreed):  # So it is after most operations.
+        return Debts()
     writes = (call for call in ledger.latest.values() if call.name == ledger.operations[0])
     states = [
         *ledger.replicas.list_debts(
@@ -91,12 +93,10 @@ def _list_service_debts(ledger: Ledger) -> Iterator[Debt]:
             text = f"no client has called {last.name} on {last.server} since the last repair"
             yield Debt(identity, Detail((last.server,), text))
     # These are the servers' fault only while they respond.
-    for stuck, proof in (
-        (ledger.find_pending_action(), ledger.last_read),
-        (ledger.find_stuck_change(), ledger.last_read),
-        (ledger.find_standstill(), ledger.standstill_shown_at),
-    ):
+    standstill = ledger.find_standstill()
+    for stuck in ledger.find_pending_action(), ledger.find_stuck_change(), standstill:
         if stuck is not None:
+            proof = ledger.standstill_shown_at if stuck is standstill else ledger.last_read
             yield Debt((ledger.last_fault, stuck.text), stuck, proof, has_outage)
 
 

@@ -80,7 +80,7 @@ class LogicalClient:
 
     Attributes:
         due: While it has no call, when it needs to be advanced again.
-        call: The operation in progress.
+        call: The operation in progress, which the log calls `subject`.
         listed: The operations that it has been given and has not begun.
     """
 
@@ -89,6 +89,7 @@ class LogicalClient:
         self.is_for_bursts = name[len(self.server) + 1 :].isdigit()
         self.due = self.next_round = 0.0
         self.call: Invocation | None = None
+        self.subject = ""
         self.listed = deque[Invocation]()
         self.rounds, self.seed, self.random = 0, "", random.Random(0)
         self.life = follow(self)
@@ -168,12 +169,6 @@ class Schedule:
             text, self._lines = "".join(self._lines), []
             os.write(self._output, text.encode(errors="replace"))
 
-    def _add_call(self, client: LogicalClient, call: Invocation, status: str, detail: str) -> None:
-        if call.is_logged:
-            self._add_line(
-                f"{client.name} {call.name}({json.dumps(call.arguments)[1:-1]})", status, detail
-            )
-
     # ---- what a performer calls
 
     def start(self) -> None:
@@ -187,20 +182,20 @@ class Schedule:
         else:
             self._wake_others(client)
             client.call = next(client.life)
-        if client.call is not None:
-            self._add_call(
-                client,
-                client.call,
-                BEGINS,
-                f"{read_clock():.3f}" if "failover" in self.plan else "",
+        if (call := client.call) is not None and call.is_logged:
+            client.subject = f"{client.name} {call.name}({json.dumps(call.arguments)[1:-1]})"
+            self._add_line(
+                client.subject, BEGINS, f"{read_clock():.3f}" if "failover" in self.plan else ""
             )
         self._flush()
         return client.call
 
     def _note_result(self, client: LogicalClient, call: Invocation, result: Result) -> None:
+        if not call.is_logged:
+            return
         detail = result.reason if result.value is None else json.dumps(result.value)
-        self._add_call(client, call, result.status, detail)
-        if call.is_logged and call.name != SETUP:
+        self._add_line(client.subject, result.status, detail)
+        if call.name != SETUP:
             self._history.append((client.name, call, result))
             for known in self._knowledge.values():
                 known.note(client.name, call, result)
@@ -342,7 +337,8 @@ class Schedule:
         if len(step.arguments) != len(names := kinds[step.name]["arguments"]):
             return f"{step.name} takes ({', '.join(names)}), but got {step.arguments!r}"
         try:
-            json.dumps(step.arguments)
+            if "workload" in self.plan:  # The built-in generators need no such check.
+                json.dumps(step.arguments)
         except (TypeError, ValueError) as error:
             return f"the arguments of {step.name} must be JSON: {error}"
         return ""

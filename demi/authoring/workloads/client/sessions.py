@@ -41,7 +41,11 @@ class ServerSession:
     def perform(self, call: Invocation) -> Result:
         """Perform an operation of the workload or its `setup`, however long that takes."""
         kind = self._plan["kinds"].get(call.name, {"arguments": (), "result": "nothing"})
-        copies = json.loads(json.dumps(call.arguments))
+        # The operation may change a list that it gets.
+        copies = [
+            one if type(one) in (int, str) else json.loads(json.dumps(one))
+            for one in call.arguments
+        ]
         try:
             returned = self.call(call.name, dict(zip(kind["arguments"], copies, strict=True)))
         except NoEffectError as error:

@@ -15,7 +15,6 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from demi.confinement.policy import is_inside
-from demi.core.client_lines import FAULT_LINK, SEED_LINK
 from demi.interpose.processes import fast_paths
 from demi.interpose.processes.kernel.file_identity import (
     DEVICE_MAJOR,
@@ -309,10 +308,6 @@ def read_link(thread: Thread, *arguments: int) -> int:
             target = target or link_in_image(process, path)
         if path.startswith(_BY_LINK) and not target:
             target = _name_linked_copy(thread, path)
-        if path == FAULT_LINK and node_of(thread).has_fault_in_force():
-            target = "."
-        if path == SEED_LINK:
-            target = str(node_of(thread).reveal_seed())
         if path in ("/proc/self", "/proc/thread-self"):
             target = f"{process.number}" + f"/task/{thread.number}" * (path != "/proc/self")
         if not target or number(capacity) <= 0:
