@@ -62,6 +62,8 @@ TIME_PASSES = "time_passes"
 
 BACKGROUND = "demi_background"
 """The label of the input that starts a background operation of a workload, by its `name`."""
+DEPARTURE, UNDECLARED_DEPARTURE = "departure", "departure-undeclared"
+"""These begin the group of a fault by which a run departs from its scenario."""
 BURST = "demi_burst"
 """The label of the input that starts a burst of further clients."""
 REST = "demi_rest"

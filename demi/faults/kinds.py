@@ -381,6 +381,8 @@ EMPTY_DISK = add(
         native="empty_disk",
     )
 )
+OFFLINE = "offline"
+"""The argument of an action that needs its server to be stopped, and holds up its restart."""
 ADMIN = add(  # It is in force for the action's timeout.
     FaultKind(
         name="admin", sentence="the operator runs {action} on {node}", is_timed=True, native="admin"

@@ -11,10 +11,8 @@ from demi.core.client_lines import FAILS, UNKNOWN, is_write
 from demi.core.operations import CallEvent, parse_events
 from demi.faults.plan_recorder import LeaderChange, StoredStep, find_leaders
 from demi.faults.recognize import kind_of_entry
-from demi.faults.roles import ACCEPTS_WRITES, IS_USED
+from demi.faults.roles import ACCEPTS_WRITES, IS_USED, SHOWS_ROLE, ShownRoles
 
-SHOWS_ROLE = "shows that role"
-_LEADING_ROLE = re.compile(r"leader|leading|primary|master", re.I)
 _TERM_NUMBER = re.compile(r"\b(?:term|epoch)\W{1,3}(\d+)", re.I)
 
 
@@ -38,13 +36,16 @@ def _stops(entry: StoredStep) -> bool:
 
 
 def _find_observed_terms(entries: Sequence[StoredStep]) -> list[Term]:
-    terms = []
+    terms, shown = [], ShownRoles()
     since: dict[str, int] = {}
     for position, entry in enumerate(entries):
         if "role" not in entry.delta and not (since and _stops(entry)):
             continue
         node = entry.name.node
-        if _LEADING_ROLE.search(str(entry.delta.get("role"))):
+        shown.note_fields(node, entry.delta)
+        if _stops(entry):
+            shown.note_stop(node)
+        if node in shown.leaders:
             since.setdefault(node, position)
         elif node in since:
             terms.append(Term(node, since.pop(node), position, SHOWS_ROLE))

@@ -238,6 +238,8 @@ def read_plan(
             recorder.begin_timer()
         else:
             recorder.begin_injection(_external_of(entry))
+        if entry.log:
+            recorder.tracker.shown.note_fields(name.node, entry.delta)
         now = times[position] if times else entry.time
         recorder.end_step(name.node, entry.log, recorder.moment.seconds if now is None else now)
     return recorder.plan()

@@ -1,7 +1,7 @@
 """Say which server of a cluster leads, without knowing its protocol.
 
-The search, the minimizer, the recheck and the reports all ask `RoleTracker`. It uses this evidence, the
-strongest first:
+The search, the minimizer, the recheck and the reports all ask `RoleTracker`. If the target observes a
+field `role`, that alone counts. Otherwise it uses this evidence, the strongest first:
 
 1. One server accepts the clients' writes, and the others refuse them.
 2. The messages that a write sets off pass through one server, whichever server the client has called.
@@ -19,7 +19,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter, deque
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from itertools import chain, islice
 from operator import attrgetter
 from typing import NamedTuple
@@ -31,7 +31,7 @@ from demi.core.locations import WORKLOAD_CLIENT
 from demi.core.log_lines import kind_of_line, without_prefix
 from demi.core.operations import CallEvent, parse_event
 from demi.faults.in_force import faults_after, kind_in_force
-from demi.faults.recognize import is_disturbance, stops_node
+from demi.faults.recognize import is_disturbance, kind_of, stops_node
 
 TRAFFIC_MESSAGES = 60
 """So many of the latest messages between servers describe their roles."""
@@ -47,14 +47,19 @@ REFUSALS = 2
 ACCEPTS_WRITES = "accepts the writes, which the others refuse"
 RELAYS_WRITES = "passes every write on to the others"
 IS_USED = "answers the writes of all clients"
+SHOWS_ROLE = "shows that role"
 IS_HUB = "takes part in nearly all messages"
 
 _CLAIM = re.compile(
     r"\b(?:bec[ao]me|becoming|entering|elected|am|is new|now|promoted to|switching to|transition to)"
-    r"(?: \w+){0,3} (?:leader|primary|master)\b(?![:=]| (?:is |at )?[^\W\d]*\d)"
+    r"(?: (?!(?:from|with|to|of|by|on|at|for|behind)\b)\w+){0,3}"
+    r" (?:leader|primary|master)\b(?![:=]| (?:is |at )?[^\W\d]*\d)"
     r"|\bnew(?: \w+)? leader for\b|\bleadership acquired\b|\bLEADING\b",
     re.I,
 )
+_SUBJECT = re.compile(r"(\w*\d\w*)\W? (?:is|was|has|became)\b")
+"""The id of the server about which a line speaks."""
+_LEADING_ROLE = re.compile(r"leader|leading|primary|master", re.I)
 _DENIAL = re.compile(r"\b(?:not?|cannot|failed|follow\w*|lost|if|waiting|trying)\b", re.I)
 
 
@@ -107,6 +112,25 @@ class _Write(NamedTuple):
     seconds: float
 
 
+class ShownRoles:
+    """The servers whose observed `role` says that they lead, in the order in which they began to."""
+
+    def __init__(self) -> None:
+        self.leaders: dict[str, None] = {}
+        self.is_known = False
+
+    def note_fields(self, node: str, fields: Mapping[str, object]) -> None:
+        if "role" not in fields:
+            return
+        if _LEADING_ROLE.search(str(fields["role"])):
+            self.leaders[node], self.is_known = None, True
+        else:
+            self.note_stop(node)
+
+    def note_stop(self, node: str) -> None:
+        self.leaders.pop(node, None)
+
+
 class RoleTracker:
     """Follows a run, and knows who leads. It must be given every message, output and fault.
 
@@ -121,6 +145,9 @@ class RoleTracker:
     def __init__(self, servers: Collection[str]) -> None:
         self._servers = frozenset(servers)
         self.elected: Leader | None = None
+        self.shown = ShownRoles()
+        self._speakers: dict[tuple[str, str], str] = {}
+        """Who has first logged each kind of claim about each subject."""
         self.used = self._last_responder = ""
         self._responses = deque[tuple[str, str]](maxlen=AGREEING_WRITES)
         """For the latest acknowledged writes, the client's own server and the one that has responded."""
@@ -144,10 +171,14 @@ class RoleTracker:
     @property
     def leader(self) -> Leader | None:
         """The server that faults aim at first: the one that clients use, or else the elected one."""
+        if self.shown.is_known:
+            return Leader(self.leader_name, SHOWS_ROLE) if self.shown.leaders else None
         return Leader(self.used, IS_USED) if self.used else self.elected
 
     @property
     def leader_name(self) -> str:
+        if self.shown.is_known:
+            return next(reversed(self.shown.leaders), "")
         return self.used or self._elected_name
 
     @property
@@ -158,7 +189,11 @@ class RoleTracker:
         kinds = (
             Message(one.sender, one.receiver, kind_of_line(one.label)) for one in self._messages
         )
-        second = self._elected_name if self._elected_name != self.leader_name else ""
+        second = (
+            self._elected_name
+            if self._elected_name != self.leader_name and not self.shown.is_known
+            else ""
+        )
         return Roles(self.leader_name, Counter(kinds), second)
 
     def note_external(self, external: External, now: float) -> None:
@@ -166,6 +201,8 @@ class RoleTracker:
             return
         self._faults, self._has_had_fault = faults_after(self._faults, external, now), True
         self._healthy_messages = 0
+        if (kind := kind_of(external)) is not None and kind.needs_restart:
+            self.shown.note_stop(external.nodes[0])
         if stops_node(external) and self._elected_name in external.nodes:
             self.elected = None
             self._writes.clear()
@@ -292,11 +329,27 @@ class RoleTracker:
             claims = self._claimants.items()
             self._contradicted.update(kind for kind, node in claims if node != leader.node)
 
+    def _is_about_another(self, node: str, kind: str, text: str) -> bool:
+        """Return whether a line such as `node 1 is now the leader` is not about the server that logs it."""
+        if (subject := _SUBJECT.search(text)) is None:
+            return False
+        if numbered := [one for one in self._servers if re.sub(r"\D", "", one) == subject[1]]:
+            return node not in numbered
+        if self._speakers.setdefault((kind, subject[1]), node) == node:
+            return False
+        # Two servers say so of the same one, so the first may not have spoken of itself either.
+        self._contradicted.add(kind)
+        if self._is_leader_by_claim() and self._claimants.get(kind) == self._elected_name:
+            self.elected = None
+        return True
+
     def _note_claim(self, node: str, text: str) -> None:
         names_another = not (self._servers - {node}).isdisjoint(re.findall(r"[\w-]+", text))
         if names_another or _DENIAL.search(text) or self._is_down(node):
             return
         kind = kind_of_line(text.replace(node, ""))
+        if self._is_about_another(node, kind, text):
+            return
         self._claimants[kind] = node
         # A cluster elects the leader of its metadata before that of the clients' data.
         trusted = [one for one in self._claimants if one not in self._contradicted]

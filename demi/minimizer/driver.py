@@ -357,7 +357,9 @@ def first_run(subject: Subject, trace: Trace) -> ShorterRun:
             f" replay ends in {violation.fingerprint}",
             remedy="run demi replay to see where the runs differ",
         )
-    return ShorterRun(tuple(planner.plan), violation, tuple(planner.causes))
+    return ShorterRun(
+        tuple(planner.plan), violation, tuple(planner.causes), failed_actions=planner.failed_actions
+    )
 
 
 def _verify(

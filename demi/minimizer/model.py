@@ -54,6 +54,7 @@ class ShorterRun:
     chosen: tuple[int, ...] | None = None
     moments: tuple[Any, ...] = ()
     course: Any = field(default=None, compare=False)
+    failed_actions: frozenset[str] = field(default=frozenset(), compare=False)
 
     @property
     def size(self) -> tuple[int, int]:

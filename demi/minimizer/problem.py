@@ -357,6 +357,9 @@ class Problem:
             if self.subject is self.home and run.violation.fingerprint != self.fingerprint:
                 self._note_other(run)
             run = None
+        # A restore without its backup loses data too, but that is another failure.
+        if run is not None and not run.failed_actions <= self.first.failed_actions:
+            run = None
         if run is not None and run.size < self.best.size and self.is_other_bug(run):
             run = None
         return Trial(
@@ -416,7 +419,9 @@ def failing_run(
     if found is None:
         return None
     plan, causes = tuple(planner.plan), tuple(planner.causes)
-    return ShorterRun(plan, found, causes, strategy.chosen, tuple(strategy.taken), summary)
+    return ShorterRun(
+        plan, found, causes, strategy.chosen, tuple(strategy.taken), summary, planner.failed_actions
+    )
 
 
 def observed_states(world: World) -> States:

@@ -19,6 +19,7 @@ from typing import Any
 
 from demi.core.events import FIRST_EXTERNAL, Event, External, Kind, parse_id, without_thread_number
 from demi.core.world import Step, World
+from demi.faults.actions import ActionTracker
 from demi.interpose.network.model import timer_slot
 from demi.scheduler.record import Taken
 from demi.trace.locations import SourceFiles, locations_in
@@ -156,6 +157,11 @@ class CandidateRecorder:
         self.rows: list[Row] = []
         self._sources: Made = {}
         self.written: list[RequestedEvent] = []
+        self._actions = ActionTracker()
+
+    @property
+    def failed_actions(self) -> frozenset[str]:
+        return frozenset(run.name for run in self._actions.runs if run.has_failed)
 
     @property
     def plan(self) -> list[RequestedEvent]:
@@ -186,6 +192,7 @@ class CandidateRecorder:
 
     def began(self, boot: Step) -> None:
         """Discard the previous run, and record the messages and timers of the start-up."""
+        self._actions = ActionTracker()
         self.rows.clear()
         self.written.clear()
         self._sources.clear()
@@ -203,6 +210,10 @@ class CandidateRecorder:
 
     def after(self, step: Step) -> None:
         """Record this step as the source of the messages and timers that it created."""
+        if step.event[0] == Kind.INJECT:
+            self._actions.note_external(self._world.external(step.event))
+        elif step.log:
+            self._actions.note_lines(step.log)
         self._record_sources(len(self.rows) - 1, step)
 
     def _record_sources(self, position: int, step: Step) -> None:

@@ -4,17 +4,18 @@ from __future__ import annotations
 
 from demi.core.events import External
 from demi.faults import kinds
+from demi.faults.actions import is_offline
 from demi.faults.in_force import kind_in_force
 from demi.faults.recognize import kind_of
 from demi.scheduler.session import Session
 
 
 def awaits_shutdown(session: Session, external: External) -> bool:
-    """Return whether an event is the restart of a node whose program is still shutting down.
+    """Return whether an event needs a node to be down whose program is still shutting down.
 
     That ends with the grace period at the latest.
     """
-    if kind_of(external) is not kinds.RESTART:
+    if kind_of(external) is not kinds.RESTART and not is_offline(external):
         return False
     own = (fault for fault in session.log.entry.faults if fault.nodes == external.nodes)
     if kinds.TERMINATE not in map(kind_in_force, own):

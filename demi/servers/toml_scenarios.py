@@ -20,9 +20,12 @@ _FAULTS: _Constructors = {
     )
 }
 _REPAIRS = "restart", "resume", "fast_disk", "heal", "repair"
+_WITHOUT_VALUE = "recovery", "actions_end"
 _LIMITS = "within", "required"
 _OPTIONS: Mapping[str, Sequence[str]] = {
-    **dict.fromkeys((*_FAULTS, *_REPAIRS, "isolate", "seconds", "age", "steps", "recovery"), ()),
+    **dict.fromkeys(
+        (*_FAULTS, *_REPAIRS, "isolate", "seconds", "age", "steps", *_WITHOUT_VALUE), ()
+    ),
     "cut": ("one_way", "silent"),
     "action": ("on",),
     "line": ("node", *_LIMITS),
@@ -74,7 +77,7 @@ class _StepReader:
         if verb in (*_FAULTS, "isolate", "cut"):
             return self._list_faults(verb, values, options)
         if verb == "action":
-            return run.action(value, self._resolve(options.get("on", "leader")))
+            return run.action(value, self._resolve(options.get("on", "")))
         if verb in ("line", "message"):
             named = {
                 key: one if key in _LIMITS else self._resolve(one) for key, one in options.items()
@@ -84,7 +87,7 @@ class _StepReader:
             raise TargetError(
                 f"{verb} = {value!r}", remedy="give a number, or the least and the most"
             )
-        return run.recovery() if verb == "recovery" else getattr(run, verb)(*values)
+        return getattr(run, verb)() if verb in _WITHOUT_VALUE else getattr(run, verb)(*values)
 
     def _list_faults(self, verb: str, names: list[Any], options: dict[str, Any]) -> list[External]:
         nodes: list[str] = []

@@ -180,7 +180,12 @@ def test_the_inputs_of_a_minimized_run_are_drawn_and_told():
 
 def test_nine_servers_and_many_faults_fit_a_screen():
     faults = [f"ext:{word}(n{number})" for number in range(1, 10) for word in ("crash", "restart")]
-    assert "earlier rows of faults" in screen(run([*faults, "n1 read() ok"], servers=9))
+    minimized = run([*faults, "n1 read() ok"], servers=9)
+    assert "earlier rows of faults" in screen(
+        replace(minimized, header=replace(minimized.header, parent=""))
+    )
+    # A failure that needs them all takes more than a screen.
+    assert sum("crashes" in str(row) for row in format_story(chart_of(minimized), 80, 3)) == 9
 
 
 def test_the_error_of_a_crash_is_not_cut_out():

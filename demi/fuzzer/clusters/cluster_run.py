@@ -69,10 +69,10 @@ class ClusterRun:
         """Return those of some servers that take part, with the leader first."""
         return [node for node in self.executor.recorder.tracker.roles().rank() if node in servers]
 
-    def name_group(self) -> str:
+    def name_group(self, prefix: str = "fault") -> str:
         """Return a new name for a fault and its repair, which the minimizer removes together."""
         self._group_count += 1
-        return f"fault#{self._group_count}"
+        return f"{prefix}#{self._group_count}"
 
     def work(self, seconds: float, until: Callable[[], bool] = bool) -> Orders[bool]:
         """Run for `seconds`, or until a condition holds. Return False if no event is enabled before that."""
@@ -92,7 +92,9 @@ class ClusterRun:
             )
         yield Recover(0.0, recovery_patience(executor.session))
 
-    def begin_action(self, action: Action, limit: float) -> Orders[list[External]]:
+    def begin_action(
+        self, action: Action, limit: float, prefix: str = "fault"
+    ) -> Orders[list[External]]:
         """Start an input or fault, and return the events that will repair it.
         Return [] if it could not start, as when the fault is already in force. `limit` is the
         step by which all must be repaired.
@@ -101,7 +103,7 @@ class ClusterRun:
         if self.world.capabilities.how == "processes":
             action = yield from self._prepare_power_losses(action, limit)
         if len(action) > 1:
-            group = self.name_group()
+            group = self.name_group(prefix)
             action = [replace(event, group=group) for event in action]
         has_begun, repairs = False, []
         for external in action:

@@ -174,6 +174,15 @@ class EpisodeDraws:
         """Return whether something is sent to a cluster beside its steady clients' work, and is no fault."""
         return self._has_clients and all(is_request(one) or action_of(one) for one in action)
 
+    def list_addressees(self, name: str) -> set[str]:
+        """Return the servers to which an action may be sent, which is all that its generator draws."""
+        names = self._world.names
+
+        def draw(index: int) -> str:
+            return offer(self.actions[name], lambda bound: index % bound, names, 0)[0].nodes[0]
+
+        return {*map(draw, range(len(names)))}
+
     def aim_action(self, name: str, server: str) -> Action:
         """Draw an administrative action, for this server if it may be sent there."""
         return self._draw_aimed({server}, self.actions[name], server)

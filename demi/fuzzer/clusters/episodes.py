@@ -152,6 +152,10 @@ class Episodes(PlanStrategy):
             record.reached.add(ONLY_SCENARIO)
         if scenario is not None and not self._turn.is_mutated:
             failure = self._follower.failure if self._follower else "the cluster did not start"
+            if self._follower and not (failure or self._follower.has_injected):
+                failure = (
+                    "it has injected nothing; a fault or an action happens only if it is yielded"
+                )
             record.note_scenario(scenario.name, failure)
         return record
 

@@ -6,17 +6,18 @@ kind of fault. So the search also tries the scenario's neighbours.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from enum import Enum, auto
 from math import inf
 
-from demi.core.events import External, Kind
-from demi.faults.arguments import duration_of
+from demi.core.events import DEPARTURE, UNDECLARED_DEPARTURE, External, Kind
+from demi.faults import kinds
+from demi.faults.arguments import action_of, arguments_of, duration_of
 from demi.faults.in_force import ends
 from demi.faults.recognize import changes_disk, is_repair, kind_of
 from demi.fuzzer.clusters.cluster_run import ClusterRun
-from demi.scheduler.plans.orders import Inject, Orders
+from demi.scheduler.plans.orders import Inject, Orders, Proceed
 from demi.scheduler.plans.roles import find_replicas, rename_nodes
 from demi.scheduler.strategies.long_faults import LongFault, find_long_faults
 
@@ -93,6 +94,8 @@ class ScenarioFaults:
         return ""
 
     def _start(self, events: Sequence[External]) -> Orders[bool]:
+        if action_of(events[0]):
+            return (yield from self._start_action(events[0]))
         if _repair_of(events[0]) is None:
             return (yield Inject(events[0]))
         other = self._draw_substitute(events)
@@ -108,6 +111,19 @@ class ScenarioFaults:
                 self._in_force.append(_InForce(event, repair, other_repairs))
                 has_happened = True
         return has_happened
+
+    def await_actions(self) -> Orders[None]:
+        """Go on until every action has ended, which each does with its timeout at the latest."""
+        actions = self._run.executor.actions
+        if actions.list_open():
+            yield Proceed(until=lambda: not actions.list_open())
+
+    def _start_action(self, action: External) -> Orders[bool]:
+        yield from self.await_actions()
+        own = (one.fault for one in self._in_force if one.fault.nodes == action.nodes)
+        if any(kind.needs_restart for kind in map(kind_of, own) if kind):
+            action = replace(action, args={**arguments_of(action), kinds.OFFLINE: True})
+        return (yield Inject(action))
 
     def _repair(self, repair: External) -> Orders[bool]:
         ended = [one for one in self._in_force if _is_ended(one.fault, repair)]
@@ -148,13 +164,29 @@ class ScenarioFaults:
         return LongFault("", begin, tuple(filter(None, map(_repair_of, begin))))
 
     def _draw_declared(self, node: str, unlike: Sequence[External]) -> LongFault | None:
-        run = self._run
-        declared = find_long_faults(run.profile.choices, run.world.names, run.session.seed)[node]
+        run, declared = self._run, self._list_declared()[node]
         others = [one for one in declared if [*map(kind_of, one.begin)] != [*map(kind_of, unlike)]]
         return run.draws.choice(others) if others else None
 
     def _begin(self, fault: LongFault) -> Orders[list[External]]:
-        return (yield from self._run.begin_action([*fault.begin, *fault.repair], inf))
+        declared = {
+            (kind.family, frozenset(event.nodes))
+            for faults in self._list_declared().values()
+            for one in faults
+            for event in one.begin
+            if (kind := kind_of(event))
+        }
+        needed = {
+            (kind.family, frozenset(event.nodes))
+            for event in fault.begin
+            if (kind := kind_of(event))
+        }
+        prefix = DEPARTURE if needed <= declared else UNDECLARED_DEPARTURE
+        return (yield from self._run.begin_action([*fault.begin, *fault.repair], inf, prefix))
+
+    def _list_declared(self) -> Mapping[str, Sequence[LongFault]]:
+        run = self._run
+        return find_long_faults(run.profile.choices, run.world.names, run.session.seed)
 
     def _end_added_fault(self) -> Orders[None]:
         while self._added_repairs:

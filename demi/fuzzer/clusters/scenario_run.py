@@ -10,15 +10,18 @@ from math import inf
 from types import GeneratorType
 from typing import TypeVar
 
+from demi.core.client_lines import LEFT_OUT
 from demi.core.errors import DemiError, TargetError, is_user_file, line_of, nearest
 from demi.core.events import External
 from demi.core.flags import parses_flags
 from demi.core.locations import WORKLOAD_CLIENT
 from demi.core.target import Scenario
+from demi.core.world import Step
 from demi.faults import kinds
 from demi.faults.in_force import kind_in_force
 from demi.fuzzer.clusters.cluster_run import GAP_SECONDS, ClusterRun, recovery_patience
 from demi.fuzzer.clusters.scenario_faults import Mutation, ScenarioFaults
+from demi.fuzzer.clusters.scenario_guard import advance_guarded
 from demi.scheduler.plans.orders import Orders, Proceed, Recover
 
 WAIT_SECONDS = 120.0
@@ -38,6 +41,8 @@ class Waiting:
     order: Proceed | Recover
     failure: str = ""
     reads_payloads: bool = False
+    is_over: Callable[[], bool] | None = None
+    """Says whether there is nothing to wait for."""
 
 
 class ScenarioRun:
@@ -103,15 +108,20 @@ class ScenarioRun:
         return self._faults.list_repairs([*map(self._check_node, servers)])
 
     def action(self, name: str, server: str = "") -> list[External]:
-        """Return the event that begins one of the target's `admin` actions, by default on the leader."""
+        """Return the event that begins one of the target's `admin` actions, by default on the leader.
+
+        It begins once the earlier actions have ended. On a stopped server, it holds up the restart.
+        """
         episodes = self._run.episodes
         if name not in episodes.actions:
             raise TargetError(
                 f"the target has no action {name!r}", remedy=nearest(name, episodes.actions)
             )
         node = self._check_node(server) or self.leader()
+        allowed = episodes.list_addressees(name)
         return [
-            replace(event, nodes=(node,), drawn=None) for event in episodes.aim_action(name, node)
+            replace(event, nodes=(node,) if server or node in allowed else event.nodes, drawn=None)
+            for event in episodes.aim_action(name, node)
         ]
 
     # ---- waits
@@ -134,20 +144,29 @@ class ScenarioRun:
     def line(
         self, pattern: str, node: str = "", *, within: float = WAIT_SECONDS, required: bool = True
     ) -> Waiting:
-        """Wait until a node, by default any, logs a line that matches a regular expression.
+        """Wait until a node, by default any but demi's client, logs a line that matches a pattern.
 
-        If none comes `within` so many seconds, the scenario is not completed, unless the line is not
-        `required`.
+        The lines of the faults and restarts since the last wait count too. If none comes `within` so many
+        seconds, the scenario is not completed, unless the line is not `required`.
         """
         search, names = _compile(pattern), self._run.world.names
         self._check_node(node)
 
-        def has_matched() -> bool:
-            step = self._executor.last_step
-            return node in ("", names[step.event[1]]) and any(map(search, step.log))
+        executor, ignored = (
+            self._executor,
+            WORKLOAD_CLIENT if self._run.profile.steady_clients else "",
+        )
+
+        def has_line(step: Step) -> bool:
+            name = names[step.event[1]]
+            return (name == node if node else name != ignored) and any(map(search, step.log))
 
         failure = f"no line matched {pattern!r} within {within:g} s" if required else ""
-        return Waiting(Proceed(self._draw(within, None), has_matched), failure)
+        return Waiting(
+            Proceed(self._draw(within, None), lambda: has_line(executor.last_step)),
+            failure,
+            is_over=lambda: any(map(has_line, executor.injected_steps)),
+        )
 
     @parses_flags
     def message(
@@ -177,6 +196,16 @@ class ScenarioRun:
 
         failure = f"no message matched {pattern!r} within {within:g} s" if required else ""
         return Waiting(Proceed(self._draw(within, None), has_matched), failure, reads_payloads=True)
+
+    def actions_end(self, *, within: float = WAIT_SECONDS) -> Waiting:
+        """Wait until every action has ended, and a change of members has succeeded."""
+        actions = self._executor.actions
+
+        def is_over() -> bool:
+            return not (actions.list_open() or actions.is_changing_members)
+
+        order = Proceed(self._draw(within, None), is_over)
+        return Waiting(order, f"an action did not end within {within:g} s", is_over=is_over)
 
     def recovery(self) -> Waiting:
         """Wait until every server serves again. All faults must have been repaired."""
@@ -230,15 +259,30 @@ class ScenarioFollower:
         self._faults = ScenarioFaults(run, mutation)
         self._given = ScenarioRun(run, self._faults)
         self.failure = "the step limit came before its first step"
-        self.is_over = False
+        self.is_over = self.has_injected = False
+        self._action_places: dict[int, str] = {}
 
     def follow(self) -> Orders[None]:
         """Yield the orders of the scenario, and then those that repair the cluster and let it recover."""
-        self.failure = yield from self._take_steps()
+        self._run.executor.injected_steps.clear()
+        failure = yield from self._take_steps()
+        self.failure = failure or (self.failure if self._run.executor.actions.list_open() else "")
         yield from self._faults.repair_all()
+        yield from self._faults.await_actions()
+        self.failure = failure or self._find_misplaced_action()
         yield Proceed(SETTLING_SECONDS)
         self.is_over = True
         yield from self._run.recover()
+
+    def _find_misplaced_action(self) -> str:
+        for index, place in self._action_places.items():
+            run = self._run.executor.actions.runs[index]
+            if run.status == LEFT_OUT:
+                return f"{place}: the action {run.name} was left out, since {run.reason}"
+            if run.server not in ("", *run.external.nodes) and not run.changes_addressee:
+                why = f"{run.external.nodes[0]} is no member"
+                return f"{place}: the action {run.name} ran on {run.server}, since {why}"
+        return ""
 
     def _take_steps(self) -> Orders[str]:
         steps, session = self._scenario.function(self._given), self._run.session
@@ -246,7 +290,7 @@ class ScenarioFollower:
         idle = 0
         while True:
             try:
-                step = next(steps)
+                step = advance_guarded(steps)
             except StopIteration:
                 return ""
             except DemiError as error:
@@ -261,6 +305,8 @@ class ScenarioFollower:
             self.failure = f"{place}: the step limit came during this step"
             if failure := (yield from self._take(step, place)):
                 return f"{place}: {failure}"
+            if failure := self._find_misplaced_action():
+                return failure
             idle = idle + 1 if session.steps == before else 0
             if idle >= MAX_IDLE_STEPS:
                 return f"{place}: nothing happened in {idle} steps"
@@ -270,7 +316,8 @@ class ScenarioFollower:
         if isinstance(step, Waiting):
             yield from self._faults.before_wait(is_recovery=isinstance(step.order, Recover))
             self._run.executor.reads_payloads = step.reads_payloads
-            has_ended = yield step.order
+            has_ended = (step.is_over is not None and step.is_over()) or (yield step.order)
+            self._run.executor.injected_steps.clear()
             self._run.executor.reads_payloads = False
             return "" if has_ended else step.failure
         events = [step] if isinstance(step, External) else step
@@ -282,7 +329,12 @@ class ScenarioFollower:
                 where=place,
                 remedy='yield a fault such as demi.crash("n1"), a list of them, or run.seconds(5)',
             )
-        return (yield from self._faults.inject(self._scenario.validate(events, place)))
+        self.has_injected |= bool(events)
+        actions = self._run.executor.actions.runs
+        earlier = len(actions)
+        failure = yield from self._faults.inject(self._scenario.validate(events, place))
+        self._action_places |= dict.fromkeys(range(earlier, len(actions)), place)
+        return failure
 
 
 def _find_place(steps: GeneratorType[object, None, None]) -> str:

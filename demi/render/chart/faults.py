@@ -4,11 +4,15 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Sequence
+from dataclasses import replace
 from itertools import groupby
 from typing import NamedTuple
 
-from demi.core.events import BACKGROUND, BURST, REST
+from demi.core.client_lines import LEFT_OUT
+from demi.core.events import BACKGROUND, BURST, DEPARTURE, REST
+from demi.core.locations import WORKLOAD_CLIENT
 from demi.faults import kinds
+from demi.faults.actions import ActionRun, ActionTracker
 from demi.faults.arguments import action_of, arguments_of, duration_of
 from demi.faults.in_force import ends
 from demi.faults.kinds import FaultKind, Role
@@ -43,12 +47,14 @@ class FaultPeriod(NamedTuple):
     """It is 0 if nothing repairs the fault."""
     seconds: float = 0.0
     """How long it lasts, if it ends by itself."""
+    remark: str = ""
 
 
 def find_faults(trace: Trace, servers: Sequence[str]) -> list[FaultPeriod]:
     """Return the faults of a run. The cuts that isolate one server together count as one."""
     found: list[FaultPeriod] = []
     unrepaired: list[int] = []
+    actions = None
     for step, entry in enumerate(trace.entries, 1):
         kind = kind_of_entry(entry) if entry.is_external else None
         if kind is None or kind is kinds.TIME_PASSES:
@@ -60,19 +66,41 @@ def find_faults(trace: Trace, servers: Sequence[str]) -> list[FaultPeriod]:
         if kind.role in (Role.FAULT, Role.SCHEDULING):
             if kind.repair is not None:
                 unrepaired.append(len(found))
-            found.append(_read_fault(entry, kind, step))
+            action = None
+            if kind is kinds.ADMIN:
+                actions = actions or iter(_follow_actions(trace))
+                action = next(actions, None)
+            found.append(_read_fault(entry, kind, step, action))
     return _join_isolations(found, servers)
 
 
-def _read_fault(entry: Entry, kind: FaultKind, step: int) -> FaultPeriod:
-    external = entry.external()
+def _follow_actions(trace: Trace) -> list[ActionRun]:
+    tracker = ActionTracker()
+    for entry in trace.entries:
+        if entry.is_external:
+            tracker.note_external(entry.external())
+        elif entry.log and entry.name.node == WORKLOAD_CLIENT:
+            tracker.note_lines(entry.log)
+    return tracker.runs
+
+
+def _read_fault(entry: Entry, kind: FaultKind, step: int, action: ActionRun | None) -> FaultPeriod:
+    external, remark = entry.external(), ""
+    if action is not None and action.server:
+        external = replace(external, nodes=(action.server,))
+    if action is not None and action.has_failed:
+        remark = f"it {LEFT_OUT if action.status == LEFT_OUT else 'fails'}: {action.reason}"
+    elif external.group.startswith(DEPARTURE):
+        remark = "this departs from the scenario"
     noun = _NOUNS.get(kind, kind.name.replace("_", " "))
     sentence = describe(kind, external) or f"{noun} at {' and '.join(external.nodes)}"
     if kind is kinds.ADMIN:
         noun = f"{action_of(external)} action"
     if kind.logs_effect and entry.log:
         sentence += f" ({entry.log[-1]})"
-    return FaultPeriod(kind, external.nodes, sentence, noun, step, 0, duration_of(external) or 0.0)
+    return FaultPeriod(
+        kind, external.nodes, sentence, noun, step, 0, duration_of(external) or 0.0, remark
+    )
 
 
 def _join_isolations(faults: Sequence[FaultPeriod], servers: Sequence[str]) -> list[FaultPeriod]:
@@ -92,7 +120,17 @@ def _join_isolations(faults: Sequence[FaultPeriod], servers: Sequence[str]) -> l
         if is_isolation:
             (node,) = common
             sentence = f"{node} is {'isolated' if kind is kinds.CUT else 'silently isolated'}"
-            cuts = [FaultPeriod(kind, (node,), sentence, "isolation", cuts[0].step, max(repairs))]
+            cuts = [
+                FaultPeriod(
+                    kind,
+                    (node,),
+                    sentence,
+                    "isolation",
+                    cuts[0].step,
+                    max(repairs),
+                    remark=cuts[0].remark,
+                )
+            ]
         joined += cuts
     return joined
 

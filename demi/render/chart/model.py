@@ -15,8 +15,8 @@ from demi.core.operations import Call
 from demi.core.target import EPISODES
 from demi.faults import kinds
 from demi.faults.kinds import Scope
-from demi.faults.leader_terms import SHOWS_ROLE, Term, find_terms
-from demi.faults.roles import IS_USED
+from demi.faults.leader_terms import Term, find_terms
+from demi.faults.roles import IS_USED, SHOWS_ROLE
 from demi.render.chart.faults import FaultPeriod, Input, find_faults, list_inputs
 from demi.render.chart.operations import WrongResult, find_wrong_result
 from demi.trace.calls import find_cited, find_evidence, read_operations

@@ -12,6 +12,7 @@ from typing import NamedTuple
 
 from demi.core.client_lines import FAILS, OK
 from demi.core.error_lines import find_first_error, without_colours
+from demi.core.events import Kind
 from demi.core.evidence import ISOLATION, CitedCall, Evidence
 from demi.core.formatting import plural
 from demi.core.invariant import CRASH
@@ -38,6 +39,8 @@ _STRUCTURED = re.compile(r'\b(?:msg|message|error)"?[:=] ?"((?:[^"\\]|\\.)+)"')
 class Rank(IntEnum):
     """A short screen keeps the events of the lowest ranks."""
 
+    NEEDED = -2
+    """A fault or an input of a minimized run, which no screen leaves out."""
     TRANSACTION = -1
     FAILURE = 0
     WRITE = 1
@@ -156,7 +159,11 @@ def _describe_faults(chart: Chart) -> Iterator[StoryEvent]:
             text += f"; {join_words(others)} too"
         is_idle = fault.kind.role is Role.SCHEDULING or fault.step > chart.failing_step
         is_context = is_idle and not chart.trace.header.parent
-        yield StoryEvent(fault.step, Rank.CONTEXT if is_context else Rank.FAULT, text)
+        rank = (
+            Rank.NEEDED if chart.trace.header.parent else Rank.CONTEXT if is_context else Rank.FAULT
+        )
+        remarks = dict.fromkeys(f"  {one.remark}" for one in (fault, *same) if one.remark)
+        yield StoryEvent(fault.step, rank, text, [*remarks])
 
 
 def _describe_inputs(chart: Chart) -> Iterator[StoryEvent]:
@@ -167,7 +174,13 @@ def _describe_inputs(chart: Chart) -> Iterator[StoryEvent]:
         text = name + sentence.removeprefix(first.node) if first.node in chart.servers else sentence
         if same:
             text += f" {len(same) + 1} times, until {chart.times[same[-1].step]:.1f} s"
-        yield StoryEvent(first.step, Rank.FAULT, text)
+        yield StoryEvent(first.step, Rank.NEEDED, text)
+
+
+def _find_responder(chart: Chart, call: Call) -> str:
+    """Return the server whose message has ended a call. A client need not call the one that it was given."""
+    name = chart.trace.entries[call.step - 1].name
+    return name.peer if name.kind == Kind.DELIVER and name.peer in chart.servers else call.server
 
 
 def _describe_write(chart: Chart, write: Call) -> StoryEvent:
@@ -175,9 +188,9 @@ def _describe_write(chart: Chart, write: Call) -> StoryEvent:
     text = f"{write.text} at {write.server} {outcome}"
     if write.status == OK:
         verb = "grants" if write.name == "acquire" else "acknowledges"
-        text = f"{write.server} {verb} {write.text}"
+        text = f"{_find_responder(chart, write)} {verb} {write.text}"
     if chart.wrong is not None and (read := chart.wrong.last_right) is not None:
-        text += f"; {read.server} still reads it at {chart.times[read.step]:.1f} s"
+        text += f"; {_find_responder(chart, read)} still reads it at {chart.times[read.step]:.1f} s"
     return StoryEvent(write.step, Rank.WRITE, text)
 
 

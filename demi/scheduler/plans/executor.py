@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter, deque
-from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 
@@ -11,6 +11,7 @@ from demi.core.branching import leave_shared_path, mark_branch_point
 from demi.core.events import FIRST_EXTERNAL, Event, External, Kind, Program
 from demi.core.locations import WORKLOAD_CLIENT
 from demi.core.world import Step, World, due_of, now_of
+from demi.faults.actions import ActionTracker, is_offline
 from demi.faults.plan import After, AtEvent
 from demi.faults.plan_recorder import PlanRecorder, awaits_repair, classify_line, classify_message
 from demi.faults.points import is_under_way
@@ -51,6 +52,7 @@ class PlanExecutor:
     Attributes:
         recorder: Has the present moment, the leader and the plan so far.
         last_step: The step that has just been executed.
+        injected_steps: Those of the inputs and faults, since somebody has last emptied this list.
         last_message: What that step has delivered, if anything.
         last_payload: The content of that message, while `reads_payloads` is set.
         last_healthy: The last time at which no obligation was open.
@@ -69,6 +71,10 @@ class PlanExecutor:
         for node, lines, _ in output:
             self.recorder.tracker.note_output(world.names[node], lines, self.seconds)
         self.last_step, self.last_healthy, self.is_finished = boot, self.seconds, False
+        self.actions = ActionTracker()
+        self.injected_steps: list[Step] = []
+        for node in range(len(world.names)):
+            self._note_role(node)
         self.last_message: Message | None = None
         self.reads_payloads = False
         self.last_payload: object = None
@@ -118,6 +124,12 @@ class PlanExecutor:
         if last is not None:
             self.last_step, is_healthy = last, self.is_healthy()
             self._order.note(last)
+            if last.event[0] >= FIRST_EXTERNAL:
+                self.injected_steps.append(last)
+            if last.log and world.names[last.event[1]] == WORKLOAD_CLIENT:
+                self.actions.note_lines(last.log)
+            elif last.log:
+                self._note_role(last.event[1])
             recorder.end_step(world.names[last.event[1]], last.log, now_of(world), is_healthy)
             if is_healthy:
                 self.last_healthy = self.seconds
@@ -132,8 +144,19 @@ class PlanExecutor:
         elif kind == Kind.TIMER:
             recorder.begin_timer()
         else:
-            recorder.begin_injection(world.external(event))
+            recorder.begin_injection(external := world.external(event))
+            self.actions.note_external(external)
         return event
+
+    def _note_role(self, node: int) -> None:
+        if isinstance(state := self.session.view.state(node), Mapping):
+            self.recorder.tracker.shown.note_fields(self._world.names[node], state)
+
+    def _must_wait(self, external: External) -> bool:
+        """Return whether an event has to wait for a shutdown, or a restart for a tool on its files."""
+        tools = (run.external.nodes for run in self.actions.list_open() if is_offline(run.external))
+        is_held = external.kind == Kind.RESTART and external.nodes in tools
+        return is_held or awaits_shutdown(self.session, external)
 
     # ---- the orders
 
@@ -202,7 +225,7 @@ class PlanExecutor:
                 rename_nodes(external, self._find_names(order)) if order.is_recorded else external
             )
             external = replace(external, nth=self._counts[external.stem] + 1)
-        while awaits_shutdown(self.session, external) and (event := self._next_in_order()):
+        while self._must_wait(external) and (event := self._next_in_order()):
             yield event
         if (event := self.session.offered(external)) is None:
             return False

@@ -22,6 +22,7 @@ from demi.authoring.workloads.client.threads import Extension, Performer
 from demi.core.client_lines import (
     ADMIN,
     BEGINS,
+    LEFT_OUT,
     OK,
     OPERATOR,
     UNKNOWN,
@@ -30,12 +31,16 @@ from demi.core.membership import SERVER_DISKS, Standing
 
 
 class Operator(Extension):
-    """Has at most one action under way on each server, and one change of members in the cluster."""
+    """Has at most one action under way on each server, and one change of members in the cluster.
+
+    An action waits until its server is free. It goes to another only if that one is or stays no member.
+    """
 
     def __init__(self, performer: Performer) -> None:
         super().__init__(performer)
         self._standings = dict.fromkeys(self.plan["servers"], Standing.MEMBER)
         self._busy: set[str] = set()
+        self._waiting: list[str] = []
         self.schedule.is_member = self.owes_service
         self._announce(self.plan["spares"], Standing.SPARE)
 
@@ -55,8 +60,10 @@ class Operator(Extension):
         server, is_action, name = order.partition(f" {ADMIN} ")
         if not is_action or server not in self._standings:
             return False
-        if obstacle := self._find_obstacle(server, name):
-            self.schedule.log(f"the action {name}", "is left out", obstacle)
+        if server in self._busy:
+            self._waiting.append(order)
+        elif obstacle := self._find_obstacle(server, name):
+            self.schedule.log(f"the action {name}", LEFT_OUT, obstacle)
         else:
             self._begin(server, name)
         return True
@@ -75,7 +82,7 @@ class Operator(Extension):
     def _choose_server(self, wanted: str, name: str, attempt: int = 0) -> str:
         """Return a member that stays and has no action under way, or "". Attempts take turns among them."""
         action = self.plan["admin"][name]
-        members = [one for one in action["on"] if self.owes_service(one)]
+        members = [one for one in dict.fromkeys([wanted, *action["on"]]) if self.owes_service(one)]
         free = [one for one in members if one not in (*action["removes"], *self._busy)]
         free.sort(key=lambda one: one != wanted)
         return free[attempt % len(free)] if free else ""
@@ -129,4 +136,7 @@ class Operator(Extension):
             status, detail = outcomes[-1]
             self.schedule.log(call, status, detail)
             self._busy.discard(server)
+            orders, self._waiting = self._waiting, []
+            for order in orders:
+                self.obey(order)
         return status == OK

@@ -8,8 +8,9 @@ from __future__ import annotations
 
 from typing import Any
 
-from demi.core.events import Event, External
+from demi.core.events import UNDECLARED_DEPARTURE, Event, External
 from demi.faults import kinds
+from demi.faults.actions import is_offline
 from demi.faults.points import parse_point
 from demi.faults.recognize import is_interrupt, kind_of
 from demi.interpose.network.connection_faults import ConnectionFaults
@@ -28,6 +29,14 @@ class AimedFaults(ConnectionFaults):
         super().__init__(world, "a process", ports)
         self._aimed = aimed
 
+    def take(self, event: Event) -> None:
+        if (external := self._all[event[2]]).group.startswith(UNDECLARED_DEPARTURE):
+            fault = external.stem.removeprefix("ext:").removeprefix(kinds.PREFIX)
+            self._world.assume(
+                f"{fault} can happen, which neither the scenario nor the target's faults say"
+            )
+        super().take(event)
+
     def _holds(self, event: Event) -> bool:
         """Return whether an external event is enabled. A fault that is grouped with an `interrupt` input
         stays disabled until that interrupt has taken effect.
@@ -40,6 +49,8 @@ class AimedFaults(ConnectionFaults):
             and not self._world.legacy.blames_stops_on_disk_faults
         ):
             return True  # A disk can be repaired while its node is down or paused.
+        if is_offline(external):
+            return not self._world.alive(event[1])
         # A pause would hold up the end of the grace period.
         is_stopping = self._world.services.is_stopping(event[1])
         if is_stopping and kind_of(external) in (kinds.PAUSE, kinds.TERMINATE):

@@ -1,0 +1,36 @@
+"""A server leads by its own claim or its observed role, and not by a line about another."""
+
+import pytest
+
+import demi
+from demi.faults.roles import RoleTracker
+
+
+@pytest.mark.parametrize(
+    ("lines", "leader"),
+    [
+        (["n1 became the primary", "n2 now replicating from the primary"], "n1"),
+        (["n1 node 1 is now the leader", "n2 node 1 is now the leader"], "n1"),
+        (["n2 node 1 is now the leader"], ""),
+        (["n2 member 8e9e is now the leader", "n3 member 8e9e is now the leader"], ""),
+        (
+            ["n2 member 8e9e became leader at term 2", "n3 member 91bc became leader at term 3"],
+            "n3",
+        ),
+        (["n3 promoted to primary"], "n3"),
+    ],
+)
+def test_only_a_line_about_its_own_server_is_a_claim(lines, leader):
+    tracker = RoleTracker(["n1", "n2", "n3"])
+    for line in lines:
+        tracker.note_output(line[:2], [line[3:]], 0.0)
+    assert tracker.leader_name == leader
+
+
+def test_an_observed_role_outranks_all_other_evidence_until_its_server_stops():
+    tracker = RoleTracker(["n1", "n2"])
+    tracker.shown.note_fields("n2", {"role": "leader"})
+    tracker.note_output("n1", ["became the leader"], 0.0)
+    assert tracker.roles().rank() == ["n2"]
+    tracker.note_external(demi.terminate("n2"), 1.0)
+    assert tracker.leader is None
