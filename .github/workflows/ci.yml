@@ -55,7 +55,7 @@ jobs:
           - { stage: everything, python: "3.11.7", shard: 6/8 }
           - { stage: everything, python: "3.11.7", shard: 7/8 }
           - { stage: everything, python: "3.11.7", shard: 8/8 }
-          - { stage: soak, python: "3.11" }
+          - { stage: soak, python: "3.11.7" }
     steps:
       - uses: actions/checkout@v4
       - uses: actions/setup-python@v5

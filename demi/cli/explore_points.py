@@ -72,7 +72,9 @@ def explore_points(
     seconds, rest = time.monotonic() - began, None
     if search.trials and not search.is_finished:
         rest = resume or Path(settings.out) / f"{name}.rest.json"
-        search.save(rest, list_versions(loaded.target, subject.config))
+        search.save(
+            rest, list_versions(loaded.target, subject.config), subject.world.capabilities.machine
+        )
     # All minimizations together get as long as the search had.
     share = procedure.seconds / max(1, len(search.causes))
     settings = replace(settings, max_time=share, minimize=settings.minimize and not is_interrupted)

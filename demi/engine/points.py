@@ -8,6 +8,7 @@ from __future__ import annotations
 import hashlib
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
@@ -17,6 +18,7 @@ from demi.core.atomic_write import write
 from demi.core.errors import DemiError, DivergenceError, TargetError, UsageError
 from demi.core.exercise import Exercise
 from demi.core.real_time import SLOWDOWN
+from demi.core.target import Target
 from demi.fuzzer.clusters.control import weigh_chosen_runs
 from demi.fuzzer.points.causes import Cause
 from demi.fuzzer.points.selection import PointTrial, list_trials
@@ -48,6 +50,17 @@ class _Saved(msgspec.Struct):
     seed: int
     results: list[PointResult]
     versions: dict[str, int] = {}
+    machine: int = 7  # That of the release which did not save it.
+
+
+def with_saved_machine(target: Target, saved: Mapping[str, object] | None) -> Target:
+    """Return a target on the machine of a saved search of fault points, whose survey must repeat."""
+    try:
+        return replace(target, machine=msgspec.convert(saved, _Saved).machine)
+    except (
+        msgspec.ValidationError
+    ):  # It is another kind of search, or `PointSearch` reports the damage.
+        return target
 
 
 def start_workers(subject: Subject, count: int) -> Pool:
@@ -184,11 +197,11 @@ class PointSearch:
     def _digest(self) -> str:
         return hashlib.blake2b(repr(self.trials).encode(), digest_size=8).hexdigest()
 
-    def save(self, path: Path, versions: dict[str, int]) -> None:
+    def save(self, path: Path, versions: dict[str, int], machine: int) -> None:
         write(
             path,
             msgspec.json.encode(
-                _Saved("explore", self._digest(), self.seed, self.results, versions)
+                _Saved("explore", self._digest(), self.seed, self.results, versions, machine)
             ),
         )
 

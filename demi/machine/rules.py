@@ -29,7 +29,8 @@ class Rules:
     folder_names_user: bool = False
     """The path under which programs see their folder has the id of the user."""
     loader_takes_time: bool = False
-    """The dynamic loader moves the clock when it times itself, and its calls count toward a turn."""
+    """The dynamic loader moves the clock when it times itself, and its calls count toward a turn. So do
+    all calls before a program's first thread. `Process.loader` is then empty."""
     libc_asks_nscd: bool = False
     """glibc gets the socket with which some of its builds look for nscd."""
     lone_spins_delay_others: bool = False

@@ -232,6 +232,49 @@ def test_the_summary_names_what_never_ran(demi):
     assert stripped["reach"] is None and "-g" in stripped["unmeasured"][0]
 
 
+@pytest.mark.needs("cc")
+def test_a_threshold_beside_another_condition_is_not_blamed(demi):
+    edit(demi, "server.c", "count > 50000", "count > 50000 && getpid() == 1")
+    subprocess.run(["cc", "-g", "-o", "server", "server.c"], cwd=demi.folder, check=True)
+    done = demi("fuzz", "never_told.py", "--seed", 1, "-n", 1, "--steps", 200, "-j", 1, "--json")
+    assert done.last("summary")["reach"]["thresholds"] == []
+
+
+def test_the_start_up_hooks_of_packages_are_not_measured(demi):
+    packages = demi.folder / "site-packages"
+    packages.mkdir()
+    (packages / "a.pth").write_text("import os; __import__('hook')\n")
+    for name in "hook", "library":
+        (packages / f"{name}.py").write_text("def unused(one):\n    return one + 1\n")
+    edit(
+        demi,
+        "server.py",
+        "import sys\n",
+        f"import sys, site\nsite.addsitedir('{packages}')\nimport library\n",
+    )
+    demi("fuzz", "odd.py", "--seed", 1, "-n", 1, "-j", 1, "--lcov", "a.lcov")
+    files = re.findall(r"SF:.*/(.*)", (demi.folder / "a.lcov").read_text())
+    assert sorted(files) == ["library.py", "server.py"]
+
+
+def test_a_report_quotes_the_fatal_line(demi):
+    noise = "['closing an idle connection ' * 9] * 3"
+    edit(
+        demi,
+        "server.py",
+        "link = ",
+        f"if again: print(*{noise}, 'stepping down', *{noise}, sep=chr(10))\nlink = ",
+    )
+    edit(
+        demi,
+        "odd.py",
+        'lambda odd: f"python3 -S server.py {odd}"',
+        'demi.Server("python3 -S server.py no", fatal="stepping")',
+    )
+    edit(demi, "odd.py", 'settings={"odd": "none"},', "")
+    assert "stepping down" in demi("fuzz", "odd.py", "--seed", 1, "-j", 1, "--no-minimize").out
+
+
 COPIES_CODE = """import sys
 
 def at_start(one):

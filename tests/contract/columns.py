@@ -73,6 +73,24 @@ _FLASK = {
     ),
     "accept": "races --baseline -- pytest -q",
 }
+
+
+def _store(search: str, line: str) -> Column:
+    """Return the column of one of the targets in `projects/store`."""
+    return Column(
+        PROJECTS / "store",
+        f"{search} --seed 1 -j 1",
+        f"{search} --seed 1 -j 1 --no-minimize".replace("store.py", "./store.py"),
+        "store.c",
+        ("strcmp(defect, name) == 0", "0"),
+        rename=("save(", "persist("),
+        retime=("        sendto(", "        usleep(20000);\n        sendto("),
+        line=line,
+        build="cc -g store.c -o store",
+        needs=("ptrace", "cc"),
+    )
+
+
 COLUMNS = {
     "actors": Column(
         "actor",
@@ -112,6 +130,11 @@ COLUMNS = {
         line="is_confirmed = False",
         needs=("ptrace",),
     ),
+    "point-kill": _store("explore store.py:kill", "while (rename"),
+    "point-error": _store("explore store.py:error", "write(file"),
+    "scenario": _store("fuzz store.py:scenario --scenario restart", "values[0] = 0"),
+    "state": _store("fuzz store.py:state", "format = 2"),
+    "background": _store("fuzz store.py:background", "values[0] = 0"),
     "test-python": Column(
         PROJECTS / "python",
         "test --seed 1 -j 1 -n 60 --no-delays -- pytest",
@@ -257,7 +280,7 @@ class Project:
 
     def find(self, options: str = "") -> Answer:
         """Search for a promise that does not need the finding minimized. The first row has it minimized."""
-        is_optional = self.column.search.startswith("fuzz")
+        is_optional = self.column.search.startswith(("fuzz", "explore"))
         return self.search(f"{options} --no-minimize" if is_optional else options)
 
     @property

@@ -75,7 +75,7 @@ def reported_lines(finding: dict) -> set[tuple[str, int]]:
 
 
 @pytest.mark.always
-@columns(quick=QUICK)
+@columns(lambda column: not column.search.startswith("explore"), quick=QUICK)
 def test_exports_name_the_line_that_the_terminal_names(project: Project) -> None:
     found = project.search("--out found")
     assert found.code == 1, found
@@ -86,6 +86,19 @@ def test_exports_name_the_line_that_the_terminal_names(project: Project) -> None
     if project.column.line and sarif[0] == project.column.file:
         assert project.column.line in project.source.splitlines()[sarif[1] - 1]
     check_follow_ups(project, found.number, *sarif)
+
+
+@pytest.mark.always
+@pytest.mark.needs("gdb")
+@columns(lambda column: column.search.startswith("explore"))
+def test_exports_and_the_debugger_name_the_call_of_a_fault_point(project: Project) -> None:
+    """Reports name the callers in C by their functions, so only gdb has the line."""
+    number = project.search().number
+    for form in ("text", "html", "mermaid", "junit", "sarif"):
+        assert "draft" in project.demi(f"export {number} --to {form}").of("export")[0]["text"], form
+    line = project.source.partition(project.column.line)[0].count("\n") + 1
+    text = project.demi(f"debug {number} --do bt --do continue").of("debug")[0]["text"]
+    assert f"store.c:{line}" in text and "the run has ended: nothing_lost" in text, text
 
 
 def check_follow_ups(project: Project, number: int, file: str, line: int) -> None:
@@ -147,7 +160,7 @@ def test_a_fix_is_gone_and_a_rename_is_not(project: Project) -> None:
     """`demi again` and an emitted test agree, also after an edit that changes messages and timing."""
     assert project.find().code == 1
     # A cluster's finding gets the result, since each variation of its original would repeat ten faults.
-    out = "" if project.column.project == "cluster" else "-o small.jsonl"
+    out = "" if project.column.file in ("my_cluster_program.py", "store.c") else "-o small.jsonl"
     assert project.demi(f"minimize 1 {out} --emit-test check_it.py").code == 0
     project.edit(project.column.retime)
     if project.column.rename:
@@ -160,6 +173,31 @@ def test_a_fix_is_gone_and_a_rename_is_not(project: Project) -> None:
     again = project.demi("again")
     assert (again.code, again.of("summary")[0]["gone"]) == (0, 1), again
     assert project.pytest("check_it.py") == 0
+
+
+@columns(
+    lambda column: (
+        column.file not in ("app.py", "my_cluster_program.py")
+        and not column.search.startswith("races")
+    )
+)
+def test_a_file_that_diverges_is_found_again(project: Project) -> None:
+    """Races are not found again, and the columns of `store.c` stand for the costlier cluster."""
+    assert project.find("--out found").code == 1
+    trace = min(project.folder.glob("found/*.jsonl"))
+    recorded = trace.read_bytes()
+    project.edit(project.column.retime)
+    assert project.demi(f"again {trace} -j 1").code == 1
+    lines = [f"minimize {trace} -o small.jsonl --max-replays 5"]
+    if shutil.which("gdb"):
+        lines.append(f"debug {trace} --do where")
+    if "ptrace" in project.column.needs:
+        lines.append(f"shell {trace} --do ls")
+    for line in lines:
+        done = project.demi(line)
+        assert done.code == 0, (line, done)
+    assert project.demi("replay small.jsonl").code == 1
+    assert trace.read_bytes() == recorded
 
 
 @columns()

@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from demi.core.errors import TargetError
+from demi.core.locations import CodePoint
 from demi.core.reach import FileReach, FirstHit, Reach
 from demi.core.run_code import FindingCode, RunCode, RunLine
 from demi.engine.hunt import decide_result
@@ -13,6 +14,7 @@ from demi.engine.unreached import summarize_reach
 from demi.engine.verdict import completed_runs
 from demi.fuzzer.checkpoint import from_data, to_data
 from demi.fuzzer.results import HuntResult, RefusedRuns
+from demi.interpose.processes.coverage.reach_compiled import assign_functions
 from demi.store import findings, originals
 from demi.store.database import Purpose, begin, open_store
 from demi.trace.codec import load
@@ -100,3 +102,16 @@ def test_coverage_outlasts_a_checkpoint_and_finds_a_named_threshold(tmp_path, la
     summary = summarize_reach(resumed.reach, 40, tmp_path)
     assert (summary.reached, summary.lines, summary.is_growing) == (2, 3, is_growing)
     assert [(one.limit, one.line) for one in summary.thresholds] == [(8192, 3)]
+
+
+def test_overloads_are_different_functions():
+    firsts = [
+        CodePoint("a.cc", 1, "note"),
+        CodePoint("a.cc", 5, "note"),
+        CodePoint("a.cc", 9, "main"),
+    ]
+    assert {one.function for one in assign_functions(firsts, firsts)} == {
+        "note@1",
+        "note@5",
+        "main",
+    }

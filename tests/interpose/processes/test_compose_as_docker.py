@@ -15,7 +15,7 @@ import pytest
 import demi
 from demi.interpose.processes.programs.health_checks import read_health_check
 from demi.servers.compose_config import environment_of, read_config
-from demi.servers.compose_services import describe_ignored
+from demi.servers.compose_services import container_fields, describe_ignored
 
 FILES = Path(__file__).with_name("compose_files")
 NAMES = sorted(path.name for path in FILES.iterdir())
@@ -70,3 +70,15 @@ def test_what_differs_on_purpose_is_named():
     with pytest.raises(demi.TargetError, match="EXTRA has no value"):
         read_config(FILES / "unset/compose.yaml", shell={})
     assert "TAG of a" in describe_ignored(read_config(FILES / "env-braces/compose.yaml"))[0]
+
+
+def test_a_volume_in_memory_is_a_tmpfs_or_is_named(tmp_path):
+    (tmp_path / "compose.yaml").write_text("""
+services:
+  a: {image: a, volumes: ["own:/own", "both:/both", "plain:/plain"]}
+  b: {image: b, volumes: ["both:/both"]}
+volumes: {own: {driver_opts: {type: tmpfs}}, both: {driver_opts: {type: tmpfs}}, plain: null}
+""")
+    config = read_config(tmp_path / "compose.yaml")
+    assert container_fields(config, "a", tmp_path)["tmpfs"] == ["/own"]
+    assert [note[:4] for note in describe_ignored(config) if "driver_opts" in note] == ["both"]
