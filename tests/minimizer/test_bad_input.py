@@ -108,7 +108,7 @@ def test_a_trace_of_another_version_says_so_and_offers_the_majority() -> None:
     original = a_run(subject, "a", "z")
     changed = guarded("never")
     header = replace(original.header, target_version="1.0")
-    with pytest.raises(DivergenceError, match=r"recorded with version 1\.0") as caught:
+    with pytest.raises(DivergenceError, match=r"another release, 1\.0") as caught:
         minimize(changed, replace(original, header=header))
     assert "--repeat" in caught.value.remedy
     assert "event 2 of 2" in caught.value.where
