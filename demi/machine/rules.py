@@ -28,6 +28,8 @@ class Rules:
 
     folder_names_user: bool = False
     """The path under which programs see their folder has the id of the user."""
+    memory_shares_device: bool = False
+    """`/dev/shm` seems to lie on the device of all other files."""
     loader_takes_time: bool = False
     """The dynamic loader moves the clock when it times itself, and its calls count toward a turn. So do
     all calls before a program's first thread. `Process.loader` is then empty."""
@@ -275,6 +277,7 @@ NEWEST = Rules()
 _VERSION_7 = Rules(
     machine=7,
     folder_names_user=True,
+    memory_shares_device=True,
     loader_takes_time=True,
     libc_asks_nscd=True,
     lone_spins_delay_others=True,

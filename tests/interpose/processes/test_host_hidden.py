@@ -16,6 +16,7 @@ import pytest
 from demi.interpose.processes.programs.mounts import can_make_common_folder
 from demi.interpose.processes.programs.program import Server
 from demi.interpose.processes.world import ProcessWorld
+from demi.machine.rules import use_machine
 
 pytestmark = pytest.mark.needs("ptrace")
 
@@ -173,3 +174,13 @@ def test_a_script_finds_the_node_modules_beside_it(tmp_path):
     (tmp_path / "node_modules" / "answer.js").write_text("module.exports = 42")
     (tmp_path / "main.js").write_text("console.log('=' + require('answer'))")
     assert last_line(["node", "main.js"], beside=tmp_path) == "42"
+
+
+@pytest.mark.slow
+def test_shared_memory_has_a_device_of_its_own_except_in_old_traces():
+    command = ["stat", "-c", "=%d", ".", "/dev/shm", "/dev/shm"]
+    for machine in 7, 8, 7:
+        with closing(ProcessWorld({"n1": Server(command, ends=True)})) as world:
+            use_machine(world, machine)
+            disk, memory, again = [line for line in world.reset(0).log if line.startswith("=")]
+        assert memory == again and (disk == memory) == (machine == 7)

@@ -14,6 +14,7 @@ import struct
 from contextlib import suppress
 from typing import NamedTuple
 
+from demi.confinement.landlock import SHARED_MEMORY
 from demi.confinement.policy import is_inside
 from demi.interpose.processes import fast_paths
 from demi.interpose.processes.kernel.file_identity import (
@@ -90,6 +91,8 @@ _VOLUME_DEVICES = {
     STATX: struct.pack("<II", DEVICE_MAJOR, DEVICE_MINOR + 1),
 }
 """Servers check that their data lies on a volume, and not in the container's own layer."""
+_MEMORY_DEVICES = {STAT: struct.pack("<Q", os.makedev(0, 24)), STATX: struct.pack("<II", 0, 24)}
+"""MariaDB takes a disk with the device of `/dev/shm` for persistent memory, and never syncs its log there."""
 
 _unchanged_inodes: dict[tuple[bytes, int, int], int] = {}
 """The numbers of files that are older than the run, by real device, inode and change time."""
@@ -161,7 +164,7 @@ def _hide_times(thread: Thread, status: bytearray, layout: Layout, folder: int, 
         offsets = [offset for offset in offsets if _TIME.unpack_from(status, offset) <= changed]
         (mode,) = _MODE.unpack_from(status, layout.mode)
         (size,) = _WORD.unpack_from(status, layout.size)
-        _, name = _virtual_inode(thread, number(folder), path, stat.S_ISLNK(mode))
+        _, name, _ = _virtual_inode(thread, number(folder), path, stat.S_ISLNK(mode))
         if name:
             time = node.file_times.time_of(name, size, node.time.now, lambda: _is_open(node, name))
             virtual = divmod(node.offset(CLOCK_REALTIME) + time, _SECOND)
@@ -196,17 +199,20 @@ def _hide_file_system(
     device = bytes(status[layout.device : layout.device + 8])
     changed = seconds * _SECOND + nanoseconds
     virtual = _unchanged_inodes.get((device, inode, changed))
-    is_unchanged = virtual is not None
+    is_unchanged, is_in_memory = virtual is not None, False
     if virtual is None:
         # A path through `/proc` may stand for its file, and files with a shadow are replaced by demi.
         is_plain = _KEEPS_OWN_INODES and node.shadow is None and not path.startswith(_BY_LINK)
         virtual, is_in_run = _own_inodes.get((node, device, inode)) if is_plain else None, True
         if virtual is None:
-            virtual, name = _virtual_inode(thread, number(folder), path, stat.S_ISLNK(mode))
+            virtual, name, seen_as = _virtual_inode(
+                thread, number(folder), path, stat.S_ISLNK(mode)
+            )
+            is_in_memory = is_inside(seen_as, SHARED_MEMORY)
             is_in_run = name[:1] not in ("", "/")
             # The second are the files for `/proc/PID/stat` and `status`, which demi never removes.
             is_own = f"{name}/".startswith((f"{node.name}/", f"{node.name}.machine/process"))
-            if name.startswith("/") and changed < node.born:
+            if name.startswith("/") and changed < node.born and not is_in_memory:
                 _unchanged_inodes[device, inode, changed] = virtual
             # Closing a file without a name frees its inode, and that call is not seen.
             elif is_plain and is_own and links:
@@ -216,6 +222,8 @@ def _hide_file_system(
         if is_linked and not node.legacy.counts_links_of_syncs:
             _HALF.pack_into(status, layout.links, links - 1)
     _hide_device(status, layout, virtual, mode, links)
+    if is_in_memory and not node.legacy.memory_shares_device:
+        status[layout.device : layout.device + 8] = _MEMORY_DEVICES[layout]
     return is_unchanged
 
 
@@ -250,6 +258,8 @@ def _status_in_image(
     _hide_device(status, layout, inode, mode, links)
     if any(is_inside(name, volume) for volume in process.root.volumes):
         status[layout.device : layout.device + 8] = _VOLUME_DEVICES[layout]
+    if is_inside(name, SHARED_MEMORY) and not node.legacy.memory_shares_device:
+        status[layout.device : layout.device + 8] = _MEMORY_DEVICES[layout]
     struct.pack_into("<II", status, layout.owner, *process.owner())
     date = _TIME.unpack_from(status, layout.modification_time)
     if not name and stat.S_ISREG(mode):  # demi has written it, with the umask of its user.
@@ -273,8 +283,10 @@ def _hide_device(status: bytearray, layout: Layout, virtual: int, mode: int, lin
     _WORD.pack_into(status, layout.blocks, -(-size // BLOCK_BYTES) * (BLOCK_BYTES // 512))
 
 
-def _virtual_inode(thread: Thread, folder: int, path: str, is_link: bool) -> tuple[int, str]:
-    """Return the inode number that the node sees, and the file's `portable_path`, or "" if it has none."""
+def _virtual_inode(thread: Thread, folder: int, path: str, is_link: bool) -> tuple[int, str, str]:
+    """Return the inode number that the node sees, and the `portable_path` of the file and of the one whose
+    private copy it may be. Both are "" if it has none.
+    """
     node, process = node_of(thread), thread.process
     link = f"/proc/{process.pid}/" + ("cwd" if folder == AT_FDCWD else f"fd/{folder}")
     with suppress(OSError):
@@ -289,10 +301,10 @@ def _virtual_inode(thread: Thread, folder: int, path: str, is_link: bool) -> tup
             if real_path.startswith("/") and not real_path.startswith("/proc/"):
                 portable = portable_path(real_path, node.own[:2])
                 name = portable_path(node.name_of(real_path), node.own[:2])
-                return inode_numbers(node.synced).number(descriptor, name), portable
+                return inode_numbers(node.synced).number(descriptor, name), portable, name
         finally:
             os.close(descriptor)
-    return inode_of_path(path), ""  # in /proc, where real paths contain real process ids
+    return inode_of_path(path), "", ""  # in /proc, where real paths contain real process ids
 
 
 def read_link(thread: Thread, *arguments: int) -> int:
