@@ -3,9 +3,9 @@
     python benchmarks/known_bugs.py RELEASES WORK [SUBJECT ...] [--steps find edits partial fixed]
 
 `subjects.py` lists the reports. `RELEASES/SYSTEM-VERSION`, or its `bin`, holds the programs of one release,
-and goes first on the PATH. Redis and etcd 3.4 come from conda-forge, and NATS and later releases of etcd are
-built from their Go modules. Patroni (`patroni[etcd3]` with `psycopg2-binary`) and PySyncObj are virtual
-environments, and Raft is a GOPATH.
+and goes first on the PATH. Redis, PostgreSQL, MongoDB and etcd 3.4 come from conda-forge, Galera from Debian,
+and NATS and later releases of etcd are built from their Go modules. Patroni (`patroni[etcd3]` with
+`psycopg2-binary`) and PySyncObj are virtual environments, and Raft is a GOPATH. MongoDB needs `pymongo<4.11`.
 
 `find` searches the affected release with one process until the first finding, which counts if its trace has
 the report's mark, and minimizes it. The other steps run `demi again` on a copy of that project: after edits
@@ -36,7 +36,7 @@ from typing import Any, NamedTuple
 
 from causal_sequences import POLL_SECONDS, list_originals, read_cpu_seconds
 from clusters import adopt_orphans
-from subjects import REPORTS, Edit, Subject
+from subjects import JEPSEN, REPORTS, Edit, Subject
 
 ROOT = Path(__file__).resolve().parent.parent
 STEPS = "find", "edits", "partial", "fixed"
@@ -106,12 +106,14 @@ class Trial:
         shutil.copy(ROOT / target, self.found / "target.py")
         for file in others:
             shutil.copy(ROOT / file, self.found)
+        self._replace_texts(self.found, self.subject.variant)
         search = "fuzz", "target.py", f"--seed={self.options.seed}", *self.subject.options
-        done = self._run_demi(self.found, release, *search)
+        minimizing = ["--no-minimize"] if self.options.no_minimize else []
+        done = self._run_demi(self.found, release, *search, *minimizing)
         if not self._is_found():
             return "Not found", done.seconds, f"exit code {done.code}"
         runs = done.messages.get("summary", {}).get("runs")
-        return "Found", done.seconds_to_save, f"runs: {runs}; {done.seconds} s with minimizing"
+        return "Found", done.seconds_to_save, f"runs: {runs}; {done.seconds} s in all"
 
     def _is_found(self) -> bool:
         return any(map(self._has_mark, list_originals(self.found / "traces")))
@@ -119,16 +121,19 @@ class Trial:
     def _has_mark(self, trace: Path) -> bool:
         return re.search(self.subject.mark, trace.read_text("utf-8")) is not None
 
-    def _recheck(self, project: Path, edit: Edit, release: str) -> tuple[str, int, str]:
-        shutil.rmtree(project, ignore_errors=True)
-        shutil.copytree(self.found, project)
+    def _replace_texts(self, project: Path, replacements: Mapping[str, str]) -> None:
         sources = ["target.py", *(Path(file).name for file in self.subject.files[1:])]
-        for old, new in edit.texts.items():
+        for old, new in replacements.items():
             texts = {project / name: (project / name).read_text("utf-8") for name in sources}
             if not any(old in text for text in texts.values()):
                 raise SystemExit(f"{self.subject.files[0]} no longer contains {old!r}")
             for path, text in texts.items():
                 path.write_text(text.replace(old, new), "utf-8")
+
+    def _recheck(self, project: Path, edit: Edit, release: str) -> tuple[str, int, str]:
+        shutil.rmtree(project, ignore_errors=True)
+        shutil.copytree(self.found, project)
+        self._replace_texts(project, edit.texts)
         earlier = set(project.rglob("traces/*.jsonl"))
         done = self._run_demi(project, release, "again")
         reason = done.messages.get("again", {}).get("reason", "")
@@ -174,6 +179,7 @@ def run_trials(
     parser.add_argument("--seed", type=int, default=0, help="0 begins with the scenarios")
     parser.add_argument("--cpu-seconds", type=float, default=900, help="for each command")
     parser.add_argument("--search-seconds", type=float, default=search_seconds)
+    parser.add_argument("--no-minimize", action="store_true", help="end `find` with the finding")
     options = parser.parse_args()
     if unknown := [name for name in options.subjects if name not in subjects]:
         parser.error(f"there is no subject {unknown[0]}; choose from {', '.join(subjects)}")
@@ -191,4 +197,4 @@ def run_trials(
 
 
 if __name__ == "__main__":
-    run_trials(REPORTS, __doc__, search_seconds=180)
+    run_trials(REPORTS | JEPSEN, __doc__, search_seconds=180)

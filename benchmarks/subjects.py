@@ -23,6 +23,7 @@ class Subject:
         affected: The release with the bug. "" stands for Debian 12's, or the one of demi's own environment.
         mark: A regular expression that the trace of this bug matches.
         options: Further arguments of `demi fuzz`.
+        variant: Texts that are replaced in the files before the search.
     """
 
     files: tuple[str, ...]
@@ -32,6 +33,7 @@ class Subject:
     options: tuple[str, ...] = ()
     fix: Edit | None = None
     partial_fix: Edit | None = None
+    variant: Mapping[str, str] = field(default_factory=dict)
 
 
 def replacing(old: str, new: str) -> Edit:
@@ -176,6 +178,77 @@ REPORTS = {
     ),
 }
 """The bugs that have a public report, and an affected and a fixed release."""
+
+POSTGRES_FILES = ("benchmarks/known/postgres_lists.py",)
+STREAM_FILES = "benchmarks/known/nats_stream.py", "examples/jetstream.py"
+LOSS = '"invariant":"nothing_lost"'
+ALWAYS_SYNCS = replacing("sync_interval: 2m", "sync_interval: always")
+DAMAGED_STREAM = {'"power_loss_all"': '"damage_file", "crash", "terminate"', **ALWAYS_SYNCS.texts}
+
+JEPSEN = {
+    "postgres-serializable": Subject(
+        POSTGRES_FILES, {}, "postgresql-12.3", '"key":"G2"', fix=Edit(release="postgresql-18.6")
+    ),
+    "postgres-repeatable-read": Subject(
+        POSTGRES_FILES,
+        {},
+        "postgresql-12.3",
+        '"key":"G2"',
+        variant={'"serializable"': '"repeatable read"'},
+        fix=replacing("faults=", 'level="snapshot-isolation", faults='),
+    ),
+    "galera-stale-read": Subject(
+        ("benchmarks/known/galera_lists.py", "examples/galera.py"),
+        {},
+        mark='"key":"G-single-realtime"',
+        fix=replacing("wsrep_sync_wait = 0", "wsrep_sync_wait = 7"),
+    ),
+    "galera-crash-of-all": Subject(
+        ("benchmarks/known/galera_flush.py", "examples/galera.py"),
+        {},
+        mark=LOSS,
+        fix=replacing("commit=0", "commit=1"),
+    ),
+    "mongodb-snapshot": Subject(
+        ("benchmarks/known/mongodb_lists.py",),
+        {},
+        "mongodb-4.2.6",
+        '"invariant":"Transactions"',
+        fix=replacing("w=1", 'w="majority"'),
+    ),
+    "nats-vanished-stream": Subject(
+        STREAM_FILES,
+        {},
+        "nats-2.10.22",
+        REPORTS["nats-6888"].mark,
+        variant={'"power_loss_all"': '"crash", "crash_all"'},
+        fix=Edit(release="nats-2.12.1"),
+    ),
+    "nats-lazy-fsync": Subject(STREAM_FILES, {}, "nats-2.12.1", LOSS, fix=ALWAYS_SYNCS),
+    "nats-one-power-loss": Subject(
+        STREAM_FILES,
+        {},
+        "nats-2.12.1",
+        rf'(?s)\A(?!(.*?"id":"ext:power_loss){{2}}).*{LOSS}',
+        variant={'"power_loss_all"': '"power_loss", "pause", "crash"'},
+        fix=ALWAYS_SYNCS,
+    ),
+    "nats-damaged-block": Subject(
+        STREAM_FILES,
+        {},
+        "nats-2.12.1",
+        rf"(?s)the file \S+\.blk is.*{LOSS}",
+        variant=DAMAGED_STREAM,
+    ),
+    "nats-damaged-snapshot": Subject(
+        STREAM_FILES,
+        {},
+        "nats-2.12.1",
+        r"(?s)the file \S+/snapshots/.*orphaned stream",
+        variant=DAMAGED_STREAM,
+    ),
+}
+"""Findings of Jepsen's analyses. Their targets name the kinds of faults, and have no scenario."""
 
 RECHECKS = {
     "etcd-stale-read": Subject(
