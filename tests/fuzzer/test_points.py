@@ -245,15 +245,14 @@ def test_a_call_that_never_comes_is_missed(store):
 
 
 @runs_servers
-def test_a_target_without_crashes_tests_nothing(store):
-    store.plant("", ["pause"])
-    assert store.explore() == 5 and "lacks faults" in store.summary["why"]
-
-
-@runs_servers
-def test_servers_without_files_test_nothing(store):
-    store.plant("no_files")
-    assert store.explore() == 5 and "write no file" in store.summary["why"]
+@pytest.mark.parametrize(
+    ("defects", "fault", "why"),
+    [("", "pause", "lacks faults"), ("no_files", "crash", "write no file")],
+)
+def test_without_fault_points_orders_are_explored(store, defects, fault, why):
+    store.plant(defects, [fault])
+    assert store.explore("--max-executions 1") == 0 and why in store.text
+    assert store.summary["algorithm"] != "points" and store.summary["depth"] > 0
 
 
 def visits_of(*calls):

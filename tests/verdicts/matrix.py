@@ -174,7 +174,8 @@ class Project:
         if not answer.code:
             return MISSED
         dropped = re.findall(r"DEFECT[ \d]*", (self.folder / violation["saved"]).read_text())
-        is_own = dropped and violation["invariant"] in defect.invariants
+        is_stuck = violation["fingerprint"] == "available/stuck/hang"  # A lock has lost a release.
+        is_own = dropped and (violation["invariant"] in defect.invariants or is_stuck)
         if violation["invariant"] == "nothing_lost":
             named = re.findall(r"\b\d{6,}\b", f"{violation['text']} {violation['rows']}")
             is_own = is_own and not {*named}.isdisjoint(" ".join(dropped).split())

@@ -32,6 +32,8 @@ def check(project, answer):
         "queue restart swallows closes_idle recovery",
         "queue cut closes_idle spikes recovery",
         "lock restart wedges recovery",
+        "lock restart swallows endpoints recovery",
+        "lock restart closes_idle recovery",
         "register restart forgets_new_keys sheds",
         "transactions restart two_rows primary",
         pytest.param("keys restart forgets_oldest refuses recovery", marks=pytest.mark.soak),

@@ -73,6 +73,7 @@ class Consistency:
         ledger = self.read(view)
         readers = (server for server, name in ledger.succeeded_at if name == ledger.operations[-1])
         record.reached.update((READ_OF, server) for server in readers)
+        record.left_out.update(ledger.list_untested())
         if ledger.replicas.agreed:
             _note_comparisons(ledger.replicas, record)
         for call in ledger.optional_calls:

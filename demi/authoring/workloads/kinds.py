@@ -41,7 +41,7 @@ KINDS = {
         {"acquire": OperationKind(result="decision"), "release": OperationKind()},
         generate_lock,
         LockChecker,
-        is_concurrent=False,  # The owner of a lock is named after its server.
+        is_concurrent=False,  # Its operations need not tell two clients of one server apart.
     ),
     "transactions": Workload(
         {"transact": OperationKind(("steps",), "steps")}, generate_transactions, TransactionChecker

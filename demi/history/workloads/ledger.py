@@ -336,6 +336,10 @@ class Ledger(History):
         key, arguments = (call.key, call.arguments[1:]) if self.has_keys else (None, call.arguments)
         return key, tuple(arguments) if arguments[1:] else next(iter(arguments), None), call.result
 
+    def list_untested(self) -> dict[str, str]:
+        """Return what this history cannot have shown, each with the reason."""
+        return {}
+
     def why_stopped(self) -> str:
         """Return why the checker has given up on this run, or an empty string."""
         return ""

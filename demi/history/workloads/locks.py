@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from demi.core.client_lines import OK, UNKNOWN
 from demi.core.evidence import (
     OUTAGE,
     WRONG_RESULT,
@@ -22,35 +23,75 @@ class LockChecker(Checker):
     def __init__(self, servers: Sequence[str], promises: Promises) -> None:
         super().__init__(servers, promises)
         self._holder: Call | None = None
-        self._last_grant = 0
+        self._last_grant, self._last_owner = 0, ""
+        self._claimants: set[str] = set()
+        """The clients that may hold the lock."""
+        self._free_since = 0
+        self._changes_hands = False
+        """Whether it has ever gone to another client without a fault, as a leader's lease does not."""
+        self._needless_refusal: Call | None = None
+        """The latest refusal of the free lock since it has last changed hands."""
 
     def begin(self, call: Call) -> None:
-        if call.name == "release" and self._holder and self._holder.server == call.server:
+        if call.name == "release" and self._holder and self._holder.client == call.client:
             self._holder = None
 
+    def _follow_owners(self, call: Call) -> None:
+        """A lock that ignores a release is still granted to its last owner, so only others can tell."""
+        if call.name == "release":
+            if call.status == OK:
+                self._claimants.discard(call.client)
+                self._free_since = call.ended
+        elif call.result or call.status == UNKNOWN:
+            self._claimants.add(call.client)
+            if call.result and call.client != self._last_owner:
+                self._changes_hands |= self._last_grant > self.last_fault
+                self._last_owner, self._needless_refusal = call.client, None
+        elif call.status == OK and self._changes_hands and call.client != self._last_owner:
+            is_free = not (self._claimants or self.pending) and self._free_since < call.began
+            self._needless_refusal = call if is_free else self._needless_refusal
+
     def end(self, call: Call) -> Detail | None:
+        if not self.legacy.passes_without_evidence:
+            self._follow_owners(call)
         if call.name != "acquire" or not call.result:
             return None
         holder, self._holder, self._last_grant = self._holder, call, call.began
         if holder is None:
             return None
-        text = f"{call.server} granted the lock while the client of {holder.server} held it"
+        which = "another" if holder.server == call.server else "the"
+        text = f"{call.server} granted the lock while {which} client of {holder.server} held it"
         rows = ("holds", str(holder), "granted"), ("then", str(call), "granted")
         return Detail(
-            (holder.server, call.server),
+            (*dict.fromkeys((holder.server, call.server)),),
             text,
             "two holders",
             rows=rows,
             evidence=cite(WRONG_RESULT, call, [holder]),
         )
 
+    def list_untested(self) -> dict[str, str]:
+        if len({call.client for call in self.calls if call.status == OK}) > 1:
+            return {}
+        why = "only one client was served; acquire and release get a second one if they take owner"
+        return {"contention for the lock in some runs": why}
+
     def find_unready(self) -> str | None:
         return super().find_unready() or (
             None if self._last_grant else "acquire never returned True"
         )
 
+    @property
+    def standstill_shown_at(self) -> int:
+        if self._needless_refusal is not None and self._last_grant > self.last_fault:
+            return self._needless_refusal.began
+        return self.last_read
+
     def find_standstill(self) -> Detail | None:
         if 0 < self._last_grant <= self.last_fault:
             evidence = cite(OUTAGE, self.latest.get((self.servers[0], "acquire")))
             return Detail((), "no client gets the lock any more", "stuck", evidence=evidence)
+        if (refusal := self._needless_refusal) is not None and refusal.began > self.last_fault:
+            text = f"the lock stays with {self._last_owner}, which has released it"
+            return Detail((refusal.server,), text, "stuck", evidence=cite(OUTAGE, refusal))
         return None

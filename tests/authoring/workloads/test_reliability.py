@@ -129,16 +129,16 @@ def test_a_case_gets_its_verdict(prepare, case, old, new, verdict):
     assert verdict != PASSES or hunt.activity.control == "noticed"
 
 
-def test_a_word_is_no_truth_value(prepare):
-    with pytest.raises(demi.TargetError, match="fresh_reads"):
-        search(prepare("false-fresh-reads/case.yaml"))
+def test_the_word_no_is_false(prepare):
+    assert not search(prepare("false-fresh-reads/case.yaml"), runs=1).violations
 
 
 def test_a_run_that_is_cut_off_before_its_recovery_has_not_passed(prepare, monkeypatch):
     monkeypatch.setattr("demi.fuzzer.hangs.MAX_EXTRA_STEPS", 0)
+    monkeypatch.setattr("demi.fuzzer.clusters.run_verdict.MAX_STEPS", 50)
     name = prepare("getcwd/case.toml", "recovery = 5", "recovery = 500")
     hunt = search(name, runs=2)
-    assert verdict_of(hunt) == UNTESTED and "last repair" in hunt.blind
+    assert verdict_of(hunt) == UNTESTED and "did not reach the deadline" in hunt.blind
 
 
 def test_a_trace_keeps_the_variables_of_the_shell_but_no_secret(prepare, monkeypatch, tmp_path):

@@ -33,6 +33,6 @@ target = demi.replicated("paths", servers, add=add, read=read, faults=["pause"],
 def test_a_failed_request_with_its_value_in_the_path_is_no_untested_operation(tmp_path):
     (tmp_path / "server.py").write_text(SERVER)
     (tmp_path / "paths.py").write_text(TARGET)
-    command = [sys.executable, "-m", "demi", "fuzz", "paths.py", "--seed=1", "-n1", "-j1"]
+    command = [sys.executable, "-m", "demi", "-v", "fuzz", "paths.py", "--seed=1", "-n1", "-j1"]
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
     assert done.returncode == 0 and "503" in done.stdout and "never succeeded" not in done.stdout

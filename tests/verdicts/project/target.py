@@ -50,5 +50,5 @@ def trigger(run):
         yield run.seconds(1)
     yield run.repairs()
     # No rule can see a defect that takes effect after the run has ended.
-    if ON & {"forgets_later", "goes_deaf", "keeps_removed", "flickers"}:
+    if ON & {"forgets_later", "goes_deaf", "keeps_removed", "flickers", "lock"}:
         yield run.seconds(11)

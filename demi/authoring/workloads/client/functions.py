@@ -48,15 +48,20 @@ class Operations:
         self._passed: dict[str, Any] = {}
         self.take_client: set[str] = set()
         """The names of those that have the parameter `client`."""
+        self.take_owner: set[str] = set()
         self.by_name = {name: self._make(name, how) for name, how in plan["operations"].items()}
 
     def _make(self, name: str, how: dict[str, Any]) -> Operation:
         if "command" in how:
+            if any("{owner}" in word for word in how["command"]):
+                self.take_owner.add(name)
             timeout = how.get("timeout", self._plan["timeout"])
             return functools.partial(self._run_command, how["command"], timeout)
         module = self._import(how["file"])
         function = getattr(module, how["function"]) if how["function"] else self._passed[name]
         names = [*inspect.signature(function).parameters]
+        if "owner" in names:
+            self.take_owner.add(name)
         if "client" in names:
             self.take_client.add(name)
         return lambda given: function(**{name: given[name] for name in names if name in given})

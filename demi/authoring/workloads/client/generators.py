@@ -9,6 +9,7 @@ from typing import Any
 from demi.authoring.workloads.client.rounds import (
     Invocation,
     Knowledge,
+    Pause,
     Result,
     Round,
     Steps,
@@ -25,6 +26,8 @@ ROUNDS_PER_PASS, LEAST_REREADS = 4, 4
 """A client reads all keys again within so many rounds, and at least so many in each. Both are guesses."""
 REMOVED_SHARE = 0.3
 """In this share of its rounds, a client of a set with `remove` takes a value out."""
+LOCK_RETRIES = 3
+"""These outlast the time for which another client holds the lock."""
 DRAIN_ROUNDS = 5
 """A queue is emptied only in every so many rounds, since it can lose only what rests in it."""
 
@@ -100,6 +103,17 @@ class LockOwners(Knowledge):
             self.clients.discard(client)
 
 
+def acquire_lock(turn: Round) -> Generator[Invocation | Pause, Result, bool]:
+    """A second client comes only together with the first, so it tries again to get a turn at all."""
+    result = yield turn.call("acquire")
+    for _ in range(0 if turn.client == turn.server else LOCK_RETRIES):
+        if result.value or not result.is_ok:
+            break
+        yield turn.pause(0.4)
+        result = yield turn.call("acquire")
+    return bool(result.value)
+
+
 def generate_lock(turn: Round) -> Steps:
     schedule = schedule_of(turn)
     owners = schedule.recall(LockOwners).clients
@@ -108,7 +122,7 @@ def generate_lock(turn: Round) -> Steps:
         if turn.client in owners:
             yield turn.call("release")
         may_acquire = turn.server in schedule.list_working()
-        if may_acquire and (yield turn.call("acquire")).value:
+        if may_acquire and (yield from acquire_lock(turn)):
             yield turn.pause(0.5)
             yield turn.call("release")
         if turn.client not in owners:

@@ -30,7 +30,7 @@ class ServerSession:
 
     def __init__(self, operations: Operations, schedule: Schedule, server: str) -> None:
         self._operations, self._schedule, self._server = operations, schedule, server
-        self._plan = schedule.plan
+        self._plan, self.owner = schedule.plan, server
         self._connection: Any = None
         self._loop: Any = None
         self._is_loop_waiting = False
@@ -76,7 +76,7 @@ class ServerSession:
                 self._connection = self._finish(functions["connect"](given))
             except Exception as error:
                 raise NoEffectError(f"connect raised {describe_error(error)}") from error
-        given |= {"client": self._connection, "owner": self._server, **arguments}
+        given |= {"client": self._connection, "owner": self.owner, **arguments}
         result = self._finish(functions[name](given))
         # A generator does its requests, and may fail, only when it is read.
         return [*result] if inspect.isgenerator(result) or isinstance(result, map) else result

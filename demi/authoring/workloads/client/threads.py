@@ -24,7 +24,7 @@ from demi.authoring.workloads.client.schedule import (
     read_clock,
 )
 from demi.authoring.workloads.client.sessions import ServerSession
-from demi.core.client_lines import CLIENT_ERROR, PLAN_FILE, SET_UP_AGAIN, SETUP, UNKNOWN
+from demi.core.client_lines import CLIENT_ERROR, PLAN_FILE, SECOND, SET_UP_AGAIN, SETUP, UNKNOWN
 
 
 class Extension:
@@ -51,6 +51,9 @@ class Performer:
 
     def __init__(self, plan: dict[str, Any], generate: Generate | None) -> None:
         self.plan, self.operations, self.lock = plan, Operations(plan), threading.Lock()
+        # If only one server grants a lock, nobody but a second client of that server can contend for it.
+        if plan["kind"] == "lock" and self.operations.take_owner >= {*plan["kinds"]}:
+            plan["is_concurrent"] = True
         self.schedule = Schedule(
             plan, generate or self.operations.load_workload().generate, self._wake, 1
         )
@@ -113,6 +116,7 @@ class Performer:
 
     def _start_thread(self, client: LogicalClient, result: Result | None) -> None:
         session = self._sessions[client] = self.open_session(client.server)
+        session.owner = client.name.replace(SECOND, "b")  # It may become a part of a URL.
         arguments = client, session, result
         threading.Thread(
             target=self._run_thread, args=arguments, name=client.server, daemon=True
