@@ -1,4 +1,4 @@
-"""Each switch of version 6 keeps a trace of release 0.6.0 replaying, which diverges without it."""
+"""Each switch of versions 6 and 7 keeps a trace of its release replaying, which diverges without it."""
 
 import runpy
 import shutil
@@ -21,7 +21,7 @@ def test_every_switch_is_off_in_a_new_run():
     assert not [name for name, value in asdict(rules.NEWEST).items() if value is True]
 
 
-@pytest.mark.needs("ptrace")
+@pytest.mark.needs("ptrace", "cc")
 @pytest.mark.slow
 @pytest.mark.parametrize("switch", [name for name in SWITCHES if name != HOLDS])
 def test_an_old_trace_needs_its_switch(switch, monkeypatch, tmp_path):
@@ -30,7 +30,8 @@ def test_an_old_trace_needs_its_switch(switch, monkeypatch, tmp_path):
     target = runpy.run_path(str(FOLDER / "cases.py"))["CASES"][switch]()
     trace = FOLDER / f"{switch}.jsonl.gz"
     assert not demi.replay(trace, target).divergence
-    monkeypatch.setitem(rules._RULES, 6, replace(rules.rules_of(6), **{switch: False}))
+    version = 7 if getattr(rules.rules_of(7), switch) else 6
+    monkeypatch.setitem(rules._RULES, version, replace(rules.rules_of(version), **{switch: False}))
     assert demi.replay(trace, target).divergence
 
 

@@ -1,13 +1,14 @@
-"""A small system for each switch of version 6, whose run shows the old behaviour.
+"""A small system for each switch of versions 6 and 7, whose run shows the old behaviour.
 
-`PYTHON cases.py SWITCH` records its trace, where PYTHON has release 0.6.0. Some cases write their
-files into the current folder.
+`PYTHON cases.py SWITCH` records its trace, where PYTHON has release 0.6.0 or 0.7.0. Some cases
+write their files into the current folder.
 """
 
 import json
 import os
 import runpy
 import struct
+import subprocess
 import sys
 import tempfile
 from pathlib import Path
@@ -47,8 +48,9 @@ def write_image():
     return str(Path("images.tar").resolve())
 
 
-def compose(services, **ours):
-    Path("compose.yaml").write_text(json.dumps({"services": services, "x-demi": ours}))
+def compose(services, volumes=None, **ours):
+    sections = {"services": services, "x-demi": ours} | ({"volumes": volumes} if volumes else {})
+    Path("compose.yaml").write_text(json.dumps(sections))
     return "compose.yaml"
 
 
@@ -58,6 +60,31 @@ def read_only_mount():
     return compose(
         {"a": {**service, "volumes": ["data:/data:ro"]}}, images=[write_image()], servers=shown
     )
+
+
+def volume_in_memory():
+    script = "sleep 1; test -e /data/x && echo kept && exit; echo >/data/x; exit 1"
+    service = {
+        "image": "tools",
+        "command": ["sh", "-c", script],
+        "volumes": ["data:/data"],
+        "restart": "on-failure",
+    }
+    volumes = {"data": {"driver_opts": {"type": "tmpfs", "device": "tmpfs"}}}
+    shown = {"a": {"ends": True, "shows": {"line": "(.+)"}}}
+    return compose({"a": service}, volumes, images=[write_image()], servers=shown)
+
+
+def compiled(body, **others):
+    """Return a node that runs some C after a second."""
+    headers = "stdio", "time", "unistd", "sys/socket", "sys/stat", "sys/un", "pwd"
+    source = "".join(f"#include <{name}.h>\n" for name in headers)
+    source += f"int main(void) {{ struct timespec first, now; sleep(1); {body} }}"
+    subprocess.run(["cc", "-xc", "-", "-o", "program"], input=source, text=True, check=True)
+    server = demi.Server(
+        str(Path("program").resolve()), ends=True, private_files=True, shows={"line": "(.+)"}
+    )
+    return demi.processes("compiled", {"a": server, **others})
 
 
 def action():
@@ -138,6 +165,20 @@ CASES = {
     "kafka_in_chunks": kafka_request,
     "blames_stops_on_disk_faults": stop_on_full_disk,
     "misreads_amqp_flags": lambda: send(AMQP_NACK),
+    "folder_names_user": lambda: shell("/bin/pwd -P | grep -c demi-[0-9]*/[r0-9][u0-9]n*/"),
+    "memory_shares_device": lambda: shell("stat -c %d . /dev/shm | uniq | wc -l"),
+    "loader_takes_time": lambda: shell("date +%N"),
+    "libc_asks_nscd": lambda: compiled(
+        'struct sockaddr_un cache = {AF_UNIX, "/var/run/nscd/socket"}; mkdir("/var/run/nscd", 0700);'
+        "int silent = socket(AF_UNIX, SOCK_STREAM, 0); bind(silent, (void *)&cache, sizeof cache);"
+        "listen(silent, 9); getpwuid(0);"
+    ),
+    "lone_spins_delay_others": lambda: compiled(
+        "clock_gettime(1, &first); do clock_gettime(1, &now); while (now.tv_sec < first.tv_sec + 3);",
+        b=demi.Server("sh -c 'sleep 2; date +%S'", ends=True, shows={"line": "(.+)"}),
+    ),
+    "buries_fatal_lines": lambda: shell("echo stepping down; seq 1000 1200", fatal="stepping"),
+    "ignores_volume_options": volume_in_memory,
 }
 
 
