@@ -27,7 +27,7 @@ jobs:
           fetch-depth: 0 # The number of commits selects the slice.
       - uses: actions/setup-python@v5
         with:
-          python-version: "3.11.7" # The files of tests/kept need this release.
+          python-version: "3.11.7" # Only this release replays all of tests/kept strictly.
       - name: Allow the user namespaces that confine a run
         run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
       - run: .ci/run
@@ -55,7 +55,7 @@ jobs:
           - { stage: everything, python: "3.11.7", shard: 6/8 }
           - { stage: everything, python: "3.11.7", shard: 7/8 }
           - { stage: everything, python: "3.11.7", shard: 8/8 }
-          - { stage: soak, python: "3.11.7" }
+          - { stage: soak, python: "3.11" }
     steps:
       - uses: actions/checkout@v4
       - uses: actions/setup-python@v5

@@ -37,6 +37,10 @@ _written_zeros = deque[tuple[int, int]](maxlen=64)
 """The inodes and ends of parts whose zeros were really written, and are better left in the cache."""
 Draw = Callable[[int], int]
 
+SEEK_DATA: int = getattr(os, "SEEK_DATA", 3)
+SEEK_HOLE: int = getattr(os, "SEEK_HOLE", 4)
+"""Older builds of conda's Python for Linux lack these two."""
+
 
 class Content(NamedTuple):
     """A saved copy of a sparse file: its size, its (offset, data) parts and its permissions.
@@ -69,10 +73,10 @@ def read(path: str) -> Content:
         _advise(descriptor, 0, "RANDOM")
         while end < found.st_size:
             try:
-                start = os.lseek(descriptor, end, os.SEEK_DATA)
+                start = os.lseek(descriptor, end, SEEK_DATA)
             except OSError:  # nothing but zeros follows
                 break
-            end = os.lseek(descriptor, start, os.SEEK_HOLE)
+            end = os.lseek(descriptor, start, SEEK_HOLE)
             parts.append((start, _read_part(descriptor, start, end, found.st_ino)))
         return Content(found.st_size, tuple(parts), found.st_mode)
     finally:
@@ -98,7 +102,7 @@ def _read_part(descriptor: int, start: int, end: int, inode: int) -> bytes:
         size -= len(_ZEROS)
     if size < len(data) and (inode, end) not in _written_zeros:
         _advise(descriptor, start + size, "DONTNEED")
-        if os.lseek(descriptor, start, os.SEEK_HOLE) == end:
+        if os.lseek(descriptor, start, SEEK_HOLE) == end:
             _written_zeros.append((inode, end))
     return data[:size]
 

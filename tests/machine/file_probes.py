@@ -130,7 +130,7 @@ def xattr():
 
 
 def tmpfile():
-    f = os.open(D, os.O_TMPFILE | os.O_WRONLY)
+    f = os.open(D, 0o20000000 | os.O_DIRECTORY | os.O_WRONLY)  # O_TMPFILE, which some Pythons lack
     os.write(f, b"t")
     os.link(f"/proc/self/fd/{f}", p("t"), src_dir_fd=f, follow_symlinks=True)
     return get("t")

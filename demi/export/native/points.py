@@ -8,6 +8,7 @@ This file is copied into exported folders.
 
 from __future__ import annotations
 
+import ctypes
 import errno
 import os
 import resource
@@ -78,7 +79,7 @@ class Point:
         """Return the errno for a call, or None if it is to be made. Before a kill, it must get no answer."""
         if self._cut is not None and self._cut[0] == notification.thread:
             with suppress(OSError):
-                resource.prlimit(self._cut[0], resource.RLIMIT_FSIZE, self._cut[1])
+                _prlimit(self._cut[0], resource.RLIMIT_FSIZE, self._cut[1])
             self._cut = None
         if self.is_over or notification.number not in KINDS:
             return None
@@ -114,7 +115,16 @@ class Point:
         if not (self._recorded["is_cut"] and call.fitting_bytes):
             return int(getattr(errno, self._recorded["effect"]))
         # With this limit, Linux itself returns a short count. Only the next write gets the error.
-        usual = resource.prlimit(thread, resource.RLIMIT_FSIZE)
-        resource.prlimit(thread, resource.RLIMIT_FSIZE, (call.fitting_end, usual[1]))
+        usual = _prlimit(thread, resource.RLIMIT_FSIZE)
+        _prlimit(thread, resource.RLIMIT_FSIZE, (call.fitting_end, usual[1]))
         self._cut, self._is_full = (thread, usual), True
         return None
+
+
+def _prlimit(pid: int, what: int, new: tuple[int, int] | None = None) -> tuple[int, int]:
+    """Like `resource.prlimit`, which older builds of conda's Python lack."""
+    pair = ctypes.c_longlong * 2
+    old = pair()
+    if ctypes.CDLL(None, use_errno=True).prlimit(pid, what, pair(*new) if new else None, old):
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+    return old[0], old[1]

@@ -17,6 +17,7 @@ from typing import NamedTuple
 from demi.confinement.scratch import remove_tree
 from demi.interpose.processes.checkpoints.errors import CheckpointError
 from demi.interpose.processes.kernel.file_identity import FileKey, key_of_path
+from demi.machine.synced import SEEK_DATA, SEEK_HOLE
 
 _BLOCK_BYTES = 1 << 16
 _ZEROS = bytes(_BLOCK_BYTES)
@@ -33,8 +34,8 @@ def _data_offsets(descriptor: int) -> Iterator[int]:
     offset = 0
     with suppress(OSError):  # ENXIO says that only holes follow.
         while True:
-            start = os.lseek(descriptor, offset, os.SEEK_DATA)
-            end = os.lseek(descriptor, start, os.SEEK_HOLE)
+            start = os.lseek(descriptor, offset, SEEK_DATA)
+            end = os.lseek(descriptor, start, SEEK_HOLE)
             for offset in range(start - start % _BLOCK_BYTES, end, _BLOCK_BYTES):
                 yield offset
             offset += _BLOCK_BYTES

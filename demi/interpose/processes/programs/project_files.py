@@ -21,7 +21,7 @@ from demi.core.errors import EnvironmentFailure, TargetError, reports_full_disk
 from demi.core.locations import WORKLOAD_FILE
 from demi.interpose.processes.programs.launch import ids_of
 from demi.interpose.processes.programs.program import Server, with_addresses
-from demi.machine.synced import change_owner
+from demi.machine.synced import SEEK_DATA, change_owner
 
 
 def link_node_modules(words: Sequence[str], folder: Path, beside: Path) -> None:
@@ -182,7 +182,7 @@ def copy_data(source: str, to: str) -> None:
 def _find_data(file: int, offset: int) -> int:
     """Return the first offset from `offset` on that is not in a hole, or -1 if there is none."""
     try:
-        return os.lseek(file, offset, os.SEEK_DATA)
+        return os.lseek(file, offset, SEEK_DATA)
     except OSError as error:
         if error.errno == errno.ENXIO:
             return -1

@@ -11,7 +11,6 @@ import ctypes
 import errno
 import mmap
 import os
-import resource
 import signal
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
@@ -328,6 +327,15 @@ def reap(tid: int) -> None:
 _SAME = -1
 
 
+def _prlimit(pid: int, what: int, new: tuple[int, int] | None = None) -> tuple[int, int]:
+    """Like `resource.prlimit`, which older builds of conda's Python lack."""
+    pair = ctypes.c_longlong * 2
+    old = pair()
+    if libc().prlimit(pid, what, pair(*new) if new else None, old):
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+    return old[0], old[1]
+
+
 def limit(pid: int, what: int, new: tuple[int, int] | None = None) -> tuple[int, int]:
     """Return a process's resource limit, and replace it with `new` if that is given (`prlimit`).
 
@@ -335,7 +343,7 @@ def limit(pid: int, what: int, new: tuple[int, int] | None = None) -> tuple[int,
     user's real ids.
     """
     try:
-        return resource.prlimit(pid, what) if new is None else resource.prlimit(pid, what, new)
+        return _prlimit(pid, what, new)
     except PermissionError:
         owner = os.stat(f"/proc/{pid}")
     old = (ctypes.c_longlong * 2)()
