@@ -26,9 +26,11 @@ from .columns import COLUMNS, ENVIRONMENT, SERVICES, Column, Project
 
 QUICK = "actors", "test-python", "races-pytest"
 """`make test` has one end-to-end test of each command."""
+STORES = tuple(name for name, column in COLUMNS.items() if column.file == "store.c")
+"""Their later rows take minutes together, so only the soak has those."""
 
 
-def columns(has=lambda column: True, quick=(), **more):
+def columns(has=lambda column: True, quick=(), soak=STORES, **more):
     """Parametrize a row with the columns to which it applies."""
     return pytest.mark.parametrize(
         "project",
@@ -39,6 +41,7 @@ def columns(has=lambda column: True, quick=(), **more):
                 marks=[
                     pytest.mark.needs(*column.needs),
                     *([] if name in quick else [pytest.mark.slow]),
+                    *([pytest.mark.soak] if name in soak else []),
                 ],
             )
             for name, column in (COLUMNS | more).items()
@@ -75,7 +78,7 @@ def reported_lines(finding: dict) -> set[tuple[str, int]]:
 
 
 @pytest.mark.always
-@columns(lambda column: not column.search.startswith("explore"), quick=QUICK)
+@columns(lambda column: not column.search.startswith("explore"), quick=QUICK, soak=())
 def test_exports_name_the_line_that_the_terminal_names(project: Project) -> None:
     found = project.search("--out found")
     assert found.code == 1, found
@@ -90,7 +93,7 @@ def test_exports_name_the_line_that_the_terminal_names(project: Project) -> None
 
 @pytest.mark.always
 @pytest.mark.needs("gdb")
-@columns(lambda column: column.search.startswith("explore"))
+@columns(lambda column: column.search.startswith("explore"), soak=())
 def test_exports_and_the_debugger_name_the_call_of_a_fault_point(project: Project) -> None:
     """Reports name the callers in C by their functions, so only gdb has the line."""
     number = project.search().number
@@ -179,7 +182,8 @@ def test_a_fix_is_gone_and_a_rename_is_not(project: Project) -> None:
     lambda column: (
         column.file not in ("app.py", "my_cluster_program.py")
         and not column.search.startswith("races")
-    )
+    ),
+    soak=COLUMNS.keys() - {"actors"},
 )
 def test_a_file_that_diverges_is_found_again(project: Project) -> None:
     """Races are not found again, and the columns of `store.c` stand for the costlier cluster."""

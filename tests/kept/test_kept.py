@@ -156,7 +156,7 @@ def test_a_command_answers_as_it_did(
             lenient = run("--lenient")
             assert lenient.returncode == asked.get("exit", 0), lenient.stdout + lenient.stderr
             pytest.skip(f"{release.name}: `{line}` has passed only leniently; {OTHER_PYTHON}")
-        if "--resume" in line and (done.returncode == DIVERGED or "start over" in done.stdout):
+        if "--resume" in line and "has changed" in done.stdout:
             pytest.skip(f"{release.name}: `{line}` is not checked; {OTHER_PYTHON}")
     said: list[dict[str, Any]] = [json.loads(one) for one in done.stdout.splitlines()]
     assert done.returncode == asked.get("exit", 0), done.stdout + done.stderr
