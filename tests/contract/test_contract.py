@@ -100,7 +100,7 @@ def test_exports_and_the_debugger_name_the_call_of_a_fault_point(project: Projec
     for form in ("text", "html", "mermaid", "junit", "sarif"):
         assert "draft" in project.demi(f"export {number} --to {form}").of("export")[0]["text"], form
     line = project.source.partition(project.column.line)[0].count("\n") + 1
-    text = project.demi(f"debug {number} --do bt --do continue").of("debug")[0]["text"]
+    text = project.demi(f"debug {number} --do bt --do c --do c").of("debug")[0]["text"]
     assert f"store.c:{line}" in text and "the run has ended: nothing_lost" in text, text
 
 

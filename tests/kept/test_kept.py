@@ -33,7 +33,7 @@ TRACES = [file for folder in RELEASES for file in sorted(folder.glob("traces/**/
 NEEDS = {"boxes": "dd", "raftos": "raftos", "sdn": "os_ken", "my_openflow": "os_ken"}
 """Extras that a small environment lacks."""
 IS_RECORDED_PYTHON = sys.version_info[:3] == (3, 11, 7) and hasattr(os, "getrandom")
-"""Only this Python replays every trace. conda's build of it lacks that call, and gets other random numbers."""
+"""Only this Python replays every trace. conda's build lacks that call, and gets other random numbers."""
 OTHER_PYTHON = "this is not the Python that has recorded it"
 DIVERGED = 4
 
