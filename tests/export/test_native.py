@@ -86,7 +86,8 @@ def script(native, *words):
 @pytest.mark.needs("ptrace")
 def test_the_finding_repeats_and_the_control_passes(native):
     plan = json.loads((native / "plan.json").read_text())
-    assert [fault["do"] for fault in plan["faults"]] == ["drop", "heal"]
+    assert [fault["do"] for fault in plan["faults"]] == [*["burst"] * 4, "drop", "heal"]
+    del plan["faults"][:4]
     # No verdict may depend on the speed of this machine.
     plan["faults"][0]["at"], plan["faults"][1]["at"], plan["recovery"] = 0, 8, 10
     (native / "plan.json").write_text(json.dumps(plan))
