@@ -118,6 +118,8 @@ def _last_step_of_program(trace: Trace) -> Start:
 
 def _has_workload(trace: Trace) -> bool:
     """Return whether the run's client is one of demi's ready-made workloads."""
+    if "workload_version" in trace.header.config:  # A native client library leaves no frames of it.
+        return True
     extras = [trace.footer.extra if trace.footer else {}, *(entry.extra for entry in trace.entries)]
     locations = (location for extra in extras for location in locations_in(extra))
     return any(frame.file == WORKLOAD_FILE for location in locations for frame in location.frames)
