@@ -135,7 +135,8 @@ class LocalRun:
                 )
                 raise DivergenceError(
                     f"the trace does not replay, and its failure was not found again: {found.brief()}",
-                    remedy="use the recorded versions of everything, or check whether the bug is fixed",
+                    remedy="use the recorded versions of everything, or check whether the bug is fixed;"
+                    " for a system that is not deterministic, use demi minimize --repeat",
                 )
             self._switch_to(run)
             progress.update("verifying the new run")

@@ -168,9 +168,9 @@ def test_a_trace_of_a_release_in_which_it_fails_no_more(demi: Demi, recorded: Pa
     other_release(demi, '"" if self.forgetful else ctx', "ctx")
     done = demi("minimize", recorded, *TOY)
     assert done.code == 4
-    said = " ".join(done.err.split())
-    assert "it was recorded with version 1.0, this is 2.0" in said
-    assert re.search(r"event \d+ of \d+", said), "where"
+    said = " ".join(done.text.split())
+    assert "recorded with another release, 1.0 (here 2.0)" in said
+    assert re.search(r"step \d+, ", said), "where"
     assert "demi minimize --repeat" in said, "what next"
     assert not list(demi.folder.glob("*.min.jsonl"))
     by_majority = demi("minimize", recorded, *TOY, "--repeat", 3)

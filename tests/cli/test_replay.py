@@ -100,7 +100,7 @@ def test_divergence_names_step_and_causes(demi: Demi, recorded: Path) -> None:
     assert any("--lenient" in one for one in done.next)
     told = {  # of its code: another, or nothing, as in older traces
         '"code":"0"': "cause the program has changed since the trace was recorded; use --lenient",
-        '"coded":"0"': "causes the program has changed since it was recorded; if not, iteration",
+        '"coded":"0"': "causes iteration over a set",
     }
     for key, cause in told.items():
         header = re.sub(r'"code":"\w+"', key, lines[0])
@@ -108,7 +108,7 @@ def test_divergence_names_step_and_causes(demi: Demi, recorded: Path) -> None:
         old = edited(bad, "old.jsonl", lambda ls, header=header: [header, *ls[1:]])
         assert cause in " ".join(demi("replay", old, *TOY).out.split())
     assert demi("replay", bad, *TOY, "--expect", "MutualExclusion").code == 1
-    assert demi("minimize", bad, *TOY).code == 4
+    assert demi("minimize", bad, *TOY).code == 0  # It finds the failure again.
 
 
 @pytest.mark.slow

@@ -127,7 +127,7 @@ COLUMNS = {
             "        try:\n",
             "        time.sleep(0.3)\n        print(len(batch), flush=True)\n        try:\n",
         ),
-        line="is_confirmed = False",
+        line="socket.create_connection",
         needs=("ptrace",),
     ),
     "point-kill": _store("explore store.py:kill", "while (rename"),

@@ -352,7 +352,7 @@ def test_writes_of_another_run_than_the_recorded_one_are_refused(subject: Subjec
     trace = recorded(subject, ("g 1", "e 3"))
     first, last = trace.entries
     other = replace(trace, entries=(first, structs.replace(last, msg={"text": "g 2"})))
-    with pytest.raises(DivergenceError, match=r"step 2.*causes"):
+    with pytest.raises(DivergenceError, match=r"step 2.*cause: unknown"):
         writes.list_writes(subject, other, "n", "given")
 
 

@@ -264,7 +264,7 @@ def test_nothing_is_left_when_demi_is_killed(programs: Path) -> None:
         assert process.stdout is not None
         number, place = process.stdout.readline().split()
         server = syscall("pidfd_open", int(number))
-        lock = os.open(place + b".lock", os.O_RDWR)
+        lock = os.open(os.path.join(os.path.dirname(place), place[-2:] + b".lock"), os.O_RDWR)
         process.send_signal(signal.SIGKILL)
         assert select.select([server], [], [], 20)[0], "the server outlives its supervisor"
         fcntl.flock(lock, fcntl.LOCK_EX)  # it is free when the folder is gone
