@@ -1,4 +1,4 @@
-"""Follow which acknowledged writes the servers owe, and which keys they have yet to return.
+"""Track the acknowledged writes that reads must return. A key is "owed" until a read has returned it.
 
 After a fault, every key is owed. Once all have been returned and every server serves again, so are the writes
 up to that moment, which shows that new writes still arrive. From then on, each read owes the writes that

@@ -14,7 +14,7 @@ from demi.interpose.processes.programs.project_files import with_shell_words
 from demi.interpose.processes.world import ProcessWorld
 
 _OF_THE_HOST = "/proc/", "/sys/", "/dev/", "/etc/host", "/etc/resolv.conf", "/etc/ld.so.cache"
-"""These differ between two machines that have the same software."""
+"""Paths that are left out, because their contents differ even between machines with the same software."""
 
 
 def list_used_files(world: ProcessWorld) -> list[Path]:

@@ -41,7 +41,7 @@ Steps = Generator[Invocation | Pause, Result, None]
 
 
 class Knowledge:
-    """What the generators of a run share.
+    """The state that all operation generators of a run share.
 
     It is learnt from the history, and so also covers operations that they have not chosen.
     """
@@ -114,7 +114,7 @@ class Round:
         return items[self.randint(0, len(items) - 1)]
 
     def sample(self, items: Sequence[Item], count: int) -> list[Item]:
-        """Return so many different ones of some items."""
+        """Return `count` of the items, chosen at random without replacement."""
         return sorted(items, key=lambda _: self.random())[:count]
 
 
