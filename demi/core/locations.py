@@ -7,8 +7,8 @@ a replay does not compare them, and the digest of a trace leaves them out.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Sequence
-from typing import TYPE_CHECKING, NamedTuple, Protocol, runtime_checkable
+from collections.abc import Iterable, Mapping, Sequence
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, runtime_checkable
 
 from demi.core.events import Event, External
 
@@ -161,6 +161,23 @@ class SupportsLostWrites(Protocol):
 
     def lost_writes(self, external: External) -> Sequence[str]:
         """Return what the external event that has just happened has taken from its node's disk."""
+
+
+@runtime_checkable
+class SupportsMessageDetails(Protocol):
+    """A world of programs that can say more about its messages than a replay compares."""
+
+    def packet(self, event: Event) -> Any:
+        """Return a message in flight. Raises KeyError for any other."""
+
+    def payload_of(self, packet: Any) -> object:
+        """Return the content of such a message as JSON data, also after it is lost."""
+
+    def locate_undelivered(self) -> Mapping[Event, Suspension]:
+        """Return the threads that have sent the messages which have not arrived."""
+
+    def read_descriptors(self, node: str) -> Any:
+        """Return the types of protocol buffers that a node's programs have embedded."""
 
 
 @runtime_checkable

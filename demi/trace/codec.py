@@ -33,6 +33,7 @@ from demi.trace.locations import LOCATIONS
 from demi.trace.model import (
     DECIDES,
     DECIDING,
+    DECODED,
     HEADER_KEYS,
     IS_INPUT,
     REACTION,
@@ -40,6 +41,7 @@ from demi.trace.model import (
     THREADS,
     TIME,
     TOPOLOGY,
+    UNDELIVERED,
     UNSYNCED,
     VERSION,
     Entry,
@@ -73,6 +75,7 @@ _encode = _encoder.encode
 _extra = attrgetter("extra")
 _COMMENTARY = frozenset(
     {DECIDES, DECIDING, IS_INPUT, LOCATIONS, REACTION, SENDER, THREADS, TIME, TOPOLOGY, UNSYNCED}
+    | {DECODED, UNDELIVERED}
 )
 
 

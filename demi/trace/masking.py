@@ -10,7 +10,7 @@ import msgspec
 
 from demi.core.invariant import Violation
 from demi.core.secrets import MARKERS, Masker, Redactor, secrets_in_rows
-from demi.trace.model import Entry, Footer, RunHeader, Trace
+from demi.trace.model import DECODED, UNDELIVERED, Entry, Footer, RunHeader, Trace
 
 _MAY_HOLD_SECRET = re.compile(MARKERS.pattern.encode())
 """It is searched in lower-case text, which is several times faster than ignoring the case."""
@@ -20,6 +20,8 @@ def learn_secrets(masker: Masker, header: RunHeader, entries: Sequence[Entry]) -
     """Teach a masker the secret settings of a run and the tokens in its messages."""
     masker.learn_config(header.config)
     messages = [entry.msg for entry in entries]
+    extras = (entry.extra for entry in entries if entry.extra)
+    messages += [extra[key] for extra in extras for key in (DECODED, UNDELIVERED) if key in extra]
     if _mentions_secret(messages):
         masker.learn_data(messages)
 

@@ -8,11 +8,14 @@ from msgspec.structs import replace
 
 from demi.core.locations import SENT, UNKNOWN_LABELS
 from demi.trace.locations import LOCATIONS, bare_function, locations_in
+from demi.trace.message_details import read_decoded
 from demi.trace.model import SENDER, Entry
 
 
 def message_name(entry: Entry) -> str:
     """Return what views call the message, timer or input of a step."""
+    if (decoded := read_decoded(entry)) is not None and decoded[0]:
+        return decoded[0]
     name = entry.extra.get(SENDER)
     return name if isinstance(name, str) else entry.name.label
 

@@ -161,6 +161,10 @@ DECIDES = "decides"
 
 SENDER = "sender"
 """The entry key for the function that has sent a message of an unknown protocol."""
+DECODED = "decoded"
+"""The entry key for the `name` and the `content` of a binary message that describes itself."""
+UNDELIVERED = "undelivered"
+"""The entry key for the messages that the event has sent and that never arrive; see `list_undelivered`."""
 TIME = "time"
 """The entry key for the virtual seconds after the event, if they differ from those before it."""
 

@@ -11,7 +11,7 @@ from functools import lru_cache
 
 from demi.interpose.framing import http1
 from demi.interpose.framing.base import Frame, FramedMessage, Pair, WireProtocol
-from demi.interpose.framing.http2 import read_protobuf
+from demi.interpose.framing.protobuf import read_protobuf
 
 _STREAM = "part of 200 GET /raft/stream/"
 _TYPES = (

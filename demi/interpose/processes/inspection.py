@@ -31,12 +31,14 @@ from demi.core.locations import (
 )
 from demi.core.world import Step
 from demi.faults.recognize import kind_of
+from demi.interpose.framing.descriptors import Descriptors, read_descriptors
 from demi.interpose.network.model import TURN
 from demi.interpose.network.nodes import NodeSocket
 from demi.interpose.processes.coverage.watcher import CodeWatcher
 from demi.interpose.processes.kernel.node import ProcessNode
 from demi.interpose.processes.kernel.process import Process, Thread
 from demi.interpose.processes.languages.coroutines import read_tasks
+from demi.interpose.processes.languages.native_stack import list_modules
 from demi.interpose.processes.languages.node_sites import (
     AGENT_FILE,
     NodeSites,
@@ -195,6 +197,22 @@ class ProcessInspection(ProcessLifecycle):
             *(self._called_listeners(node, sites) if sites else ()),
             *self._locate_exit(step, sites),
         ]
+
+    def locate_undelivered(self) -> dict[Event, Suspension]:
+        return {**self._senders}
+
+    def read_descriptors(self, node: str) -> Descriptors:
+        """Read the running programs of a node, or if it is down, those of the nodes with its command."""
+        hosts, command = [self.kernel.hosts[self.index[node]]], self.command_of_node(node)[:1]
+        if not hosts[0].up:
+            hosts = [
+                one for one in self.kernel.hosts if self.command_of_node(one.name)[:1] == command
+            ]
+        paths = []
+        for process in (process for host in hosts for process in host.processes if process.threads):
+            with contextlib.suppress(OSError):
+                paths += [module.readable_path for module in list_modules(process)[:1]]
+        return read_descriptors(paths)
 
     def lost_writes(self, external: External) -> Sequence[str]:
         """Return what the external event that has just happened has taken from its node's disk."""

@@ -380,6 +380,15 @@ class BranchingWorld:
         """Return the source locations of all threads that have not finished."""
         return self._ask("locate_unfinished")  # type: ignore[no-any-return]
 
+    def locate_undelivered(self) -> dict[Event, Suspension]:
+        return self._ask("locate_undelivered")  # type: ignore[no-any-return]
+
+    def read_descriptors(self, node: str) -> object:
+        return self._ask("read_descriptors", node)
+
+    def payload_of(self, packet: WirePacket) -> object:
+        return self._world.payload_of(packet)
+
     def lost_writes(self, external: External) -> Sequence[str]:
         """Return what the external event that has just happened has taken from its node's disk."""
         if not changes_disk(external):  # Asking the real world would make it catch up.

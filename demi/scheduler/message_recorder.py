@@ -1,0 +1,79 @@
+"""Add to the trace of real programs what their undelivered messages held, and what binary ones mean."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from functools import cache, partial
+from typing import Any, NamedTuple
+
+from msgspec.structs import replace
+
+from demi.core.events import Event, Kind
+from demi.core.locations import SupportsMessageDetails
+from demi.core.secrets import Redactor
+from demi.core.world import Step
+from demi.interpose.framing.self_describing import decode_message
+from demi.trace.locations import LOCATIONS, SourceFiles
+from demi.trace.message_details import with_undelivered
+from demi.trace.message_names import with_message_names
+from demi.trace.model import DECODED, Entry
+from demi.trace.oversize import shorten_entry
+
+MAX_KEPT_BYTES = 32 << 20
+"""While so much has been sent and has not arrived, the content of further messages is not kept."""
+
+
+class _Sent(NamedTuple):
+    position: int
+    """Of the step that has sent it."""
+    place: int
+    """Among the messages of that step."""
+    packet: Any
+
+
+class MessageRecorder:
+    """Keeps each message of one run until it arrives. Only those that never do are converted here."""
+
+    def __init__(
+        self, world: SupportsMessageDetails, nodes: Sequence[str], redactor: Redactor
+    ) -> None:
+        self._world, self._nodes, self._redactor = world, nodes, redactor
+        self._pending: dict[Event, _Sent] = {}
+        self._position = self._kept_bytes = 0
+        self._get_descriptors = cache(world.read_descriptors)
+
+    def note_step(self, step: Step) -> None:
+        if (arrived := self._pending.pop(step.event, None)) is not None:
+            self._kept_bytes -= len(arrived.packet.data)
+        for place, event in enumerate(step.sent):
+            if event not in step.lost and self._kept_bytes < MAX_KEPT_BYTES:
+                with suppress(KeyError):
+                    if (packet := self._world.packet(event)).data:
+                        self._pending[event] = _Sent(self._position, place, packet)
+                        self._kept_bytes += len(packet.data)
+        self._position += 1
+
+    def complete(self, entries: Sequence[Entry]) -> tuple[Entry, ...]:
+        """Return the entries of the run that has just ended, with the details and names of its messages."""
+        decoded = map(self._decode, (*entries, *self._list_undelivered(entries)))
+        named = with_message_names([*decoded])
+        return with_undelivered(named[: len(entries)], map(shorten_entry, named[len(entries) :]))
+
+    def _list_undelivered(self, entries: Sequence[Entry]) -> Iterator[Entry]:
+        senders = self._world.locate_undelivered() if self._pending else {}
+        sources = SourceFiles()
+        for event, (position, place, packet) in self._pending.items():
+            cause, extra = entries[position], {}
+            if event in senders and (locations := sources.encode([senders[event]], self._nodes)):
+                extra[LOCATIONS] = self._redactor.data(locations)
+            yield Entry(cause.out[place], cause.id, self._world.payload_of(packet), extra=extra)
+
+    def _decode(self, entry: Entry) -> Entry:
+        if entry.msg is None or entry.name.kind != Kind.DELIVER:
+            return entry
+        found = decode_message(entry.msg, partial(self._get_descriptors, entry.name.peer))
+        if found is None:
+            return entry
+        decoded = self._redactor.data({"name": found[0], "content": found[1]})
+        return replace(entry, extra={**entry.extra, DECODED: decoded})
