@@ -176,8 +176,28 @@ REPORTS = {
         unfixed="redis-7.2.3",
         fixed="redis-7.2.11",
     ),
+    "etcd-11689": Subject(
+        ("benchmarks/known/etcd_11689.py", "benchmarks/known/etcd_calls.py"),
+        affected="etcd-3.3.15",
+        mark='(?s)fault.upgrade.*"invariant":"replicas_agree"',
+        edits={"release": Edit(release="etcd-3.3.13")},
+    ),
+    "nats-6606": report(
+        ("benchmarks/known/nats_6606.py", "examples/jetstream.py"),
+        '(?s)JetStream Shutdown.*"invariant":"available"',
+        affected="nats-2.10.22",
+        unfixed="nats-2.10.18",
+        fixed="nats-2.12.1",
+    ),
+    "redis-9103": report(
+        ("benchmarks/known/redis_9103.py",),
+        '(?s)fault.move.*no replica to fail over to.*"invariant":"available"',
+        affected="redis-6.2.5",
+        unfixed="redis-6.2.6",
+        fixed="redis-7.2.3",
+    ),
 }
-"""The bugs that have a public report, and an affected and a fixed release."""
+"""The bugs that have a public report and an affected release."""
 
 POSTGRES_FILES = ("benchmarks/known/postgres_lists.py",)
 STREAM_FILES = "benchmarks/known/nats_stream.py", "examples/jetstream.py"

@@ -9,12 +9,14 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
 from functools import partial
+from signal import Signals
 from typing import Any, TypeVar
 
 from demi.authoring.inputs import Draw
 from demi.core.errors import UsageError, nearest, user_line
 from demi.core.events import ASSUMED, SILENT, External, Kind, valid_node_name
 from demi.core.flags import parses_flags
+from demi.core.signal_names import parse_signal
 from demi.faults import kinds
 from demi.faults.arguments import DAMAGES, make_slow_disk
 from demi.faults.kinds import FaultKind, Runtime, Scope, declarable
@@ -73,6 +75,54 @@ def terminate(node: str, grace: float = kinds.GRACE_SECONDS) -> External:
     is_usual = _check_seconds("terminate", grace, 0.001) == kinds.GRACE_SECONDS
     args = None if is_usual else {kinds.GRACE: grace}
     return kinds.TERMINATE.at(*_nodes("terminate", node), args=args)
+
+
+@constructs(kinds.UPGRADE)
+def upgrade(node: str) -> External:
+    """Return an orderly stop after which a node restarts with its `upgrade` command. For processes."""
+    return kinds.UPGRADE.at(*_nodes("upgrade", node))
+
+
+@constructs(kinds.DOWNGRADE)
+def downgrade(node: str) -> External:
+    """Return an orderly stop after which an upgraded node restarts with its first command. For processes."""
+    return kinds.DOWNGRADE.at(*_nodes("downgrade", node))
+
+
+@constructs(kinds.MOVE)
+def move(node: str) -> External:
+    """Return an orderly stop after which a node restarts at a new address. For processes.
+
+    Its name then leads there, and nobody has the old address.
+    """
+    return kinds.MOVE.at(*_nodes("move", node))
+
+
+@constructs(kinds.FREEZE)
+def freeze(node: str) -> External:
+    """Return an event that stops a node's processes until `resume`, while its kernel still responds."""
+    return kinds.FREEZE.at(*_nodes("freeze", node))
+
+
+@constructs(kinds.SEND_SIGNAL)
+def send_signal(node: str, signal: str | int = "SIGHUP") -> External:
+    """Return an event that sends a signal to a node's program. For processes.
+
+    SIGSTOP, SIGCONT, SIGTERM and SIGKILL stand for `freeze`, `resume`, `terminate` and `crash`.
+    """
+    if not (number := parse_signal(signal)):
+        remedy = nearest(str(signal).upper(), Signals.__members__)
+        raise _argument_error("send_signal", "signal", "the name of a signal", signal, remedy)
+    name = next((one.name for one in Signals if one == number), str(signal))
+    equivalents: dict[str, Callable[[str], External]] = {
+        "SIGSTOP": freeze,
+        "SIGCONT": resume,
+        "SIGTERM": terminate,
+        "SIGKILL": crash,
+    }
+    if name in equivalents:
+        return equivalents[name](node)
+    return kinds.SEND_SIGNAL.at(*_nodes("send_signal", node), args={kinds.SIGNAL: name})
 
 
 @constructs(kinds.EMPTY_DISK)
@@ -287,7 +337,7 @@ def pause(node: str, seconds: float = 0.0) -> External:
 
 
 def resume(node: str) -> External:
-    """Return an event that resumes a paused node. Not for actors."""
+    """Return an event that resumes a paused or frozen node. Not for actors."""
     return kinds.RESUME.at(*_nodes("resume", node))
 
 
@@ -557,6 +607,12 @@ OTHER_NAMES = {
     "restart": "crash",
     "sigterm": "terminate",
     "rolling_restart": "terminate",
+    "redeploy": "upgrade",
+    "rollback": "downgrade",
+    "new_address": "move",
+    "reload": "send_signal",
+    "sighup": "send_signal",
+    "sigstop": "freeze",
     "wipe": "empty_disk",
     "stop": "crash_stop",
     "lose": "drop",

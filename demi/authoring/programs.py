@@ -36,7 +36,7 @@ from demi.authoring.readiness import Readiness
 from demi.authoring.scripts import ClientScript, ReadyMadeServer, Roles
 from demi.authoring.thread_checks import tried_checks
 from demi.core.errors import TargetError, nearest, user_frame, user_line
-from demi.core.events import Wait
+from demi.core.events import External, Wait
 from demi.core.flags import parse_flag
 from demi.core.invariant import AVAILABLE, Invariant
 from demi.core.locations import IMAGES, WORKLOAD_CLIENT
@@ -58,14 +58,15 @@ from demi.core.target import (
     SteadyClients,
     Target,
 )
-from demi.faults.kinds import BY_NAME, Runtime
-from demi.faults.recognize import kind_of_choice
+from demi.faults.kinds import BY_NAME, COMMAND_CHANGES, MOVE, UPGRADE, Runtime
+from demi.faults.recognize import kind_of, kind_of_choice
 from demi.history.workloads.legacy import NEWEST_VERSION, VERSION, legacy_of
 from demi.history.workloads.replicas import REPLICAS_AGREE
 from demi.interpose.framing.base import MakeDecoder
 from demi.interpose.framing.recognize import check_formats
 from demi.interpose.processes.agent import loading
 from demi.interpose.processes.assertions import OUTPUT_FILE, OUTPUT_VARIABLE
+from demi.interpose.processes.faults.apply import check_server
 from demi.interpose.processes.output.node_output import NodeOutput
 from demi.interpose.processes.programs.containers import describe_images, with_images
 from demi.interpose.processes.programs.launch import missing
@@ -407,13 +408,31 @@ class _ProcessBuilder(TargetBuilder):
 
     _adapter: _Processes
     steady_clients: SteadyClients | None = None
+    _declared_upgrades: tuple[str, ...] = ()
 
     def fault(self, word: str, *nodes: str, weight: float = 1.0) -> None:
         """Like `TargetBuilder.fault`, but a script crashes only if it is named: few can run twice."""
         if not nodes and word in BY_NAME and BY_NAME[word].stops_node:
             scripts = Roles(self._adapter.known_servers(self._settings)).scripts
             nodes = tuple(name for name in self._adapter.names if name not in scripts)
+        if (kind := BY_NAME.get(word)) in (*COMMAND_CHANGES, MOVE):
+            servers = self._adapter.known_servers(self._settings)
+            nodes = tuple(self._resolve_node_names(nodes))
+            if kind is not MOVE:
+                nodes = (
+                    tuple(one for one in servers if one in nodes and servers[one].upgrade) or nodes
+                )
+            self._validate_events([BY_NAME[word].at(one) for one in nodes], user_line())
+        if kind is UPGRADE:
+            self._declared_upgrades += nodes
         super().fault(word, *nodes, weight=weight)
+
+    def _validate_events(self, events: Sequence[External], place: str) -> Sequence[External]:
+        events = super()._validate_events(events, place)
+        for event in events:
+            if server := self._adapter.fixed_servers.get(event.nodes[0]):
+                check_server(kind_of(event), event.nodes[0], server, place)
+        return events
 
     def _profile(self, config: Config) -> Profile:
         """Build the fuzzing profile, with the default strategy for these programs.
@@ -433,6 +452,8 @@ class _ProcessBuilder(TargetBuilder):
             scripts=tuple(roles.scripts),
             installed_servers=installed,
             steady_clients=clients,
+            upgradable=self._declared_upgrades
+            or tuple(name for name in servers if servers[name].upgrade),
             has_own_programs=any(servers[name].words for name in servers.keys() - installed),
         )
         if "strategy" not in options:
@@ -500,6 +521,11 @@ def _program_of(server: Server, nodes: Iterable[str]) -> str:
     return re.sub("|".join([*(rf"\b{re.escape(node)}\b" for node in nodes), r"\d+"]), "", word)
 
 
+def _is_command(given: object) -> bool:
+    is_list = isinstance(given, list | tuple) and all(isinstance(word, str) for word in given)
+    return is_list or isinstance(given, str)
+
+
 _BRACES = "to pass literal braces to the program, double them"
 
 
@@ -539,6 +565,8 @@ class _Processes:
         self.names: Sequence[str] = names_of(nodes, "a command")
         self._nodes, self._folder, self._framing = nodes, folder, framing
         self._timers, self._black_box, self._one_machine = timers, black_box, one_machine
+        self.fixed_servers: dict[str, Server] = {}
+        """Those that depend on no setting."""
         self._calls: dict[str, InputCall] = {}
         self._observers: dict[str, InputCall] = {}
 
@@ -549,7 +577,7 @@ class _Processes:
             if callable(main):
                 self._calls[name] = bind(main, known, f"the program of {name},")
             else:
-                self._server(name, main, user_line())
+                self.fixed_servers[name] = self._server(name, main, user_line())
 
     def observe(self, nodes: Sequence[str], function: Callable[..., object]) -> None:
         """Register the function that observes these nodes."""
@@ -679,19 +707,16 @@ class _Processes:
         Raises TargetError if it is invalid or names an unknown node.
         """
         server = main if isinstance(main, Server) else Server("" if main is None else main)
-        if not (
-            isinstance(server.command, str)
-            or (
-                isinstance(server.command, list | tuple)
-                and all(isinstance(word, str) for word in server.command)
-            )
-        ):
+        if not _is_command(server.upgrade) or (server.upgrade and not server.releases[-1].words):
+            what = f"the upgrade of {name} is {server.upgrade!r}"[:200]
+            raise TargetError(what, where=user_line(), remedy="give a whole command")
+        if not _is_command(server.command):
             raise TargetError(
                 f"the program of {name} is {main!r}"[:200],
                 where=user_line(),
                 remedy="as in './server --port 700', ['./server', '--port', '700'] or demi.Server(...)",
             )
-        for wrong in unknown_names(server.words, self.names):
+        for wrong in unknown_names([*server.words, *split_command(server.upgrade)], self.names):
             raise TargetError(
                 f"the placeholder {{{wrong}}} in the command of {name} is not the name of a node",
                 where=place,

@@ -257,6 +257,8 @@ class Profile:
     scenarios: tuple[Scenario, ...] = ()
     only_scenario: str = ""
     """The name of the scenario that every run follows, or "" if they share the runs with other faults."""
+    upgradable: tuple[str, ...] = ()
+    """The servers that take part in a rolling upgrade."""
 
     def __post_init__(self) -> None:
         """Raise TargetError, naming the user's line, if `items` or `spacing` is not a valid range."""

@@ -8,9 +8,10 @@ from collections.abc import Iterator
 
 from demi.core.events import External, Kind
 from demi.faults import kinds
-from demi.faults.arguments import action_of
+from demi.faults.arguments import action_of, arguments_of, declared_name
 from demi.faults.plan import AtEvent, Episode, FaultPlan, Injection
 from demi.faults.recognize import is_repair, kind_of
+from demi.faults.upgrades import OUT_OF_TURN, changes_command
 from demi.scheduler.plans.variations import DELAY_FACTORS, FIRST_TRIGGER_SECONDS
 
 SCENARIO = "scenario"
@@ -18,6 +19,7 @@ SCENARIO = "scenario"
 _PLAIN = (
     *(kinds.CRASH, kinds.RESTART, kinds.TERMINATE, kinds.PAUSE, kinds.RESUME),
     *(kinds.POWER_LOSS, kinds.TORN_WRITE, kinds.SLOW_DISK, kinds.FAST_DISK),
+    *(kinds.UPGRADE, kinds.DOWNGRADE, kinds.MOVE, kinds.FREEZE, kinds.EMPTY_DISK),
 )
 """The kinds whose constructor has their name, and needs only a node."""
 _PATTERN_WORDS = 8
@@ -70,7 +72,15 @@ class _EpisodeWriter:
             ):
                 self._variables[injection.leader] = name = f"leader{len(self._variables) + 1}"
                 yield f"{name} = run.leader()"
+            yield from self._bind_upgrade(injection.external)
             yield f"yield {self._write_event(injection.external)}"
+
+    def _bind_upgrade(self, event: External) -> Iterator[str]:
+        """In another run, the server with this role may have had its upgrade already."""
+        if changes_command(event) and OUT_OF_TURN not in arguments_of(event):
+            preferred = self._write_value(event.nodes[0])
+            name = self._variables.setdefault(event.nodes[0], f"server{len(self._variables) + 1}")
+            yield f"{name} = run.next_to_{declared_name(event)}({preferred})"
 
     def _is_successor(self, position: int) -> bool:
         """Return whether an injection is the first to hit a server that has become the leader."""
@@ -129,7 +139,9 @@ class _EpisodeWriter:
                 ", one_way=True" if event.one_way else ", silent=True" if event.is_silent else ""
             )
             return f"demi.{event.kind.name.lower()}({nodes}{option})"
-        if kind is not None and kind in _PLAIN and not event.args:
+        if kind is kinds.SEND_SIGNAL:
+            return f"demi.send_signal({nodes}, {_quote(event.args[kinds.SIGNAL])})"
+        if kind is not None and kind in _PLAIN and arguments_of(event).keys() <= {OUT_OF_TURN}:
             return f"demi.{kind.name}({nodes})"
         rest = f"{_quote(event.label)}, {self._write_value(event.args)}"
         if kind is None:

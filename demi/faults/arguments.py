@@ -9,6 +9,7 @@ from typing import Any
 from demi.core.connection_effects import Effect
 from demi.core.errors import TargetError
 from demi.core.events import ASSUMED, External
+from demi.core.signal_names import parse_signal
 from demi.core.world import (
     AT_PLACE,
     COLLECT,
@@ -98,6 +99,14 @@ def grace_of(terminate: External, own_seconds: float | None = None) -> float:
     return float(given)
 
 
+def signal_of(fault: External) -> int:
+    """Return the number of the signal that an event sends."""
+    if not (number := parse_signal(arguments_of(fault).get(kinds.SIGNAL))):
+        remedy = 'as in demi.send_signal("n1", "SIGHUP")'
+        raise TargetError("the event names no signal", where=fault.id, remedy=remedy)
+    return number
+
+
 def quick_syncs_of(slow_disk: External) -> int:
     """Return how many syncs return before those of a slow disk hang."""
     given = arguments_of(slow_disk).get(kinds.AFTER, 0)
@@ -124,7 +133,7 @@ def declared_name(fault: External) -> str:
     assert kind is not None
     if kind is kinds.CONNECTION_FAULT and (effect := effect_of(fault)) is not None:
         kind = kinds.CRASH if effect.stops_server else kinds.CUT
-    return kind.family.name
+    return kind.declared_name
 
 
 def effect_of(connection_fault: External) -> Effect | None:

@@ -35,7 +35,7 @@ def ends(
     """Return whether a fault is over after an event. Apart from its repair, a pause, a slow disk and a
     fault point end when their node goes down. After an orderly stop, only the restart shows that.
     """
-    ends_with_node = fault in (kinds.PAUSE, kinds.SLOW_DISK, kinds.DISK_POINT)
+    ends_with_node = fault.family in (kinds.PAUSE, kinds.SLOW_DISK, kinds.DISK_POINT)
     if ends_with_node and (later.stops_node or later is kinds.RESTART):
         return nodes == fault_nodes
     return repairs(later, nodes, fault, fault_nodes)

@@ -33,6 +33,8 @@ AFTER = "after"
 """The argument that says how many syncs of a slow disk still return."""
 ACTION, GRACE = "action", "grace"
 """The arguments that name an administrative action, and give an orderly stop its seconds."""
+SIGNAL = "signal"
+"""The argument that names a signal."""
 GRACE_SECONDS = 10.0
 """As long as `docker stop` waits."""
 
@@ -76,9 +78,9 @@ class FaultKind:
     Attributes:
         name: The word for it in `faults=[...]`, if it has an `effect`.
         effect: Its entry in the manual. A target can declare exactly the kinds that have one.
-        sentence: How a report says it, with `{node}`, `{peer}`, `{seconds}` and `{action}`.
+        sentence: How a report says it, with `{node}`, `{peer}`, `{seconds}`, `{action}` and `{signal}`.
         repair: The kind that ends it, and that is drawn together with it.
-        variant_of: The kind as which invariants and summaries see it, if that is another.
+        variant_of: The kind as which invariants see it, if that is another.
         stops_node: Whether the node is down afterwards.
         disk: What a node that stops loses: `power` all unsynced writes, `torn` some, `damage` data that it
             has synced.
@@ -123,6 +125,11 @@ class FaultKind:
     def family(self) -> FaultKind:
         """The kind of which it is a variant, or else itself."""
         return self.variant_of or self
+
+    @property
+    def declared_name(self) -> str:
+        """The name under which a target asks for it, and under which summaries count it."""
+        return self.name if self.label.startswith(PREFIX) else self.family.name
 
     @property
     def needs_restart(self) -> bool:
@@ -264,6 +271,50 @@ TERMINATE = add(
         native="terminate",
     )
 )
+UPGRADE = add(
+    FaultKind(
+        name="upgrade",
+        effect=(
+            "The same, but it restarts with its server's"
+            " [`upgrade` command](upgrades.md#upgrade-a-server-or-change-a-setting)"
+        ),
+        sentence="{node} stops for its upgrade",
+        repair=RESTART,
+        variant_of=TERMINATE,
+        native="upgrade",
+    )
+)
+DOWNGRADE = add(
+    FaultKind(
+        name="downgrade",
+        effect="The same, but an upgraded node restarts with its first command",
+        sentence="{node} stops for its downgrade",
+        repair=RESTART,
+        variant_of=TERMINATE,
+        native="downgrade",
+    )
+)
+COMMAND_CHANGES = UPGRADE, DOWNGRADE
+MOVE = add(
+    FaultKind(
+        name="move",
+        effect=(
+            "The same, but it restarts at a [new address](upgrades.md#give-a-server-a-new-address),"
+            " to which its name then leads"
+        ),
+        sentence="{node} stops to move to a new address",
+        repair=RESTART,
+        variant_of=TERMINATE,
+    )
+)
+SEND_SIGNAL = add(
+    FaultKind(
+        name="send_signal",
+        effect="The program gets [SIGHUP](upgrades.md#send-a-signal), as for a reload",
+        sentence="{node} gets {signal}",
+        native="send_signal",
+    )
+)
 PAUSE = add(
     FaultKind(
         name="pause",
@@ -278,6 +329,19 @@ PAUSE = add(
         native="pause",
         stored_label="pause",
         arguments=(SECONDS,),
+    )
+)
+FREEZE = add(
+    FaultKind(
+        name="freeze",
+        effect=(
+            "The node's processes get SIGSTOP, and later SIGCONT. Meanwhile its kernel accepts"
+            " connections and data"
+        ),
+        sentence="{node} is frozen by SIGSTOP",
+        repair=RESUME,
+        variant_of=PAUSE,
+        native="pause",
     )
 )
 SKEW = add(
@@ -568,7 +632,7 @@ STALE_DNS = add(
         name="stale_dns",
         scope=Scope.LINK,
         runtimes=WITH_SOCKETS,
-        effect="For a while, new connections find nobody at a node's address",
+        effect="For a while, the new connections of one node find nobody at another's address",
         sentence="{node} cannot connect to {peer} for {seconds} s",
         is_timed=True,
         stored_label="stale_dns",

@@ -182,6 +182,11 @@ class RoleTracker:
         return self.used or self._elected_name
 
     @property
+    def presumed_leader(self) -> str:
+        """The leader or, while none is known, the only server that took writes before the first fault."""
+        return self.leader_name or (min(self._writers) if len(self._writers) == 1 else "")
+
+    @property
     def _elected_name(self) -> str:
         return self.elected.node if self.elected else ""
 

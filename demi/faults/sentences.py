@@ -34,7 +34,13 @@ def describe(kind: FaultKind, external: External) -> str:
         return parse_point(external).describe(node)
     if kind is kinds.SLOW_DISK and given.get(kinds.AFTER):
         return f"after {given[kinds.AFTER]} more, {kind.sentence.format(node=node)}"
-    return kind.sentence.format(node=node, peer=peer, seconds=seconds, action=action_of(external))
+    return kind.sentence.format(
+        node=node,
+        peer=peer,
+        seconds=seconds,
+        action=action_of(external),
+        signal=given.get(kinds.SIGNAL),
+    )
 
 
 def describe_scheduling(entry: StoredEvent) -> str:

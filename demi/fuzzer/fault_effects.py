@@ -89,7 +89,7 @@ class FaultEffects:
         """Enter the first effect of a fault. Only the client of a workload knows that of an action."""
         self._record.reached.update(attempt.goals)
         if not attempt.has_hit and attempt.kind is not None and attempt.kind is not kinds.ADMIN:
-            add_counts(self._record.effects, {(FAULT, attempt.kind.family.name): 1})
+            add_counts(self._record.effects, {(FAULT, attempt.kind.declared_name): 1})
         attempt.has_hit = True
 
     def _has_hit(self, attempt: _Attempt, step: Step) -> bool:

@@ -162,7 +162,7 @@ class Fold:
         self.steps += 1
         down, cut, paused = self.down, self.cut, self.paused
         kind = kind_of_entry(entry) if name.kind >= Kind.START else None
-        if kind is kinds.PAUSE and not entry.msg:  # one with a time is over at once
+        if kind in (kinds.PAUSE, kinds.FREEZE) and not entry.msg:  # A timed one is over at once.
             self.paused |= {name.node}
         elif kind is not None and ends(kind, name.nodes, kinds.PAUSE, (name.node,)):
             self.paused -= {name.node}

@@ -126,13 +126,17 @@ def _program_versions(world: World) -> dict[str, str]:
         return {}
     files: dict[str, Path] = {}
     beside = programs.beside
-    for server in programs.servers.values():
+    releases = (pair for one in programs.servers.values() for pair in enumerate(one.releases))
+    for is_upgrade, server in releases:
+        suffix = " (upgrade)" if is_upgrade else ""  # Both programs often have one name.
         words = [] if server.image else server.words  # The header has the digest of an image.
         # The version of Python is recorded anyway, and a replay does not depend on its build.
         for word in (word for word in words[:1] if not Path(word).name.startswith("python")):
             installed = None if "/" in word else shutil.which(word, path=search_path())
-            files[Path(word).name] = Path(installed or beside / word)
-        files.update((Path(word).name, beside / word) for word in words if word.endswith(_SCRIPTS))
+            files[Path(word).name + suffix] = Path(installed or beside / word)
+        files.update(
+            (Path(word).name + suffix, beside / word) for word in words if word.endswith(_SCRIPTS)
+        )
     files = {name: path for name, path in sorted(files.items()) if os.path.isfile(path)}
     scripts = (str(path) for path in files.values() if path.suffix == ".py")
     digests = {name: _digest_file(path, path.stat().st_mtime_ns) for name, path in files.items()}
@@ -153,7 +157,8 @@ def digest_installation(target: Target, world: World) -> str:
             parts += sorted(_digest_file(path, path.stat().st_mtime_ns) for path in files)
             parts += (
                 repr((server.words, server.environment, server.files))
-                for server in programs.servers.values()
+                for first in programs.servers.values()
+                for server in first.releases
             )
     return _digest(map(os.fsencode, parts))
 

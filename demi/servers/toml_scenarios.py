@@ -17,6 +17,7 @@ _FAULTS: _Constructors = {
     for function in (
         *(faults.crash, faults.terminate, faults.pause, faults.power_loss),
         *(faults.torn_write, faults.empty_disk, faults.slow_disk),
+        *(faults.upgrade, faults.downgrade, faults.move, faults.freeze, faults.send_signal),
     )
 }
 _REPAIRS = "restart", "resume", "fast_disk", "heal", "repair"
@@ -27,6 +28,7 @@ _OPTIONS: Mapping[str, Sequence[str]] = {
         (*_FAULTS, *_REPAIRS, "isolate", "seconds", "age", "steps", *_WITHOUT_VALUE), ()
     ),
     "cut": ("one_way", "silent"),
+    "send_signal": ("signal",),
     "action": ("on",),
     "line": ("node", *_LIMITS),
     "message": ("sender", "receiver", *_LIMITS),
@@ -97,7 +99,7 @@ class _StepReader:
         if verb == "isolate":
             return [*self._run.isolate(*nodes)]
         if verb != "cut":
-            return [*map(_FAULTS[verb], nodes)]
+            return [_FAULTS[verb](node, **options) for node in nodes]
         if len(nodes) != 2:
             raise TargetError(
                 "a cut needs two servers", remedy='as in cut = ["leader", "follower"]'

@@ -270,9 +270,10 @@ class TargetFile:
         self.know(given, _FIELDS.get(_kind_of(given), _SERVER), "servers", name)
         server = self._made(given, name)
         settings = self._all.get("settings", {})
-        self._check_names(
-            server.words, [*self._all["servers"], *settings], "servers", name, "command"
-        )
+        for key, release in zip(("command", "upgrade"), server.releases, strict=False):
+            self._check_names(
+                release.words, [*self._all["servers"], *settings], "servers", name, key
+            )
         used = [setting for setting in settings if f"{{{setting}}}" in str(given)]
         if not used:
             return server

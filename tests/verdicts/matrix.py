@@ -3,7 +3,7 @@
     python -m tests.verdicts.matrix 7:150                     150 cells that the seed 7 draws
     python -m tests.verdicts.matrix "set restart forgets"     one cell
 
-A cell is a workload, a fault (`restart` or `cut`), at most one defect, and any habits and options. A habit
+A cell is a workload, one of `FAULTS`, at most one defect, and any habits and options. A habit
 or an option must never turn a finding into a pass, nor a pass into a violation. A new feature adds the
 defect that it should see, and the one that it might hide.
 """
@@ -31,6 +31,7 @@ LOCAL_READS = *SETS, "keys"
 WITH_DATA = *LOCAL_READS, "register", "queue", "transactions"
 WITH_ROWS = "register", "transactions"
 WORKLOADS = *WITH_DATA, "lock"
+FAULTS = "restart", "cut", "upgrade", "move", "send_signal", "freeze"
 WRONG_DATA = "nothing_lost", "consistent", "Linearizability", "Transactions"
 
 
@@ -58,6 +59,9 @@ DEFECTS = {
     ),
     "misses": Defect("n2 drops what it should catch up on", "cut", WITH_DATA, OF_A_REPLICA),
     "goes_deaf": Defect("from 3 s after a cut, n2 drops copies", "cut", WITH_DATA, OF_A_REPLICA),
+    "forgets_in_upgrade": Defect("the second release ignores the log", "upgrade", WITH_DATA),
+    "forgets_in_reload": Defect("SIGHUP erases everything", "send_signal", WITH_DATA),
+    "keeps_address": Defect("n1 resolves the name of n2 once", "move", LOCAL_READS, OF_A_REPLICA),
 }
 HABITS = {
     "refuses": "refuses one request in eight",
@@ -120,7 +124,7 @@ def draw_cells(seed: int) -> Iterator[str]:
                 name, defect = draws.choice([*DEFECTS.items()])
                 words = [draws.choice(defect.workloads), defect.fault, name]
             else:
-                words = [draws.choice(WORKLOADS), draws.choice(["restart", "cut"])]
+                words = [draws.choice(WORKLOADS), draws.choice(FAULTS)]
             words += draws.sample([*HABITS], draws.randint(1, 2))
             cell = " ".join(words + [one for one in OPTIONS if draws.random() < OPTIONS[one]])
         yield cell
@@ -142,7 +146,7 @@ class Project:
         self.switch_to(cell)
 
     def switch_to(self, cell: str) -> None:
-        known = {*WORKLOADS, "restart", "cut", *DEFECTS, *HABITS, *NEVER_DRAWN, *OPTIONS}
+        known = {*WORKLOADS, *FAULTS, *DEFECTS, *HABITS, *NEVER_DRAWN, *OPTIONS}
         assert {*cell.split()} <= known, cell
         self.cell = cell
         (self.folder / "switches").write_text(cell)

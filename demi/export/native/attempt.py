@@ -63,10 +63,12 @@ _NEW_HOST_NAME = 0x04000000  # CLONE_NEWUTS
 _SIGNALS = {"pause": signal.SIGSTOP, "resume": signal.SIGCONT}
 _OF_LINKS = "reset", "drop", "drop_one_way", "heal", "heal_one_way"
 _OF_DISKS = "slow_disk", "fast_disk"
+_ORDERLY_STOPS = "terminate", "upgrade", "downgrade"
 ACTIONS = (
     "crash",
     *_SIGNALS,
-    "terminate",
+    *_ORDERLY_STOPS,
+    "send_signal",
     "empty_disk",
     "restart",
     ADMIN,
@@ -102,6 +104,11 @@ def choose_leader(traffic: Mapping[str, int], assumed: str, hit: Collection[str]
     others = {name: count for name, count in traffic.items() if name not in hit}
     likeliest = "" if assumed in hit else find_busiest(others, 1.0)
     return find_busiest(traffic) or likeliest or assumed
+
+
+def list_releases(node: Mapping[str, Any]) -> list[Mapping[str, Any]]:
+    """Return how a node is started at first and, if it has one, after its upgrade."""
+    return [node, node["upgrade"]] if "upgrade" in node else [node]
 
 
 def find_program(node: Mapping[str, Any], folder: Path) -> str:
@@ -149,6 +156,7 @@ class Attempt:
         """When the grace period of each program that has got SIGTERM ends."""
         self._start_times: dict[str, float] = {}
         self._victim = ""
+        self._upgraded: dict[str, bool] = dict.fromkeys(self._nodes, False)
         self._disks: dict[str, Disk] = {}
         recorded = plan.get("point") if has_faults else None
         self._point = Point(recorded, work, number) if recorded else None
@@ -176,7 +184,9 @@ class Attempt:
 
     def _set_up(self) -> None:
         programs = [
-            find_program(node, self._folder / "nodes" / name) for name, node in self._nodes.items()
+            find_program(release, self._folder / "nodes" / name)
+            for name, node in self._nodes.items()
+            for release in list_releases(node)
         ]
         # A relative program lies in its node's folder, and not in the current one.
         needed = [str(self._folder), sys.executable, *sys.path, *filter(os.path.isabs, programs)]
@@ -226,6 +236,8 @@ class Attempt:
             return
         self._start_times[name] = time.monotonic()
         node, folder = self._nodes[name], self._work / "nodes" / name
+        if self._upgraded[name]:
+            node = node["upgrade"]
         temporary = self._work / f"{name}.tmp"
         temporary.mkdir(exist_ok=True)
         environment = {"PATH": _search_path(), "TMPDIR": str(temporary), **node["environment"]}
@@ -349,7 +361,11 @@ class Attempt:
         used = {fault.get("action") for fault in self._plan["faults"]}
         actions = [plan for name, plan in self._workload.get(ADMIN, {}).items() if name in used]
         is_named = any({other, recorded} & {*plan["adds"], *plan["removes"]} for plan in actions)
-        if self._nodes[other]["kind"] == self._nodes[recorded]["kind"] and not is_named:
+        is_alike = self._nodes[other]["kind"] == self._nodes[recorded]["kind"]
+        is_alike &= len(list_releases(self._nodes[other])) == len(
+            list_releases(self._nodes[recorded])
+        )
+        if is_alike and self._upgraded[busiest] == self._upgraded[roles[recorded]] and not is_named:
             roles[recorded], roles[other] = busiest, roles[recorded]
 
     def _apply(self, fault: Mapping[str, Any], nodes: Sequence[str]) -> None:
@@ -364,12 +380,11 @@ class Attempt:
                 self._replace_disk(name)
         elif word in _SIGNALS:
             self._signal(name, _SIGNALS[word])
-        elif word == "terminate":
-            self._down.add(name)
+        elif word in _ORDERLY_STOPS:
+            self._stop(fault, name)
+        elif word == "send_signal":
             if name in self._running:
-                node = self._nodes[name]
-                self._kill_times[name] = time.monotonic() + (node.get("grace") or fault["grace"])
-                terminate(self._running[name].pid, node.get("stop_signal", signal.SIGTERM))
+                terminate(self._running[name].pid, fault["signal"])
         elif word == "restart":
             self._wait_until(inf, lambda: name not in self._kill_times)
             self._down.discard(name)
@@ -384,6 +399,15 @@ class Attempt:
             self._change_link(word, nodes)
         else:
             self._change_disk(fault, name)
+
+    def _stop(self, fault: Mapping[str, Any], name: str) -> None:
+        self._down.add(name)
+        if fault["do"] != "terminate":
+            self._upgraded[name] = fault["do"] == "upgrade"
+        if name in self._running:
+            node = self._nodes[name]
+            self._kill_times[name] = time.monotonic() + (node.get("grace") or fault["grace"])
+            terminate(self._running[name].pid, node.get("stop_signal", signal.SIGTERM))
 
     def _change_disk(self, fault: Mapping[str, Any], name: str) -> None:
         word, disk = fault["do"], self._disks.get(name)

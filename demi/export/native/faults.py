@@ -15,7 +15,7 @@ from demi.core.invariant import Fault
 from demi.core.locations import WORKLOAD_CLIENT
 from demi.export.native.attempt import AWAIT_POINT, CALM_SECONDS, find_busiest
 from demi.faults import kinds
-from demi.faults.arguments import action_of, arguments_of, grace_of, quick_syncs_of
+from demi.faults.arguments import action_of, arguments_of, grace_of, quick_syncs_of, signal_of
 from demi.faults.in_force import faults_after, find_sole_victim
 from demi.faults.plan_recorder import read_plan
 from demi.faults.point_remarks import CUT, OVER, REACHED, has_remark
@@ -47,6 +47,7 @@ class TimedFault(NamedTuple):
     grace: float = 0.0
     victim: str = ""
     after: int = 0
+    signal: int = 0
 
 
 def require_native_faults(trace: Trace) -> None:
@@ -57,8 +58,11 @@ def require_native_faults(trace: Trace) -> None:
         kind = kind_of_entry(entry)
         if kind is None or not kind.native:
             word = entry.name.label or entry.name.kind.name.lower()
+            reason = (
+                ", where the export gives each server one address" if kind is kinds.MOVE else ""
+            )
             raise UsageError(
-                f"{word} cannot be made on the real kernel",
+                f"{word.removeprefix(kinds.PREFIX)} cannot be made on the real kernel{reason}",
                 where=f"step {step}, {entry.id}",
                 remedy="minimize the trace, which may remove it, or search without that kind of event",
             )
@@ -96,9 +100,10 @@ def timetable(trace: Trace, times: Sequence[float]) -> list[TimedFault]:
                 external.nodes,
                 busiest=(injection.leader or _find_busiest(episode.roles)) if is_healthy else "",
                 action=action_of(external),
-                grace=grace_of(external) if kind is kinds.TERMINATE else 0.0,
+                grace=grace_of(external) if kind.family is kinds.TERMINATE else 0.0,
                 victim=find_sole_victim(in_force, servers),
                 after=quick_syncs_of(external) if kind is kinds.SLOW_DISK else 0,
+                signal=int(signal_of(external)) if kind is kinds.SEND_SIGNAL else 0,
             )
             faults.append(timed)
             steps.append(step_of.get(injection.name, len(trace)))

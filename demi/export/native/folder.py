@@ -13,6 +13,7 @@ from typing import Any
 
 from demi.core.quoting import visible_lines
 from demi.export.native import run, stand_in
+from demi.export.native.attempt import list_releases
 from demi.export.native.faults import TimedFault
 from demi.history.workloads.checker import Promises
 from demi.interpose.processes.programs.program import Server, command_of
@@ -91,10 +92,7 @@ def write_nodes(
     for name, server in servers.items():
         own, words = folder / "nodes" / name, [*server.words, *server.isolation_arguments]
         write_files(server, own, beside, addresses)
-        link_node_modules(words, own, beside)
-        copy_packages(with_shell_words(words), own, beside)
-        command = command_of(words, own, addresses, server.environment)
-        simulated = {"PATH", "GOMAXPROCS", "ERL_AFLAGS"} - server.environment.keys()
+        first, *upgrades = (_write_release(one, own, beside, addresses) for one in server.releases)
         names = "|".join(rf"\b{re.escape(node)}\b" for node in servers)
         nodes[name] = {
             "address": addresses[name],
@@ -103,14 +101,30 @@ def write_nodes(
             "disk": SHARED_DISK if "/" in server.shared_folders else name,
             "stop_signal": int(read_stop_signal(server.stop_signal)),
             "grace": read_grace_seconds(server.stop_grace_period),
-            "command": [words[0], *command.argv[1:]],
-            "found_at": command.argv[0],
-            "environment": {k: v for k, v in command.environment.items() if k not in simulated},
+            **first,
             "fatal": [getattr(pattern, "pattern", pattern) for pattern in server.fatal_patterns],
             # Servers of one kind can take each other's parts.
             "kind": sorted(set(re.sub(rf"{names}|\d+", "", " ".join(words)).split())),
         }
+        if upgrades:
+            nodes[name]["upgrade"] = upgrades[0]
     return nodes
+
+
+def _write_release(
+    server: Server, own: Path, beside: Path, addresses: Mapping[str, str]
+) -> dict[str, Any]:
+    """Copy the packages that a command needs, and return how it is started."""
+    words = [*server.words, *server.isolation_arguments]
+    link_node_modules(words, own, beside)
+    copy_packages(with_shell_words(words), own, beside)
+    command = command_of(words, own, addresses, server.environment)
+    simulated = {"PATH", "GOMAXPROCS", "ERL_AFLAGS"} - server.environment.keys()
+    return {
+        "command": [words[0], *command.argv[1:]],
+        "found_at": command.argv[0],
+        "environment": {k: v for k, v in command.environment.items() if k not in simulated},
+    }
 
 
 def write_plan(
@@ -138,7 +152,9 @@ def write_plan(
     readme = _README.format(
         finding=_as_block([f"{finding['invariant']}: {finding['text']}"]),
         faults=_as_block(rows or ["(It needs no fault.)"]),
-        programs=_as_block(sorted({node["command"][0] for node in nodes.values()})),
+        programs=_as_block(
+            sorted({one["command"][0] for node in nodes.values() for one in list_releases(node)})
+        ),
     )
     (folder / "README.md").write_text(readme, encoding="utf-8")
     write_library(folder / "lib")

@@ -27,6 +27,7 @@ from demi.export.native.attempt import (
     UNJUDGED,
     Attempt,
     find_program,
+    list_releases,
 )
 from demi.export.native.namespaces import NamespaceError, find_obstacle, isolated
 
@@ -86,7 +87,8 @@ def _require_machine(plan: dict[str, Any], folder: Path) -> None:
     if obstacle := find_obstacle():
         raise NamespaceError(obstacle)
     for name, node in plan["nodes"].items():
-        find_program(node, folder / "nodes" / name)
+        for release in list_releases(node):
+            find_program(release, folder / "nodes" / name)
 
 
 def _repeat(plan: dict[str, Any], folder: Path, attempts: int) -> int:

@@ -21,6 +21,7 @@ from demi.scheduler.plans.orders import (
     Proceed,
     Recover,
 )
+from demi.scheduler.plans.roles import rename_nodes
 from demi.scheduler.session import Session
 from demi.scheduler.shutdown import awaits_shutdown
 from demi.scheduler.strategies.base import Draws
@@ -99,7 +100,7 @@ class ClusterRun:
         Return [] if it could not start, as when the fault is already in force. `limit` is the
         step by which all must be repaired.
         """
-        action = self.episodes.with_unused_number(action)
+        action = self._aim_upgrade(self.episodes.with_unused_number(action))
         if self.world.capabilities.how == "processes":
             action = yield from self._prepare_power_losses(action, limit)
         if len(action) > 1:
@@ -112,6 +113,16 @@ class ClusterRun:
             elif (yield Inject(external)):
                 has_begun = True
         return repairs if has_begun else []
+
+    def _aim_upgrade(self, action: Action) -> Action:
+        """Move an upgrade or a downgrade to a server whose turn it is."""
+        kind = kind_of(action[0]) if action else None
+        if kind is None or kind not in self.episodes.command_changes:
+            return action
+        server = self.executor.upgrades.choose_server(
+            action[0], self.episodes.command_changes[kind]
+        )
+        return [rename_nodes(event, {action[0].nodes[0]: server}) for event in action]
 
     def _prepare_power_losses(self, action: Action, limit: float) -> Orders[Action]:
         """Decide how harsh the power losses of an action are, and return the action accordingly.

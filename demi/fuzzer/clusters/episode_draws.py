@@ -17,8 +17,8 @@ from demi.core.events import External
 from demi.core.target import Choice, offer
 from demi.core.world import SupportsFunctions, World, supports
 from demi.faults.arguments import action_of, aim_stall, is_open_stall
-from demi.faults.kinds import STALL
-from demi.faults.recognize import is_disturbance, is_repair, is_request, kind_of_choice
+from demi.faults.kinds import COMMAND_CHANGES, STALL, FaultKind
+from demi.faults.recognize import is_disturbance, is_repair, is_request, kind_of, kind_of_choice
 from demi.fuzzer.plan import pick_choice
 from demi.scheduler.plans.roles import string_arguments
 from demi.scheduler.strategies.base import Draws
@@ -89,6 +89,8 @@ class EpisodeDraws:
         self.inputs: list[Choice] = []
         self.actions: dict[str, Choice] = {}
         """The administrative actions, by their names."""
+        self.command_changes: dict[FaultKind, set[str]] = {}
+        """The servers for which the target declares an upgrade, and a downgrade."""
         self._used_numbers: set[int] = set()
         self._world, self._choices, self._draws = world, choices, draws
         self._action_count = 0
@@ -96,6 +98,9 @@ class EpisodeDraws:
         disturbed, below = set[str](), Draws(0).below
         for choice in choices:
             actions = [offer(choice, below, world.names, 0) for _ in range(SAMPLES_PER_CHOICE)]
+            for event in (event for action in actions for event in action):
+                if (kind := kind_of(event)) is not None and kind in COMMAND_CHANGES:
+                    self.command_changes.setdefault(kind, set()).update(event.nodes)
             if all(map(_is_lasting, actions)):
                 self._lasting_faults.append(choice)
                 disturbed.update(node for action in actions for node in action[0].nodes)

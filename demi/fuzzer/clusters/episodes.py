@@ -55,7 +55,7 @@ from demi.scheduler.plans.orders import (
     Orders,
     Proceed,
 )
-from demi.scheduler.plans.roles import Cluster, list_fixed
+from demi.scheduler.plans.roles import Cluster, list_fixed, list_upgradable
 from demi.scheduler.session import Session
 from demi.scheduler.strategies.base import Draws
 
@@ -93,7 +93,7 @@ class Episodes(PlanStrategy):
     def __init__(
         self, session: Session, target: Target, profile: Profile, warm_up_items: int
     ) -> None:
-        super().__init__(session, Cluster(list_fixed(profile)))
+        super().__init__(session, Cluster(list_fixed(profile), upgradable=list_upgradable(profile)))
         self._warm_up_items = warm_up_items
         self._target, self._profile = target, profile
         self._parts: list[Part] = []
@@ -121,7 +121,13 @@ class Episodes(PlanStrategy):
         self._run = ClusterRun(self.executor, profile, self._draws, self._episodes)
         faults, actions = find_plain_faults(profile, world.names, seed), [*self._episodes.actions]
         if self._turn.scenario is None:
-            self._parts = choose_plain_script(faults, self._turn.number, actions, needs_inputs)
+            self._parts = choose_plain_script(
+                faults,
+                self._turn.number,
+                actions,
+                needs_inputs,
+                self._episodes.command_changes if is_awaited else None,
+            )
         else:
             mutation = self._draws.choice([*Mutation]) if self._turn.is_mutated else None
             self._follower = ScenarioFollower(self._turn.scenario, self._run, mutation)

@@ -13,7 +13,7 @@ leave the cluster to those servers that may lack a write. They use only the faul
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from enum import Enum, auto
 from itertools import permutations, product
 from typing import NamedTuple
@@ -38,6 +38,8 @@ whole cluster, any two faults on the leader, any two faults on any nodes, and `S
 share is a guess."""
 ACTION_RUN_WEIGHTS = {True: 1, False: 2}
 """If the target has actions, the shares of the runs with a script around those, and of all others."""
+UPGRADE_RUN_WEIGHTS = {True: 1, False: 2}
+"""If the target has upgrades, the shares of the runs with a rolling upgrade, and of all others. A guess."""
 MAX_SMALLEST_FAULTS = 3
 """A script of the first list has at most so many faults before its last."""
 FAULTS_WITH_ACTION = 2
@@ -73,6 +75,12 @@ class RollingRestart(NamedTuple):
     kind: str
 
 
+class NextUpgrade(NamedTuple):
+    """The server whose turn it is gets an upgrade or a downgrade, and the cluster then works for a while."""
+
+    kind: table.FaultKind
+
+
 class FullRestart(NamedTuple):
     """All servers are stopped by a kind of fault. A majority then works before the others return."""
 
@@ -95,7 +103,7 @@ class StaleMajority(NamedTuple):
     loss: str
 
 
-Part = ScriptedFault | LoneAction | RollingRestart | FullRestart | StaleMajority
+Part = ScriptedFault | LoneAction | RollingRestart | NextUpgrade | FullRestart | StaleMajority
 
 
 def waits_until_ready(profile: Profile) -> bool:
@@ -117,9 +125,14 @@ def choose_plain_script(
     seed: int,
     actions: Sequence[str] = (),
     needs_inputs: bool = False,
+    command_changes: Mapping[table.FaultKind, Collection[str]] | None = None,
 ) -> list[Part]:
     """Return the script whose turn it is in the run of a seed, or [] if that run has random episodes."""
     kinds, turn = max(faults.values(), key=len, default=()), seed
+    if command_changes:
+        has_upgrades, turn = deal("rolling upgrade", UPGRADE_RUN_WEIGHTS, turn, opens=True)
+        if has_upgrades:
+            return _choose_rolling_upgrade(kinds, command_changes, turn)
     if actions:
         has_actions, turn = deal("script with actions", ACTION_RUN_WEIGHTS, turn, opens=True)
         if has_actions:
@@ -184,13 +197,28 @@ def _list_stale_majorities(faults: Mapping[str, Sequence[LongFault]]) -> list[li
 
 def _list_restarts(kinds: Sequence[LongFault]) -> list[list[Part]]:
     """Return the scripts that restart every server."""
-    orderly = _find_kinds(kinds, table.TERMINATE, hits_one=True)
+    orderly = _find_kinds(kinds, table.TERMINATE, table.MOVE, hits_one=True)
     stops_one = orderly or _find_kinds(kinds, table.CRASH, hits_one=True)
     rolling: list[Part] = [*map(RollingRestart, stops_one)]
     stops_all = _find_kinds(kinds, table.CRASH, table.POWER_LOSS, hits_one=False)
     full: list[Part] = [*map(FullRestart, orderly + stops_all)]
     pairs = [*product(rolling, full), *product(full, rolling)]
     return [[*pair] for pair in pairs] or [[one, one] for one in (*rolling, *full)]
+
+
+def _choose_rolling_upgrade(
+    kinds: Sequence[LongFault], servers: Mapping[table.FaultKind, Collection[str]], turn: int
+) -> list[Part]:
+    """Return all upgrades and then all downgrades, in every second turn with a fault among them."""
+    parts: list[Part] = [
+        NextUpgrade(kind) for kind in table.COMMAND_CHANGES for _ in servers.get(kind, ())
+    ]
+    turn, has_fault = divmod(turn, 2)
+    if has_fault and kinds:
+        options = [*product(range(len(parts)), range(len(kinds)), (True, False))]
+        position, fault, hits_leader = pick_in_turn(options, turn)
+        parts.insert(position + 1, ScriptedFault(fault, hits_leader))
+    return parts
 
 
 def _choose_around_actions(

@@ -16,6 +16,7 @@ from demi.faults import kinds
 from demi.faults.arguments import action_of, arguments_of, duration_of
 from demi.faults.in_force import ends
 from demi.faults.recognize import changes_disk, is_repair, kind_of
+from demi.faults.upgrades import changes_command
 from demi.fuzzer.clusters.cluster_run import ClusterRun
 from demi.scheduler.plans.orders import Inject, Orders, Proceed
 from demi.scheduler.plans.roles import find_replicas, rename_nodes
@@ -98,7 +99,10 @@ class ScenarioFaults:
             return (yield from self._start_action(events[0]))
         if _repair_of(events[0]) is None:
             return (yield Inject(events[0]))
-        other = self._draw_substitute(events)
+        if not self._is_mutated:  # A departure may have changed who leads.
+            events = [*map(self._run.executor.upgrades.exempt, events)]
+        # Without one of its upgrades, the rest of a scenario would be in an unsupported order.
+        other = None if changes_command(events[0]) else self._draw_substitute(events)
         other_repairs = None if other is None else (yield from self._begin(other))
         group, has_happened = self._run.name_group(), False
         for event in (replace(one, group=group) for one in events):
@@ -170,14 +174,14 @@ class ScenarioFaults:
 
     def _begin(self, fault: LongFault) -> Orders[list[External]]:
         declared = {
-            (kind.family, frozenset(event.nodes))
+            (kind.declared_name, frozenset(event.nodes))
             for faults in self._list_declared().values()
             for one in faults
             for event in one.begin
             if (kind := kind_of(event))
         }
         needed = {
-            (kind.family, frozenset(event.nodes))
+            (kind.declared_name, frozenset(event.nodes))
             for event in fault.begin
             if (kind := kind_of(event))
         }

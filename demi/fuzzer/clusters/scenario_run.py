@@ -87,6 +87,18 @@ class ScenarioRun:
         spare = next((name for name in others if name not in preferred), leader)
         return [spare if name == leader else name for name in preferred] or others
 
+    def next_to_upgrade(self, preferred: str = "") -> str:
+        """Return a server that has not been upgraded, and the leader only if it is the last one."""
+        return self._choose_due(kinds.UPGRADE, preferred)
+
+    def next_to_downgrade(self, preferred: str = "") -> str:
+        """Return an upgraded server, which is the leader if that is one."""
+        return self._choose_due(kinds.DOWNGRADE, preferred)
+
+    def _choose_due(self, kind: kinds.FaultKind, preferred: str) -> str:
+        due = self._executor.upgrades.list_due(kind) or self.servers
+        return preferred if self._check_node(preferred) in due else self.choice(due)
+
     def choice(self, items: Iterable[_Item]) -> _Item:
         """Return one of some items, which differs from run to run."""
         return self.shuffled(items)[0]

@@ -13,6 +13,7 @@ from demi.fuzzer.clusters.cluster_run import LAST_EPISODE_AT, ClusterRun, recove
 from demi.fuzzer.clusters.plain_scripts import (
     FullRestart,
     LoneAction,
+    NextUpgrade,
     Part,
     RollingRestart,
     ScriptedFault,
@@ -69,7 +70,7 @@ class ScriptRun:
     ) -> None:
         self._run, self._draws, self.parts, self._faults = run, run.draws, parts, faults
         clients = run.profile.steady_clients
-        self._servers = [name for name, own in faults.items() if own]
+        self._servers = [name for name, own in faults.items() if own] or [*run.episodes.servers]
         self._least_seconds = clients.least_fault_seconds if clients else 0.0
         self._spares = clients.spares if clients else ()
         # A step limit that nobody has chosen gives way to the script.
@@ -90,6 +91,8 @@ class ScriptRun:
                     )
                 case RollingRestart(kind):
                     yield from self._restart_each(kind)
+                case NextUpgrade(change):
+                    yield from self._upgrade_next(change)
                 case FullRestart(kind):
                     yield from self._restart_all(kind)
                 case StaleMajority(stop, loss):
@@ -126,7 +129,7 @@ class ScriptRun:
         yield from self._work(seconds, repairs)
         # A fault of a single link or of the disk leaves a server in its role, so no traffic would move.
         is_stop = len(fault.begin) == 1 and (
-            fault.stops_node or kind_of(fault.begin[0]) is kinds.PAUSE
+            fault.stops_node or kind_of(fault.begin[0]) in (kinds.PAUSE, kinds.FREEZE)
         )
         if is_used and (is_stop or _is_isolation(fault)):
             yield from self._await_moved_traffic(node, repairs)
@@ -158,6 +161,15 @@ class ScriptRun:
                 yield from self._work(self._draw(*DOWN_SECONDS), repairs)
                 yield from self._repair(repairs)
                 yield from self._run.recover()
+
+    def _upgrade_next(self, kind: kinds.FaultKind) -> Orders[None]:
+        run = self._run
+        node = self._draws.choice(sorted(run.episodes.command_changes[kind]))
+        repairs = yield from run.begin_action([kind.at(node), kinds.RESTART.at(node)], self._limit)
+        yield from self._work(self._draw(*DOWN_SECONDS), repairs)
+        yield from self._repair(repairs)
+        yield from run.recover()
+        yield from self._work(self._draw(*LONG_SECONDS))
 
     def _restart_all(self, kind: str) -> Orders[None]:
         faults = self._list_faults(kind)

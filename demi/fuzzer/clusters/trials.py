@@ -181,7 +181,7 @@ def _name_of(event: External) -> str:
     if event.label == BACKGROUND:
         return f"the background operation {arguments_of(event).get('name')}"
     kind = kind_of(event)
-    return f"the fault {kind.family.name}" if kind else f"the input {event.label}"
+    return f"the fault {kind.declared_name}" if kind else f"the input {event.label}"
 
 
 def run_trial(

@@ -179,7 +179,7 @@ def list_declared(profile: Profile, names: Sequence[str]) -> dict[str, set[str]]
                 kind = kind_of(event)
                 if kind and not is_assumed(event) and (has_restart or not kind.stops_node):
                     for node in event.nodes:
-                        declared[node].add(kind.family.name)
+                        declared[node].add(kind.declared_name)
     return declared
 
 

@@ -40,7 +40,7 @@ def _list_candidates(world: ProcessWorld) -> Iterator[str]:
         for copy in folder.rglob("*"):
             for origin in (world.beside, world.beside / server.folder):
                 yield _source_of(str(origin / copy.relative_to(folder)))
-        for word in with_shell_words(server.words):
+        for word in (word for one in server.releases for word in with_shell_words(one.words)):
             yield shutil.which(word, path=search_path()) or ""
         yield from (_source_of(path) for path in host.opened if path.startswith("/"))
         for process in host.processes:

@@ -366,11 +366,6 @@ class ProcessWorld(ProcessInspection):
         return self.kernel.traps - self._calls_before_run + searches
 
     @property
-    def servers(self) -> Mapping[str, Server]:
-        """The program of each node."""
-        return dict(zip(self.names, self._servers, strict=True))
-
-    @property
     def beside(self) -> Path:
         """The folder from which the files that commands name are copied."""
         return self._beside

@@ -22,6 +22,8 @@ from demi.trace.model import Entry, Trace
 
 _NOUNS = {
     kinds.TERMINATE: "orderly stop",
+    kinds.MOVE: "new address",
+    kinds.SEND_SIGNAL: "signal",
     kinds.CUT_ONE_WAY: "one-way cut",
     kinds.CRASH_STOP: "crash",
     kinds.DISK_FULL: "full disk",

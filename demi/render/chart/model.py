@@ -142,7 +142,7 @@ def _state_of(fault: FaultPeriod) -> State:
         return State.DOWN
     if kind.scope is Scope.LINK and kind.repair is not None:
         return State.CUT
-    return {kinds.PAUSE: State.PAUSED, kinds.ADMIN: State.ACTION}.get(kind, State.DISTURBED)
+    return {kinds.PAUSE: State.PAUSED, kinds.ADMIN: State.ACTION}.get(kind.family, State.DISTURBED)
 
 
 def list_servers(trace: Trace) -> list[str]:

@@ -17,6 +17,7 @@ from demi.faults.plan_recorder import PlanRecorder, awaits_repair, classify_line
 from demi.faults.points import is_under_way
 from demi.faults.recognize import is_repair
 from demi.faults.roles import Message
+from demi.faults.upgrades import UpgradeOrder, changes_command
 from demi.scheduler.plans.orders import (
     AssignRoles,
     AwaitEvent,
@@ -72,6 +73,7 @@ class PlanExecutor:
             self.recorder.tracker.note_output(world.names[node], lines, self.seconds)
         self.last_step, self.last_healthy, self.is_finished = boot, self.seconds, False
         self.actions = ActionTracker()
+        self.upgrades = UpgradeOrder(cluster.upgradable, self.recorder.tracker)
         self.injected_steps: list[Step] = []
         for node in range(len(world.names)):
             self._note_role(node)
@@ -146,6 +148,7 @@ class PlanExecutor:
         else:
             recorder.begin_injection(external := world.external(event))
             self.actions.note_external(external)
+            self.upgrades.note_external(external)
         return event
 
     def _note_role(self, node: int) -> None:
@@ -227,6 +230,8 @@ class PlanExecutor:
             external = replace(external, nth=self._counts[external.stem] + 1)
         while self._must_wait(external) and (event := self._next_in_order()):
             yield event
+        if not (is_fixed or self.upgrades.allows(external)):
+            return False
         if (event := self.session.offered(external)) is None:
             return False
         if not is_fixed:
@@ -241,6 +246,8 @@ class PlanExecutor:
             return self._names_by_group[external.group]
         if order.leader and not is_repair(external):
             self._follow_leader(order)
+        if changes_command(external):
+            self._follow_upgrades(rename_nodes(external, self._names))
         if external.group:
             self._names_by_group[external.group] = self._names
         return self._names
@@ -254,11 +261,20 @@ class PlanExecutor:
         if assumed == actual or not faulty.isdisjoint((assumed, actual)):
             return
         if self._cluster.can_swap(assumed, actual):
-            swap = {assumed: actual, actual: assumed}
-            names = {name: self._names.get(name, name) for name in self._world.names}
-            self._names = {name: swap.get(node, node) for name, node in names.items()}
+            self._swap_roles(assumed, actual)
         elif order.leader in order.external.nodes:
             self.missed_leader.append(order.external)
+
+    def _follow_upgrades(self, upgrade: External) -> None:
+        """Give the role of a server whose turn it is not to a replica whose turn it is."""
+        node = upgrade.nodes[0]
+        replicas = [name for name in self._world.names if self._cluster.can_swap(name, node)]
+        self._swap_roles(node, self.upgrades.choose_server(upgrade, replicas))
+
+    def _swap_roles(self, first: str, second: str) -> None:
+        swap = {first: second, second: first}
+        names = {name: self._names.get(name, name) for name in self._world.names}
+        self._names = {name: swap.get(node, node) for name, node in names.items()}
 
     def _await_event(self, order: AwaitEvent) -> _Events:
         delay, end = order.trigger.delay, After(self.seconds + order.patience)

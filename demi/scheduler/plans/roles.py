@@ -10,6 +10,7 @@ from math import factorial, prod
 from demi.core.events import External, Kind, number
 from demi.core.target import Profile, offer
 from demi.faults.roles import Message, Roles
+from demi.faults.upgrades import changes_command
 from demi.scheduler.strategies.base import Draws
 from demi.scheduler.strategies.long_faults import SAMPLES_PER_CHOICE
 
@@ -29,17 +30,27 @@ class Cluster:
     Attributes:
         fixed: The ids of the events that the target prescribes.
         replicas: The sets of nodes that may change places.
+        upgradable: The servers whose upgrades keep an order; see `faults/upgrades.py`.
     """
 
     fixed: frozenset[str] = frozenset()
     replicas: tuple[tuple[str, ...], ...] = ()
+    upgradable: tuple[str, ...] = ()
 
     def can_swap(self, first: str, second: str) -> bool:
         return any(first in nodes and second in nodes for nodes in self.replicas)
 
 
 def describe_cluster(profile: Profile, names: Sequence[str]) -> Cluster:
-    return Cluster(list_fixed(profile), find_replicas(profile, names))
+    return Cluster(list_fixed(profile), find_replicas(profile, names), list_upgradable(profile))
+
+
+def list_upgradable(profile: Profile) -> tuple[str, ...]:
+    """Return the servers that a search can upgrade, without those that the target's prefix does."""
+    done = [
+        one.nodes[0] for one in profile.prefix if isinstance(one, External) and changes_command(one)
+    ]
+    return tuple(name for name in profile.upgradable if name not in done)
 
 
 def list_fixed(profile: Profile) -> frozenset[str]:

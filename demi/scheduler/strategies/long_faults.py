@@ -14,6 +14,7 @@ from demi.core.events import External
 from demi.core.target import Choice, offer
 from demi.faults.arguments import is_assumed
 from demi.faults.recognize import is_disturbance, is_repair, stops_node
+from demi.faults.upgrades import changes_command
 from demi.scheduler.strategies.base import Draws
 
 SAMPLES_PER_CHOICE = 64
@@ -71,8 +72,9 @@ def _split(choice: Choice, action: Sequence[External]) -> LongFault | None:
     """Return an action as a long fault, or None if it is anything but faults and their repairs.
 
     A fault that the user has not chosen is none, since it would make a certain failure only possible.
+    Nor is an upgrade, which outlasts its repair and has to wait for its turn.
     """
-    if any(map(is_assumed, action)):
+    if any(map(is_assumed, action)) or any(map(changes_command, action)):
         return None
     events = [replace(event, among=()) for event in action]
     begin = tuple(event for event in events if not is_repair(event))

@@ -1,12 +1,13 @@
 """One store for every workload: n1 orders all writes in a log, and n2 copies that log.
 
-    store.py n1|n2 PEER switches
+    store.py n1|n2 PEER switches [new]
 
 The file `switches` has the words of a cell; `matrix.py` describes them. The store prints `DEFECT` whenever a
 defect takes effect, with the values that it has dropped.
 """
 
 import _random
+import _signal as signal
 import _socket as socket
 import os
 import select
@@ -48,7 +49,12 @@ class Store:
             one.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
             one.bind(("", PORT))
         self.listener.listen()
-        if ON & {"forgets", "forgets_and_wedges"}:
+        self.peer = (socket.gethostbyname(PEER[0]), PORT) if "keeps_address" in ON else PEER
+        if "send_signal" in ON:
+            signal.signal(signal.SIGHUP, self.reload)
+        if ON & {"forgets", "forgets_and_wedges"} or (
+            "forgets_in_upgrade" in ON and "new" in sys.argv
+        ):
             self.forget(self.stored)
         elif "forgets_oldest" in ON:
             self.forget(min(8, self.stored))
@@ -61,6 +67,10 @@ class Store:
         elif "forgets_later" in ON and self.has_restarted:
             self.after(10, lambda: self.forget(len(self.log)))
         self.beat()
+
+    def reload(self, *_):
+        if "forgets_in_reload" in ON:
+            self.forget(len(self.log))
 
     def is_upset(self, least, most=1e9):
         return self.upset is not None and least <= self.now - self.upset < most
@@ -112,7 +122,10 @@ class Store:
     # ---- the peer
 
     def send(self, *message):
-        self.port.sendto(repr(message).encode(), PEER)
+        if self.peer is PEER or self.peer[0] == socket.gethostbyname(PEER[0]):
+            self.port.sendto(repr(message).encode(), self.peer)
+        elif message[0] == "rest":
+            self.drop([change for changes in message[2] for change in changes])
 
     def beat(self):
         if NAME == "n2":

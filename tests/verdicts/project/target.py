@@ -26,11 +26,20 @@ OPTIONS = {
     "period": 0.7,
 }
 (workload,) = ON & {*OPERATIONS}
+(FAULT,) = ON & {"cut", "upgrade", "move", "send_signal", "freeze"} or {"crash"}
+
+
+def make_server(name, peer):
+    address = peer if FAULT == "move" else f"{{{peer}}}"
+    command = f"python3 -S store.py {name} {address} switches"
+    return demi.Server(command, upgrade=f"{command} new" if FAULT == "upgrade" else "")
+
+
 target = demi.replicated(
     "matrix",
-    {"n1": "python3 -S store.py n1 {n2} switches", "n2": "python3 -S store.py n2 {n1} switches"},
+    {"n1": make_server("n1", "n2"), "n2": make_server("n2", "n1")},
     connect="operations.py:connect",
-    faults=["cut" if "cut" in ON else "crash"],
+    faults=[FAULT],
     stale_reads=workload == "keys",
     **{name: f"operations.py:{function}" for name, function in OPERATIONS[workload].items()},
     **{name: value for name, value in OPTIONS.items() if name in ON},
@@ -45,8 +54,11 @@ def trigger(run):
     if "cut" in ON:
         yield run.isolate("n2")
         yield run.seconds(8)
+    elif FAULT in ("move", "freeze"):
+        yield getattr(demi, FAULT)("n2")
+        yield run.seconds(8)
     else:
-        yield [demi.crash("n1"), demi.crash("n2")]
+        yield [*map(getattr(demi, FAULT), ["n1", "n2"])]
         yield run.seconds(1)
     yield run.repairs()
     # No rule can see a defect that takes effect after the run has ended.

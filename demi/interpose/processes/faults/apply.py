@@ -7,7 +7,7 @@ in `interpose/network`.
 from __future__ import annotations
 
 import errno
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Mapping
 from functools import partial
 from typing import Protocol
 
@@ -25,6 +25,7 @@ from demi.interpose.processes.faults.disk_points import DiskPoint
 from demi.interpose.processes.faults.services import ServiceManager
 from demi.interpose.processes.holds.model import Hold, parse_hold
 from demi.interpose.processes.kernel.node import Delay, ProcessNode, Stall
+from demi.interpose.processes.programs.program import Server
 
 _LOSES_POWER = 'the system is meant to survive a power loss; faults=["power_loss", ...] states that'
 
@@ -35,6 +36,9 @@ class FaultyWorld(Protocol):
     client_faults: ClientFaults
     services: ServiceManager
     actions: Collection[str]
+
+    @property
+    def servers(self) -> Mapping[str, Server]: ...
 
     def boot(self, node: int) -> None: ...
 
@@ -81,6 +85,29 @@ def _replace_disk(world: FaultyWorld, host: ProcessNode, fault: External) -> Non
 
 def _terminate(world: FaultyWorld, host: ProcessNode, fault: External) -> None:
     world.services.terminate(host, fault)
+
+
+def _upgrade(world: FaultyWorld, host: ProcessNode, fault: External) -> None:
+    world.services.upgraded.add(host.index)
+    world.services.terminate(host, fault)
+
+
+def _downgrade(world: FaultyWorld, host: ProcessNode, fault: External) -> None:
+    world.services.upgraded.remove(host.index)
+    world.services.terminate(host, fault)
+
+
+def _move(world: FaultyWorld, host: ProcessNode, fault: External) -> None:
+    world.services.moving.add(host.index)
+    world.services.terminate(host, fault)
+
+
+def _send_signal(world: FaultyWorld, host: ProcessNode, fault: External) -> None:
+    world.services.send_signal(host, fault)
+
+
+def _freeze(world: FaultyWorld, host: ProcessNode, fault: External) -> None:
+    host.is_frozen = True
 
 
 def _begin_action(world: FaultyWorld, host: ProcessNode, fault: External) -> None:
@@ -166,6 +193,11 @@ FUNCTIONS: dict[FaultKind, Callable[[FaultyWorld, ProcessNode, External], None]]
     kinds.ERASE_DISK: _erase_disk,
     kinds.EMPTY_DISK: _replace_disk,
     kinds.TERMINATE: _terminate,
+    kinds.UPGRADE: _upgrade,
+    kinds.DOWNGRADE: _downgrade,
+    kinds.MOVE: _move,
+    kinds.SEND_SIGNAL: _send_signal,
+    kinds.FREEZE: _freeze,
     kinds.ADMIN: _begin_action,
     kinds.CONNECTION_FAULT: _disturb_connections,
     kinds.PREEMPTION: _preempt,
@@ -177,6 +209,18 @@ FUNCTIONS: dict[FaultKind, Callable[[FaultyWorld, ProcessNode, External], None]]
     kinds.LOOP_STALL: _stall_event_loop,
     kinds.TIMER_RACE: _let_timers_race,
 }
+
+
+def check_server(kind: FaultKind | None, name: str, server: Server, where: str) -> None:
+    """Raise TargetError if a kind of fault cannot hit a server."""
+    if kind in kinds.COMMAND_CHANGES and not server.upgrade:
+        remedy = (
+            'give it one, as in demi.Server("./old", upgrade="./new"), or upgrade = "./new" in TOML'
+        )
+        raise TargetError(f"{name} has no `upgrade` command", where=where, remedy=remedy)
+    if kind is kinds.MOVE and server.addresses:
+        remedy = "remove its `addresses`, or move only other servers"
+        raise TargetError(f"{name} has a fixed address", where=where, remedy=remedy)
 
 
 def check_fault(world: FaultyWorld, kind: FaultKind, fault: External) -> None:
@@ -191,8 +235,12 @@ def check_fault(world: FaultyWorld, kind: FaultKind, fault: External) -> None:
         parse_point(fault)
     elif kind is kinds.SLOW_DISK:
         arguments.quick_syncs_of(fault)
-    elif kind is kinds.TERMINATE:
+    elif kind.family is kinds.TERMINATE:
         arguments.grace_of(fault)
+        if server := world.servers.get(fault.nodes[0]):
+            check_server(kind, fault.nodes[0], server, fault.id)
+    elif kind is kinds.SEND_SIGNAL:
+        arguments.signal_of(fault)
     elif kind is kinds.ADMIN and (name := arguments.action_of(fault)) not in world.actions:
         remedy = nearest(name, world.actions) if world.actions else "declare it in `admin`"
         raise TargetError(f"the target has no action {name!r}", where=fault.id, remedy=remedy)

@@ -1,4 +1,4 @@
-"""Stop and start programs as a service manager does, for orderly stops and changes of members."""
+"""Stop and start programs as a service manager does, for orderly stops, upgrades and changes of members."""
 
 from __future__ import annotations
 
@@ -11,7 +11,8 @@ from demi.core.events import External
 from demi.core.locations import WORKLOAD_CLIENT
 from demi.core.membership import RESTART_SECONDS, Standing, parse_standing
 from demi.core.world import Step
-from demi.faults.arguments import grace_of
+from demi.faults.arguments import arguments_of, grace_of, signal_of
+from demi.faults.kinds import SIGNAL
 from demi.interpose.processes.kernel import signals
 from demi.interpose.processes.kernel.node import Delay, ProcessNode
 from demi.interpose.processes.kernel.process import Process
@@ -54,6 +55,12 @@ class ServiceManager:
         self._standings = dict.fromkeys(spares, Standing.SPARE)
         self._terminated: dict[int, Process] = {}
         self._awaiting_disk: set[int] = set()
+        self._signals: dict[int, tuple[Process, External]] = {}
+        self._runs_upgrade: dict[int, bool] = {}
+        self.upgraded: set[int] = set()
+        """The nodes whose next start is with their `upgrade` command."""
+        self.moving: set[int] = set()
+        """The nodes whose next start is at a new address."""
 
     def standing_of(self, host: ProcessNode) -> Standing:
         return self._standings.get(host.name, Standing.MEMBER)
@@ -81,6 +88,9 @@ class ServiceManager:
         self._terminated[host.index] = main
         kill = partial(self._kill, host, f"{seconds:g} s after {server.stop_signal or 'SIGTERM'}")
         host.alarms.append(Delay(host.time.now + int(seconds * 1e9), kill))
+        self._signal(host, main, server, number)
+
+    def _signal(self, host: ProcessNode, main: Process, server: Server, number: int) -> None:
         for process in self._find_receivers(host, main, server, number):
             if signals.send(host, process, number, _FROM_OUTSIDE):
                 end(host, process, number)
@@ -89,7 +99,7 @@ class ServiceManager:
     def _find_receivers(
         self, host: ProcessNode, main: Process, server: Server, number: int
     ) -> list[Process]:
-        """Return the processes that get a stop signal. Docker signals only the first of a container."""
+        """Return the processes that get a signal. Docker signals only the first of a container."""
         if not server.image:
             return [*_behind_wrappers(host, main, number)]
         threads = [thread for thread in main.threads.values() if not thread.gone]
@@ -107,6 +117,46 @@ class ServiceManager:
     def _kill(self, host: ProcessNode, when: str) -> None:
         self._world.report(f"{host.name} still runs {when}, and is killed")
         kill_processes(host)
+
+    # ---- other signals
+
+    def send_signal(self, host: ProcessNode, fault: External) -> None:
+        if host.main is not None:
+            self._signals[host.index] = host.main, fault
+            self._signal(host, host.main, self._servers[host.index], signal_of(fault))
+
+    def find_obeyed_signal(self, host: ProcessNode) -> str:
+        """Return the signal that a program which has just ended seems to take for an order to stop, or ""."""
+        process, fault = self._signals.get(host.index, (None, None))
+        if fault is None or process is not host.main:
+            return ""
+        number = signal_of(fault)
+        is_obeyed = host.ended in ("code 0", f"code {128 + number}", f"signal {number}")
+        return str(arguments_of(fault)[SIGNAL]) if is_obeyed else ""
+
+    def thaw(self, host: ProcessNode) -> None:
+        host.is_frozen = False
+        host.past.append("thaw")
+        self._world.settle(host.index)
+
+    # ---- restarts with a change
+
+    def switch_command(self, node: int) -> None:
+        """Let an upgrade or a downgrade take effect on a node that starts."""
+        self._runs_upgrade[node] = node in self.upgraded
+
+    def runs_upgrade(self, node: int) -> bool:
+        return self._runs_upgrade.get(node, False)
+
+    def find_holder_of_address(self, moved: ProcessNode) -> str:
+        """Return a server that the target has configured with the former address of a node, or ""."""
+        for host, server in zip(self._world.kernel.hosts, self._servers, strict=True):
+            texts = [*server.files.values()]
+            if host is not moved:  # Its own command and environment are filled in at each start.
+                texts += *server.words, str(server.upgrade), *server.environment.values()
+            if not host.runs_workload and any(f"{{{moved.name}}}" in str(text) for text in texts):
+                return host.name
+        return ""
 
     # ---- stops on a faulty disk
 

@@ -35,7 +35,29 @@ class AimedFaults(ConnectionFaults):
             self._world.assume(
                 f"{fault} can happen, which neither the scenario nor the target's faults say"
             )
+        host = self._world.kernel.hosts[event[1]]
+        if kind_of(external) is kinds.RESUME and self._is_frozen(event[1]):
+            self.withdraw(event)
+            self._world.services.thaw(host)
+            self.refresh()
+            return
         super().take(event)
+        if kind_of(external) is kinds.FREEZE:
+            self.refresh()
+
+    def _is_frozen(self, node: int) -> bool:
+        return bool(self._world.kernel.hosts[node].is_frozen)
+
+    def _fits_program(self, kind: kinds.FaultKind, node: int) -> bool:
+        """Return whether the state of a node's program allows a kind of fault."""
+        services = self._world.services
+        if kind in kinds.COMMAND_CHANGES and (node in services.upgraded) == (kind is kinds.UPGRADE):
+            return False
+        if kind is kinds.SEND_SIGNAL and self._world.kernel.hosts[node].main is None:
+            return False
+        # A pause would hold up the end of the grace period, and a frozen program handles no signal.
+        needs_running = kind.family in (kinds.PAUSE, kinds.TERMINATE, kinds.SEND_SIGNAL)
+        return not (needs_running and (services.is_stopping(node) or self._is_frozen(node)))
 
     def _holds(self, event: Event) -> bool:
         """Return whether an external event is enabled. A fault that is grouped with an `interrupt` input
@@ -51,9 +73,9 @@ class AimedFaults(ConnectionFaults):
             return True  # A disk can be repaired while its node is down or paused.
         if is_offline(external):
             return not self._world.alive(event[1])
-        # A pause would hold up the end of the grace period.
-        is_stopping = self._world.services.is_stopping(event[1])
-        if is_stopping and kind_of(external) in (kinds.PAUSE, kinds.TERMINATE):
+        if (kind := kind_of(external)) is kinds.RESUME and self._is_frozen(event[1]):
+            return True
+        if kind is not None and not self._fits_program(kind, event[1]):
             return False
         if external.group and not is_interrupt(external):
             for other in (*self.open(), *self._aimed):

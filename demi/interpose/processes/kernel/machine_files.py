@@ -16,6 +16,7 @@ from demi.machine.tcp import IN, OUT
 
 RANDOM_DEVICES = ("/dev/urandom", "/dev/random")
 _BOOT_ID, _UUID_BYTES = "/proc/sys/kernel/random/boot_id", 16
+_HOSTS = "/etc/hosts"
 _UUID = "/proc/sys/kernel/random/uuid"
 _OLD_DEVICE_BYTES = 65536
 """Up to machine version 2, the random devices were a regular file of this size."""
@@ -176,16 +177,20 @@ def _processor_files(count: int) -> dict[str, str]:
     }
 
 
+def _format_hosts(addresses: Iterable[tuple[str, str]]) -> str:
+    lines = (f"{address} {name}\n" for name, address in addresses)
+    return "".join(["127.0.0.1 localhost\n", *lines])
+
+
 def describe_machine(node: ProcessNode, folder: Path, addresses: Iterable[tuple[str, str]]) -> None:
     """Make a node open files in `folder` in place of the host's. Each is written on its first use."""
     is_old = node.network.rules.host_shows_through
-    hosts = [f"{address} {name}\n" for name, address in addresses]
     texts = {
         **SAME_EVERYWHERE,
         **({} if is_old else CONSTANT_COUNTERS),
         **(_processor_files(node.processors) if node.processors > 1 else {}),
         **(_SERVER_FILES if node.has_server_settings else {}),
-        "/etc/hosts": "".join(["127.0.0.1 localhost\n", *hosts]),
+        _HOSTS: _format_hosts(addresses),
         "/etc/hostname": f"{node.called}\n",
         **({"/proc/sys/kernel/hostname": f"{node.called}\n"} if node.has_server_settings else {}),
     }
@@ -223,4 +228,10 @@ def describe_machine(node: ProcessNode, folder: Path, addresses: Iterable[tuple[
             Path(written[path]).write_bytes(node.reserved_random.randbytes(_OLD_DEVICE_BYTES))
         return written.get(path)
 
-    node.substitute, node.room = substitute, room
+    def rewrite_hosts(addresses: Iterable[tuple[str, str]]) -> None:
+        # Resolvers such as Go's read the file again only if its size or its time differs.
+        texts[_HOSTS] = _format_hosts(addresses).ljust(len(texts[_HOSTS]) + 1, "\n")
+        if _HOSTS in written:
+            Path(written[_HOSTS]).write_text(texts[_HOSTS], "utf-8")
+
+    node.substitute, node.room, node.rewrite_hosts = substitute, room, rewrite_hosts

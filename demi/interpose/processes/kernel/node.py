@@ -7,7 +7,7 @@ an object (a counter, a timer, a signal) are all notified of its changes in the 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Hashable
+from collections.abc import Callable, Hashable, Iterable
 from dataclasses import dataclass, field
 from typing import Any, Protocol
 
@@ -212,6 +212,7 @@ class ProcessNode(NodeHost):
         self.may_slow_loops: Callable[[], bool] = bool  # see `LongExchanges`
         self.delays_others: Callable[[ProcessNode], bool] = lambda node: False
         self.substitute: Callable[[str], str | None] = lambda path: None
+        self.rewrite_hosts: Callable[[Iterable[tuple[str, str]]], None] = lambda addresses: None
         self.room: Callable[[str], str] = lambda name: name
         self.listed: dict[str, str] = {}  # see `Workspace.listed`
         self.born = 0  # see `Workspace.born`
@@ -298,6 +299,7 @@ class ProcessNode(NodeHost):
         self.tells: dict[str, None] = {}  # files that it read and that describe the host
         self.skew = 0
         self.has_met_disk_fault = False  # whether its program has been told of one
+        self.is_frozen = False  # whether its processes have got SIGSTOP
         self.has_slow_disk = False
         self.quick_syncs = 0  # those that still return although the disk is slow
         self.part: dict[tuple[int, int], bytes] = {}  # unfinished lines, by process and stream

@@ -7,6 +7,7 @@ from dataclasses import replace
 from functools import partial
 
 from demi.confinement.shadow import Shadow
+from demi.core.errors import TargetError
 from demi.interpose.network.nodes import InputLines
 from demi.interpose.processes.assertions import (
     FOLDER_VARIABLE,
@@ -18,7 +19,12 @@ from demi.interpose.processes.kernel.process import Process, Thread
 from demi.interpose.processes.nodes.disks import NodeDisks
 from demi.interpose.processes.output import line_buffering, maelstrom
 from demi.interpose.processes.programs import legacy
-from demi.interpose.processes.programs.containers import IN_IMAGE, Containers, name_program
+from demi.interpose.processes.programs.containers import (
+    IN_IMAGE,
+    Containers,
+    find_program,
+    name_program,
+)
 from demi.interpose.processes.programs.launch import Command, launch
 from demi.interpose.processes.programs.node_disk import (
     TEMPORARY,
@@ -28,6 +34,7 @@ from demi.interpose.processes.programs.program import (
     DataServer,
     command_of,
     expand_argument,
+    require_program,
 )
 from demi.interpose.processes.programs.project_files import (
     copy_files,
@@ -50,7 +57,7 @@ class NodeCommands(NodeDisks):
 
     def start_program(self, node: int) -> None:
         """Create the main process of a node that is up; it has not run yet."""
-        host, server = self.kernel.hosts[node], self._servers[node]
+        host, server = self.kernel.hosts[node], self._release_of(node)
         assert self._place is not None
         if self._containers and server.image and not self.legacy.tmpfs_lies_on_disk:
             self._containers.empty_memory(host)
@@ -70,6 +77,19 @@ class NodeCommands(NodeDisks):
             host.machine.datagrams[0] = {InputLines(host): None}
             first_id = 0 if self.legacy.maelstrom_as_documented else 1
             host.stdin.out(maelstrom.first_lines(host.name, self.names, neighbours, first_id))
+
+    def _require_upgrade(self, node: int) -> None:
+        """Raise TargetError if the program is missing that a node would run after its upgrade."""
+        host = self.kernel.hosts[node]
+        for server in self._servers[node].releases[1:]:
+            program, where = server.words[0], f"the upgrade of {host.name}"
+            if not server.image:
+                require_program(program, self.folder_of(host.name), where)
+            elif self._containers and not find_program(
+                self._containers.attach(host), server, program
+            ):
+                what = f"the image {server.image} has no program {program!r}"
+                raise TargetError(what, where=where, remedy="an upgrade runs in the same image")
 
     def start_command(self, host: ProcessNode, words: Sequence[str]) -> Process:
         """Create the process of a further command on a node."""
@@ -116,7 +136,7 @@ class NodeCommands(NodeDisks):
         return process
 
     def _build_command(self, host: ProcessNode, words: Sequence[str]) -> Command:
-        server, place = self._servers[host.index], self._place
+        server, place = self._release_of(host.index), self._place
         assert place is not None
         environment = {
             **(line_buffering.ENVIRONMENT if host.prints_lines else {}),

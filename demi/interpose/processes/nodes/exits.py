@@ -38,7 +38,7 @@ class NodeExits(NodeCommands):
 
     def _program_of(self, node: int) -> str:
         """Return the name of a node's program, or "" if it only runs commands."""
-        return next(iter(self._servers[node].words), "").rpartition("/")[2]
+        return next(iter(self._release_of(node).words), "").rpartition("/")[2]
 
     def _accept_exit(self, host: ProcessNode) -> bool:
         """Handle the end of a program that was asked to stop, is no full member, or has met a fault
@@ -136,6 +136,8 @@ class NodeExits(NodeCommands):
                     f"the program of {host.name} exited with code 0, which counts as a crash; if it is"
                     " meant to exit, give it demi.Server(..., ends=True)"
                 )
+            if name := self.services.find_obeyed_signal(host):
+                self.assume(f"{host.name} is meant to keep running after {name}")
             if host is self._damaged:
                 self._condition = f"{host.name} is meant to keep running with {self._damage}"
             self.current.failure = Failure(host.name, format_exit(ended), program, last, program)

@@ -153,6 +153,16 @@ class ProcessState(ConnectedWorld):
     def stop(self, node: int, off: bool = False) -> None:
         raise NotImplementedError
 
+    @property
+    def servers(self) -> Mapping[str, Server]:
+        """The program of each node."""
+        return dict(zip(self.names, self._servers, strict=True))
+
+    def _release_of(self, node: int) -> Server:
+        """Return what a node has been running since its last start."""
+        server = self._servers[node]
+        return server.releases[-1] if self.services.runs_upgrade(node) else server
+
     def assertion_status(self) -> AssertionStatus:
         """Return what the programs have reported with the Antithesis SDK."""
         return AssertionStatus(self.assertions.failure, self.assertions.is_set_up)

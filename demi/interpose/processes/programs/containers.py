@@ -66,12 +66,11 @@ def with_image(name: str, server: Server, beside: Path, wanted: Sequence[str] = 
     image = find_image(server.image, [beside / path for path in server.images], wanted)
     usual = image.settings
     if server.entrypoint is None:
-        words = [
-            *map(escape_braces, usual.entrypoint or ()),
-            *(server.words or map(escape_braces, usual.cmd or ())),
-        ]
+        entrypoint = [*map(escape_braces, usual.entrypoint or ())]
+        words = [*entrypoint, *(server.words or map(escape_braces, usual.cmd or ()))]
     else:
-        words = [*filter(None, split_command(server.entrypoint)), *server.words]
+        entrypoint = [*filter(None, split_command(server.entrypoint))]
+        words = [*entrypoint, *server.words]
     for source in server.volumes.values():
         if source and not source.startswith(SHARED_VOLUME):
             check_source(name, beside / source)
@@ -80,6 +79,7 @@ def with_image(name: str, server: Server, beside: Path, wanted: Sequence[str] = 
         Container(**{one.name: getattr(server, one.name) for one in fields(Server)}),
         found=image,
         command=words,
+        upgrade=server.upgrade and [*entrypoint, *split_command(server.upgrade)],
         environment={**variables, **server.environment},
         user=server.user or usual.user or "",
         working_dir=os.path.join("/", server.working_dir or usual.working_dir or ""),
@@ -248,8 +248,9 @@ class Containers:
         identity, home = find_account(root, server.user)
         variables = {"PATH": SYSTEM_PATH, "HOME": home, "HOSTNAME": host.called, "GOMAXPROCS": "1"}
         variables |= {"PYTHONDONTWRITEBYTECODE": "1", "PYTHONUNBUFFERED": "1"}
+        addresses = {**self._addresses, host.name: host.address}  # It may have moved.
         variables |= {
-            name: with_addresses(text, self._addresses) for name, text in server.environment.items()
+            name: with_addresses(text, addresses) for name, text in server.environment.items()
         }
         if loading.FOLDER in variables.get("PYTHONPATH", ""):
             variables["PYTHONPATH"] = variables["PYTHONPATH"].replace(loading.FOLDER, _AGENTS)

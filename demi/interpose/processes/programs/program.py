@@ -12,7 +12,7 @@ import shlex
 import shutil
 import sys
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import lru_cache
 from ipaddress import IPv4Address
 from itertools import takewhile
@@ -135,6 +135,8 @@ class Server:
     """The paths of those `volumes` that it cannot change, with `/` for the image itself."""
     tmpfs: Sequence[str] = ()
     """With an image: the folders that lie in memory, and so are empty whenever its program starts."""
+    upgrade: str | Sequence[str] = ""
+    """Its command after the fault `upgrade`: another release, or other settings. All else stays the same."""
 
     def __post_init__(self) -> None:
         """Merge `environ` into `environment`, and validate the patterns."""
@@ -235,6 +237,11 @@ class Server:
     def words(self) -> list[str]:
         """The command as a list of arguments."""
         return split_command(self.command)
+
+    @property
+    def releases(self) -> list[Server]:
+        """This server and, if it has an `upgrade`, what it is after that."""
+        return [self, replace(self, command=self.upgrade, upgrade="")] if self.upgrade else [self]
 
 
 def _is_address_of_host(text: object) -> bool:
@@ -367,16 +374,7 @@ def command_of(
     """
     if not words:
         raise TargetError("the command is empty", remedy='name a program, as in "etcdctl get x"')
-    program = words[0]
-    if "/" in program:
-        found = program if os.access(folder / program, os.X_OK) else None
-        if found is None and os.path.exists(folder / program):
-            raise TargetError(f"{program!r} is not executable", remedy=f"chmod +x {program}")
-    else:
-        found = shutil.which(program, path=search_path())
-    if found is None:
-        how = INSTALLS.get(program, "install it, or name it by its path")
-        raise TargetError(f"no program {program!r} is installed", remedy=how)
+    found = require_program(words[0], folder)
     variables = {**_ENVIRONMENT}
     if is_current:
         variables["PATH"] = _pad_path(search_path())
@@ -388,6 +386,22 @@ def command_of(
         str(folder),
         variables,
     )
+
+
+def require_program(program: str, folder: Path, where: str = "") -> str:
+    """Return the path by which a program is started in a folder. Raises TargetError."""
+    if "/" in program:
+        found = program if os.access(folder / program, os.X_OK) else None
+        if found is None and os.path.exists(folder / program):
+            raise TargetError(
+                f"{program!r} is not executable", where=where, remedy=f"chmod +x {program}"
+            )
+    else:
+        found = shutil.which(program, path=search_path())
+    if found is None:
+        how = INSTALLS.get(program, "install it, or name it by its path")
+        raise TargetError(f"no program {program!r} is installed", where=where, remedy=how)
+    return found
 
 
 def search_path() -> str:

@@ -273,9 +273,11 @@ def write_files(
             if reports_full_disk(str(error)):
                 raise EnvironmentFailure.full_disk("copy a node's files", str(folder)) from None
             raise TargetError(f"cannot copy the folder {server.folder!r}: {error}"[:300]) from None
-    copy_files(server.words, folder, beside)
+    for release in server.releases:
+        copy_files(release.words, folder, beside)
     if reads_shell:
-        copy_files(_files_of_shell(server.words, beside), folder, beside)
+        for release in server.releases:
+            copy_files(_files_of_shell(release.words, beside), folder, beside)
         for word in server.words if WORKLOAD_FILE in server.files else ():
             if word.endswith(".py") and not word.startswith("/") and os.path.isfile(beside / word):
                 copy_files(_files_named_in(beside, word), folder, beside)

@@ -2,23 +2,14 @@
 
 from __future__ import annotations
 
-import re
-import signal
-
 from demi.core.errors import TargetError
+from demi.core.signal_names import parse_signal
 from demi.interpose.processes.programs.health_checks import parse_duration
-
-_FIRST_REAL_TIME, _LAST_SIGNAL = 34, 64
 
 
 def read_stop_signal(given: str) -> int:
     """Return the number of a signal such as `SIGINT`, `int` or `2`; SIGTERM for "". Raises TargetError."""
-    name = str(given or "TERM").upper().removeprefix("SIG")
-    if found := re.fullmatch(r"RTMIN(\+\d+)?", name):
-        number = _FIRST_REAL_TIME + int(found[1] or 0)
-    else:
-        number = int(name) if name.isdecimal() else signal.Signals.__members__.get(f"SIG{name}", 0)
-    if not 0 < number <= _LAST_SIGNAL:
+    if not (number := parse_signal(given or "TERM")):
         raise TargetError(f"stop_signal is {given!r}"[:200], remedy="name a signal, as in SIGINT")
     return number
 

@@ -103,6 +103,18 @@ def _unpack_address(data: bytes) -> tuple[int, Any]:
     return family, ("", 0)
 
 
+def read_destination(thread: Thread, address: int, size: int) -> tuple[int, Any]:
+    """Like `read_address`, but a workload's client follows a server that has moved.
+
+    Its operations were given addresses, which stand for the names that a real client would resolve again.
+    """
+    family, name = read_address(thread.process, address, size)
+    node = node_of(thread)
+    if node.runs_workload and (moved := node.network.kernel.former_addresses.get(name[0])):
+        return family, (moved.address, name[1])
+    return family, name
+
+
 def pack_address(family: int, name: Any) -> bytes:
     """Encode a (host, port) address of a family as a `sockaddr`."""
     host, port = name
@@ -341,7 +353,7 @@ def connect(thread: Thread, fd: int, pointer: int, size: int, *_: int) -> int | 
     opened = found(thread, fd)
     if opened is None:
         return no_socket(thread, fd)
-    family, address = read_address(thread.process, pointer, size)
+    family, address = read_destination(thread, pointer, size)
     end: Any = opened.pollable
     if isinstance(end, NodeUnix):
         return unix.connect(thread, end, address[1]) if family == AF_UNIX else -errno.EINVAL

@@ -33,7 +33,7 @@ from demi.interpose.processes.syscalls.sockets import (
     Socket,
     no_socket,
     pack_address,
-    read_address,
+    read_destination,
     write_address,
 )
 from demi.interpose.processes.syscalls.syncs import write_file
@@ -363,7 +363,7 @@ def sendto(
     opened, process = _open_file_of(thread, fd), thread.process
     if not isinstance(opened, Socket):
         return no_socket(thread, fd)
-    to = read_address(process, name, name_size)[1] if name else None
+    to = read_destination(thread, name, name_size)[1] if name else None
     return send(thread, opened, process.read(address, size), flags, to)
 
 
@@ -409,7 +409,7 @@ def sendmsg(thread: Thread, fd: int, address: int, flags: int, *_: int) -> int |
     name, size, vector, count, control, room, _ = _HEADER.unpack(
         process.read(address, _HEADER.size)
     )
-    to = read_address(process, name, size)[1] if name else None
+    to = read_destination(thread, name, size)[1] if name else None
     data = b"".join([process.read(where, size) for where, size in _vector(process, vector, count)])
     if not isinstance(opened.pollable, NodeUnix):
         return send(thread, opened, data, flags, to)

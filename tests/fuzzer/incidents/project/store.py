@@ -8,8 +8,8 @@ import sys
 import time
 from pathlib import Path
 
-_, own, *members = sys.argv[1:]
-defects = Path("defects").read_text().split()
+defects_file, own, *members = sys.argv[1:]
+defects = Path(defects_file).read_text().split()
 primary = members[-1] if "last_leads" in defects else members[0]
 backups = [member for member in members if member != primary]
 keep_seconds = 4 if "gives_up" in defects else 25 if "gives_up_late" in defects else 1e9

@@ -1,0 +1,18 @@
+"""Read the name of a signal as users write it."""
+
+from __future__ import annotations
+
+import re
+import signal
+
+_FIRST_REAL_TIME, _LAST_SIGNAL = 34, 64
+
+
+def parse_signal(given: object) -> int:
+    """Return the number of a signal such as `SIGINT`, `int` or `2`, or 0 if there is no such signal."""
+    name = str(given).upper().removeprefix("SIG")
+    if found := re.fullmatch(r"RTMIN(\+\d+)?", name):
+        number = _FIRST_REAL_TIME + int(found[1] or 0)
+    else:
+        number = int(name) if name.isdecimal() else signal.Signals.__members__.get(f"SIG{name}", 0)
+    return number if number <= _LAST_SIGNAL else 0
