@@ -32,7 +32,8 @@ class Rules:
     """`/dev/shm` seems to lie on the device of all other files."""
     loader_takes_time: bool = False
     """The dynamic loader moves the clock when it times itself, and its calls count toward a turn. So do
-    all calls before a program's first thread. `Process.loader` is then empty."""
+    all calls before a program's first thread, and those of `host_lookups.py`.
+    `Process.loader` is then empty."""
     libc_asks_nscd: bool = False
     """glibc gets the socket with which some of its builds look for nscd."""
     lone_spins_delay_others: bool = False

@@ -15,14 +15,14 @@ from typing import Any
 
 from demi.interpose.network.echo import ECHO_PORT, IPPROTO_ICMP
 from demi.interpose.network.nodes import EchoSocket
-from demi.interpose.processes.kernel.process import OpenFileDescription, Process, Thread, mapped
+from demi.interpose.processes.kernel.process import OpenFileDescription, Process, Thread
 from demi.interpose.processes.syscalls import unix
 from demi.interpose.processes.syscalls.basic import Handler, node_of, number
+from demi.interpose.processes.syscalls.host_lookups import is_for_nscd
 from demi.interpose.processes.syscalls.interfaces import Netlink
 from demi.interpose.processes.syscalls.numbers import give
 from demi.interpose.processes.syscalls.refusals import refuse_option, refuse_socket
 from demi.interpose.processes.syscalls.unix import NodeUnix, owner_of, path_of
-from demi.linux.calls import IS_ARM64
 from demi.linux.constants import (
     AF_INET,
     AF_INET6,
@@ -235,7 +235,7 @@ def socket(thread: Thread, family: int, kind: int, protocol: int, *_: int) -> in
     if code := refuse_socket(thread, family, plain, protocol):
         return code
     node = node_of(thread)
-    if family == AF_UNIX and not node.legacy.libc_asks_nscd and _is_for_nscd(thread, kind):
+    if family == AF_UNIX and not node.legacy.libc_asks_nscd and is_for_nscd(thread, kind):
         return -errno.EAFNOSUPPORT
     pollable: Any
     if family == AF_UNIX:
@@ -246,24 +246,6 @@ def socket(thread: Thread, family: int, kind: int, protocol: int, *_: int) -> in
         pollable = network(thread).stream(node)
     opened = Socket(pollable, kind, family, plain)
     return give(thread, opened, kind)
-
-
-def _is_for_nscd(thread: Thread, kind: int) -> bool:
-    """Return whether glibc itself wants a Unix socket for the host's cache of names, which no node has.
-
-    Only some distributions build it to try that. The socket would make demi trap its descriptor from then
-    on, so that later reads of files would count toward a turn on one host, and not on another.
-    """
-    if kind != SOCK_STREAM | os.O_NONBLOCK | os.O_CLOEXEC:
-        return False
-    process, tracee = thread.process, thread.tracee
-    # `socket` calls nothing, so its return address is in the link register or on top of the stack.
-    caller = tracee.link if IS_ARM64 else int.from_bytes(process.read(tracee.sp, 8), "little")
-    parts = (*mapped(process.pid, "/libc.so"), *mapped(process.pid, "/libc-2."))
-    return any(
-        part.first <= min(tracee.pc, caller) and max(tracee.pc, caller) < part.last
-        for part in parts
-    )
 
 
 def socketpair(thread: Thread, family: int, kind: int, protocol: int, address: int, *_: int) -> int:
