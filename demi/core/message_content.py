@@ -7,8 +7,9 @@ import re
 BODY_KEYS = "data", "body", "payload"
 """Where framings put what their protocol carries."""
 _TYPE_KEYS = "type", "Type", "op", "method", "cmd", "class"
-_HEXADECIMAL = re.compile(r"(?:[0-9a-f]{2})+")
+_HEXADECIMAL = re.compile(r"(?:[0-9a-f]{2})++")
 _CONTROL_BYTE = re.compile(rb"[\0-\x1f]")
+_HTTP_CHUNK = re.compile(rb"([0-9a-f]{1,8})\r\n(.+)\r\n", re.S)
 MAX_NAME_CHARACTERS = 40
 
 
@@ -27,6 +28,12 @@ def find_binary(payload: object, max_bytes: int) -> bytes:
     if isinstance(payload, dict):
         payload = next((payload[key] for key in BODY_KEYS if key in payload), None)
     return read_hexadecimal(payload, max_bytes)
+
+
+def without_chunk_header(data: bytes) -> bytes:
+    """Return what one chunk of a streamed HTTP response holds, and any other bytes as they are."""
+    chunk = _HTTP_CHUNK.fullmatch(data)
+    return chunk[2] if chunk and int(chunk[1], 16) == len(chunk[2]) else data
 
 
 def find_type_field(content: object) -> tuple[str, str]:

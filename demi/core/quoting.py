@@ -63,7 +63,7 @@ def _is_needed_joiner(text: str, index: int) -> bool:
 
 
 _LENGTH_PREFIX_SIZES = (4, 2, 8, 1)  # common sizes of a length prefix, in bytes
-_HEXADECIMAL = re.compile(r"(?:[0-9a-f]{2})+")
+_HEXADECIMAL = re.compile(r"(?:[0-9a-f]{2})++")
 
 
 def decode_length_prefixed(message: object) -> object:

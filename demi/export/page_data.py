@@ -13,18 +13,18 @@ from typing import Any
 import msgspec
 
 from demi.core.events import Kind
-from demi.core.quoting import decode_length_prefixed
 from demi.export.steps import ExportedStep, lanes, violation_line
 from demi.faults import kinds
 from demi.faults.recognize import kind_of_entry
 from demi.render.call_tree import CallPicture
 from demi.render.cells import AbbreviatedValue, brief, safe
 from demi.render.differences import Pair, Race, align, differences, races
-from demi.render.outline import least_folded, outline
+from demi.render.outline import Outline, least_folded, outline, with_messages
 from demi.render.payloads import shorten_sql, sql_of
 from demi.render.summary import drawing
 from demi.render.timeline import Fold, story_of
-from demi.trace.model import Trace
+from demi.trace.message_details import content_of, list_undelivered
+from demi.trace.model import Entry, Trace
 from demi.trace.threads import caption_of
 
 EXACT = 2**53  # larger whole numbers change in JavaScript, so they are written as text
@@ -60,9 +60,7 @@ def one_run(trace: Trace, shown: Sequence[ExportedStep]) -> Data:
         down.record(step.number - 1, {(place[node],) for node in fold.down if node in place})
         paused.record(step.number - 1, {(place[node],) for node in fold.paused if node in place})
         cuts.record(step.number - 1, _links(fold, place))
-        row = _row(step, place, state, len(touched) > 1) | _step_details(
-            step, decode_length_prefixed(entry.msg)
-        )
+        row = _row(step, place, state, len(touched) > 1) | _step_details(step, entry)
         if sql := sql_of(entry.msg):
             row["said"] = "; ".join(filter(None, (safe(shorten_sql(sql)), row["said"])))
         if fold.seconds:
@@ -97,11 +95,30 @@ def one_run(trace: Trace, shown: Sequence[ExportedStep]) -> Data:
         "essential": sorted(step - 1 for step in telling.steps),
         "repeated": {step - 1: text for step, text in telling.repeated.items()}
         | {step.number - 1: step.note for step in shown if step.note},
+        **_describe_messages(trace, telling, place),
         "calls": _calls(trace),
         "leastFolded": least_folded(telling, len(trace)),
         "deciding": next((step.number - 1 for step in shown if step.decides), -1),
         **({"opening": telling.opening - 1} if telling.opening else {}),
     }
+
+
+def _describe_messages(trace: Trace, telling: Outline, place: Mapping[str, int]) -> Data:
+    """Return the page data for the chosen messages between servers, if the run has any."""
+    shown = with_messages(telling, trace)
+    lines = {
+        step - 1: [
+            {
+                "text": safe(line.text.strip()),
+                "from": place.get(line.sender, -1),
+                "to": [[place[node], node in line.missed] for node in line.receivers],
+            }
+            for line in shown.list_lines(step)
+        ]
+        for step in shown.messages.lines
+    }
+    about = {"description": shown.messages.description, "isShown": bool(trace.header.parent)}
+    return {"messages": {"lines": lines, **about}} if lines else {}
 
 
 def _row(
@@ -130,7 +147,7 @@ def _join_clauses(parts: Iterable[str]) -> str:
     return "; ".join([*(part.removesuffix(";") for part in others), last])
 
 
-def _step_details(step: ExportedStep, message: object) -> Data:
+def _step_details(step: ExportedStep, entry: Entry) -> Data:
     """Return the details of a step that the page shows only when it is selected."""
     more: Data = {
         name: value
@@ -143,7 +160,9 @@ def _step_details(step: ExportedStep, message: object) -> Data:
         if value
     }
     if step.payload:
-        more["payload"] = _value(message)
+        more["payload"] = _value(content_of(entry))
+    if undelivered := list_undelivered(entry):
+        more["undelivered"] = {one.id: _value(content_of(one)) for one in undelivered}
     return {"more": msgspec.Raw(msgspec.json.encode(more)) if more else None}
 
 

@@ -14,7 +14,6 @@ from pathlib import Path
 
 from demi.core.errors import TraceError
 from demi.core.events import EventName, Kind
-from demi.core.quoting import decode_length_prefixed
 from demi.core.secrets import Masker
 from demi.minimizer.certificate import explanation
 from demi.render.cause import (
@@ -39,6 +38,7 @@ from demi.trace.deciding import CODE_LEADS
 from demi.trace.home_folders import find_homes, hide_homes
 from demi.trace.locations import SourceLine, locations_in, own_line
 from demi.trace.masking import mask_trace, masker_for
+from demi.trace.message_details import content_of
 from demi.trace.message_names import message_name
 from demi.trace.model import Entry, Trace
 from demi.trace.sequence import sequence_of
@@ -203,7 +203,7 @@ def steps(trace: Trace, causality: Causality | None = None) -> list[ExportedStep
                 sender=name.peer if name.kind == Kind.DELIVER else "",
                 label=caption[0] if caption else label,
                 words=caption[0] if caption else _describe_event(entry, name, label),
-                payload=brief(decode_length_prefixed(entry.msg), PAYLOAD_MAX) if shown else "",
+                payload=brief(content_of(entry), PAYLOAD_MAX) if shown else "",
                 changes=tuple(changes),
                 log=tuple(safe(line) for line in entry.log),
                 trouble=_describe_losses_and_error(entry, name, diff),

@@ -35,7 +35,8 @@ from demi.render.cells import (
     width,
 )
 from demi.render.differences import describe_changes
-from demi.render.outline import Outline, outline
+from demi.render.messages.lines import MessageLine
+from demi.render.outline import Outline, outline, with_messages
 from demi.render.payloads import summarize
 from demi.render.summary import (
     WORD,
@@ -57,6 +58,7 @@ from demi.render.timeline import (
     why_lost,
 )
 from demi.trace.locations import failed_connections
+from demi.trace.message_details import content_of
 from demi.trace.message_names import message_name
 from demi.trace.model import Entry, RunHeader, Trace
 from demi.trace.threads import caption_of
@@ -107,15 +109,19 @@ def rows(
     ascii: bool = False,
     first: int | None = None,
     last: int | None = None,
+    has_messages: bool = False,
 ) -> list[Row]:
     """Return the whole picture: the heading, the steps from `first` to `last` inclusive, and the ending.
 
-    Without `first` and `last`, the steps are those of the run's outline.
+    Without `first` and `last`, the steps are those of the run's outline. `has_messages` adds to it the
+    messages between the servers of a minimized run.
     """
     if first is None and last is None and (threads := thread_trace(trace)) is not None:
         return _thread_rows(trace, threads, max(1, cells), ascii)
     steps, cells = len(trace), max(1, cells)
     shown = outline(trace) if first is None and last is None else Outline()
+    if has_messages and trace.header.parent:
+        shown = with_messages(shown, trace)
     first = max(1, first or 1)
     last = steps if last is None else min(last, steps)
     glyphs = ASCII if ascii else UNICODE
@@ -133,6 +139,7 @@ def rows(
         window,
         apart,
         names_code=bool(shown.decisive),
+        has_messages=bool(shown.messages.lines),
     )
     return [
         *heading(trace, cells, glyphs, ascii, (first, last), shown.description),
@@ -175,11 +182,14 @@ def _lanes(painter: Painter, trace: Trace, first: int, last: int, shown: Outline
         if hidden >= COUNTED_MIN and not shown.notes:
             yield replace(painter.fold_row(hidden, "hidden"), step=step - hidden)
         hidden = 0
-        if step in shown.notes:
-            yield from painter.annotate(step, *story.read_step(step), shown.notes[step])
+        entry, name, diff = story.read_step(step)
+        if step in shown.messages.lines:
+            for index, line in enumerate(shown.list_lines(step)):
+                yield from painter.wrap_message(step, diff, line, is_first=not index)
+        elif step in shown.notes:
+            yield from painter.annotate(step, entry, name, diff, shown.notes[step])
         else:
-            yield painter.step(step, *story.read_step(step), repeated=shown.repeated.get(step, ""))
-        entry, _, diff = story.read_step(step)
+            yield painter.step(step, entry, name, diff, repeated=shown.repeated.get(step, ""))
         for index in range(len(failed_connections(entry.extra))):
             yield painter.failed_connection(step, entry, diff, index)
         if step == painter.bad_step:
@@ -228,11 +238,13 @@ class Painter:
         has_times: bool = False,
         has_notes: bool = False,
         names_code: bool = False,
+        has_messages: bool = False,
     ) -> None:
         """Lay out one lane per node in `cells` columns, sized for the labels of the entries in `window`.
         The `idle` nodes are left out if the node names would not fit otherwise. The step `deciding` gets
         a mark, and with `has_times` each step gets its virtual time. For `has_notes`, see `plan_layout`.
         With `names_code`, the notes begin with a function, and need room more than the labels do.
+        With `has_messages`, the lanes have no labels at all.
         """
         self.found = violation
         self._deciding = deciding
@@ -248,7 +260,8 @@ class Painter:
         text = TEXT_MIN_NARROW if self._has_code else TEXT_FULL
         labels = [(width(self.label(e, name := e.name)), _event_nodes(name)) for e in window]
         self._has_notes, self._names_code = has_notes, names_code
-        room = self._clock, text, has_notes, CODE_NOTE_CELLS if names_code else TEXT_MIN
+        least_text = cells if has_messages else CODE_NOTE_CELLS if names_code else TEXT_MIN
+        room = self._clock, text, has_notes, least_text
         self.layout: Layout = plan_layout(cells, names, labels, steps, *room)
         if idle and len(idle) < len(names) and self._titles(names) != list(names):
             self._left_out = ", ".join(safe(name, plain) for name in names if name in idle)
@@ -299,6 +312,22 @@ class Painter:
 
         `flight` is the node on whose lane a message in flight is marked. For `repeated`, see `Outline`.
         """
+        strip = self._begin_row(step, diff)
+        self._paint_lanes(strip, diff)
+        if flight in self.lanes:
+            strip.put(self.lanes[flight], self.glyphs.flight, "flight")
+        said = self._draw(strip, entry, name)
+        caption = [] if said else [self._caption(entry, name)]
+        parts = self.parts(entry, name, diff)
+        if repeated:
+            caption = [(safe(repeated, self.plain), "timer")]
+        if repeated and self._has_notes:  # A note has what matters of the log and of the content.
+            parts = [part for part in parts if part[1] not in ("dim", "payload")]
+        self._paint_side_texts(strip, caption + parts)
+        return strip.row(step)
+
+    def _begin_row(self, step: int, diff: StepDiff) -> Strip:
+        """Return a strip with the marks, the number and the time of a step."""
         layout = self.layout
         strip = Strip(layout.cells)
         if step == self.bad_step:
@@ -312,18 +341,42 @@ class Painter:
             strip.put(
                 layout.gutter - self._clock, _format_time(diff.seconds).rjust(self._clock), "dim"
             )
+        return strip
+
+    def message(self, step: int, diff: StepDiff, line: MessageLine, *, is_first: bool) -> Row:
+        """Return a row with an arrow to each receiver of a message. The first of a step has its number."""
+        strip = self._begin_row(step, diff) if is_first else Strip(self.layout.cells)
         self._paint_lanes(strip, diff)
-        if flight in self.lanes:
-            strip.put(self.lanes[flight], self.glyphs.flight, "flight")
-        said = self._draw(strip, entry, name)
-        caption = [] if said else [self._caption(entry, name)]
-        parts = self.parts(entry, name, diff)
-        if repeated:
-            caption = [(safe(repeated, self.plain), "timer")]
-        if repeated and self._has_notes:  # A note has what matters of the log and of the content.
-            parts = [part for part in parts if part[1] not in ("dim", "payload")]
-        self._paint_side_texts(strip, caption + parts)
+        glyphs, lanes, text = self.glyphs, self.lanes, line.text
+        if line.receivers and {line.sender, *line.receivers} <= lanes.keys():
+            start = lanes[line.sender]
+            for node in sorted(line.receivers, key=lambda node: -abs(lanes[node] - start)):
+                if node in line.missed:
+                    self._arrow(
+                        strip, start, lanes[node], (glyphs.dash_lost, glyphs.lost), "", "lost"
+                    )
+                else:
+                    head = glyphs.head_right if start < lanes[node] else glyphs.head_left
+                    self._arrow(strip, start, lanes[node], (glyphs.dash, head), "", "deliver")
+            if len({start < lanes[node] for node in line.receivers}) > 1:
+                strip.put(start, glyphs.cross, "deliver")
+        elif line.receivers:
+            text = f"{line.sender}>{','.join(line.receivers)} {text}"
+        indent, style = ("  ", "" if line.receivers else "dim") if line.sender else ("", "timer")
+        self._paint_side_texts(strip, [(safe(indent + text, self.plain), style)])
         return strip.row(step)
+
+    def wrap_message(
+        self, step: int, diff: StepDiff, line: MessageLine, *, is_first: bool
+    ) -> Iterator[Row]:
+        """Yield the row of a message, or the rows that a note beside it needs."""
+        room = max(3, self.layout.cells - self.layout.side)
+        for index, text in enumerate(
+            [line.text] if line.sender else wrap(line.text, room, subsequent_indent="  ")
+        ):
+            yield self.message(
+                step, diff, line._replace(text=text), is_first=is_first and not index
+            )
 
     def remark(self, step: int, diff: StepDiff, text: str) -> Row:
         """Return a row below a step with more text beside the lanes."""
@@ -517,7 +570,7 @@ class Painter:
             error, where, text = (entry.fail.get(key, "") for key in ("error", "where", "text"))
             said = f"{self.glyphs.crash} raised {error} in {where}: {text}"
             parts.append((safe(said, self.plain), "bad"))
-        payload = brief(summarize(entry.msg), PAYLOAD_MAX, self.glyphs.more, self.plain)
+        payload = brief(summarize(content_of(entry)), PAYLOAD_MAX, self.glyphs.more, self.plain)
         if name.kind == Kind.INJECT and entry.msg is not None:
             parts.append((_describe_interrupt(entry, name, self.plain) or payload, "input"))
         stops = describe_locations(entry) or [

@@ -24,6 +24,7 @@ from demi.render.chart.model import Chart, chart_of
 from demi.render.chart.story import tell_story
 from demi.render.conflicts import Conversations, unrelated_statements
 from demi.render.headline import has_earned_place
+from demi.render.messages.lines import MessageLine, MessageRows, describe_messages
 from demi.render.sequence import (
     describe_marks,
     describe_rows,
@@ -102,6 +103,14 @@ class Outline(NamedTuple):
     legend: Sequence[str] = ()
     decisive: Sequence[int] = ()
     """If a causal sequence has code, its steps in the order in which a small screen keeps them."""
+    messages: MessageRows = MessageRows()
+
+    def list_lines(self, step: int) -> list[MessageLine]:
+        """Return the lines of a step with messages: what arrives, its notes, and what it sends in vain."""
+        lines = self.messages.lines.get(step, ())
+        lost = [line for line in lines if line.receivers and {*line.missed} == {*line.receivers}]
+        notes = [MessageLine(note, "") for note in self.notes.get(step, ())] if lines else []
+        return [*(line for line in lines if line not in lost), *notes, *lost]
 
     @property
     def description(self) -> str:
@@ -134,6 +143,23 @@ def outline(trace: Trace, with_times: bool = True) -> Outline:
         return shown._replace(opening=deciding.step)
     notes = {**shown.notes, deciding.step: [deciding.what]} if shown.notes else {}
     return shown._replace(steps=shown.steps | {deciding.step}, notes=notes, opening=deciding.step)
+
+
+def with_messages(shown: Outline, trace: Trace) -> Outline:
+    """Add the messages between the servers to the outline of a cluster's failure."""
+    chart = chart_of(trace)
+    if chart is None or not shown.notes:
+        return shown
+    messages = describe_messages(chart, shown.notes.keys())
+    if not messages.lines:
+        return shown
+    story = [event.step for event in tell_story(chart)]
+    return shown._replace(
+        steps=shown.steps.union(messages.lines),
+        messages=messages,
+        legend=[*shown.legend, f"arrows without a mark: {messages.description}"],
+        decisive=[*shown.decisive[: len(story)], *messages.lines, *shown.decisive],
+    )
 
 
 def _with_story(
@@ -177,6 +203,8 @@ def _choose_steps(trace: Trace, with_times: bool) -> Outline:
 
 def least_folded(shown: Outline, steps: int) -> int:
     """Return how many hidden steps in a row get a row that stands for them, in a view that can unfold it."""
+    if shown.messages.lines:  # Every other row would be a fold.
+        return steps + 1
     return 1 if shown.sequence else steps + 1 if shown.repeated else FOLDED_MIN
 
 

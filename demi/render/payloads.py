@@ -10,7 +10,7 @@ SCAN_MAX = 4000
 COLUMNS_MAX = 30
 """A longer list of selected columns is left out, so that the table and the condition fit."""
 _COLUMNS = re.compile(r"(SELECT )(.*?)( FROM )", re.I)
-_BINARY = re.compile(r"(?:[0-9a-f]{2}){33,}|(?=0|.*[a-f])(?=(?:..)*0{6})(?:[0-9a-f]{2}){12,}")
+_BINARY = re.compile(r"(?:[0-9a-f]{2}){33,}+|(?=0|.*[a-f])(?=(?:..)*0{6})(?:[0-9a-f]{2}){12,}")
 """Hexadecimal data that is longer than a SHA-256, or has the zero bytes that no hash or decimal id has."""
 _TEXT = re.compile(rb"[ -~]{6,}")
 

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from itertools import groupby
+from pathlib import PurePosixPath
 
 from demi.core.events import Kind
 from demi.core.formatting import plural
+from demi.core.locations import SENT, WORKLOAD_CLIENT
 from demi.core.log_lines import without_prefix
 from demi.faults.kinds import Role
 from demi.faults.recognize import kind_of_entry
@@ -15,10 +17,12 @@ from demi.render.chart.model import Chart, chart_of
 from demi.render.chart.story import tell_story
 from demi.render.client_story import describe_fault, describe_message
 from demi.render.payloads import summarize_binary
-from demi.render.sites import bare_place
+from demi.render.sites import bare_place, location_of
 from demi.render.value_story import cited_values
+from demi.trace.locations import bare_function
+from demi.trace.message_details import content_of, list_undelivered
 from demi.trace.message_names import message_name
-from demi.trace.model import SENDER, Entry, Trace
+from demi.trace.model import Entry, Trace
 from demi.trace.sequence import CausalSequence, Evidence, SequenceRow, sequence_of
 
 MARKS: dict[Evidence, str] = {
@@ -126,10 +130,22 @@ def describe_story_rows(chart: Chart, with_times: bool = True) -> dict[int, list
         row = rows.get(step)
         if row is not None and row.code and not trace.entries[step - 1].is_external:
             first += f" [{bare_place(row.code[0].frames[0])}]"
+        elif place := _locate_response(trace.entries[step - 1]):
+            first += f" [{place}]"
         time = f" {chart.times[step]:.1f}s" if with_times else ""
         mark = MARKS[row.evidence] if row else STORY_MARK
         described[step] = [f"{mark}{time} {first}", *(f"  {line}" for line in others)]
     return described
+
+
+def _locate_response(entry: Entry) -> str:
+    """Return the project's line that has sent what a client gets in a step, or ""."""
+    sender = location_of(entry, SENT) if entry.name.node == WORKLOAD_CLIENT else None
+    own = [
+        frame for frame in (sender.frames if sender else ()) if frame.line and not frame.external
+    ]
+    named = [frame for frame in own if bare_function(frame) == message_name(entry)]
+    return next((f"{PurePosixPath(one.file).name}:{one.line}" for one in named or own), "")
 
 
 def _describe(trace: Trace, row: SequenceRow) -> Iterator[str]:
@@ -179,7 +195,7 @@ def _describe_trigger(entry: Entry) -> str:
     name = entry.name
     if name.kind != Kind.DELIVER:
         return f"a timer of {name.node} fires"
-    content = _summarize(entry.msg, name.label)
+    content = _summarize(content_of(entry), name.label)
     label = message_name(entry)
     what = f"{label} ({content})" if content and content != name.label else label
     return f"{name.node} gets {what} from {name.peer}"
@@ -190,8 +206,8 @@ def _describe_event(trace: Trace, step: int) -> str:
     text = _describe_trigger(entry)
     named = {
         later.id: f"{message_name(later)} to {later.name.node}"
-        for later in trace.entries[step:]
-        if later.cause == entry.id and SENDER in later.extra
+        for later in (*list_undelivered(entry), *trace.entries[step:])
+        if later.cause == entry.id and message_name(later) != later.name.label
     }
     sent = [*dict.fromkeys(named.get(one) or describe_message(one) for one in entry.out)][
         :MAX_MESSAGES

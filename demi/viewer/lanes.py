@@ -16,6 +16,7 @@ from demi.core.formatting import plural
 from demi.render.call_tree import CallPicture, call_of
 from demi.render.cells import ASCII, UNICODE, Row, StyledSpan, clip, safe
 from demi.render.lanes import Painter, idle_nodes
+from demi.render.messages.lines import MessageLine
 from demi.trace.model import Trace
 from demi.viewer.comparison import WORDS, nodes_of
 from demi.viewer.model import OUTLINE, ViewerModel
@@ -151,7 +152,7 @@ class Picture:
         """
         self.model = model
         self.cells = cells
-        self.version = model.version
+        self.version = model.version, model.has_messages
         self.marks = MARKS_ASCII if model.plain else MARKS
         self.glyphs = ASCII if model.plain else UNICODE
         sources = [facts.source for facts in model.sides]
@@ -184,6 +185,7 @@ class Picture:
                 has_times=model.has_times and cells >= TIMED_CELLS_MIN,
                 names_code=model.has_notes and model.explanation.has_unusual_lines,
                 has_notes=model.has_notes,
+                has_messages=model.has_messages,
             )
             for source in sources
         ]
@@ -222,9 +224,11 @@ class Picture:
             return self._fold(spot, cursor and row_index == model.row)
         return self._step(spot, row_index == model.row, cursor)
 
-    def _remark(self, step: int, remark: str | int) -> Row:
-        """Render a further line of a step: a text, or the failed connection with that index."""
+    def _remark(self, step: int, remark: str | int | MessageLine) -> Row:
+        """Render a further line of a step: a text, a message, or the failed connection with that index."""
         (entry, _, diff), painter = self.model.facts.read_step(step), self.painters[0]
+        if isinstance(remark, MessageLine):
+            return _prepend_margin(painter.message(step, diff, remark, is_first=False), " ")
         if isinstance(remark, str):
             return _prepend_margin(painter.remark(step, diff, remark), " ")
         return _prepend_margin(painter.failed_connection(step, entry, diff, remark), " ")
@@ -249,7 +253,13 @@ class Picture:
         repeated = model.describe_repetition(spot.step)
         # The changes of a step are missing until the reading has reached it.
         is_read = spot.step <= model.sides[spot.side].known
-        row = (self._paint if is_read else self._paint_step)(spot.side, spot.step, flight, repeated)
+        if lines := model.list_message_lines(spot.step):
+            diff = model.facts.read_step(spot.step)[2]
+            row = self.painters[0].message(spot.step, diff, lines[0], is_first=True)
+        else:
+            row = (self._paint if is_read else self._paint_step)(
+                spot.side, spot.step, flight, repeated
+            )
         if model.pairs:
             row = self._add_second_step_number(row, str(spot.step_in(1) or ""))
         row = highlight_matches(row, model.needle)

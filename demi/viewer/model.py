@@ -10,6 +10,7 @@ from __future__ import annotations
 import gc
 from bisect import bisect_right
 from collections.abc import Callable, Sequence
+from functools import cached_property
 
 from demi.core.errors import TraceError, UsageError
 from demi.core.events import EventName, Kind
@@ -17,7 +18,8 @@ from demi.render.cause import explanation_lines
 from demi.render.chart.drawing import ChartDrawing
 from demi.render.chart.model import Chart
 from demi.render.explanation import Explanation
-from demi.render.outline import Outline, least_folded, outline
+from demi.render.messages.lines import MessageLine
+from demi.render.outline import Outline, least_folded, outline, with_messages
 from demi.render.source import SourceReader
 from demi.render.timeline import Story
 from demi.trace.locations import failed_connections
@@ -124,7 +126,10 @@ class ViewerModel:
             and len(trace)
             and (trace.chosen is not None or len(trace) <= READ_MAX or self.explanation.chart)
         )
-        self._shown = outline(trace, not self.has_times) if is_outlined else Outline()
+        self._bare = outline(trace, not self.has_times) if is_outlined else Outline()
+        """The outline without the messages between servers."""
+        # Before minimizing, too many messages are rare for other reasons.
+        self._shown = self._with_messages if trace.header.parent else self._bare
         if pairs is not None or self._shown.steps:
             self.fold()
         broken = [side for side in range(len(sides)) if self.violating_step_of(side)]
@@ -166,6 +171,31 @@ class ViewerModel:
     def has_notes(self) -> bool:
         """Whether the steps that are shown have sentences beside them, as those of a causal sequence do."""
         return self.filter == OUTLINE and bool(self._shown.notes)
+
+    @cached_property
+    def _with_messages(self) -> Outline:
+        return with_messages(self._bare, self._explanation_of(0).trace)
+
+    @property
+    def has_messages(self) -> bool:
+        """Whether the chosen messages between servers are shown."""
+        return self.filter == OUTLINE and bool(self._shown.messages.lines)
+
+    def list_message_lines(self, step: int) -> list[MessageLine]:
+        """Return the lines that stand in place of a step with chosen messages."""
+        if not self.has_messages or (self._decisive and step in self._shown.notes):
+            return []
+        return self._shown.list_lines(step)
+
+    def toggle_messages(self) -> None:
+        """Hide or show the messages between the steps of a cluster's story."""
+        if not self._with_messages.messages.lines:
+            self.note = "only the failure of a cluster has messages between servers to show"
+            return
+        self._shown = self._bare if self.has_messages else self._with_messages
+        self._show_outline()
+        shown = self._shown.messages.description
+        self.note = f"showing {shown}; M: hide" if shown else "the messages are hidden; M: show"
 
     def draw_chart(self, cells: int) -> ChartDrawing | None:
         """Return the chart of the trace in focus in some width, if it has one."""
@@ -240,16 +270,18 @@ class ViewerModel:
         """Return the shown steps that have further lines."""
         if self.pairs is not None:
             return []
-        steps = {*self._shown.notes, *self.explanation.failed_steps}
+        steps = {*self._shown.notes, *self._shown.messages.lines, *self.explanation.failed_steps}
         return [step for step in steps if self._rows.has_step(step) and self.remarks(step)]
 
-    def remarks(self, step: int) -> list[str | int]:
+    def remarks(self, step: int) -> list[str | int | MessageLine]:
         """Return the lines below a step: texts of its outline, and the indices of its failed connections."""
         if self.pairs is not None or not self._rows.has_step(step):
             return []
         if self._decisive and self.filter == OUTLINE:
             return []
-        notes = self._shown.notes.get(step, ())[1:] if self.filter == OUTLINE else ()
+        notes: Sequence[str | MessageLine] = ()
+        if self.filter == OUTLINE:
+            notes = (self.list_message_lines(step) or self._shown.notes.get(step, ()))[1:]
         is_known = step <= len(self.explanation.trace)
         failures = failed_connections(self.entry_at(step).extra) if is_known else ()
         return [*notes, *range(len(failures))]
@@ -409,7 +441,10 @@ class ViewerModel:
         self._expanded.clear()
         self._show_outline()
         marks = " (!, *)" if self._shown.sequence else ""
-        self.note = f"{self._shown.description}{marks}; z: all {self.steps}"
+        what = f"{self._shown.description}{marks}"
+        if self.has_messages:
+            what = f"with {self._shown.messages.description}; M: hide"
+        self.note = f"{what}; z: all {self.steps}"
 
     def fit_sequence(self, height: int) -> None:
         """Show only the decisive rows of a causal sequence, each in one line, if it is too long."""

@@ -10,12 +10,12 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from demi.core.events import Kind
-from demi.core.quoting import decode_length_prefixed
 from demi.minimizer.certificate import explanation
 from demi.render.cause import describe_failed_connections, describe_locations, describe_sender
 from demi.render.cells import ASCII, UNICODE, Glyphs, brief, clip, safe, width
 from demi.render.summary import TWICE, describe_node_history, nodes_to_explain
 from demi.render.timeline import UNKNOWN, losses
+from demi.trace.message_details import content_of, list_undelivered
 from demi.trace.model import Entry, Trace, original_text
 from demi.trace.threads import caption_of
 from demi.viewer.comparison import MOVED, REVERSED, WORDS
@@ -177,7 +177,7 @@ def _step(model: ViewerModel, entry: Entry) -> Section:
     if len(entry.log) > LOGGED_HERE:
         lines.append((f"and {len(entry.log) - LOGGED_HERE} more lines in its log", "dim"))
     if entry.msg not in (None, {}, []):
-        said = brief(decode_length_prefixed(entry.msg), 400, _glyphs(model).more, plain)
+        said = brief(content_of(entry), 400, _glyphs(model).more, plain)
         lines.append((f"content {said}", "payload"))
     if entry.fell:
         lines.append(("reached nobody", "lost"))
@@ -185,12 +185,16 @@ def _step(model: ViewerModel, entry: Entry) -> Section:
         words = (safe(str(entry.fail.get(key, "")), plain) for key in ("error", "where", "text"))
         lines.append(("raised {} in {}: {}".format(*words), "bad"))
     effects = {facts.entry(later).id: later for later in facts.effects(step)}
+    undelivered = {message.id: content_of(message) for message in list_undelivered(entry)}
     for word, ids in (("sends", entry.out), ("arms", entry.armed)):
         for made in ids:
             later = effects.get(made)
             unread = model.is_reading
             when = f" {to} step {later}" if later else "" if unread else f" {to} not in this trace"
             lines.append((f"{word} {safe(made, plain)}{when}", "" if later else "dim"))
+            if made in undelivered:
+                said = brief(undelivered[made], 400, _glyphs(model).more, plain)
+                lines.append((f"  it holds {said}", "payload"))
     lines += [(f"loses {safe(gone, plain)}", "lost") for gone in losses(entry)]
     return Section(f"step {step}  {safe(entry.id, plain)}", tuple(lines) or (("no effect", "dim"),))
 

@@ -22,6 +22,7 @@ import msgspec
 from demi.core.errors import UsageError, nearest
 from demi.core.events import EventName, Kind
 from demi.render.differences import Race
+from demi.trace.message_details import content_of, list_undelivered
 from demi.trace.message_names import message_name
 from demi.trace.model import Entry
 
@@ -86,7 +87,7 @@ def _compare(field: str, sign: str, value: str) -> Test:
 
     def holds(entry: Entry, name: EventName) -> bool:
         """Return whether the field satisfies the comparison in the event's state changes or message."""
-        for place in (entry.delta, entry.msg):
+        for place in (entry.delta, content_of(entry)):
             if (
                 isinstance(place, dict)
                 and field in place
@@ -113,7 +114,10 @@ def _evaluate_comparison(value: object, sign: str, wanted: object) -> bool:
 def searchable_text(entry: Entry) -> str:
     """Return the lower-case text in which a search looks: the event's id, message, changes and log."""
     try:
-        said = msgspec.json.encode([entry.msg, entry.delta]).decode()
+        parts = [entry.msg, entry.delta]
+        if entry.extra:
+            parts += message_name(entry), *map(content_of, (entry, *list_undelivered(entry)))
+        said = msgspec.json.encode(parts).decode()
     except (msgspec.MsgspecError, ValueError, TypeError, RecursionError):
         said = ""
     return "\n".join([entry.id, said, *entry.log]).lower()

@@ -60,6 +60,18 @@ def test_the_page_opens_at_the_violation_and_a_click_shows_the_causal_past(tmp_p
         assert page.requested == [(tmp_path / "bug.html").as_uri()]
 
 
+@pytest.mark.slow
+def test_one_key_hides_the_messages_between_servers(tmp_path: Path) -> None:
+    trace = load(ROOT / "tests/viewer/findings/etcd.jsonl.gz")
+    rows = "document.getElementById('rows').textContent"
+    with Page(exported(trace, tmp_path / "bug.html")) as page:
+        assert "MsgAppResp term=" in page.ask(rows)
+        assert page.ask("document.querySelectorAll('.arrow.missed').length")
+        page.press("M")
+        assert "MsgAppResp term=" not in page.ask(rows) and "write(k" in page.ask(rows)
+        assert page.errors == []
+
+
 def test_keys_links_search_and_hidden_nodes(tmp_path: Path) -> None:
     trace = load(ROOT / "traces/raft/raft-45.min.jsonl")
     votes = [at + 1 for at, entry in enumerate(trace.entries) if "VoteCandidate" in str(entry.id)]

@@ -87,6 +87,7 @@ PRESSED: dict[str, list[tuple[tuple[str, ...], str, Check]]] = {
     "debug": [(("k",), "D", at(21, f"no terminal for a debugger; run: demi debug {MCS} --at 21"))],
     "diff": [((), "d", shows(" A     B n1"))],
     "fold": [((), "z", at(22, "press d to compare two"))],
+    "messages": [((), "M", at(22, "only the failure of a cluster"))],
     "calls": [((), "t", at(22, "the request tree needs one trace that has calls"))],
     "panels": [((), "v", lambda s: "both leader of term 2" not in s.text())],
     "copy": [

@@ -219,7 +219,7 @@ def render_trace_messages(
 
     run = mask_trace(run)
     begin = first or 1 if filter_ else first  # a filter chooses among all steps, not the outline
-    shown = rows(run, columns, ascii=ascii_only, first=begin, last=last)
+    shown = rows(run, columns, ascii=ascii_only, first=begin, last=last, has_messages=True)
     if filter_:
         from demi.viewer.search import parse
 

@@ -40,7 +40,10 @@ let essentialOnly = false;
 const unfolded = new Set(); // hidden events that the reader has asked for
 let folds = new Map(); // for the first of some hidden events, their number; it has a row that stands for them
 const deciding = data.deciding ?? -1;
-const saidOf = at => essentialOnly && data.repeated?.[at] || steps[at].said;
+let withMessages = false; // whether the chosen messages between servers stand among the essential events
+const linesOf = at => withMessages && data.messages.lines[at] || null;
+const saidOf = at => linesOf(at)?.[0].text || essentialOnly && data.repeated?.[at] || steps[at].said;
+const isLabelled = at => !withMessages || !(linesOf(at) || data.repeated[at]); // else its words name it
 const sideOf = at => steps[at].node < split ? 0 : 1;
 const rowOf = at => steps[at + 1]?.second ? [at, at + 1] : [at]; // the steps in the row that begins with this one
 const twinOf = at => steps[at]?.second ? at - 1 : steps[at + 1]?.second ? at + 1 : -1;
@@ -91,12 +94,13 @@ function draw(parent, tag, attributes, text) {
 function arrange() {
   const hitsOnly = find("only-hits").checked && hits.length, pastOnly = find("only-past").checked && chosen >= 0;
   essentialOnly = essential.size > 0 && find("only-essential").checked && !hitsOnly;
+  withMessages = essentialOnly && !!data.messages && find("with-messages").checked;
   const whole = !hitsOnly && !pastOnly && !essentialOnly && !hiddenNodes.size;
   shown = whole ? everything : everything.filter(first => rowOf(first).some(at =>
     !hiddenNodes.has(steps[at].node) && (!hitsOnly || matches[at]) && (!pastOnly || at === chosen || past[at])
-    && (!essentialOnly || at === chosen || essential.has(at) || unfolded.has(at))));
+    && (!essentialOnly || at === chosen || essential.has(at) || unfolded.has(at) || linesOf(at))));
   folds = new Map();
-  if (essentialOnly && !pastOnly) {
+  if (essentialOnly && !pastOnly && !withMessages) {
     let next = 0;
     for (const at of [...shown, count]) {
       if (at - next >= data.leastFolded) folds.set(next, at - next);
@@ -109,12 +113,12 @@ function arrange() {
   const free = chart.clientWidth / scale - GUTTER - gap - FIRST - LAST;
   const longest = Math.max(0, ...shown.slice(0, MEASURED).map(at => saidOf(at).length)) * LETTER + 8;
   const room = free - Math.max(SAID_MIN, Math.min(longest, free - LANE_READABLE * open.length));
-  lane = Math.min(LANE_MAX, Math.max(LANE_MIN, room / Math.max(1, open.length)));
+  lane = withMessages ? LANE_MIN : Math.min(LANE_MAX, Math.max(LANE_MIN, room / Math.max(1, open.length)));
   lanes = new Map(open.map((node, at) => [node, GUTTER + FIRST + lane * at + (node < split ? 0 : gap)]));
   const first = open.filter(node => node < split).length;
   ends = [GUTTER + FIRST + lane * first, GUTTER + gap + FIRST + LAST + lane * open.length];
   if (!gap && open.length && shown.length <= MEASURED) { // what rows say begins where the labels end
-    const labelled = shown.filter(at => !folds.has(at)).map(at => steps[at]);
+    const labelled = shown.filter(at => !folds.has(at) && isLabelled(at)).map(at => steps[at]);
     const reach = labelled.map(step => labelStart(step) + safe(step.label).length * LETTER + 16);
     ends[1] = Math.min(ends[1], Math.max(lanes.get(open.at(-1)) + LAST, ...reach));
   }
@@ -197,7 +201,7 @@ function fold(parent, at, y) {
 /** Shows the hidden events from one on, or hides them again. */
 function unfold(first) {
   const isOpen = unfolded.has(first);
-  for (let at = first; at < count && !essential.has(at); at++) unfolded[isOpen ? "delete" : "add"](at);
+  for (let at = first; at < count && !essential.has(at) && !linesOf(at); at++) unfolded[isOpen ? "delete" : "add"](at);
   refresh();
 }
 
@@ -243,7 +247,7 @@ function event(parent, at, y) {
   const kind = [
     "event", KINDS[step.kind], violations.includes(at) ? "bad" : "", at === chosen ? "selected" : "",
     past[at] ? "past" : "", apart ? "apart" : "", matches[at] ? "hit" : "", step.lost ? "lost" : "",
-    telling.has(at) ? "telling" : "", step.differs || "",
+    telling.has(at) ? "telling" : "", step.differs || "", isLabelled(at) ? "" : "exchange",
   ].filter(Boolean).join(" ");
   const group = draw(parent, "g", {class: kind, id: `step-${at + 1}`, role: "option", "aria-selected": at === chosen, "data-step": at + 1});
   const said = saidOf(at), whole = [`${numberOf(at)}. ${step.words}`, said, data.marks?.[step.differs]].filter(Boolean).join("; ");
@@ -252,16 +256,37 @@ function event(parent, at, y) {
   const right = !side && split < nodes.length ? ends[0] : said ? ends[1] : width; // as far as nothing else stands
   draw(group, "text", {class: "number", x: left - 14, y: y + 4, "text-anchor": "end"}, String(numberOf(at)));
   if (at === deciding) draw(group, "text", {class: "star", x: left - 8, y: y + 5}, "★");
-  if (from !== undefined && from !== x) {
-    const side = from < x ? -1 : 1, tip = x + side * 9;
-    draw(group, "path", {class: "arrow", d: `M${from} ${y}H${tip + side * 6}`});
-    draw(group, "path", {class: "head", d: `M${tip} ${y}l${side * 9} -5v10z`});
+  if (linesOf(at)) return exchange(group, linesOf(at), y);
+  if (from !== undefined && from !== x) arrow(group, from, x, y, 9);
+  if (isLabelled(at)) {
+    const label = clip(safe(step.label), right - start - 6);
+    draw(group, "rect", {class: "back", x: start - 3, y: y - 9, width: label.length * LETTER + 4, height: 18});
+    draw(group, "text", {class: "label", x: start, y: y + 4}, label);
   }
-  const label = clip(safe(step.label), right - start - 6);
-  draw(group, "rect", {class: "back", x: start - 3, y: y - 9, width: label.length * LETTER + 4, height: 18});
-  draw(group, "text", {class: "label", x: start, y: y + 4}, label);
   shape(group, KINDS[step.kind], x, y);
   draw(group, "text", {class: "said", x: ends[1], y: y + 4}, clip(safe(said), width - ends[1]));
+}
+
+/** An arrow that ends `gap` pixels before a lane, and in a cross if its message never arrives. */
+function arrow(parent, from, x, y, gap, isMissed) {
+  const side = from < x ? -1 : 1, tip = x + side * gap;
+  draw(parent, "path", {class: isMissed ? "arrow missed" : "arrow", d: `M${from} ${y}H${tip + side * 6}`});
+  if (isMissed) draw(parent, "path", {class: "arrow", d: `M${tip} ${y - 5}l${side * 10} 10m0 -10l${side * -10} 10`});
+  else draw(parent, "path", {class: "head", d: `M${tip} ${y}l${side * 9} -5v10z`});
+}
+
+/** The chosen messages of an event, with its notes. A row has room for two lines, and the panel has all. */
+function exchange(parent, [first, ...others], middle) {
+  const parts = others.length ? [[[first], middle - 6], [others, middle + 7]] : [[[first], middle]];
+  for (const [lines, y] of parts) {
+    for (const {from, to} of lines) for (const [node, isMissed] of to) {
+      if (!lanes.has(from) || !lanes.has(node)) continue;
+      arrow(parent, lanes.get(from), lanes.get(node), y, 2, isMissed);
+      draw(parent, "circle", {class: "head", cx: lanes.get(from), cy: y, r: 3});
+    }
+    const x = ends[1] + (lines[0].from < 0 ? 0 : 4 * LETTER);
+    draw(parent, "text", {class: "said", x, y: y + 4}, clip(safe(lines.map(line => line.text).join("; ")), width - x));
+  }
 }
 
 /** Each kind has a shape of its own: colour is never the only sign. */
@@ -445,6 +470,7 @@ function tell() {
   put(panel, "h2", `${run}${numberOf(chosen)}. ${step.words}`).id = "what";
   if (bad >= 0) { put(panel, "p", data.verdicts[bad], "verdict"); system(); }
   if (step.time) put(panel, "p", `at ${step.time} virtual seconds`, "facts");
+  part("Messages", (linesOf(chosen) ?? []).map(line => line.text), "exchange");
   source();
   network();
   const links = put(panel, "p");
@@ -455,6 +481,10 @@ function tell() {
   part("What changed", more.changes || [], "changes");
   part("In the other run", step.differs ? [data.marks[step.differs], ...step.changed] : [], "other");
   if (more.payload !== undefined) { put(panel, "h2", "Payload"); tree(put(panel, "div", "", "payload"), more.payload, true); }
+  for (const [id, content] of Object.entries(more.undelivered ?? {})) {
+    put(panel, "h2", `Never arrives: ${id}`);
+    tree(put(panel, "div", "", "payload"), content, true);
+  }
   const [state, before] = stateAt(step.node, chosen);
   if (state.size) put(panel, "h2", `State of ${node} after it`);
   const table = put(panel, "table");
@@ -584,7 +614,7 @@ const keys = {
   c: () => chosen >= 0 && steps[chosen].sent >= 0 && choose(steps[chosen].sent, true),
   v: () => violations.length && choose(violations.find(at => at > chosen) ?? violations[0], true),
   "!": () => deciding >= 0 && choose(deciding, true), x: () => chosen >= 0 && unfold(chosen + 1),
-  p: () => toggle("only-past"), "/": () => find("search").focus(),
+  M: () => toggle("with-messages"), p: () => toggle("only-past"), "/": () => find("search").focus(),
   "+": () => zoom(1.25), "=": () => zoom(1.25), "-": () => zoom(0.8), 0: () => zoom(0), Escape: () => choose(-1),
 };
 
@@ -604,8 +634,13 @@ find("search").addEventListener("keydown", key => {
 });
 find("only-hits").addEventListener("change", refresh);
 find("only-past").addEventListener("change", refresh);
-find("only-essential").addEventListener("change", () => { refresh(); if (chosen >= 0) { reveal(); paint(); } });
+for (const id of ["only-essential", "with-messages"]) find(id).addEventListener("change", () => { refresh(); if (chosen >= 0) { reveal(); paint(); } });
 find("essential").hidden = !essential.size;
+if (data.messages) {
+  find("messages").hidden = false;
+  find("messages").lastChild.textContent = data.messages.description;
+  find("with-messages").checked = data.messages.isShown;
+}
 find("violation").addEventListener("click", keys.v);
 find("deciding").addEventListener("click", keys["!"]);
 find("deciding").hidden = deciding < 0;

@@ -6,7 +6,6 @@ They may lie within an HTTP chunk, behind lengths, and compressed. All other byt
 
 from __future__ import annotations
 
-import re
 import zlib
 from collections.abc import Callable, Iterator
 from contextlib import suppress
@@ -14,7 +13,7 @@ from typing import Literal
 
 import msgspec
 
-from demi.core.message_content import find_binary, find_type_field
+from demi.core.message_content import find_binary, find_type_field, without_chunk_header
 from demi.interpose.framing.descriptors import Descriptors
 from demi.interpose.framing.message_pack import with_message_pack
 from demi.interpose.framing.pickles import read_pickle
@@ -22,11 +21,10 @@ from demi.interpose.framing.protobuf import read_fields
 
 MAX_BYTES, MAX_PARTS = 1 << 15, 32
 """Larger messages are not decoded. The limit also applies after decompression."""
-MAX_BRACKETS = 100
-"""JSON with more of them could be nested more deeply than a trace can be."""
+MAX_DEPTH = 24
+"""A reader of traces refuses values that are nested much more deeply."""
 MIN_PROTOBUF_FIELDS = 3
 """Other bytes too often look like fewer fields. The number is a guess."""
-_CHUNK = re.compile(rb"([0-9a-f]{1,8})\r\n(.*)\r\n", re.S)
 _PREFIXES: tuple[tuple[int, int, Literal["big", "little"]], ...] = (
     (0, 4, "big"),
     (0, 4, "little"),
@@ -46,17 +44,21 @@ def decode_message(
     data = find_binary(payload, MAX_BYTES + 1)
     if not data or len(data) > MAX_BYTES:
         return None
-    if (chunk := _CHUNK.fullmatch(data)) and int(chunk[1], 16) == len(chunk[2]):
-        data = chunk[2]
-    for parts in _split(data):
-        with suppress(ValueError):
+    for parts in _split(without_chunk_header(data)):
+        with suppress(ValueError, RecursionError):
             inflated = (_decompress(part, MAX_BYTES // len(parts)) for part in parts)
             decoded = [_decode_part(part, get_descriptors) for part in inflated]
             names = (find_type_field(content)[1] or name for name, content in decoded)
             contents = [content for _, content in decoded]
             name = "+".join(filter(None, dict.fromkeys(names)))
-            return name, contents if len(contents) > 1 else contents[0]
+            if _is_shallow(contents, MAX_DEPTH):
+                return name, contents if len(contents) > 1 else contents[0]
     return None
+
+
+def _is_shallow(value: object, levels: int) -> bool:
+    items = value.values() if isinstance(value, dict) else value if isinstance(value, list) else ()
+    return levels > 0 and all(_is_shallow(item, levels - 1) for item in items)
 
 
 def _split(data: bytes) -> Iterator[list[bytes]]:
@@ -84,7 +86,7 @@ def _decompress(data: bytes, max_bytes: int) -> bytes:
 def _decode_part(data: bytes, get_descriptors: Callable[[], Descriptors]) -> tuple[str, object]:
     with suppress(ValueError):
         return "", read_pickle(data)
-    if data.startswith((b"{", b"[")) and data.count(b"{") + data.count(b"[") <= MAX_BRACKETS:
+    if data.startswith((b"{", b"[")):
         with suppress(ValueError, msgspec.DecodeError):
             return "", msgspec.json.decode(data)
     if not isinstance(unpacked := with_message_pack(data.hex()), str):
