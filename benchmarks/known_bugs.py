@@ -36,7 +36,7 @@ from typing import Any, NamedTuple
 
 from causal_sequences import POLL_SECONDS, list_originals, read_cpu_seconds
 from clusters import adopt_orphans
-from subjects import JEPSEN, REPORTS, Edit, Subject
+from subjects import JEPSEN, REPORTS, UPGRADES, Edit, Subject
 
 ROOT = Path(__file__).resolve().parent.parent
 STEPS = "find", "edits", "partial", "fixed"
@@ -197,4 +197,4 @@ def run_trials(
 
 
 if __name__ == "__main__":
-    run_trials(REPORTS | JEPSEN, __doc__, search_seconds=180)
+    run_trials(REPORTS | JEPSEN | UPGRADES, __doc__, search_seconds=180)

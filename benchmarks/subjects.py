@@ -177,7 +177,11 @@ REPORTS = {
         fixed="redis-7.2.11",
     ),
     "etcd-11689": Subject(
-        ("benchmarks/known/etcd_11689.py", "benchmarks/known/etcd_calls.py"),
+        (
+            "benchmarks/known/etcd_11689.py",
+            "benchmarks/known/etcd_calls.py",
+            "benchmarks/known/releases.py",
+        ),
         affected="etcd-3.3.15",
         mark='(?s)fault.upgrade.*"invariant":"replicas_agree"',
         edits={"release": Edit(release="etcd-3.3.13")},
@@ -198,6 +202,25 @@ REPORTS = {
     ),
 }
 """The bugs that have a public report and an affected release."""
+
+
+def rolling_upgrade(release: str, *helpers: str) -> Subject:
+    target = f"benchmarks/known/{release.partition('-')[0]}_upgrade.py"
+    return Subject(
+        (target, "benchmarks/known/releases.py", *helpers), {}, release, options=("--each",)
+    )
+
+
+UPGRADES = {
+    "etcd-upgrade": rolling_upgrade(
+        "etcd-3.7.5", "benchmarks/known/etcd_calls.py", "examples/etcd_cluster.py"
+    ),
+    "nats-upgrade": rolling_upgrade(
+        "nats-2.14.5", "examples/jetstream.py", "examples/jetstream_bucket.py"
+    ),
+    "redis-upgrade": rolling_upgrade("redis-8.8.0"),
+}
+"""Supported upgrades, in which a search should find nothing. Each target names its older release."""
 
 POSTGRES_FILES = ("benchmarks/known/postgres_lists.py",)
 STREAM_FILES = "benchmarks/known/nats_stream.py", "examples/jetstream.py"
