@@ -10,7 +10,11 @@ from functools import cached_property, partial
 from math import inf
 from typing import Any, Protocol, TypeVar, overload
 
-from demi.authoring.faults import OTHER_NAMES, explain_impossible_event, fault_generator
+from demi.authoring.faults import (
+    check_fault_name,
+    explain_impossible_event,
+    fault_generator,
+)
 from demi.authoring.inputs import (
     NOTHING,
     Draw,
@@ -251,13 +255,7 @@ class TargetBuilder:
                 client.
         """
         known = declarable(self._adapter.runtime)
-        if word not in known:
-            meant = OTHER_NAMES.get(str(word).lower().replace("-", "_"), "")
-            raise TargetError(
-                f"the fault {word!r} is not available for {self._adapter.what}",
-                where=user_line(),
-                remedy=nearest(meant if meant in known else str(word), known),
-            )
+        check_fault_name(word, self._adapter.runtime, self._adapter.what)
         among = self._resolve_node_names(nodes)
         if known[word].scope is not Scope.NODE and len(among) < 2:
             raise TargetError(

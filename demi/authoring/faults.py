@@ -13,7 +13,7 @@ from signal import Signals
 from typing import Any, TypeVar
 
 from demi.authoring.inputs import Draw
-from demi.core.errors import UsageError, nearest, user_line
+from demi.core.errors import TargetError, UsageError, nearest, user_line
 from demi.core.events import ASSUMED, SILENT, External, Kind, valid_node_name
 from demi.core.flags import parses_flags
 from demi.core.signal_names import parse_signal
@@ -626,6 +626,18 @@ OTHER_NAMES = {
     "dns": "stale_dns",
 }
 """Common synonyms of fault names, for suggestions in error messages."""
+
+
+def check_fault_name(word: str, runtime: Runtime, what: str, others: Collection[str] = ()) -> None:
+    """Raise TargetError unless a word names a fault of a runtime, or is one of some `others`."""
+    known = [*declarable(runtime), *others]
+    if word not in known:
+        meant = OTHER_NAMES.get(str(word).lower().replace("-", "_"), "")
+        raise TargetError(
+            f"the fault {word!r} is not available for {what}",
+            where=user_line(),
+            remedy=nearest(meant if meant in known else str(word), known),
+        )
 
 
 def fault_generator(kind: FaultKind, runtime: Runtime, nodes: Nodes, directed: bool) -> Generate:

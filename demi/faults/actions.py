@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 
 from demi.core.client_lines import BEGINS, LEFT_OUT, OK, OPERATOR
-from demi.core.events import External
+from demi.core.events import External, Kind
 from demi.core.membership import Standing, parse_standing
 from demi.core.operations import parse_event
 from demi.faults import kinds
@@ -60,6 +60,13 @@ class ActionTracker:
 
     def list_open(self) -> list[ActionRun]:
         return [run for run in self.runs if run.is_open]
+
+    def holds_up(self, external: External) -> bool:
+        """Return whether an event has to wait for an action that is under way."""
+        if action_of(external):
+            return kinds.SEQUENTIAL in arguments_of(external) and bool(self.list_open())
+        tools = (run.external.nodes for run in self.list_open() if is_offline(run.external))
+        return external.kind == Kind.RESTART and external.nodes in tools
 
     def note_external(self, external: External) -> None:
         if name := action_of(external):

@@ -447,6 +447,8 @@ EMPTY_DISK = add(
 )
 OFFLINE = "offline"
 """The argument of an action that needs its server to be stopped, and holds up its restart."""
+SEQUENTIAL = "sequential"
+"""The argument of an action that waits until the earlier ones have ended, on whichever server."""
 ADMIN = add(  # It is in force for the action's timeout.
     FaultKind(
         name="admin", sentence="the operator runs {action} on {node}", is_timed=True, native="admin"

@@ -60,7 +60,13 @@ _CLAIM = re.compile(
 _SUBJECT = re.compile(r"(\w*\d\w*)\W? (?:is|was|has|became)\b")
 """The id of the server about which a line speaks."""
 _LEADING_ROLE = re.compile(r"leader|leading|primary|master", re.I)
+_OTHER_ROLE = re.compile(r"no[nt]?[ _-]?(?:lead|primary|master)|(?:ex|former)[ _-]|follow", re.I)
 _DENIAL = re.compile(r"\b(?:not?|cannot|failed|follow\w*|lost|if|waiting|trying)\b", re.I)
+
+
+def is_leading_role(role: object) -> bool:
+    """Return whether the observed `role` of a server says that it leads."""
+    return bool(_LEADING_ROLE.search(str(role))) and not _OTHER_ROLE.match(str(role))
 
 
 def _is_claim(line: str) -> bool:
@@ -122,7 +128,7 @@ class ShownRoles:
     def note_fields(self, node: str, fields: Mapping[str, object]) -> None:
         if "role" not in fields:
             return
-        if _LEADING_ROLE.search(str(fields["role"])):
+        if is_leading_role(fields["role"]):
             self.leaders[node], self.is_known = None, True
         else:
             self.note_stop(node)

@@ -32,6 +32,8 @@ def describe(kind: FaultKind, external: External) -> str:
         return f"{held} for {seconds} s" if seconds else held
     if kind is kinds.DISK_POINT:
         return parse_point(external).describe(node)
+    if kind is kinds.ADMIN and given.get(kinds.OFFLINE):
+        return f"{kind.sentence.format(node=node, action=action_of(external))} while it is down"
     if kind is kinds.SLOW_DISK and given.get(kinds.AFTER):
         return f"after {given[kinds.AFTER]} more, {kind.sentence.format(node=node)}"
     return kind.sentence.format(

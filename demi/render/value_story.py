@@ -12,6 +12,7 @@ from demi.core.locations import WORKLOAD_CLIENT
 from demi.core.log_lines import without_prefix
 from demi.faults.kinds import Role
 from demi.faults.recognize import kind_of_entry
+from demi.faults.roles import is_leading_role
 from demi.machine.tcp import ACCEPTED, CONNECT, RESET
 from demi.render.client_story import describe_fault
 from demi.trace.model import UNSYNCED, Entry, Trace
@@ -180,8 +181,8 @@ def _find_elections(trace: Trace, first_step: int) -> list[tuple[int, str]]:
     observed, logged, previous = [], [], ""
     for step, entry in enumerate(trace.entries[first_step:], first_step + 1):
         node = entry.name.node
-        if role := re.search(f"(?i){_LEADER}", str(entry.delta.get("role", ""))):
-            observed.append((step, f"{node} becomes {role[0].lower()}"))
+        if is_leading_role(role := str(entry.delta.get("role", ""))):
+            observed.append((step, f"{node} becomes {role.lower()}"))
         for line in filter(_ELECTION.search, entry.log):
             if (text := without_prefix(line)) != previous:  # Each follower may repeat it.
                 logged.append((step, f"{node} logs: {text}"))

@@ -18,6 +18,7 @@ from enum import Enum
 from typing import Any
 
 from demi.core.events import FIRST_EXTERNAL, Event, External, Kind, parse_id, without_thread_number
+from demi.core.log_lines import kind_of_line
 from demi.core.world import Step, World
 from demi.faults.actions import ActionTracker
 from demi.interpose.network.model import timer_slot
@@ -161,7 +162,11 @@ class CandidateRecorder:
 
     @property
     def failed_actions(self) -> frozenset[str]:
-        return frozenset(run.name for run in self._actions.runs if run.has_failed)
+        """Each failed action with the type of its error, so that a timeout excuses no other failure."""
+        failed = (run for run in self._actions.runs if run.has_failed)
+        return frozenset(
+            f"{run.name}: {kind_of_line(run.reason.partition(':')[0])}" for run in failed
+        )
 
     @property
     def plan(self) -> list[RequestedEvent]:

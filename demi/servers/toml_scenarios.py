@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any
 
@@ -22,6 +23,8 @@ _FAULTS: _Constructors = {
 }
 _REPAIRS = "restart", "resume", "fast_disk", "heal", "repair"
 _WITHOUT_VALUE = "recovery", "actions_end"
+_TEXT = re.compile(r""""(?:\\.|[^"\\])*"|'[^']*'|#.*""")
+"""A string or a comment."""
 _LIMITS = "within", "required"
 _OPTIONS: Mapping[str, Sequence[str]] = {
     **dict.fromkeys(
@@ -36,12 +39,23 @@ _OPTIONS: Mapping[str, Sequence[str]] = {
 """Each kind of step, with the further keys that it may have."""
 
 
-def read_scenario(steps: object, place: str) -> Callable[[Any], Iterator[object]]:
+def find_step_lines(lines: Sequence[str], first: int) -> list[int]:
+    """Return the line of each step of the scenario that begins in the line `first`. `tomllib` keeps none."""
+    if lines[first - 1].lstrip().startswith("[["):
+        return [number for number, line in enumerate(lines, 1) if line == lines[first - 1]]
+    numbered = enumerate(lines[first - 1 :], first)
+    return [number for number, line in numbered for _ in range(_TEXT.sub("", line).count("{"))]
+
+
+def read_scenario(
+    steps: object, place: str, step_places: Sequence[str] = ()
+) -> Callable[[Any], Iterator[object]]:
     """Return the generator function of some steps. Raise TargetError if one has the wrong shape."""
     if not (isinstance(steps, list) and steps and all(isinstance(step, dict) for step in steps)):
         remedy = 'as in incident = [{crash = "leader"}, {seconds = [5, 20]}, {restart = "leader"}]'
         raise TargetError("a scenario is a list of steps", where=place, remedy=remedy)
-    places = [f"{place}, step {number}" for number in range(1, len(steps) + 1)]
+    places = [*step_places, *[place] * len(steps)][: len(steps)]
+    places = [f"{own}, step {number}" for number, own in enumerate(places, 1)]
     verbs = [*map(_find_verb, steps, places)]
 
     def scenario(run: Any) -> Iterator[object]:

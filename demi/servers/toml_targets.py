@@ -37,6 +37,7 @@ from typing import Any
 from msgspec import ValidationError, convert
 
 from demi.authoring.builder import TargetBuilder
+from demi.authoring.faults import SCENARIOS, check_fault_name
 from demi.authoring.inputs import with_parameters
 from demi.authoring.options import faults_of, places_of
 from demi.authoring.programs import DEFAULT_TIMERS, processes_in
@@ -48,13 +49,14 @@ from demi.core.errors import DemiError, TargetError, nearest
 from demi.core.invariant import View
 from demi.core.target import Target
 from demi.core.text_files import read_text
+from demi.faults.kinds import Runtime
 from demi.history.invariants import Linearizable
 from demi.history.models import find_model
 from demi.history.workloads.checker import Promises
 from demi.interpose.framing.base import Lines, MakeDecoder
 from demi.interpose.processes.programs.program import Server, unknown_names
 from demi.servers import ready_made
-from demi.servers.toml_scenarios import read_scenario
+from demi.servers.toml_scenarios import find_step_lines, read_scenario
 
 Table = dict[str, Any]
 _OPTIONS = ("doc", "settings", "vary", "items", "spacing", "steps", "strategy")
@@ -123,7 +125,8 @@ def read_target(path: Path) -> TargetBuilder:
     """Build the target that a TOML file defines; raise TargetError with the line of a mistake."""
     place, text = os.path.relpath(path), read_text(path, TargetError)
     try:
-        return TargetFile(path, tomllib.loads(text), partial(_line, text.split("\n"))).target()
+        lines = text.split("\n")
+        return TargetFile(path, tomllib.loads(text), partial(_line, lines), lines).target()
     except tomllib.TOMLDecodeError as error:
         found = re.search(r" \(at line (\d+)", str(error))
         where = f"{place}:{found[1]}" if found else place
@@ -136,12 +139,18 @@ class TargetFile:
     `line` returns the line number of a field, given the path of keys that leads to it.
     """
 
-    def __init__(self, path: Path, content: Table, line: Callable[[tuple[str, ...]], int]) -> None:
+    def __init__(
+        self,
+        path: Path,
+        content: Table,
+        line: Callable[[tuple[str, ...]], int],
+        lines: Sequence[str] = (),
+    ) -> None:
         """Take the parsed `content` of the file at `path`. `line` maps a path of keys to its line number,
-        for error messages.
+        for error messages, and `lines` is the text if that is TOML.
         """
         self._path, self._place = path, os.path.relpath(path)
-        self._all, self._line = content, line
+        self._all, self._line, self._lines = content, line, lines
 
     def target(
         self, finish: Callable[[TargetBuilder], Target] = lambda made: made.target
@@ -178,7 +187,10 @@ class TargetFile:
         if "workload" not in every:
             self._faults(made)
         for label, steps in self._table("scenarios").items():
-            scenario = read_scenario(steps, f"{self._place}:{self._line(('scenarios', label))}")
+            first = self._line(("scenarios", label))
+            lines = find_step_lines(self._lines, first) if self._lines else ()
+            places = [f"{self._place}:{line}" for line in lines]
+            scenario = read_scenario(steps, f"{self._place}:{first}", places)
             self._at(("scenarios", label), partial(made.scenario, scenario, name=label))
         for label in self._table("invariants"):
             self._invariant(made, label, [*servers])
@@ -200,6 +212,11 @@ class TargetFile:
         self.know(given, _WORKLOAD, "workload")
         if "faults" in self._all:
             options["faults"] = self._all["faults"]
+            for word in self._at(("faults",), partial(faults_of, options["faults"])):
+                self._at(
+                    ("faults", word),
+                    partial(check_fault_name, word, Runtime.PROCESSES, "processes", SCENARIOS),
+                )
         named = {label: given.get(label) for label in OPERATIONS}
         operations = self._at(
             ("workload",),

@@ -3,7 +3,7 @@
 import pytest
 
 import demi
-from demi.faults.roles import RoleTracker
+from demi.faults.roles import RoleTracker, is_leading_role
 
 
 @pytest.mark.parametrize(
@@ -25,6 +25,11 @@ def test_only_a_line_about_its_own_server_is_a_claim(lines, leader):
     for line in lines:
         tracker.note_output(line[:2], [line[3:]], 0.0)
     assert tracker.leader_name == leader
+
+
+def test_a_role_that_only_mentions_the_leader_does_not_lead():
+    assert all(map(is_leading_role, ["Leader", "StateLeader", "PRIMARY", "node_master"]))
+    assert not any(map(is_leading_role, ["not_leader", "non-primary", "following the leader"]))
 
 
 def test_an_observed_role_outranks_all_other_evidence_until_its_server_stops():

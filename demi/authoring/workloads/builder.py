@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any, Unpack
 
 from demi.authoring.builder import TargetBuilder
-from demi.authoring.faults import SCENARIOS, make_action, make_assumed_power_loss
+from demi.authoring.faults import SCENARIOS, check_fault_name, make_action, make_assumed_power_loss
 from demi.authoring.inputs import with_parameters
 from demi.authoring.options import TargetOptions, faults_of
 from demi.authoring.programs import DEFAULT_TIMERS, Command, processes_in
@@ -44,7 +44,7 @@ from demi.core.flags import parse_flag
 from demi.core.invariant import NEVER_READ, READ_THEN_LOST
 from demi.core.locations import WORKLOAD_CLIENT
 from demi.core.target import SteadyClients
-from demi.faults.kinds import BY_NAME
+from demi.faults.kinds import BY_NAME, Runtime
 from demi.faults.load import make_client_order
 from demi.history.cycles import LEVELS
 from demi.history.workloads.checker import Promises
@@ -373,6 +373,7 @@ def with_steady_client(
     target.input(WORKLOAD_CLIENT, weight=0, order=[FEWER_WRITES])(demi_rest)
     target.input(WORKLOAD_CLIENT, weight=0, rounds=[BURST_CLIENTS])(demi_burst)
     for word, (places, weight) in faults.items():
+        check_fault_name(word, Runtime.PROCESSES, "processes", SCENARIOS)
         among = [*(places or names)]
         if word in SCENARIOS:
             target.external(weight=weight)(SCENARIOS[word](among, names))

@@ -68,6 +68,7 @@ class ScenarioFaults:
         return [repair for repair in repairs if not nodes or {*nodes} & {*repair.nodes}]
 
     def repair_all(self) -> Orders[None]:
+        yield from self._await_begin_of_actions()
         for repair in self.list_repairs(()):
             yield from self._repair(repair)
         yield from self._end_added_fault()
@@ -85,13 +86,17 @@ class ScenarioFaults:
         # The cuts of a step make one partition, which the minimizer removes as a whole.
         is_partition = all(event.kind == Kind.CUT for event in events)
         for unit in [events] if is_partition and events else [[event] for event in events]:
+            yield from self._await_begin_of_actions()
             if is_repair(unit[0]):
                 has_happened = yield from self._repair(unit[0])
             else:
                 has_happened = yield from self._start(unit)
-            # After a mutation, a later step may well meet a server that is down.
-            if not (has_happened or self._is_mutated):
-                return f"{unit[0].stem.removeprefix('ext:')} is impossible at this point"
+            # After a mutation, a later step may well meet a server that is down. But what follows an
+            # action or an upgrade may be wrong without it, as a restore is without its backup.
+            is_optional = self._is_mutated and not (action_of(unit[0]) or changes_command(unit[0]))
+            if not (has_happened or is_optional):
+                step = unit[0].stem.removeprefix("ext:").removeprefix(kinds.PREFIX)
+                return f"{step} is impossible at this point"
         return ""
 
     def _start(self, events: Sequence[External]) -> Orders[bool]:
@@ -122,8 +127,15 @@ class ScenarioFaults:
         if actions.list_open():
             yield Proceed(until=lambda: not actions.list_open())
 
+    def _await_begin_of_actions(self) -> Orders[None]:
+        """The client begins an action in a step of its own, which the next event must not overtake."""
+        runs = self._run.executor.actions.runs
+        if runs and not runs[-1].status:
+            yield Proceed(until=lambda: bool(runs[-1].status))
+
     def _start_action(self, action: External) -> Orders[bool]:
-        yield from self.await_actions()
+        # As an argument, the order also holds while the run is minimized or rechecked.
+        action = replace(action, args={**arguments_of(action), kinds.SEQUENTIAL: True})
         own = (one.fault for one in self._in_force if one.fault.nodes == action.nodes)
         if any(kind.needs_restart for kind in map(kind_of, own) if kind):
             action = replace(action, args={**arguments_of(action), kinds.OFFLINE: True})

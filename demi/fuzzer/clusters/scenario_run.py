@@ -11,7 +11,7 @@ from types import GeneratorType
 from typing import TypeVar
 
 from demi.core.client_lines import LEFT_OUT
-from demi.core.errors import DemiError, TargetError, is_user_file, line_of, nearest
+from demi.core.errors import DemiError, TargetError, is_user_file, line_of, nearest, suggest_keyword
 from demi.core.events import External
 from demi.core.flags import parses_flags
 from demi.core.locations import WORKLOAD_CLIENT
@@ -311,7 +311,9 @@ class ScenarioFollower:
             except Exception as error:
                 what = f"the scenario {self._scenario.name} raised {type(error).__name__}: {error}"
                 raise TargetError(
-                    what, where=self._given.place or _find_raising_line(error), remedy="correct it"
+                    what,
+                    where=self._given.place or _find_raising_line(error),
+                    remedy=_advise(error),
                 ) from None
             place, before = self._given.place or _find_place(steps), session.steps
             self.failure = f"{place}: the step limit came during this step"
@@ -347,6 +349,12 @@ class ScenarioFollower:
         failure = yield from self._faults.inject(self._scenario.validate(events, place))
         self._action_places |= dict.fromkeys(range(earlier, len(actions)), place)
         return failure
+
+
+def _advise(error: Exception) -> str:
+    if isinstance(error, AttributeError) and isinstance(error.obj, ScenarioRun):
+        return nearest(str(error.name), (name for name in dir(error.obj) if name[0] != "_"))
+    return suggest_keyword(error) or "correct it"
 
 
 def _find_place(steps: GeneratorType[object, None, None]) -> str:

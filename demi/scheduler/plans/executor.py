@@ -11,7 +11,7 @@ from demi.core.branching import leave_shared_path, mark_branch_point
 from demi.core.events import FIRST_EXTERNAL, Event, External, Kind, Program
 from demi.core.locations import WORKLOAD_CLIENT
 from demi.core.world import Step, World, due_of, now_of
-from demi.faults.actions import ActionTracker, is_offline
+from demi.faults.actions import ActionTracker
 from demi.faults.plan import After, AtEvent
 from demi.faults.plan_recorder import PlanRecorder, awaits_repair, classify_line, classify_message
 from demi.faults.points import is_under_way
@@ -156,10 +156,8 @@ class PlanExecutor:
             self.recorder.tracker.shown.note_fields(self._world.names[node], state)
 
     def _must_wait(self, external: External) -> bool:
-        """Return whether an event has to wait for a shutdown, or a restart for a tool on its files."""
-        tools = (run.external.nodes for run in self.actions.list_open() if is_offline(run.external))
-        is_held = external.kind == Kind.RESTART and external.nodes in tools
-        return is_held or awaits_shutdown(self.session, external)
+        """Return whether an event has to wait for a shutdown or an action."""
+        return self.actions.holds_up(external) or awaits_shutdown(self.session, external)
 
     # ---- the orders
 

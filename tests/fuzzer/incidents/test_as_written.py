@@ -39,7 +39,9 @@ def ask(addresses, text):
     return values
 
 target = demi.replicated(
-    "store", dict.fromkeys(["n1", "aux"], "python3 -S store.py"), endpoints=["n1"], faults=[], recovery=5,
+    "store",
+    dict.fromkeys(["n1", "aux"], demi.Server("python3 -S store.py", upgrade="python3 -S store.py 2")),
+    endpoints=["n1"], faults=[], recovery=5,
     add=lambda addresses, value: ask(addresses, f"add {value}"),
     read=lambda addresses: ask(addresses, "read"),
     admin={
@@ -100,11 +102,12 @@ def test_the_trace_has_every_step_of_a_random_scenario_on_its_server_and_in_its_
     tmp_path, seed
 ):
     draw, down, steps, expected = random.Random(seed), set(), [], []
+    upgraded = set()
     for _ in range(16):
         node = draw.choice(["n1", "aux"])
-        name = draw.choice(
-            ["slow", "quick", "restart" if node in down else draw.choice(["crash", "terminate"])]
-        )
+        stops = ["crash", "terminate", "move", "downgrade" if node in upgraded else "upgrade"]
+        name = draw.choice(["slow", "quick", "restart" if node in down else draw.choice(stops)])
+        upgraded ^= {node} if name.endswith("grade") else set()
         is_action = name in ("slow", "quick")
         down ^= set() if is_action else {node}
         steps.append(f"run.action({name!r}, {node!r})" if is_action else f"demi.{name}({node!r})")
@@ -114,10 +117,13 @@ def test_the_trace_has_every_step_of_a_random_scenario_on_its_server_and_in_its_
     cluster = write(tmp_path, *steps, "run.repairs()", "run.age(80)", after=stop)
     assert cluster.fuzz(ONE_RUN) == 1
     trace = load(tmp_path / cluster.last("violation")["saved"])
-    events = [(kind_of_entry(one).name, one) for one in trace if one.is_external]
-    happened = [
-        (one.msg["action"] if name == "admin" else name, one.name.node) for name, one in events
-    ]
+    happened = []
+    for entry in trace:
+        # An action happens when its call begins, and not when the client is told of it.
+        if entry.is_external and (name := kind_of_entry(entry).name) != "admin":
+            happened.append((name, entry.name.node))
+        begun = (one for one in parse_events(entry.log) if one.status == BEGINS)
+        happened += [(one.name, one.server) for one in begun if not one.is_of_workload]
     assert (trace.violation.invariant, happened[: len(expected)]) == ("ends", expected)
     calls = [one for entry in trace for one in parse_events(entry.log) if not one.is_of_workload]
     assert [(one.name, one.server, one.status) for one in calls] == [
@@ -126,6 +132,26 @@ def test_the_trace_has_every_step_of_a_random_scenario_on_its_server_and_in_its_
         if step[0] in ("slow", "quick")
         for status in (BEGINS, "ok")
     ]
+
+
+def test_a_misspelt_step_gets_the_nearest_name_and_its_line(tmp_path):
+    cluster = write(tmp_path, "run.secnds(1)")
+    assert cluster.fuzz(ONE_RUN) == 2 and "did you mean 'seconds'" in cluster.text
+    assert f"target.py:{len(TARGET.splitlines()) + 1}" in cluster.text
+
+
+def test_actions_on_two_servers_stay_in_order_when_the_first_has_become_slower(tmp_path):
+    steps = 'run.action("quick", "aux")', 'run.action("prune", "n1")', "run.actions_end()"
+    cluster = write(tmp_path, *steps, "run.seconds(4)", RESTART)
+    assert cluster.fuzz(ONE_RUN) == 1
+    path, earlier = tmp_path / "target.py", {*tmp_path.glob("traces/*.jsonl")}
+    path.write_text(path.read_text().replace("lambda: None", "lambda: time.sleep(2)"))
+    assert cluster.demi("again -j 1") == 1
+    (saved,) = {*tmp_path.glob("traces/*.jsonl")} - earlier
+    calls = [
+        one for entry in load(saved) for one in parse_events(entry.log) if not one.is_of_workload
+    ]
+    assert [one.name for one in calls] == ["quick", "quick", "prune", "prune"]
 
 
 def test_a_failed_action_is_shown(tmp_path):

@@ -13,6 +13,7 @@ from demi.faults import kinds
 from demi.faults.recognize import kind_of_entry
 from demi.faults.roles import RoleTracker
 from demi.faults.upgrades import UpgradeOrder
+from demi.servers.toml_targets import read_target
 from demi.trace.codec import load
 from tests.needs import require
 
@@ -80,6 +81,19 @@ def test_a_signal_has_one_event_however_it_is_written():
 def test_an_upgrade_needs_a_command(upgrade, error):
     with pytest.raises(demi.TargetError, match=error):
         demi.processes("one", {"a": demi.Server("cat", upgrade=upgrade)}, faults=["upgrade"])
+
+
+@pytest.mark.parametrize(
+    ("fault", "step", "meant"),
+    [("upgrde", "move", "upgrade"), ("isolat", "move", "isolate"), ("move", "freez", "freeze")],
+)
+def test_a_misspelt_word_in_toml_gets_the_nearest_name_and_its_line(tmp_path, fault, step, meant):
+    write_toml(tmp_path, [fault], f"\n{{line = 'a{{2}}'}}, # {{\n{{{step} = 'n1'}}")
+    with pytest.raises(demi.TargetError) as raised:
+        read_target(path := tmp_path / "target.toml")
+    line = 1 if step == "move" else len(path.read_text().splitlines())
+    assert raised.value.where.partition(",")[0].endswith(f":{line}")
+    assert f"did you mean {meant!r}" in raised.value.remedy
 
 
 @runs_processes
