@@ -35,6 +35,7 @@ from demi.authoring.options import TargetOptions
 from demi.authoring.readiness import Readiness
 from demi.authoring.scripts import ClientScript, ReadyMadeServer, Roles
 from demi.authoring.thread_checks import tried_checks
+from demi.authoring.workers import with_node_agent, with_workers
 from demi.core.errors import TargetError, nearest, user_frame, user_line
 from demi.core.events import External, Wait
 from demi.core.flags import parse_flag
@@ -443,7 +444,7 @@ class _ProcessBuilder(TargetBuilder):
         servers = self._adapter.known_servers({**self._settings, **config})
         roles = Roles(servers)
         installed = tuple(name for name in servers if _is_installed(servers[name]))
-        clients = self.steady_clients
+        clients = self._adapter.describe_clients(config, servers)
         if clients is not None and legacy_of(config.get(VERSION, NEWEST_VERSION)).has_frozen_client:
             clients = replace(clients, operations=(), has_bursts=False)
         profile = replace(
@@ -599,6 +600,17 @@ class _Processes:
         )
         return max(replicas.values(), default=0) >= size
 
+    def describe_clients(
+        self, config: Config, servers: Mapping[str, Server]
+    ) -> SteadyClients | None:
+        """Return the facts about a workload, with those that depend on the servers' commands."""
+        if (clients := self.steady_clients) is None or not (servers and clients.recovery_seconds):
+            return clients
+        if legacy_of(config.get(VERSION, NEWEST_VERSION)).ignores_workers:
+            return replace(clients, awaits_redelivery=False)
+        programs = {name: _program_of(one, servers) for name, one in servers.items()}
+        return with_workers(clients, servers, programs)
+
     def sdk_files(self, config: Config) -> dict[str, list[Path]]:
         """Return the known files of each node whose program has the Antithesis SDK."""
         servers = self.known_servers(config)
@@ -634,6 +646,8 @@ class _Processes:
         """Build the world, falling back to black-box mode if processes cannot be intercepted here."""
         roles, sdk_files = Roles(self._servers(config)), self.sdk_files(config)
         servers = roles.with_addresses() | roles.durable_servers()
+        if steady := self.describe_clients(config, servers):
+            servers |= {name: with_node_agent(servers[name]) for name in steady.workers}
         for name in sdk_files:
             environment = {OUTPUT_VARIABLE: OUTPUT_FILE, **servers[name].environment}
             servers[name] = replace(servers[name], environment=environment)
@@ -674,7 +688,7 @@ class _Processes:
         world.starts_later = roles.late
         world.searches_start = str(config.get("search_start")).lower() == "true"
         world.replicas = self.replicas
-        if (steady := self.steady_clients) is not None:
+        if steady is not None:
             world.spares, world.actions = steady.spares, steady.actions or ()
             world.data_checks = {*steady.data_checks, REPLICAS_AGREE} - {AVAILABLE}
             world.promises_failover = steady.least_fault_seconds > 0

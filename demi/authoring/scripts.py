@@ -127,7 +127,7 @@ class Roles:
         }
 
     def durable_servers(self) -> dict[str, Server]:
-        """Return the servers of scripts, set to keep their data: a correct script relies on its writes."""
+        """Return the servers of scripts, which keep their data also in traces in which others do not."""
         servers = self.servers if self.scripts else {}
         return {name: replace(server, keeps_data=True) for name, server in servers.items()}
 

@@ -19,6 +19,7 @@ from demi.core.exercise import (
     FAULT,
     FINAL_READS,
     FUNCTION,
+    NEEDS_WORKERS,
     NOTICED,
     READ_OF,
     RECENT,
@@ -162,11 +163,19 @@ def first_run_lines(record: Exercise) -> list[Line]:
     return lines
 
 
+_CONTROLS = {
+    NOTICED: "the checks noticed when one more run erased all stored data",
+    NEEDS_WORKERS: "no job was done when one more run paused all workers",
+}
+
+
 def control_lines(record: Exercise) -> list[Line]:
-    """Say that the control was noticed. If it was not, the verdict says so."""
-    if record.control != NOTICED:
-        return []
-    return [Line("control", "the checks noticed when one more run erased all stored data")]
+    """Say which leases were covered, and that the control was noticed. If not, the verdict says so."""
+    lines = [Line("control", _CONTROLS[record.control])] if record.control in _CONTROLS else []
+    if seconds := record.lease_seconds:
+        text = f"a redelivery was awaited for {seconds:.0f} s; for a longer lease, raise recovery="
+        lines.append(Line("lease", text))
+    return lines
 
 
 def describe_progress(record: Exercise) -> str:

@@ -82,6 +82,8 @@ STEPS_FACTOR = 4  # If the step limit was too low, so many times the steps are s
 BAD_STATUS, ERROR_STATUS = 400, 500
 
 NOTICED, UNNOTICED, UNREADABLE = "noticed", "unnoticed", "unreadable"
+NEEDS_WORKERS, NEEDS_NO_WORKER = "needs workers", "needs no worker"
+"""The results of a control in which all workers are paused."""
 REFUSED = "no request succeeded"
 NONDETERMINISTIC_RESPONSES = "the same requests in the same order get other answers"
 
@@ -277,6 +279,8 @@ class Exercise:
 
     control: str = ""
     """Whether the checks have `NOTICED` a run in which all stored data was erased, if there was one."""
+    lease_seconds: float = field(default=0.0, kw_only=True)
+    """For how long after their last fault the runs have waited for a duplicate."""
     passed_runs: int = field(default=0, kw_only=True)
     """How many runs of a workload have passed, whether they are in the sample or not."""
     passed: dict[str, PassedRun] = field(default_factory=dict, kw_only=True)
@@ -373,6 +377,12 @@ class Exercise:
                 "no check noticed when demi erased all that the servers had stored",
                 "make sure that the operations read from the servers and not from a cache or a constant,"
                 " that they raise an exception if they fail, and that the data lies in the servers' files",
+                Gap.NO_CHECK,
+            )
+        if self.control == NEEDS_NO_WORKER:
+            yield Inconclusive(
+                "new values were read although all workers were paused, so no worker handles them",
+                "let read return what the workers' handlers write, and not what the client has added",
                 Gap.NO_CHECK,
             )
         if self.lacks_invariant:
@@ -874,6 +884,7 @@ class Exercise:
             "ended": self.ended_programs,
             "final_reads": FINAL_READS in self.reached if FINAL_READS in self.goals else None,
             **({"control": self.control} if self.control else {}),
+            **({"lease_seconds": self.lease_seconds} if self.lease_seconds else {}),
             **({"judged": self.count_judged()} if self.passed else {}),
             "unjudged": [run._asdict() for run in sorted(self.unjudged)],
             "missed": sorted(" ".join(goal).strip() for goal in self.open_goals),
@@ -899,6 +910,7 @@ _MAXIMA = (
         "no_fault",
         "no_pair",
         "control",
+        "lease_seconds",
     ),
     *("lacks_invariant", "is_systematic", "races_requests", "requires_write"),
 )

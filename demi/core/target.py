@@ -165,6 +165,11 @@ class SteadyClients:
         operations: Those that a run can give the clients, with the names of their arguments. The clients
             of older traces take none, and do not ask for the run's seed either.
         has_bursts: Whether a run may start a burst of further clients.
+        workers: The user's programs that may work on the data of another server.
+        ready_made: The servers from `demi.server`, if there are workers.
+        programs: For each of `servers`, a name that its replicas share, if there are workers.
+        recovery_seconds: The limit for a recovery, and so for the lease of a job.
+        awaits_redelivery: A value must not appear twice, so a run outlasts that limit after its last fault.
     """
 
     rests: tuple[tuple[External, External], ...]
@@ -181,6 +186,11 @@ class SteadyClients:
     set_up_again: External | None = None
     operations: tuple[tuple[str, tuple[str, ...]], ...] = ()
     has_bursts: bool = False
+    workers: tuple[str, ...] = ()
+    ready_made: tuple[str, ...] = ()
+    programs: tuple[str, ...] = ()
+    recovery_seconds: float = 0.0
+    awaits_redelivery: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -18,6 +18,7 @@ from demi.scheduler.execute import Subject
 from demi.scheduler.sources import recorded_versions
 from demi.trace.model import Trace
 
+_COMPILED_SOURCES = ".go", ".rs", ".c", ".cc", ".cpp", ".cxx", ".h", ".hpp"
 _FRAME = re.compile(r"(.+?)(?:\+\d+)? \((\S+?)(?::\d+)?\)|((\S+)\+0x\w+)")
 """A function and its source file or binary, or else an address in a binary without symbols."""
 
@@ -59,10 +60,12 @@ def _still_exists(subject: Subject, trace: Trace, name: str, file: str) -> bool:
     if name.startswith(f"{file}+0x"):  # An address means the same only in the same build.
         build = recorded_versions(subject.target, subject.world).get(file)
         return build == trace.header.versions.get(file)
-    # A program in Go has the names of its functions, and of their files.
-    is_go = file.endswith(".go")
-    paths = (path for path in _list_program_files(subject) if is_go or path.name == file)
-    contents = [text for text in map(Path.read_bytes, paths) if not is_go or file.encode() in text]
+    # A compiled program that gives lines has the names of its functions, and of their files.
+    is_go, is_compiled = file.endswith(".go"), file.endswith(_COMPILED_SOURCES)
+    paths = (path for path in _list_program_files(subject) if is_compiled or path.name == file)
+    contents = [
+        one for one in map(Path.read_bytes, paths) if not is_compiled or file.encode() in one
+    ]
     word = name if is_go else re.split(r"\.|::", name.partition("(")[0])[-1]
     pattern = re.compile(rb"(?<![A-Za-z_])%s(?![a-z_])" % re.escape(word.encode()))
     # What cannot be inspected, such as a class in an archive, may well be there.

@@ -1,7 +1,9 @@
 """Decide whether a finding that needs a fault point is gone.
 
 A fix adds, removes and reorders calls, so the recorded point alone shows little. A new survey finds today's
-calls, and all that are near the recorded one or its neighbours get its effect.
+calls, and all that are near the recorded one or its neighbours get its effect. After an error, the kill
+comes before each of the following changes in turn, since a kill by the clock can miss brief damage. A finding
+at a request gets all faults at all requests of a job.
 """
 
 from __future__ import annotations
@@ -18,13 +20,17 @@ from demi.engine.idle_code import find_idle_caller
 from demi.engine.points import PointSearch, Pool, start_workers
 from demi.engine.recheck_progress import SavedProgress
 from demi.engine.recheck_request import RecheckRequest
-from demi.faults.points import KILL, AtDiskCall, find_point
+from demi.faults.points import KILL, AtDiskCall, AtRequest, FaultPoint, find_point
 from demi.fuzzer.points.causes import Cause, is_same_error
-from demi.fuzzer.points.selection import PointTrial
+from demi.fuzzer.points.point_trial import Group, PointTrial
+from demi.fuzzer.points.survey import Survey
 from demi.fuzzer.points.trial import PointResult, read_error, record_trial
 from demi.linux.disk_calls import pattern_of
 from demi.scheduler.execute import Subject
 from demi.trace.model import Trace
+
+LATER_CHANGES = *range(1, 9), 12, 16, 24, 32, 64
+"""The changes of the disk after an error before which a recheck kills the server."""
 
 
 @dataclass
@@ -91,23 +97,26 @@ def recheck_faults(
 def _find_gap(subject: Subject, search: PointSearch, trace: Trace) -> str:
     """Return why trials that have all been made do not show that a finding is gone, or ""."""
     assert search.survey is not None
-    if idle := find_idle_caller(subject, trace, (visit.stack for visit in search.survey.visits)):
+    stacks = [visit.stack for visit in search.survey.visits]
+    stacks += (visit.callers.stack for visit in search.survey.requests)
+    deed = "sent no request" if search.trials[0].is_request else "changed no file"
+    if idle := find_idle_caller(subject, trace, stacks):
         return (
-            f"{idle}, in which the finding has its fault point, is still in the program but has changed"
-            " no file in these runs; lower the threshold at which it runs, or delete it if it is unused"
+            f"{idle}, in which the finding has its fault point, is still in the program but has {deed}"
+            " in these runs; lower the threshold at which it runs, or delete it if it is unused"
         )
     gap = search.weigh_evidence(subject).inconclusive
     return f"{gap.why}; {gap.remedy}" if gap else ""
 
 
-def _list_calls(point: AtDiskCall) -> set[str]:
+def _list_calls(point: FaultPoint) -> set[str]:
     return {point.call, *map(pattern_of, (*point.before, *point.after))}
 
 
 def _search_around(
     search: PointSearch,
     pool: Pool,
-    point: AtDiskCall,
+    point: FaultPoint,
     result: PointRecheck,
     earlier: Sequence[PointResult],
 ) -> Iterator[None]:
@@ -116,15 +125,42 @@ def _search_around(
     except DemiError as error:
         result.obstacle = error.what
         return
-    survey, calls = search.survey, _list_calls(point)
+    survey = search.survey
     assert survey is not None
     if point.phase in survey.left_out or point.phase not in survey.phases:
         reason = survey.left_out.get(point.phase, "the target no longer gets there")
         result.obstacle = f"the finding needs {point.phase}, but {reason}"
         return
+    if isinstance(point, AtRequest):
+        _select_requests(search, point, result)
+    else:
+        _select_disk_calls(search, survey, point, result)
+    search.adopt(earlier)
+    yield from search.make_trials(pool)
+
+
+def _select_requests(search: PointSearch, point: AtRequest, result: PointRecheck) -> None:
+    calls = point.call, *point.before[-1:], *point.after[:1]
+    search.select(
+        lambda one: one.is_request and (one.group is Group.JOB or one.point.call in calls)
+    )
+    if all(trial.point.effect != point.effect for trial in search.trials):
+        result.obstacle = (
+            f"the target no longer has the fault by which {point.describe('a worker')}"
+        )
+        search.trials.clear()
+    recorded = [at for at, one in enumerate(search.trials, 1) if one.point.call == point.call]
+    result.recorded_trials = max(recorded, default=0)
+    result.absent_call = point.call if search.trials and not recorded else ""
+
+
+def _select_disk_calls(
+    search: PointSearch, survey: Survey, point: AtDiskCall, result: PointRecheck
+) -> None:
+    calls = _list_calls(point)
 
     def has_effect(trial: PointTrial) -> bool:
-        return trial.is_kill == (point.effect == KILL)
+        return not trial.is_request and trial.is_kill == (point.effect == KILL)
 
     def is_near(trial: PointTrial) -> bool:
         is_alike = has_effect(trial) and trial.point.phase == point.phase
@@ -137,12 +173,23 @@ def _search_around(
         search.select(has_effect)
     if not search.trials:
         result.obstacle = "no server that may crash writes a file any more"
+    alike = (one for one in search.trials if result.absent_call or one.point.call == point.call)
+    search.trials += _list_later_kills([one for one in alike if one.point.phase == point.phase])
     search.trials.sort(key=lambda trial: (not is_near(trial), trial.point.call != point.call))
     result.recorded_trials = sum(
         is_near(trial) and trial.point.call == point.call for trial in search.trials
     )
-    search.adopt(earlier)
-    yield from search.make_trials(pool)
+
+
+def _list_later_kills(trials: Sequence[PointTrial]) -> list[PointTrial]:
+    """Return the first error at each point once more for each of `LATER_CHANGES`."""
+    firsts = {one.covers: one for one in reversed(trials) if not (one.is_kill or one.loses_power)}
+    return [
+        replace(trial, point=replace(trial.point, stops_early=False, stops_at_change=change))
+        for change in LATER_CHANGES
+        for trial in firsts.values()
+        if isinstance(trial.point, AtDiskCall)
+    ]
 
 
 def _is_milder(trace: Trace, cause: Cause) -> bool:

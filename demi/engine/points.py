@@ -21,7 +21,8 @@ from demi.core.real_time import SLOWDOWN
 from demi.core.target import Target
 from demi.fuzzer.clusters.control import weigh_chosen_runs
 from demi.fuzzer.points.causes import Cause
-from demi.fuzzer.points.selection import PointTrial, list_trials
+from demi.fuzzer.points.point_trial import PointTrial
+from demi.fuzzer.points.selection import list_trials
 from demi.fuzzer.points.survey import Survey
 from demi.fuzzer.points.trial import (
     PointResult,
@@ -140,7 +141,9 @@ class PointSearch:
                     pool.submit(self.task_of(current)._replace(examines=True))
                 continue
             yield
-            while len(pool.tasks) < pool.slots and (trial := next(waiting, None)):
+            # The first kill of a worker measures the lease for all other trials.
+            slots = 1 if current.is_request and not self.results else pool.slots
+            while len(pool.tasks) < slots and (trial := next(waiting, None)):
                 pool.submit(self.task_of(trial))
             for task, answer in pool.answers(TICK_SECONDS):
                 assert isinstance(task, TrialTask) and isinstance(answer, PointResult | Killed)
@@ -153,7 +156,9 @@ class PointSearch:
     def task_of(self, trial: PointTrial) -> TrialTask:
         assert self.survey is not None
         seconds = TRIAL_SECONDS + TRIAL_SURVEYS * self.survey.seconds
-        return TrialTask(self.seed, self.survey.injections, trial, seconds)
+        is_measured = trial.is_request and self.results and trial != self.trials[0]
+        lease = self.results[0].lease_seconds if is_measured else 0.0
+        return TrialTask(self.seed, self.survey.injections, trial, seconds, lease_seconds=lease)
 
     def _accept(self, result: PointResult) -> bool:
         """Add the result of the next trial, unless it is a new failure that must first be examined."""
@@ -187,11 +192,11 @@ class PointSearch:
         return len({point for trial in self.trials for point in trial.covers})
 
     def count_tried_points(self) -> int:
-        """Return how many points have had a judged kill and, if their call can fail, a judged error."""
-        owed = {(point, trial.is_kill) for trial in self.trials for point in trial.covers}
+        """Return how many points have had a judged trial with each kind of fault that fits them."""
+        owed = {goal for trial in self.trials for goal in trial.list_goals()}
         for trial, result in zip(self.trials, self.results, strict=False):
             if not result.flaw:
-                owed -= {(point, trial.is_kill) for point in trial.covers}
+                owed -= trial.list_goals()
         return self.count_points() - len({point for point, _ in owed})
 
     def _digest(self) -> str:

@@ -460,6 +460,8 @@ ERASE_DISK = add(  # Only the control of a search has it; see `fuzzer/clusters/c
     )
 )
 DISK_POINT = add(FaultKind(name="disk_point", native="disk_point"))  # See `points.py`.
+REQUEST_POINT = add(FaultKind(name="request_point"))
+POINTS = DISK_POINT, REQUEST_POINT
 CONNECTION_FAULT = add(
     FaultKind(
         name="connection_fault",

@@ -1,4 +1,4 @@
-"""Define the fault point: a kill or an error at one of the system calls that change a server's disk.
+"""Define the fault point: a fault at one call that changes a server's disk, or at one request of a worker.
 
 A point is a single external event, which sets it. The machine does the rest when the call comes, including
 the server's restart, so no part of it can be removed or moved alone. It logs both moments.
@@ -8,28 +8,41 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, field
+from typing import ClassVar
 
 from demi.core.errors import TargetError
 from demi.core.events import External
 from demi.core.invariant import Fault
 from demi.faults import kinds
 from demi.faults.point_remarks import OVER, REACHED, has_remark
-from demi.faults.recognize import StoredEvent, kind_of_entry
+from demi.faults.recognize import StoredEvent, kind_of, kind_of_entry
 
 KILL, IO_ERROR, NO_SPACE = "kill", "EIO", "ENOSPC"
+KILL_AFTER, LOST_RESPONSE, PAUSE = "kill after", "lost response", "pause"
+_AT_DISK_CALL = {KILL: "is killed before", IO_ERROR: "gets EIO from", NO_SPACE: "gets ENOSPC from"}
+_AT_REQUEST = {
+    KILL: "is killed before",
+    KILL_AFTER: "is killed after",
+    LOST_RESPONSE: "loses the response to",
+    PAUSE: "is paused before",
+}
 FIRST_START = "the first start"
-FACT_LABELS = "point", "callers", "follows", "precedes"
+FACT_LABELS = "point", "callers", "waiting", "follows", "precedes"
 AFTER_ERROR_SECONDS = 3.0
 """For so long a server goes on after an error, and may acknowledge writes that its restart will lose."""
 EARLY_STOP_SECONDS = 0.1
+LATEST_STOP_SECONDS = 30.0
+"""For so long after an error, a kill waits for the call that it is to precede. It is a guess."""
 MAX_SECONDS = 60.0
-"""A point that has been reached is over long before this."""
+"""A point suspends deadlines for at most so long. Only a pause lasts longer, and never beyond a deadline."""
 
 
 @dataclass(frozen=True, slots=True)
 class AtDiskCall:
-    """The arguments of a fault point. It names no address or line, so it fits a rebuilt program.
+    """The arguments of a point at a disk. It names no address or line, so it fits a rebuilt program.
+
+    Saved explorations have a digest of its `repr`, so a new field must stay out of that.
 
     Attributes:
         call: The kind of call and the pattern of its file, such as `rename log.# to old`.
@@ -41,6 +54,8 @@ class AtDiskCall:
         stops_early: The server is killed right after the error, before later work can cover its damage.
         before: The calls that preceded it in the survey.
         after: Those that followed it there.
+        stops_at_change: If positive, the kill after the error precedes this one of the later changes of
+            the disk, and so does not depend on the program's speed.
     """
 
     call: str
@@ -52,46 +67,86 @@ class AtDiskCall:
     stops_early: bool = False
     before: tuple[str, ...] = ()
     after: tuple[str, ...] = ()
+    stops_at_change: int = field(default=0, repr=False)
 
     @property
     def seconds_after_error(self) -> float:
+        if self.stops_at_change:
+            return LATEST_STOP_SECONDS
         return EARLY_STOP_SECONDS if self.stops_early else AFTER_ERROR_SECONDS
 
     def at(self, node: str) -> External:
-        fields = asdict(self) | {"before": [*self.before], "after": [*self.after]}
-        return kinds.DISK_POINT.at(node, args={key: one for key, one in fields.items() if one})
+        return kinds.DISK_POINT.at(node, args=_to_arguments(self))
 
     def describe(self, node: str, call: str = "") -> str:
-        what = "is killed before" if self.effect == KILL else f"gets {self.effect} from"
-        return f"{node} {what} `{call or self.call}`"
-
-    def list_facts(self, stack: Sequence[str]) -> list[str]:
-        """Return the lines, each with one of `FACT_LABELS`, that the advice of a violation gets."""
-        call = f"{self.call}, during {self.phase}" if self.phase else self.call
-        texts = call, " < ".join(stack), "; ".join(self.before), "; ".join(self.after)
-        return [f"{label}: {text}" for label, text in zip(FACT_LABELS, texts, strict=True) if text]
+        return f"{node} {_AT_DISK_CALL[self.effect]} `{call or self.call}`"
 
 
-def parse_point(event: External) -> AtDiskCall:
+@dataclass(frozen=True, slots=True)
+class AtRequest:
+    """The arguments of a point at a request, such as `INSERT charges`. A pause lasts for `seconds`.
+
+    The other fields mean what they do in `AtDiskCall`.
+    """
+
+    call: str
+    effect: str = KILL
+    nth: int = 1
+    phase: str = ""
+    before: tuple[str, ...] = ()
+    after: tuple[str, ...] = ()
+    seconds: float = 0.0
+    starts_anew: ClassVar[bool] = False
+    assumed: ClassVar[bool] = False
+
+    def at(self, node: str) -> External:
+        return kinds.REQUEST_POINT.at(node, args=_to_arguments(self))
+
+    def describe(self, node: str) -> str:
+        return f"{node} {_AT_REQUEST[self.effect]} `{self.call}`"
+
+
+FaultPoint = AtDiskCall | AtRequest
+
+
+def _to_arguments(point: FaultPoint) -> dict[str, object]:
+    fields = asdict(point) | {"before": [*point.before], "after": [*point.after]}
+    return {key: one for key, one in fields.items() if one}
+
+
+def list_facts(point: FaultPoint, stack: Sequence[str], waiting: Sequence[str] = ()) -> list[str]:
+    """Return the lines, each with one of `FACT_LABELS`, that the advice of a violation gets."""
+    call = f"{point.call}, during {point.phase}" if point.phase else point.call
+    texts = call, " < ".join(stack), *map("; ".join, (waiting, point.before, point.after))
+    return [f"{label}: {text}" for label, text in zip(FACT_LABELS, texts, strict=True) if text]
+
+
+def parse_point(event: External) -> FaultPoint:
     """Return the arguments of a fault point. Raises TargetError if they are invalid."""
     import msgspec  # Every target imports this module.
 
     remedy = "let demi explore find the point again"
+    is_request = kind_of(event) is kinds.REQUEST_POINT
     try:
-        point = msgspec.convert(event.args, AtDiskCall)
+        point = (
+            msgspec.convert(event.args, AtRequest)
+            if is_request
+            else msgspec.convert(event.args, AtDiskCall)
+        )
     except msgspec.ValidationError as error:
         raise TargetError(f"invalid fault point: {error}", where=event.id, remedy=remedy) from None
-    if point.effect not in (KILL, IO_ERROR, NO_SPACE) or point.nth < 1:
-        what = (
-            f"a fault point needs a positive nth, and the effect {KILL}, {IO_ERROR} or {NO_SPACE}"
-        )
+    effects = _AT_REQUEST if is_request else _AT_DISK_CALL
+    if point.effect not in effects or point.nth < 1:
+        what = f"a fault point needs a positive nth, and one of the effects {', '.join(effects)}"
         raise TargetError(what, where=event.id, remedy=remedy)
+    if isinstance(point, AtRequest) and not 0 <= point.seconds < 1e9:
+        raise TargetError(f"a pause of {point.seconds} seconds", where=event.id, remedy=remedy)
     return point
 
 
-def find_point(entries: Iterable[StoredEvent]) -> AtDiskCall | None:
+def find_point(entries: Iterable[StoredEvent]) -> FaultPoint | None:
     """Return the fault point of a trace, if it has one."""
-    events = (one.external() for one in entries if kind_of_entry(one) is kinds.DISK_POINT)
+    events = (one.external() for one in entries if kind_of_entry(one) in kinds.POINTS)
     return next(map(parse_point, events), None)
 
 
@@ -104,12 +159,12 @@ def read_fact(line: str) -> tuple[str, str] | None:
 def read_callers(advice: str) -> list[tuple[str, int, str]]:
     """Return the file, line and function of those callers of a point that have a line, innermost first."""
     facts = dict(filter(None, map(read_fact, advice.splitlines())))
-    frames = re.findall(r"(\S+) \((\S+):(\d+)\)", facts.get("callers", ""))
+    frames = re.findall(r"(\S+) \((\S+):(\d+)\)", facts.get("waiting") or facts.get("callers", ""))
     return [(file, int(line), function) for function, file, line in frames]
 
 
 def is_under_way(faults: Iterable[Fault]) -> bool:
-    """Return whether a point has been reached, and its server has yet to be started again."""
+    """Return whether a point has been reached, and is not over. Both kinds are in force under one name."""
     return any(fault.kind == kinds.DISK_POINT.name for fault in faults)
 
 

@@ -30,7 +30,7 @@ def describe(kind: FaultKind, external: External) -> str:
     if kind in kinds.HOLDS and "line" in given:
         held = f"a thread of {node} is held before {given.get('file')}:{given['line']}"
         return f"{held} for {seconds} s" if seconds else held
-    if kind is kinds.DISK_POINT:
+    if kind in kinds.POINTS:
         return parse_point(external).describe(node)
     if kind is kinds.ADMIN and given.get(kinds.OFFLINE):
         return f"{kind.sentence.format(node=node, action=action_of(external))} while it is down"

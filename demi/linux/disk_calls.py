@@ -22,6 +22,8 @@ from demi.linux.constants import AT_FDCWD, AT_REMOVEDIR, MAP_ANONYMOUS, MS_SYNC
 BLOCK_BYTES = 4096
 WRITE, SYNC, TRUNCATE, ALLOCATE, MAP = "write", "sync", "truncate", "allocate", "map"
 CREATE, RENAME, LINK, UNLINK, MKDIR = "create", "rename", "link", "unlink", "mkdir"
+VECTOR_WRITES = "writev", "pwritev", "pwritev2"
+IOVEC, _IOV_MAX = struct.Struct("<2Q"), 1024
 _CALLS = {
     WRITE: "write writev pwrite64 pwritev pwritev2 sendfile copy_file_range io_submit",
     SYNC: "fsync fdatasync msync",
@@ -118,6 +120,18 @@ class CallReader(ABC):
             return _as_int(fd) if is_of_file and rights & mmap.PROT_WRITE else None
         return _as_int(self.arguments[2 if self._name == "copy_file_range" else 0])
 
+    def count_bytes(self) -> int | None:
+        """Return the size of a write, if it can be cut short."""
+        _, address, count, *_ = self.arguments
+        if self._name not in VECTOR_WRITES:
+            return count if self._name in ("write", "pwrite64") else None
+        vector = self.read_memory(address, IOVEC.size * min(count, _IOV_MAX))
+        return sum(int(size) for _, size in IOVEC.iter_unpack(vector))
+
+    def read_memory(self, address: int, size: int) -> bytes:
+        with open(f"/proc/{self.pid}/mem", "rb", 0) as memory:
+            return os.pread(memory.fileno(), size, address)
+
     def read(self) -> DiskCall | None:
         """Describe the call, unless it will leave the disk as it is."""
         # The call itself will fail for a bad descriptor or address.
@@ -187,9 +201,9 @@ class CallReader(ABC):
         start = arguments[3] if has_offset else int(position)
         if int(flags, 8) & os.O_APPEND:
             start = status.st_size
-        if name not in ("write", "pwrite64"):
+        if (size := self.count_bytes()) is None:
             return call._replace(needs_room=start >= status.st_size)
-        end, taken = start + arguments[2], max(status.st_size, start + 1)
+        end, taken = start + size, max(status.st_size, start + 1)
         boundary = taken + -taken % BLOCK_BYTES
         call = call._replace(needs_room=end > status.st_size)
         if boundary >= end:

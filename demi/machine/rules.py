@@ -28,6 +28,10 @@ class Rules:
 
     folder_names_user: bool = False
     """The path under which programs see their folder has the id of the user."""
+    volatile_without_script: bool = False
+    """A restart empties a ready-made Redis or Valkey, unless the target has a script."""
+    crude_disk_points: bool = False
+    """A fault point cuts no `writev`, its failed sync can be repeated, and its native callers lack lines."""
     memory_shares_device: bool = False
     """`/dev/shm` seems to lie on the device of all other files."""
     loader_takes_time: bool = False
@@ -278,6 +282,8 @@ NEWEST = Rules()
 _VERSION_7 = Rules(
     machine=7,
     folder_names_user=True,
+    volatile_without_script=True,
+    crude_disk_points=True,
     memory_shares_device=True,
     loader_takes_time=True,
     libc_asks_nscd=True,

@@ -128,7 +128,7 @@ def _held_line(trace: Trace) -> DecidingStep | None:
 
 
 def _fault_point(trace: Trace) -> DecidingStep | None:
-    """A server was killed before a call that changes its disk, or that call has failed."""
+    """A fault has hit a call that changes a server's disk, or a request of a worker."""
     advice = trace.violation.detail.advice if trace.violation else ""
     for step, entry in enumerate(trace.entries, 1):
         for said in (text.removeprefix(REACHED) for text in entry.log if text.startswith(REACHED)):

@@ -16,6 +16,7 @@ from demi.core.formatting import count, plural
 from demi.core.invariant import (
     AVAILABLE,
     CRASH,
+    DUPLICATE,
     HANG,
     MISSING_ON_A_SERVER,
     NEVER_READ,
@@ -25,9 +26,10 @@ from demi.core.invariant import (
 from demi.core.locations import is_of_transport_library
 from demi.core.log_lines import without_prefix
 from demi.faults.point_remarks import OVER, has_remark
-from demi.faults.points import read_fact
+from demi.faults.points import AtRequest, find_point, read_fact
 from demi.history.report_rows import ANOMALY
 from demi.render.chart.faults import count_in_words, find_faults, list_inputs
+from demi.render.chart.jobs import find_job
 from demi.render.chart.model import Chart, chart_of, list_servers
 from demi.render.client_story import describe_exit
 from demi.render.sites import fit_frame
@@ -58,6 +60,10 @@ def state_violation(trace: Trace, violation: Violation) -> str:
         return describe_exit(trace, violation) or _describe_crash(trace, violation) or text
     if found := _BLACK_HOLE.fullmatch(text):
         return found.expand(r"Packets from \1 to \2 are lost for good at \3")
+    if (job := find_job(trace)) and isinstance(find_point(trace.entries), AtRequest):
+        return (
+            f"A job is {'done twice' if violation.detail.key == DUPLICATE else 'never done'}: {job}"
+        )
     return _state_evidence(trace, violation) or text or violation.invariant
 
 

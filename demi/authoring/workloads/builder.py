@@ -148,7 +148,8 @@ def replicated(
             and convergence.
         failover: The seconds within which the others serve, while one server has a fault or is isolated.
         fresh_reads: A read of a set or log must have every write that was acknowledged before it.
-        exactly_once: A value of a log or queue must not appear twice.
+        exactly_once: A value of a set, log or queue must not appear twice. A run then goes on for
+            `recovery` seconds after its last fault, since a job may be repeated when its lease ends.
         level: The isolation level of transactions.
         period: The average virtual seconds between two rounds of one client.
         timeout: The seconds after which the outcome of an operation counts as unknown.
@@ -293,6 +294,8 @@ def replicated_in(
         spares=tuple(spares),
         operations=tuple((name, kind["arguments"]) for name, kind in kinds.items()),
         has_bursts=workload.is_concurrent,
+        recovery_seconds=float(seconds["recovery"]),
+        awaits_redelivery=promises.exactly_once,
         background=tuple(unchecked),
         least_fault_seconds=_least_fault_seconds(promises.failover, seconds),
     )

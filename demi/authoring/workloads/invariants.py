@@ -15,6 +15,7 @@ from demi.core.exercise import ACTION, COMPARISON_OF, READ_OF, STATE_CHANGE, Exe
 from demi.core.invariant import AVAILABLE, FAILOVER, Detail, Memory, View
 from demi.core.target import Config
 from demi.faults.in_force import find_sole_victim
+from demi.history.workloads.checker import ValueChecker
 from demi.history.workloads.deadlines import Debt
 from demi.history.workloads.ledger import Ledger, LedgerReader
 from demi.history.workloads.legacy import NEWEST_VERSION, VERSION, legacy_of
@@ -54,6 +55,14 @@ class Consistency:
         if ledger.anomaly or (has_read and ledger.find_loss()):
             return True
         return False if has_read or not ledger.find_outage() else None
+
+    def count_values(self, view: View, *, since_fault: bool = False) -> tuple[int, int]:
+        """Return how many values were acknowledged, and how many of those a read has returned."""
+        if not isinstance(ledger := self.read(view), ValueChecker):
+            return 0, 0
+        since = ledger.last_fault if since_fault else 0
+        values = {v for v, one in ledger.writes.items() if one.status == OK and one.began > since}
+        return len(values), len(values & ledger.first_reads.keys())
 
     def remarks(self, view: View) -> Sequence[str]:
         """Return what the checks of this run have taken for granted, for the summary of a search."""

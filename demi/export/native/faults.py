@@ -19,7 +19,7 @@ from demi.faults.arguments import action_of, arguments_of, grace_of, quick_syncs
 from demi.faults.in_force import faults_after, find_sole_victim
 from demi.faults.plan_recorder import read_plan
 from demi.faults.point_remarks import CUT, OVER, REACHED, has_remark
-from demi.faults.points import FIRST_START, find_point
+from demi.faults.points import FIRST_START, AtDiskCall, find_point
 from demi.faults.recognize import kind_of, kind_of_entry
 from demi.faults.roles import Roles
 from demi.linux.disk_calls import pattern_of
@@ -129,7 +129,7 @@ def _with_end_of_point(
 
 def describe_point(trace: Trace) -> dict[str, object] | None:
     """Return what `points.py` needs to know about the fault point of a trace, if it has one."""
-    if (point := find_point(trace.entries)) is None:
+    if not isinstance(point := find_point(trace.entries), AtDiskCall):
         return None
     remarks = [line for one in trace for line in one.log if line.startswith(REACHED)]
     return {

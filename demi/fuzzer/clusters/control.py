@@ -4,6 +4,9 @@ There are many ways to test nothing: a read may come from a cache, or the data m
 it. So one more run, the *control*, erases all that the servers have stored, restarts them, and repeats
 the workload's `setup`. An outage is no loss: a read must show that data is missing. The control is never a
 finding.
+
+Where workers are to do each job exactly once, the control first pauses them all. If that shows whether the
+reads depend on them, nothing is erased.
 """
 
 from __future__ import annotations
@@ -14,6 +17,8 @@ from dataclasses import replace
 from demi.core.errors import DemiError
 from demi.core.events import Program, Wait
 from demi.core.exercise import (
+    NEEDS_NO_WORKER,
+    NEEDS_WORKERS,
     NOTICED,
     ONLY_SCENARIO,
     READ_OF,
@@ -25,9 +30,10 @@ from demi.core.exercise import (
 from demi.core.locations import WORKLOAD_CLIENT
 from demi.core.phase import CONTROL, in_phase
 from demi.core.target import Profile, SteadyClients
+from demi.core.world import diagnostics_of
 from demi.faults import kinds
 from demi.fuzzer.clusters.episodes import Episodes
-from demi.fuzzer.clusters.slow_recovery import MAX_STEPS
+from demi.fuzzer.clusters.slow_recovery import MAX_STEPS, count_values
 from demi.fuzzer.hangs import has_open_obligation
 from demi.fuzzer.warm_up import execute_from_start, keeping_start_rule, start_of
 from demi.scheduler.execute import Subject
@@ -68,7 +74,9 @@ def _list_unread(clients: SteadyClients, record: Exercise) -> list[str]:
     called = {name for name in read if f"{WORKLOAD_CLIENT}>{name}" in record.delivered}
     if called:
         read &= {*called, *clients.spares}  # The links are those of a sample of the runs.
-    return [name for name in clients.servers if read and name not in read]
+    # A worker has no data of its own.
+    workers = clients.workers if clients.ready_made or clients.awaits_redelivery else ()
+    return [name for name in clients.servers if read and name not in (*read, *workers)]
 
 
 def _with_control(subject: Subject, profile: Profile, seed: int, record: Exercise) -> Exercise:
@@ -92,6 +100,8 @@ def _with_control(subject: Subject, profile: Profile, seed: int, record: Exercis
     except DemiError as error:
         why = error.what
     else:
+        if strategy.worker_result:
+            return replace(record, control=strategy.worker_result)
         if strategy.has_erased:
             return _with_result(record, session)
     return replace(record, unchecked={**record.unchecked, "the control": why})
@@ -117,11 +127,32 @@ def _with_result(record: Exercise, session: Session) -> Exercise:
 class _Erasures(Episodes):
     """Erases the disks of all servers, until a check notices."""
 
-    has_erased = False
+    has_erased, worker_result = False, ""
+
+    def _pause_workers(self, workers: Sequence[str]) -> Orders[None]:
+        # One that listens may be a coordinator, without which the others serve for a while.
+        is_certain = not {*workers} <= {*diagnostics_of(self._session.world).listening_nodes}
+        for worker in workers:
+            yield Inject(kinds.PAUSE.at(worker))
+        yield from self._run.work(WORK_SECONDS[-1])
+        written, read = count_values(self._session, since_fault=True)
+        if written and not read and _sees_loss(self._session):
+            self.worker_result = NEEDS_WORKERS
+        elif read and is_certain:
+            self.worker_result = NEEDS_NO_WORKER
+        else:
+            for worker in workers:
+                yield Inject(kinds.RESUME.at(worker))
+            yield from self._run.recover()
 
     def _disturb(self) -> Orders[None]:
         clients = self._profile.steady_clients
         assert clients is not None
+        workers = [name for name in clients.workers if name not in clients.endpoints]
+        if workers and clients.awaits_redelivery:
+            yield from self._pause_workers(workers)
+            if self.worker_result:
+                return
         for seconds in WORK_SECONDS:
             yield from self._run.work(seconds)
             for kind in (kinds.ERASE_DISK, kinds.RESTART):

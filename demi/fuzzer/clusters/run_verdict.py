@@ -26,7 +26,8 @@ from demi.core.target import Profile, SteadyClients
 from demi.faults.in_force import kind_in_force
 from demi.faults.recognize import kind_of
 from demi.fuzzer.clusters.cluster_run import recovery_patience
-from demi.fuzzer.clusters.slow_recovery import MAX_STEPS
+from demi.fuzzer.clusters.redelivery import await_redelivery, resume_client
+from demi.fuzzer.clusters.slow_recovery import MAX_STEPS, has_idle_workers
 from demi.fuzzer.hangs import is_hang_check
 from demi.interpose.network.exchanges import FLOOD_CONDITION
 from demi.scheduler.execute import Subject, execute
@@ -85,15 +86,13 @@ def _conclude(executor: PlanExecutor, clients: SteadyClients) -> Orders[None]:
     for repair in [*_list_repairs(executor)]:
         yield Inject(repair)
     for server, (_, resumption) in zip(clients.endpoints, clients.rests, strict=False):
-        if _is_resting(session, server) and (yield Inject(resumption)):
-            yield _await_line(executor, f"{server} {WORKS}", patience)
+        if _is_resting(session, server):
+            yield from resume_client(executor, server, resumption, patience)
     if ends := [fault.until for fault in session.log.faults() if fault.until < inf]:
         yield Proceed(max(ends) - executor.seconds, lambda: not session.log.faults())
-    yield Recover(0.0, patience)
-
-
-def _await_line(executor: PlanExecutor, line: str, seconds: float) -> Proceed:
-    return Proceed(seconds, lambda: line in executor.last_step.log)
+    if (yield Recover(0.0, patience)) and clients.awaits_redelivery:
+        yield from await_redelivery(executor, clients)
+        yield Recover(0.0, patience)
 
 
 def _list_repairs(executor: PlanExecutor) -> Iterator[External]:
@@ -131,12 +130,16 @@ def judge_run(session: Session, profile: Profile, violation: Violation | None) -
     if violation is not None:
         record.unjudged.update(judge_violation(violation, session.seed))
     elif unjudged := _find_debt(session):
+        if has_idle_workers(session, profile.steady_clients):
+            unjudged = _blame_workers(session, profile.steady_clients)
         record.unjudged.add(unjudged)
     elif any(check.is_starting(session.view) for check in checks if hasattr(check, "is_starting")):
         record.goals.add(ANY_VERDICT)
         record.left_out["some runs"] = "the step limit came before the servers were ready"
     elif not session.stopped_checks():
         _note_pass(session, record)
+        if profile.steady_clients.awaits_redelivery:
+            record.lease_seconds = profile.steady_clients.recovery_seconds
     return record
 
 
@@ -146,6 +149,15 @@ def judge_violation(violation: Violation, seed: int) -> list[UnjudgedRun]:
         return []
     why = f"{violation.detail.text}, but demi had to slow down an endless exchange of messages"
     return [UnjudgedRun(seed, why, "pass --strict if that exchange is a loop of retries")]
+
+
+def _blame_workers(session: Session, clients: SteadyClients) -> UnjudgedRun:
+    why = f"no read has returned any value, so no job was handled by {' or '.join(clients.workers)}"
+    remedy = (
+        "make sure that the workers take jobs from the queue to which the client adds them, and that"
+        " read returns what their handlers write; demi run shows their output"
+    )
+    return UnjudgedRun(session.seed, why, remedy)
 
 
 def _find_debt(session: Session) -> UnjudgedRun | None:

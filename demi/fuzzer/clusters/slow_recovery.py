@@ -4,19 +4,22 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
+from math import ceil
 from typing import Any
 
 from demi.core.events import Kind
-from demi.core.invariant import AVAILABLE, HANG
+from demi.core.invariant import AVAILABLE, HANG, NEVER_READ
 from demi.core.phase import in_phase
-from demi.core.target import Profile
+from demi.core.target import Profile, SteadyClients
 from demi.core.world import Step
+from demi.fuzzer.clusters.redelivery import rest_clients
 from demi.fuzzer.hangs import has_open_obligation
 from demi.scheduler.execute import Subject, execute
 from demi.scheduler.outcome import ExitReason, Outcome
-from demi.scheduler.plans.executor import FixedOrders
+from demi.scheduler.plans.executor import FixedOrders, PlanExecutor
 from demi.scheduler.plans.orders import (
     Order,
+    Orders,
     Recover,
 )
 from demi.scheduler.plans.roles import Cluster
@@ -24,6 +27,8 @@ from demi.scheduler.session import Session
 from demi.scheduler.workers import send_interim
 
 FOLLOW_SECONDS = 300.0
+REST_SECONDS = 20.0
+"""Beside workers, the clients rest for so long between their looks at a missing job."""
 LASTING_SECONDS = 10.0
 """A shorter series of failures is taken for occasional errors. It is a guess."""
 MAX_STEPS = 200_000
@@ -35,6 +40,27 @@ def _is_available(session: Session) -> bool:
     checks = zip(session.invariants, session.memory, strict=True)
     outages = (memory for check, memory in checks if check.name == AVAILABLE and memory)
     return all(outage.stall.seconds < LASTING_SECONDS for outage in outages)
+
+
+def count_values(session: Session, *, since_fault: bool = False) -> tuple[int, int]:
+    """Return how many values were acknowledged, and how many of those were read."""
+    checks = (check.count_values for check in session.invariants if hasattr(check, "count_values"))
+    return next((count(session.view, since_fault=since_fault) for count in checks), (0, 0))
+
+
+def has_idle_workers(session: Session, clients: SteadyClients) -> bool:
+    """Return whether no job has ever been done, which shows a mistake in the target rather than a loss."""
+    written, read = count_values(session)
+    return bool(clients.workers and written and not read and _is_available(session))
+
+
+def _await_job(executor: PlanExecutor, clients: SteadyClients, seconds: float) -> Orders[None]:
+    end = executor.seconds + seconds
+    for _ in range(ceil(seconds / REST_SECONDS)):
+        yield from rest_clients(executor, clients, REST_SECONDS)
+        if executor.is_healthy() or executor.seconds > end:
+            break
+    yield Recover(0.0, clients.recovery_seconds / 2)
 
 
 def take_over(session: Session, orders: Sequence[Order], used: Iterable[str] = ()) -> FixedOrders:
@@ -52,6 +78,10 @@ def follow_recovery(
     """Continue a run that has missed an assumed limit, and drop its violation if it then recovers."""
     violation, clients = outcome.violation, profile.steady_clients
     assumed = clients.assumed_limits if clients else ()
+    is_undone = violation is not None and violation.detail.key.startswith(NEVER_READ)
+    if clients and is_undone and has_idle_workers(session, clients):
+        session.violation = None  # The debt remains, and leaves the run unjudged.
+        return Outcome(ExitReason.STRATEGY, session.steps)
     if not (violation and violation.invariant in assumed and violation.detail.key.endswith(HANG)):
         return outcome
     if clients and violation.detail.key.startswith(clients.final_keys) and _is_available(session):
@@ -65,6 +95,8 @@ def follow_recovery(
     ]
     session.violation, began = None, session.log.now()
     strategy = take_over(session, [Recover(0.0, FOLLOW_SECONDS - limit)])
+    if clients and clients.workers and is_undone:
+        strategy.executor.follow(_await_job(strategy.executor, clients, FOLLOW_SECONDS - limit))
     with in_phase("following a slow recovery"):
         execute(subject, strategy, session.seed, steps=session.steps + MAX_STEPS, session=session)
     if session.violation is not None or has_open_obligation(session):

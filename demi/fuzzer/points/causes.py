@@ -1,7 +1,7 @@
 """Group the failing trials by their cause.
 
 A server that ends says why, so its error decides. Any other failure has only its place: the trials of one
-operation belong together, if they are all kills or all errors.
+operation belong together, if they are all kills or all errors. The requests of a job are one operation.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from demi.core.invariant import Violation, worst_first
 from demi.core.log_lines import without_prefix
 from demi.faults.points import FIRST_START
-from demi.fuzzer.points.selection import PointTrial
+from demi.fuzzer.points.point_trial import PointTrial
 from demi.fuzzer.points.trial import PointResult, TrialTask
 
 PLACE_FRAMES = 2
@@ -49,9 +49,13 @@ class Cause:
     def describe_controls(self) -> str:
         if not self.needs_point:
             return "this failure needs no fault point"
+        assert self.task.trial is not None
+        if self.task.trial.is_request:
+            return "the same run passes without this fault"
+        plain = "a plain power loss" if self.task.trial.loses_power else "a plain crash"
         if self.result.control_flaw:
-            return f"it may not need the point; with a plain crash, {self.result.control_flaw}"
-        return "a plain crash passes, both before and after that step"
+            return f"it may not need the point; with {plain}, {self.result.control_flaw}"
+        return f"{plain} passes, both before and after that step"
 
     def describe_second_start(self) -> str:
         if self.result.second_start_helps is None:
@@ -63,12 +67,17 @@ class Cause:
         assert seen is not None
         if seen.invariant != own.invariant or worst_first(seen) < worst_first(own):
             return False
+        if trial.is_request:
+            is_alike = (
+                all(one.is_request for one in self.trials) and seen.detail.key == own.detail.key
+            )
+            return is_alike and is_same_error(result.error, self.result.error)
         if result.failing_control is not None:
             is_same = not self.result.error or is_same_error(result.error, self.result.error)
             return is_same and not self.needs_point
         if result.error and is_same_error(result.error, self.result.error):
             return not self.trials or any(may_leave_same_damage(one, trial) for one in self.trials)
-        alike = [one for one in self.trials if one.is_kill == trial.is_kill]
+        alike = [one for one in self.trials if one.is_kill == trial.is_kill and not one.is_request]
         if result.error:
             return any(one.covers[0] == trial.covers[0] for one in alike)
         return any(is_same_place(one, trial) for one in alike)

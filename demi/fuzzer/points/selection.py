@@ -5,12 +5,14 @@ from __future__ import annotations
 import os
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from itertools import zip_longest
 from typing import NamedTuple
 
 from demi.faults import kinds
-from demi.faults.points import FIRST_START, IO_ERROR, KILL, NO_SPACE, AtDiskCall
+from demi.faults.points import FIRST_START, IO_ERROR, NO_SPACE, AtDiskCall
+from demi.fuzzer.points.point_trial import NEIGHBOURS, Group, PointTrial
+from demi.fuzzer.points.request_selection import list_request_trials
 from demi.fuzzer.points.survey import BOOT, MAX_PATTERNS, Survey, Visit
 from demi.linux.disk_calls import (
     CREATE,
@@ -21,36 +23,10 @@ from demi.linux.disk_calls import (
     DiskCall,
 )
 
-NEIGHBOURS = 3
-"""A finding shows so many calls before its own, and after it."""
 CHECKPOINT_STEPS = 100
 """The trials within so many steps share a checkpoint."""
 FURTHER_VISIT_RANK, SCRATCH_FILE_RANK, MAX_LIKENESS_RANK = 3, 4, 3
 """What puts a trial off: its point has had one, its file lasts less than a step, or its like was tried."""
-
-
-@dataclass(frozen=True, slots=True)
-class PointTrial:
-    """One effect at one call of the survey.
-
-    Attributes:
-        covers: The index of its point, and of those at which the same effect leaves the same disk.
-        checkpoint_step: Where it leaves a checkpoint for the trials near it, if there are any.
-    """
-
-    node: str
-    step: int
-    point: AtDiskCall
-    covers: tuple[int, ...]
-    stack: tuple[str, ...]
-    checkpoint_step: int | None = None
-
-    @property
-    def is_kill(self) -> bool:
-        return self.point.effect == KILL
-
-    def __str__(self) -> str:
-        return f"{self.point.describe(self.node)}, during {self.point.phase}"
 
 
 class _Candidate(NamedTuple):
@@ -88,19 +64,27 @@ def _divide(patterns: set[str]) -> dict[str, str]:
 def list_trials(
     survey: Survey, is_wanted: Callable[[PointTrial], bool] = lambda trial: True
 ) -> list[PointTrial]:
-    """Return the trials of a survey, with kills and errors in turn."""
+    """Return the trials of a survey, in the order of their groups."""
+    requests = filter(is_wanted, list_request_trials(survey, len(survey.visits)))
+    trials = _with_checkpoints([*requests, *_list_disk_trials(survey, is_wanted)])
+    return sorted(trials, key=lambda trial: [*Group].index(trial.group))
+
+
+def _list_disk_trials(survey: Survey, is_wanted: Callable[[PointTrial], bool]) -> list[PointTrial]:
+    """Return the trials at changes of files, with kills and errors in turn."""
     points = number_points(survey.visits)
     by_goal = defaultdict[object, list[_Candidate]](list)
     for node in filter(survey.may_kill, survey.declared):
         own = [at for at, visit in enumerate(survey.visits) if visit.node == node]
         visits, indexes = [survey.visits[at] for at in own], [points[at] for at in own]
-        for goal, candidate in _list_candidates(visits, indexes, survey.declared[node]):
+        for goal, candidate in _list_candidates(visits, indexes, survey):
             if is_wanted(candidate.trial):
                 by_goal[goal].append(candidate)
     ranks: dict[PointTrial, int] = {}
     alike = Counter[tuple[str, str, bool]]()
     for candidates in by_goal.values():
         first, *further = _choose_visits(candidates)
+        assert isinstance(first.trial.point, AtDiskCall)
         if not (first.trial.is_kill or first.visit.phase == FIRST_START):
             early = replace(first.trial.point, stops_early=True)
             further.append(first._replace(trial=replace(first.trial, point=early)))
@@ -111,14 +95,14 @@ def list_trials(
         for candidate in first, *further:
             rank = _rank(candidate) + delay + (0 if candidate is first else FURTHER_VISIT_RANK)
             ranks[candidate.trial] = min(rank, ranks.get(candidate.trial, rank))
-    ordered = _with_checkpoints(sorted(ranks, key=lambda trial: (ranks[trial], trial.step)))
+    ordered = sorted(ranks, key=lambda trial: (ranks[trial], trial.step))
     kills = [trial for trial in ordered if trial.is_kill]
     errors = [trial for trial in ordered if not trial.is_kill]
     return [trial for pair in zip_longest(kills, errors) for trial in pair if trial]
 
 
 def _list_candidates(
-    visits: Sequence[Visit], points: Sequence[int], declared: set[str]
+    visits: Sequence[Visit], points: Sequence[int], survey: Survey
 ) -> Iterator[tuple[object, _Candidate]]:
     """Yield each possible trial of one server, once for each goal that it would meet."""
     scratch, syncs = _find_scratch_files(visits), list[int]()
@@ -135,13 +119,19 @@ def _list_candidates(
         )
         around = visit, visits[at if last_change is None else last_change]
         is_near = any(one.call.kind in (RENAME, UNLINK, TRUNCATE) for one in around)
-        trial = PointTrial(visit.node, visit.step, point, (points[at],), visit.stack)
+        group = Group.READY_MADE if visit.node in survey.ready_made else Group.DISK
+        trial = PointTrial(visit.node, visit.step, point, (points[at],), visit.stack, group=group)
         candidate = _Candidate(trial, visit, is_near, (visit.step, call.file) in scratch)
         if call.can_fail:
+            declared = survey.declared[visit.node]
             error, is_declared = _choose_error(call, declared)
             failing = replace(point, effect=error, assumed=not is_declared)
             goal = error, points[at], call.fitting_bytes > 0
             yield goal, candidate._replace(trial=replace(trial, point=failing))
+            may_lose_power = survey.may_lose_power and kinds.POWER_LOSS.name in declared
+            if call.kind == SYNC and is_declared and may_lose_power and visit.phase != FIRST_START:
+                unsaved = replace(trial, point=failing, loses_power=True)
+                yield (kinds.POWER_LOSS.name, points[at]), candidate._replace(trial=unsaved)
         # A kill leaves the same disk before and after a sync.
         if call.kind == SYNC and following and following[0].step == visit.step:
             syncs.append(points[at])

@@ -1,4 +1,4 @@
-"""Take a replicated system through its life in one run, and note each call that changes a server's disk."""
+"""Take a replicated system through its life in one run, and note its calls to disks and its requests."""
 
 from __future__ import annotations
 
@@ -28,7 +28,9 @@ from demi.fuzzer.clusters.episode_draws import EpisodeDraws
 from demi.fuzzer.clusters.run_verdict import judge_run
 from demi.fuzzer.clusters.slow_recovery import MAX_STEPS, follow_recovery
 from demi.fuzzer.clusters.trials import find_failed_call
+from demi.fuzzer.points.request_log import RequestLog, RequestVisit
 from demi.fuzzer.share import count_system_calls
+from demi.interpose.network.nodes import NodeSocket
 from demi.interpose.processes.faults.callers import CallerReader
 from demi.interpose.processes.kernel.process import Thread
 from demi.interpose.processes.syscalls.basic import node_of
@@ -53,6 +55,8 @@ BOOT = -1
 STEADY_WORK = "steady work"
 QUIET_SECONDS, QUIET_STEPS = 60.0, 2_500
 """Steady work ends when no new place has appeared for either of these. Both are guesses."""
+WORKERS_QUIET_SECONDS = 10.0
+"""The same for workers, which have no files to compact. It is a guess."""
 WORK_SECONDS, WORK_STEPS, WORK_VISITS = 300.0, 10_000, 8_000
 """It ends after any of these at the latest. A store that writes single pages has many calls per step."""
 SETTLING_SECONDS, ABSENT_SECONDS = 2.0, 10.0
@@ -103,6 +107,9 @@ class Survey:
         seconds: The real time that its run has taken.
         calls: The system calls of all its runs, a measure of its cost that repeats.
         record: What its runs have tested.
+        requests: Those of steady work.
+        ready_made: The servers behind the workers that demi has configured.
+        may_lose_power: Whether a failed sync can be followed by a power loss.
     """
 
     declared: Mapping[str, set[str]]
@@ -116,6 +123,9 @@ class Survey:
     seconds: float = 0.0
     calls: int = 0
     record: Exercise = field(default_factory=Exercise)
+    requests: list[RequestVisit] = field(default_factory=list)
+    ready_made: Sequence[str] = ()
+    may_lose_power: bool = True
 
     def may_kill(self, server: str) -> bool:
         stops = kinds.CRASH, kinds.POWER_LOSS, kinds.TORN_WRITE
@@ -125,7 +135,7 @@ class Survey:
         """Return the patterns of which a server has created several files at work, and removed none."""
         created, removed = Counter[tuple[str, str]](), set[str]()
         for visit in self.visits:
-            if visit.call.kind in (CREATE, RENAME, UNLINK):
+            if visit.call.kind in (CREATE, RENAME, UNLINK) and visit.node not in self.ready_made:
                 file = visit.call.pattern.partition(" ")[2].partition(" to ")[0]
                 if visit.call.kind != CREATE:
                     removed.add(file)
@@ -161,6 +171,7 @@ def make_survey(subject: Subject, seed: int, max_calls: int = 0) -> Survey | Non
             return replace(
                 survey,
                 visits=visits,
+                requests=[] if flaw else survey.requests,
                 left_out=left_out,
                 failures=failures,
                 calls=calls,
@@ -202,17 +213,27 @@ class _SurveyRun(PlanStrategy):
         self._callers = CallerReader()
         self._patterns = defaultdict[tuple[str, ...], set[str]](set)
         self._has_new_pattern = self._is_complete = False
+        real = processes(world)
+        assert real is not None
+        self._world, self._requests = real, RequestLog(real, self._clients)
+        self.survey.requests, self.survey.ready_made = (
+            self._requests.visits,
+            self._clients.ready_made,
+        )
+        self.survey.may_lose_power = not real.legacy.crude_disk_points
 
     def make(self) -> tuple[str, Violation | None]:
         """Make the run. Return why its last phase has not passed, if so, and the violation."""
         subject, session, began = self._subject, self._session, time.monotonic()
-        world = processes(subject.world)
-        assert world is not None
+        world, clients = self._world, self._clients
         servers = [host for host in world.kernel.hosts if host.name in self._clients.servers]
         share_start(world, None)
         try:
             for server in servers:
-                server.lasting_on_call = self._note_call
+                is_own = server.name not in clients.ready_made
+                if not clients.workers or self.survey.declared[server.name]:
+                    server.lasting_on_call = self._note_call
+                    server.lasting_on_send = self._note_send if clients.workers and is_own else None
             with starting_cold(world):
                 outcome = execute(subject, self, session.seed, steps=MAX_STEPS, session=session)
         except TargetError as error:
@@ -222,7 +243,7 @@ class _SurveyRun(PlanStrategy):
         finally:
             set_phase("")
             for server in servers:
-                server.on_call = server.lasting_on_call = None
+                server.on_call = server.lasting_on_call = server.lasting_on_send = None
         self.survey.seconds = time.monotonic() - began
         violation = follow_recovery(subject, self._profile, session, outcome).violation
         record = self.survey.record = judge_run(session, self._profile, violation)
@@ -237,6 +258,10 @@ class _SurveyRun(PlanStrategy):
             raise _OutOfCalls
         event, self._step = super().choose(enabled, last), self._session.steps
         self._counts.clear()
+        if self._clients.workers and event is not None:
+            if last is not None and self._world.names[last.event[1]] == WORKLOAD_CLIENT:
+                self._requests.note_client_lines(last.log)
+            self._requests.begin_step(self._step, event)
         if event is not None and event[0] >= FIRST_EXTERNAL:
             self.survey.injections += ((self._step, self._session.world.external(event)),)
         return event
@@ -254,10 +279,30 @@ class _SurveyRun(PlanStrategy):
         self.survey.visits.append(
             Visit(self.phase, self._step, node, call, stack, self._counts[counted], is_leader)
         )
-        known = self._patterns[call.kind, *stack]
-        if call.pattern not in known and len(known) < MAX_PATTERNS:
-            known.add(call.pattern)
+        if node not in self._clients.ready_made:
+            self._note_place((call.kind, *stack), call.pattern)
+
+    def _note_send(self, thread: Thread, socket: NodeSocket) -> None:
+        visit = self._requests.note_send(thread, socket) if self.phase == STEADY_WORK else None
+        # Periodic maintenance would keep the survey going, and have its turn last anyway.
+        if visit and (visit.sends_value or visit.callers.own):
+            self._note_place(visit.callers.stack, visit.names[0])
+
+    def _note_place(self, place: tuple[str, ...], pattern: str) -> None:
+        known = self._patterns[place]
+        if pattern not in known and len(known) < MAX_PATTERNS:
+            known.add(pattern)
             self._has_new_pattern = True
+
+    def _list_storing(self) -> set[str]:
+        """Return the servers that have changed a file since their start."""
+        return {visit.node for visit in self.survey.visits if visit.phase != FIRST_START}
+
+    def _choose_quiet_seconds(self) -> float:
+        is_of_workers = any(one.sends_value or one.gets_value for one in self.survey.requests)
+        if is_of_workers and self._list_storing() <= {*self._clients.ready_made}:
+            return min(QUIET_SECONDS, WORKERS_QUIET_SECONDS)
+        return QUIET_SECONDS
 
     # ---- the phases
 
@@ -298,10 +343,12 @@ class _SurveyRun(PlanStrategy):
         return Recover(SETTLING_SECONDS, recovery_patience(self._session))
 
     def _rank(self) -> list[str]:
-        """Return the servers that may crash, with the leader first, and without idle spares."""
+        """Return the servers that may crash, with the leader first, without idle spares and mere workers."""
         clients, active = self._clients, self.executor.recorder.tracker.roles().rank()
         members = [name for name in clients.servers if name not in clients.spares]
-        return [*filter(self.survey.may_kill, dict.fromkeys([*active, *members]))]
+        stateless = {one.node for one in self.survey.requests} - self._list_storing()
+        ranked = filter(self.survey.may_kill, dict.fromkeys([*active, *members]))
+        return [name for name in ranked if name not in stateless]
 
     def _list_having(self, kind: FaultKind) -> list[str]:
         return [name for name in self._rank() if kind.name in self.survey.declared[name]]
@@ -330,7 +377,7 @@ class _SurveyRun(PlanStrategy):
                     session.steps,
                 )
             self.survey.is_saturated = (
-                executor.seconds > news_seconds + QUIET_SECONDS
+                executor.seconds > news_seconds + self._choose_quiet_seconds()
                 or session.steps > news_step + QUIET_STEPS
             )
             if self.survey.is_saturated and not self.survey.list_growing_files():

@@ -22,13 +22,15 @@ from demi.core.target import EPISODES
 from demi.core.world import Step, supports
 from demi.faults import kinds
 from demi.faults.arguments import action_of
+from demi.faults.kinds import FaultKind
 from demi.faults.point_remarks import DAMAGED_VALUE, REACHED, has_remark
-from demi.faults.points import FIRST_START
+from demi.faults.points import FIRST_START, PAUSE, AtDiskCall, AtRequest
 from demi.faults.recognize import is_repair
 from demi.fuzzer.clusters.cluster_run import recovery_patience
+from demi.fuzzer.clusters.redelivery import await_redelivery, rest_clients
 from demi.fuzzer.clusters.run_verdict import judge_run, judge_violation
 from demi.fuzzer.clusters.slow_recovery import MAX_STEPS, follow_recovery
-from demi.fuzzer.points.selection import PointTrial
+from demi.fuzzer.points.point_trial import PointTrial
 from demi.fuzzer.points.survey import BOOT, Injections, Survey, make_survey
 from demi.fuzzer.share import count_system_calls
 from demi.scheduler.execute import Recording, Subject, execute
@@ -44,6 +46,8 @@ CALL_SECONDS = 2.0
 NEW_START_SECONDS = 30.0
 """A server that starts anew finds its peers listening, and may wait for them before it gets to the call."""
 WORK_SECONDS = 1.0
+LEASE_FACTOR = 1.5
+"""Another job may return so much later than one that was measured, since sweeps are periodic. A guess."""
 
 
 class Control(Enum):
@@ -64,6 +68,7 @@ class TrialTask(NamedTuple):
     Attributes:
         seconds: The real time after which a run is given up.
         examines: A failure also gets time for a slow recovery, a second start, and the controls.
+        lease_seconds: For how long to pause and to await a redelivery, if longer than the target says.
     """
 
     seed: int
@@ -72,6 +77,7 @@ class TrialTask(NamedTuple):
     seconds: float = inf
     examines: bool = False
     control: Control | None = None
+    lease_seconds: float = 0.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,6 +93,7 @@ class PointResult:
         second_start_helps: For a server that is down or does not serve, and otherwise None.
         calls_before: The system calls of the survey's run before the point.
         calls: Those that the trial and its controls have added, in so many `steps`.
+        lease_seconds: The lease that later trials must outlast, if this one has recovered only slowly.
     """
 
     violation: Violation | None = None
@@ -100,6 +107,7 @@ class PointResult:
     calls: int = 0
     steps: int = 0
     record: dict[str, Any] | None = None
+    lease_seconds: float = 0.0
 
 
 def record_of(result: PointResult, task: TrialTask) -> Exercise:
@@ -119,12 +127,17 @@ def perform(
 ) -> Survey | PointResult | DemiError | None:
     """Do a task in a worker. A survey's error is returned, since the worker may have other work."""
     if supports(subject.world, SupportsBranching):
-        subject.world.expect_power_loss(False)
+        subject.world.expect_power_loss(
+            isinstance(task, TrialTask) and bool(task.trial and task.trial.loses_power)
+        )
     if isinstance(task, SurveyTask):
         try:
             return make_survey(subject, task.seed, task.max_calls)
         except DemiError as error:
             return copy(error)  # Its traceback would keep the whole run.
+    if task.trial is not None and task.trial.is_request:
+        # A crash beside its step would be the same fault, so the survey is its only control.
+        return replace(_run_trial(subject, task._replace(examines=True)), is_examined=True)
     result = first = _run_trial(subject, task)
     if task.examines and result.violation is not None:
         result = _with_controls(subject, task, result)
@@ -185,7 +198,10 @@ class _TrialRun(PlanStrategy):
         self._deadline = time.monotonic() + task.seconds
         self._pending = dict(task.injections)
         self._repeated: list[External] = []
-        self._is_reached = False
+        assert profile.steady_clients is not None
+        self._clients = profile.steady_clients
+        self._lease_seconds = max(task.lease_seconds, self._clients.recovery_seconds)
+        self._is_reached, self._recovered_after = False, 0.0
         self._calls_before = self._steps_before = 0
         self._flaw = "the servers neither recovered nor failed a check"
 
@@ -204,17 +220,24 @@ class _TrialRun(PlanStrategy):
             stopped = (f"the check {name} gave up: {why}" for name, why in session.stopped_checks())
             if self._flaw == MISSED:
                 return PointResult(flaw=MISSED)
-            record = judge_run(session, self._profile, None).to_saved()
-            return PointResult(flaw=self._flaw or next(stopped, ""), record=record)
+            return self._judge(self._flaw or next(stopped, ""))
         result = PointResult(violation, error=read_error(violation, session.log.entry.lines))
         if not self._task.examines:
             return result
         if not follow_recovery(self._subject, self._profile, session, outcome).violation:
-            return PointResult(record=judge_run(session, self._profile, None).to_saved())
+            self._recovered_after = session.log.now() - self.executor.last_disturbed
+            return self._judge("")
         if violation.invariant in (CRASH, AVAILABLE) and violation.detail.nodes:
             with suppress(DemiError):
                 return replace(result, second_start_helps=self._start_again(violation))
         return result
+
+    def _judge(self, flaw: str) -> PointResult:
+        record = judge_run(self._session, self._profile, None)
+        if record.lease_seconds:
+            record.lease_seconds = self._lease_seconds
+        lease = round(LEASE_FACTOR * self._recovered_after) if self._clients.assumed_limits else 0
+        return PointResult(flaw=flaw, record=record.to_saved(), lease_seconds=lease)
 
     def with_cost(self, result: PointResult) -> PointResult:
         return replace(
@@ -267,8 +290,19 @@ class _TrialRun(PlanStrategy):
             self._flaw = MISSED
             return
         yield from self._repair()
-        if (yield self._recover()) and (yield from self._use_again(trial)):
+        if not (yield from self._await_recovery()):
+            return
+        self._recovered_after = self.executor.seconds - self.executor.last_disturbed
+        if not (trial.is_request or (yield from self._use_again(trial))):
+            return
+        yield from await_redelivery(self.executor, self._clients, self._lease_seconds)
+        if (yield Recover(0.0, recovery_patience(self._session))):
             self._flaw = ""
+
+    def _await_recovery(self) -> Orders[bool]:
+        if self._task.trial is not None and self._task.trial.point.effect == PAUSE:
+            yield from rest_clients(self.executor, self._clients, self._lease_seconds)
+        return (yield self._recover())
 
     def _repeat(self, first: int, end: int) -> Orders[None]:
         """Repeat some steps of the survey."""
@@ -286,19 +320,29 @@ class _TrialRun(PlanStrategy):
 
     def _disturb(self, trial: PointTrial) -> Orders[bool]:
         """Apply the point or the control. Return False if the point's call never came."""
-        control = self._task.control
+        control, point = self._task.control, trial.point
+        stop = kinds.POWER_LOSS if trial.loses_power else kinds.CRASH
+        if isinstance(point, AtRequest) and point.effect == PAUSE:
+            point = replace(point, seconds=self._lease_seconds)
         if control is None:
-            yield Inject(trial.point.at(trial.node))
+            yield Inject(point.at(trial.node))
         if control is not Control.BEFORE_STEP and trial.step != BOOT:
             yield from self._repeat(trial.step, trial.step + 1)
         if control is not None:
-            yield from self._crash(trial.node, "control")
+            yield from self._crash(trial.node, "control", stop)
             return True
         seconds = NEW_START_SECONDS if trial.point.starts_anew else CALL_SECONDS
-        return self._is_reached or (yield Proceed(seconds, lambda: self._is_reached))
+        if not (self._is_reached or (yield Proceed(seconds, lambda: self._is_reached))):
+            return False
+        if trial.loses_power and isinstance(point, AtDiskCall):
+            yield Proceed(
+                point.seconds_after_error / 2, is_limit=True
+            )  # before the point's own kill
+            yield from self._crash(trial.node, "power", stop)
+        return True
 
-    def _crash(self, node: str, group: str) -> Orders[None]:
-        if (yield Inject(kinds.CRASH.at(node, group=group))):
+    def _crash(self, node: str, group: str, stop: FaultKind = kinds.CRASH) -> Orders[None]:
+        if (yield Inject(stop.at(node, group=group))):
             yield Inject(kinds.RESTART.at(node, group=group))
 
     def _repair(self) -> Orders[None]:

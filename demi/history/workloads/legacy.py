@@ -38,6 +38,8 @@ class WorkloadLegacy(NamedTuple):
     """A function under `@target.history` does not get the workload's operations."""
     ignores_overwrites: bool
     """With `stale_reads`, a key may keep a value that has been overwritten."""
+    ignores_workers: bool
+    """No run waits for a lease, no request is a fault point, and a worker in Node gets no agent."""
     passes_without_evidence: bool
     """Nothing has to be read back, an outage hides a loss, and any new text restarts a deadline."""
 
@@ -57,5 +59,6 @@ def legacy_of(version: int) -> WorkloadLegacy:
         has_unnamed_anomalies=version < 5,
         hides_history=version < 5,
         ignores_overwrites=version < 5,
+        ignores_workers=version < 5,
         passes_without_evidence=version < 5,
     )

@@ -11,7 +11,7 @@ from demi.core.evidence import (
     OUTAGE,
     Evidence,
 )
-from demi.core.invariant import NEVER_READ, Detail
+from demi.core.invariant import DUPLICATE, NEVER_READ, Detail
 from demi.core.operations import Call
 from demi.history.workloads.checker import Promises, ValueChecker
 
@@ -46,7 +46,7 @@ class QueueChecker(ValueChecker):
             self._dequeued_at[call.result] = call.began
         if call.result in self.first_reads and self.promises.exactly_once:
             text = f"{call.result} was dequeued twice, although it was enqueued once"
-            return self.describe(call.result, call, text, "duplicate", f"has {call.result}")
+            return self.describe(call.result, call, text, DUPLICATE, f"has {call.result}")
         return self.note_read(call, [] if call.result is None else [call.result])
 
     def _note_empty(self, call: Call) -> None:

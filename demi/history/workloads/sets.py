@@ -14,7 +14,7 @@ from demi.core.evidence import (
     WRONG_RESULT,
     cite,
 )
-from demi.core.invariant import MISSING_ON_A_SERVER, NEVER_READ, READ_THEN_LOST, Detail
+from demi.core.invariant import DUPLICATE, MISSING_ON_A_SERVER, NEVER_READ, READ_THEN_LOST, Detail
 from demi.core.operations import Call
 from demi.history.workloads.checker import Promises, ValueChecker
 from demi.history.workloads.relapses import RelapseWatch
@@ -139,7 +139,7 @@ class SetChecker(ValueChecker):
         if not (repeated and self.promises.exactly_once):
             return None
         text = f"{read.server} returned {repeated[0]} twice, although it was written once"
-        return self.describe(repeated[0], read, text, "duplicate", "has it twice")
+        return self.describe(repeated[0], read, text, DUPLICATE, "has it twice")
 
     def _check_freshness(self, read: Call, values: list[int]) -> Detail | None:
         for value in self.find_missing(values, read.began) if self.promises.fresh_reads else ():

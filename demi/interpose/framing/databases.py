@@ -276,11 +276,13 @@ class _ConnectionState:
     Attributes:
         begun: Whether the client has sent its start-up message.
         offers: How many TLS or GSS requests await an answer.
+        prepared: The SQL of the prepared statements, by their names.
     """
 
     def __init__(self, as_version_2: bool) -> None:
         """Start before the start-up message; `as_version_2` keeps the labels of machine version 2."""
         self.begun, self.offers, self.as_version_2 = False, 0, as_version_2
+        self.prepared: dict[bytes, str] = {}
 
 
 def _code(data: bytes | bytearray, only_3_0: bool) -> int:
@@ -317,8 +319,21 @@ class _Direction(Buffered):
             if word:
                 yield Frame(word, FramedMessage(data, partial(_fixed_text, word)))
             else:
-                read = _read_response if self._answers else _read_request
+                read = _read_response if self._answers else SqlRequest(self._find_sql(data))
                 yield Frame(compute_label(self._label, data), FramedMessage(data, read))
+
+    def _find_sql(self, data: bytes) -> tuple[str, ...]:
+        """Note the statements that a request prepares, and return those that it executes."""
+        prepared, executed = self._talk.prepared, []
+        for kind, body, _ in postgres_messages(data):
+            first, _, rest = body.partition(b"\0")
+            if kind == ord("P"):
+                prepared[first] = _text(rest)
+            elif kind == ord("B"):
+                executed.append(prepared.get(rest.partition(b"\0")[0], ""))
+            elif kind == ord("Q"):
+                executed.append(_text(first))
+        return tuple(executed)
 
     def _end(self, buffer: bytearray) -> tuple[int, str]:
         """Return where the first request or response ends (0 if incomplete), and its label if it is
@@ -397,6 +412,16 @@ def _text(data: bytes) -> str:
 def _types(data: bytes) -> str:
     """Return the type letters of the protocol messages in `data`."""
     return "".join(chr(kind) for kind, _, _ in postgres_messages(data))
+
+
+@dataclass(frozen=True, slots=True)
+class SqlRequest:
+    """The `read` of a request. It knows the SQL that is executed, even of a prepared statement."""
+
+    sql: tuple[str, ...]
+
+    def __call__(self, data: bytes) -> object:
+        return _read_request(data)
 
 
 def _read_request(data: bytes) -> object:

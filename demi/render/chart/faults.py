@@ -28,7 +28,7 @@ _NOUNS = {
     kinds.CRASH_STOP: "crash",
     kinds.DISK_FULL: "full disk",
     kinds.DAMAGE_FILE: "damaged file",
-    kinds.DISK_POINT: "fault point",
+    **dict.fromkeys(kinds.POINTS, "fault point"),
     kinds.SKEW: "clock jump",
     kinds.DROP: "lost message",
     kinds.DUPLICATE: "duplicated message",

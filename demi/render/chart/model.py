@@ -19,6 +19,7 @@ from demi.faults.leader_terms import Term, find_terms
 from demi.faults.roles import IS_USED, SHOWS_ROLE
 from demi.render.chart.faults import FaultPeriod, Input, find_faults, list_inputs
 from demi.render.chart.operations import WrongResult, find_wrong_result
+from demi.render.chart.points import with_effects_of_points
 from demi.trace.calls import find_cited, find_evidence, read_operations
 from demi.trace.model import Trace
 from demi.trace.sequence import SEQUENCE
@@ -176,7 +177,7 @@ def _make_chart(trace: Trace) -> Chart | None:
         times.append(max(times[-1], seconds) if seconds else times[-1])
     if not times[-1]:
         return None
-    faults = find_faults(trace, servers)
+    faults = with_effects_of_points(trace, find_faults(trace, servers))
     last_fault_step = max((fault.repair_step or fault.step for fault in faults), default=0)
     evidence = find_evidence(violation, operations)
     causes = find_cited(evidence.causes, operations) if evidence else []

@@ -22,6 +22,7 @@ from demi.faults.kinds import Role
 from demi.faults.plan_recorder import RARE_COUNT, classify_line
 from demi.render.cells import Row, clip, join_rows, safe, styled_row
 from demi.render.chart.faults import FaultPeriod, join_words
+from demi.render.chart.jobs import follow_job
 from demi.render.chart.model import Chart
 from demi.render.value_story import find_unsynced
 from demi.trace.sequence import sequence_of
@@ -72,6 +73,7 @@ def tell_story(chart: Chart) -> list[StoryEvent]:
     events = [
         *_describe_leaders(chart),
         *_describe_used_servers(chart),
+        *(StoryEvent(step, Rank.WRITE, text) for step, text in follow_job(chart)),
         *_describe_faults(chart),
         *_describe_inputs(chart),
         *(StoryEvent(step, Rank.CLUE, text) for step, text in find_unsynced(chart.trace)),

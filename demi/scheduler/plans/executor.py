@@ -57,6 +57,7 @@ class PlanExecutor:
         last_message: What that step has delivered, if anything.
         last_payload: The content of that message, while `reads_payloads` is set.
         last_healthy: The last time at which no obligation was open.
+        last_disturbed: When a fault has last begun or ended, or else when this executor began.
         is_finished: Whether all orders have been carried out.
         missed_leader: The faults that were meant for the leader, and could not be aimed at it.
     """
@@ -72,6 +73,7 @@ class PlanExecutor:
         for node, lines, _ in output:
             self.recorder.tracker.note_output(world.names[node], lines, self.seconds)
         self.last_step, self.last_healthy, self.is_finished = boot, self.seconds, False
+        self.last_disturbed, self._fault_step = self.seconds, session.log.entry.last_fault_step
         self.actions = ActionTracker()
         self.upgrades = UpgradeOrder(cluster.upgradable, self.recorder.tracker)
         self.injected_steps: list[Step] = []
@@ -135,6 +137,8 @@ class PlanExecutor:
             recorder.end_step(world.names[last.event[1]], last.log, now_of(world), is_healthy)
             if is_healthy:
                 self.last_healthy = self.seconds
+            if (fault_step := self.session.log.entry.last_fault_step) != self._fault_step:
+                self.last_disturbed, self._fault_step = self.seconds, fault_step
         if (event := next(self._events, None)) is None:
             return None
         kind, node, sender, _ = event

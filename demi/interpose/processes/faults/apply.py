@@ -16,13 +16,13 @@ from demi.core.events import External
 from demi.faults import arguments, kinds
 from demi.faults.kinds import FaultKind
 from demi.faults.point_remarks import SET
-from demi.faults.points import parse_point
+from demi.faults.points import AtRequest, parse_point
 from demi.faults.recognize import is_interrupt
 from demi.interpose.canonical import canonical
 from demi.interpose.processes.faults.accepting import pass_over, workers_of
 from demi.interpose.processes.faults.client_faults import ClientFaults
 from demi.interpose.processes.faults.disk_points import DiskPoint
-from demi.interpose.processes.faults.services import ServiceManager
+from demi.interpose.processes.faults.request_points import PointWorld, RequestPoint
 from demi.interpose.processes.holds.model import Hold, parse_hold
 from demi.interpose.processes.kernel.node import Delay, ProcessNode, Stall
 from demi.interpose.processes.programs.program import Server
@@ -30,11 +30,10 @@ from demi.interpose.processes.programs.program import Server
 _LOSES_POWER = 'the system is meant to survive a power loss; faults=["power_loss", ...] states that'
 
 
-class FaultyWorld(Protocol):
+class FaultyWorld(PointWorld, Protocol):
     """What faults can do to a world of processes. `ProcessLifecycle` describes the methods."""
 
     client_faults: ClientFaults
-    services: ServiceManager
     actions: Collection[str]
 
     @property
@@ -49,8 +48,6 @@ class FaultyWorld(Protocol):
     def erase_disk(self, host: ProcessNode) -> None: ...
 
     def replace_disk(self, host: ProcessNode) -> None: ...
-
-    def wakes_at(self, node: int, due: int | None) -> None: ...
 
     def damage_disk(self, host: ProcessNode, how: str, choice: int) -> None: ...
 
@@ -128,7 +125,10 @@ def _speed_disk_up(world: FaultyWorld, host: ProcessNode, fault: External) -> No
 
 def _set_point(world: FaultyWorld, host: ProcessNode, fault: External) -> None:
     point = parse_point(fault)
-    host.point = DiskPoint(host, world.services, point)
+    if isinstance(point, AtRequest):
+        host.point = RequestPoint(host, world, point)
+    else:
+        host.point = DiskPoint(host, world.services, point)
     world.report(SET)
     if point.starts_anew:
         world.erase_disk(host)
@@ -189,7 +189,7 @@ FUNCTIONS: dict[FaultKind, Callable[[FaultyWorld, ProcessNode, External], None]]
     kinds.DISK_WORKS: partial(_fail_writes, error=0),
     kinds.SLOW_DISK: _slow_disk_down,
     kinds.FAST_DISK: _speed_disk_up,
-    kinds.DISK_POINT: _set_point,
+    **dict.fromkeys(kinds.POINTS, _set_point),
     kinds.ERASE_DISK: _erase_disk,
     kinds.EMPTY_DISK: _replace_disk,
     kinds.TERMINATE: _terminate,
@@ -231,7 +231,7 @@ def check_fault(world: FaultyWorld, kind: FaultKind, fault: External) -> None:
         arguments.check_interrupt(fault)
     elif kind is kinds.DAMAGE_FILE:
         arguments.damage_of(fault)
-    elif kind is kinds.DISK_POINT:
+    elif kind in kinds.POINTS:
         parse_point(fault)
     elif kind is kinds.SLOW_DISK:
         arguments.quick_syncs_of(fault)

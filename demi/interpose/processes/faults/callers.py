@@ -8,6 +8,8 @@ from collections.abc import Iterator, Sequence
 from functools import lru_cache
 from itertools import islice, takewhile
 
+from demi.core.locations import CodePoint
+from demi.interpose.processes.coverage.native import read_native_code
 from demi.interpose.processes.holds.program_lines import demangle
 from demi.interpose.processes.kernel.process import Mapping, Thread, mapped
 from demi.interpose.processes.languages.elf import ElfFile
@@ -34,7 +36,9 @@ _StackKey = tuple[tuple[str, int], ...]
 class CallerReader:
     """Remembers the libraries and the stacks of the processes that it has seen."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, with_lines: bool = False) -> None:
+        """`with_lines` reads the debug information of native code, which is slow."""
+        self._with_lines = with_lines
         self._modules: dict[tuple[Mapping, ...], list[Module]] = {}
         self._latest_modules: dict[int, Sequence[Module]] = {}
         self._names: dict[_StackKey, tuple[str, ...]] = {}
@@ -44,10 +48,7 @@ class CallerReader:
         runtime = runtime_of(thread.process)
         points = runtime.stack(thread) if runtime else []
         own = [point for point in points if not is_standard_library(point)][:MAX_FRAMES]
-        lines = tuple(
-            f"{one.function.rpartition('/')[2]} ({os.path.basename(one.path)}:{one.line})"
-            for one in own
-        )
+        lines = tuple(map(format_frame, own))
         if own and own[0].path.endswith((".go", ".java")):
             return lines
         # Below Python there may be an embedded engine.
@@ -67,8 +68,15 @@ class CallerReader:
                 self._modules[code] = list_modules(process)
             self._latest_modules[process.pid] = self._modules[code]
             frames = [*_unwind_own(thread, address, self._modules[code])]
-            self._names[_key_of(frames)] = (*islice(_name_frames(frames), MAX_FRAMES),)
+            self._names[_key_of(frames)] = (
+                *islice(_name_frames(frames, self._with_lines), MAX_FRAMES),
+            )
         return self._names[_key_of(frames)]
+
+
+def format_frame(point: CodePoint) -> str:
+    function = point.function.rpartition("/")[2] or "<anonymous>"
+    return f"{function} ({os.path.basename(point.path)}:{point.line})"
 
 
 def _unwind_own(thread: Thread, address: int, modules: Sequence[Module]) -> Iterator[NativeFrame]:
@@ -86,7 +94,7 @@ def _key_of(frames: Sequence[NativeFrame]) -> _StackKey:
     return tuple((frame.module.path, frame.address) for frame in frames)
 
 
-def _name_frames(frames: Sequence[NativeFrame]) -> Iterator[str]:
+def _name_frames(frames: Sequence[NativeFrame], with_lines: bool) -> Iterator[str]:
     for frame in frames:
         file = os.path.basename(frame.module.path)
         if file.startswith(_C_LIBRARIES):
@@ -95,7 +103,11 @@ def _name_frames(frames: Sequence[NativeFrame]) -> Iterator[str]:
         if not name:
             yield f"{file}+{frame.address:#x}"
         elif not name.lstrip("<").startswith(("std::", "core::")):
-            yield f"{name}+{frame.address - frame.entry} ({file})"
+            point = read_native_code(frame.module).name_frame(frame) if with_lines else None
+            if point is not None and point.line:
+                yield format_frame(point._replace(function=name))
+            else:
+                yield f"{name}+{frame.address - frame.entry} ({file})"
 
 
 def name_caller(symbol: str) -> str:

@@ -64,7 +64,7 @@ class AimedFaults(ConnectionFaults):
         stays disabled until that interrupt has taken effect.
         """
         external = self._all[event[2]]
-        if kind_of(external) is kinds.DISK_POINT:  # On a node that is down, it awaits the restart.
+        if kind_of(external) in kinds.POINTS:  # On a node that is down, it awaits the restart.
             return not (parse_point(external).starts_anew and self._world.has_delivered())
         if (
             kind_of(external) is kinds.DISK_WORKS

@@ -178,6 +178,8 @@ class ProcessNode(NodeHost):
     """Called before and after every system call, even one that demi does not intercept."""
     lasting_on_call: Callable[[Thread], None] | None = None
     """The `on_call` with which each run begins, so that it sees the start of the programs."""
+    lasting_on_send: Callable[[Thread, Any], None] | None = None
+    """Is called like `on_send`, in every run. It needs `on_call`, without which writes are buffered."""
     on_signal: Callable[[Thread, int], None] | None = None
     """Is called before a thread gets a signal."""
     on_breakpoint: Callable[[Thread], bool] | None = None
@@ -187,7 +189,7 @@ class ProcessNode(NodeHost):
     on_kill: Callable[[Process], None] | None = None
     """Called with each process just before it is removed."""
     point: Any = None
-    """Its `DiskPoint`, if this run has set one."""
+    """Its `NodePoint`, if this run has set one."""
     is_cancelled = False
     """Whether its step must end with `StepCancelled`. Another thread sets this and sends SIGSTOP."""
     saves_syncs = True
@@ -425,6 +427,10 @@ class ProcessNode(NodeHost):
             self.local_sends += 1
         if self.on_send is not None:
             self.on_send(thread, socket)
+        if self.lasting_on_send is not None:
+            self.lasting_on_send(thread, socket)
+        if self.point is not None:
+            self.point.note_send(thread, socket)
 
     def begin_loop_turn(self) -> None:
         """Count one event-loop iteration toward the pending injected stall, and advance the virtual time

@@ -66,7 +66,7 @@ class NodeCommands(NodeDisks):
             added = []
         if (
             isinstance(server, DataServer)
-            and server.keeps_data
+            and (server.keeps_data or not self.legacy.volatile_without_script)
             and not self.legacy.volatile_servers
         ):
             added[:0] = server.durable_arguments

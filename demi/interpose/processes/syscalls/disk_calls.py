@@ -10,7 +10,7 @@ from demi.interpose.processes.kernel.process import Thread
 from demi.interpose.processes.syscalls.aio import find_written_file
 from demi.interpose.processes.syscalls.basic import node_of, number
 from demi.linux.calls import NAMES
-from demi.linux.disk_calls import KINDS, CallReader, DiskCall
+from demi.linux.disk_calls import IOVEC, KINDS, VECTOR_WRITES, CallReader, DiskCall
 from demi.linux.traits import Access
 
 
@@ -20,6 +20,23 @@ def read_disk_call(thread: Thread) -> DiskCall | None:
     return _TrappedCall(thread).read() if tracee.number in KINDS and tracee.begins_call() else None
 
 
+def write_part(thread: Thread, size: int) -> int:
+    """Perform only the first bytes of the write at whose entry a thread has stopped; return its result."""
+    tracee, process = thread.tracee, thread.process
+    name, (fd, address, _, *rest) = NAMES[tracee.number], tracee.arguments()
+    if name not in VECTOR_WRITES:
+        return tracee.make(name, fd, address, size, rest[0])
+    entry, count = address, 1
+    data, length = IOVEC.unpack(process.read(entry, IOVEC.size))
+    while length < size:
+        entry, count, size = entry + IOVEC.size, count + 1, size - length
+        data, length = IOVEC.unpack(process.read(entry, IOVEC.size))
+    process.write(entry, IOVEC.pack(data, size))
+    result = tracee.make(name, fd, address, count, *rest)
+    process.write(entry, IOVEC.pack(data, length))
+    return result
+
+
 class _TrappedCall(CallReader):
     def __init__(self, thread: Thread) -> None:
         super().__init__(thread.process.pid, thread.tracee.number, thread.tracee.arguments())
@@ -27,6 +44,13 @@ class _TrappedCall(CallReader):
 
     def read_text(self, address: int) -> str:
         return self._process.text(address)
+
+    def read_memory(self, address: int, size: int) -> bytes:
+        return self._process.read(address, size)
+
+    def count_bytes(self) -> int | None:
+        is_spared = self._node.legacy.crude_disk_points and self._name in VECTOR_WRITES
+        return None if is_spared else super().count_bytes()
 
     def read_status(self, path: str) -> os.stat_result | None:
         root, shadow = self._process.root, self._node.shadow

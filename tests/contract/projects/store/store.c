@@ -20,7 +20,7 @@ static int save(void) {
     if (!is_whole && !has_defect("error")) return 0;
     if (has_defect("kill")) unlink("values");
     while (rename("draft", "values")) {}
-    return is_whole;
+    return 1;
 }
 
 int main(int count, char **words) {
