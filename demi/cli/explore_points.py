@@ -1,31 +1,48 @@
-"""`demi explore` on a replicated target: kill each server, and fail a call, at each disk operation."""
+"""`demi explore` on a replicated target: try a fault at each disk operation and request."""
 
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator, Sequence
-from dataclasses import replace
+from collections.abc import Collection, Iterator, Sequence
+from contextlib import closing
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from demi.console.messages import notice
-from demi.console.points import PointSummary, cause_message, describe_progress, explain_nothing
+from demi.console.points import (
+    PointSummary,
+    brief_message,
+    cause_message,
+    describe_cause,
+    describe_progress,
+)
 from demi.console.session import CommandSession
-from demi.console.violation import keep_and_show
-from demi.console.writer import Line
+from demi.console.violation import (
+    MinimizeReporter,
+    next_commands,
+    raise_minimizer_error,
+    write_finding,
+)
+from demi.console.writer import DetailWriter, Line
 from demi.core.atomic_write import remove
 from demi.core.errors import DivergenceError, EngineGone
 from demi.core.exercise import Exercise
 from demi.core.invariant import worst_first
 from demi.dpor.tally import SearchEnd
-from demi.engine.explore import Procedure, list_versions
+from demi.engine.events import MinimizedViolation
+from demi.engine.explore import Procedure
+from demi.engine.findings import EnteredViolation, enter_violation
 from demi.engine.loader import LoadedTarget
-from demi.engine.points import PointSearch, Pool, record_cause, start_workers
+from demi.engine.point_exploration import PointExploration, PointFinding
+from demi.engine.points import Pool, start_workers
 from demi.engine.project import load_entry_point
 from demi.engine.settings import Settings
 from demi.engine.status import ProgressStats
 from demi.fuzzer.points.causes import Cause
 from demi.scheduler.execute import Subject
 
+SAVE_SECONDS = 1.0
+"""The progress is saved at most so often, and with each finding."""
 _ONE_SERVER_FIRST = (
     "try one server alone first: its trials are faster, and no peer hides what it loses"
 )
@@ -39,6 +56,7 @@ def explore_points(
     procedure: Procedure,
     options: Sequence[str],
     *,
+    chosen: Collection[str],
     resume: Path | None,
     require_complete: bool,
     full_screen: bool,
@@ -47,64 +65,40 @@ def explore_points(
 
     Return None if the target works, but has no fault points.
     """
-    name, clients = loaded.target.name, loaded.target.profile(subject.config).steady_clients
-    assert clients is not None
-    if len(clients.servers) > 1:
+    name, began = loaded.target.name, time.monotonic()
+    exploration = PointExploration(subject, chosen, settings.seed, procedure)
+    if len(exploration.clients.servers) > 1 and not exploration.clients.workers:
         session.writer.note(notice("hint", _ONE_SERVER_FIRST))
-    search, began = PointSearch(settings.seed, procedure.checkpoint), time.monotonic()
-    stop, errors = SearchEnd.DONE, list[Exception]()
-    if procedure.cluster:
-        pool = load_entry_point("demi.engines", "explore")(procedure.cluster, loaded, subject, None)
-    else:
-        pool = start_workers(subject, procedure.workers)
-    try:
-        with pool:
-            stop = _search(session, f"explore {name}", search, pool, procedure, full_screen)
-    except KeyboardInterrupt:
-        stop = SearchEnd.INTERRUPTED
-    except EngineGone as error:
-        errors.append(error)
-    is_interrupted = stop is SearchEnd.INTERRUPTED
-    if search.survey and not (search.trials or search.survey.left_out or is_interrupted):
-        why = explain_nothing(search, clients.servers)
+    rest = resume or Path(settings.out) / f"{name}.rest.json"
+    keeper = _Keeper(session, loaded, subject, settings, exploration, rest)
+    keeper.search(procedure, full_screen)
+    seconds, is_interrupted = time.monotonic() - began, exploration.end is SearchEnd.INTERRUPTED
+    if exploration.lacks_points and not (is_interrupted or exploration.has_idle_workers()):
+        why = exploration.explain_nothing()
         session.writer.emit(notice("points", f"none, so orders are explored instead: {why}"))
         return None
-    seconds, rest = time.monotonic() - began, None
-    if search.trials and not search.is_finished:
-        rest = resume or Path(settings.out) / f"{name}.rest.json"
-        search.save(
-            rest, list_versions(loaded.target, subject.config), subject.world.capabilities.machine
-        )
     # All minimizations together get as long as the search had.
-    share = procedure.seconds / max(1, len(search.causes))
-    settings = replace(settings, max_time=share, minimize=settings.minimize and not is_interrupted)
-    failures: list[Cause] = []
-    for cause in sorted(search.causes, key=lambda one: worst_first(one.violation)):
-        try:
-            with session.progress() as line:
-                line.update(f"recording {cause.violation.fingerprint}")
-                trace = record_cause(subject, cause, locate=not settings.minimize)
-            if keep_and_show(
-                session, loaded, subject, settings, trace, "explore", cause_message(cause)
-            ):
-                failures.append(cause)
-        except DivergenceError as error:  # The other findings are still reported.
-            errors.append(error)
-    if errors:
-        raise errors[0]
-    if resume is not None and search.is_finished and not is_interrupted:
-        remove(resume)
-    may_pass = search.results and not (failures or is_interrupted)
-    record = _weigh_evidence(session, search, subject) if may_pass else Exercise()
+    share = procedure.seconds / max(1, len(exploration.findings))
+    failures = keeper.report(
+        replace(settings, max_time=share, minimize=settings.minimize and not is_interrupted)
+    )
+    has_rest = exploration.count_trials() and (is_interrupted or not exploration.is_finished)
+    if exploration.count_trials() and not has_rest:
+        remove(rest)
+    record = Exercise()
+    if (exploration.count_results() or exploration.is_finished) and not (
+        failures or is_interrupted
+    ):
+        with session.progress() as line:
+            line.update("making the control run")
+            record = exploration.weigh_evidence()
     report = PointSummary(
-        search,
+        exploration,
         name,
         (loaded.spec, *options),
-        clients.servers,
         failures,
-        rest,
+        rest if has_rest else None,
         seconds,
-        stop,
         require_complete,
         record,
     )
@@ -112,41 +106,97 @@ def explore_points(
     return int(report.decision.exit_code)
 
 
-def _weigh_evidence(session: CommandSession, search: PointSearch, subject: Subject) -> Exercise:
-    with session.progress() as line:
-        line.update("making the control run")
-        return search.weigh_evidence(subject)
+@dataclass
+class _Keeper:
+    """Saves each finding and the progress as they come, so that a killed command loses neither."""
 
+    session: CommandSession
+    loaded: LoadedTarget
+    subject: Subject
+    settings: Settings
+    exploration: PointExploration
+    rest: Path
+    _entered: list[tuple[Cause, EnteredViolation]] = field(default_factory=list)
+    _errors: list[Exception] = field(default_factory=list)
+    _recorded: int = 0
 
-def _search(
-    session: CommandSession,
-    title: str,
-    search: PointSearch,
-    pool: Pool,
-    procedure: Procedure,
-    full_screen: bool,
-) -> SearchEnd:
-    """Search with a progress display until all trials are made or a limit is reached, and return which."""
+    def search(self, procedure: Procedure, full_screen: bool) -> None:
+        def start_pool(subject: Subject) -> Pool:
+            if not procedure.cluster:
+                return start_workers(subject, procedure.workers)
+            pool: Pool = load_entry_point("demi.engines", "explore")(
+                procedure.cluster, self.loaded, subject, None
+            )
+            return pool
 
-    def work() -> Iterator[None]:
-        yield from search.make_survey(pool)
-        search.select()
-        resumed = len(search.results)
-        for _ in search.make_trials(pool):
-            if 0 < procedure.max_executions <= len(search.results) - resumed:
-                return
-            yield
+        try:
+            with closing(self.exploration.run(start_pool)) as ticks:
+                self._follow(ticks, full_screen)
+        except KeyboardInterrupt:
+            pass
+        except EngineGone as error:
+            self._errors.append(error)
+        self._save()
+        with self.session.progress() as line:
+            for finding in self.exploration.findings[self._recorded :]:
+                line.update(f"recording {finding.cause.violation.fingerprint}")
+                self._enter(finding)
 
-    shown = 0
-    with session.search_progress(title, full_screen) as line:
-        for _ in work():
-            for cause in search.causes[shown:]:
-                where = f": {cause.task.trial}" if cause.needs_point else ""
-                line.remark(Line("seen", f"{cause.violation.fingerprint}{where}", "warn"))
-            shown = len(search.causes)
-            counts, goals = {"trials": len(search.results)}, {"trials": len(search.trials)}
-            line.publish(ProgressStats(line.elapsed, counts, goals, ("trials",)))
-            line.update(f"{title}  {describe_progress(search)}  {line.elapsed:.0f} s")
-            if 0 < procedure.seconds < line.elapsed:
-                return SearchEnd.SECONDS
-    return SearchEnd.DONE if search.is_finished else SearchEnd.EXECUTIONS
+    def _follow(self, ticks: Iterator[None], full_screen: bool) -> None:
+        exploration, title = self.exploration, f"explore {self.loaded.target.name}"
+        saved_results, saved_at = 0, 0.0
+        with self.session.search_progress(title, full_screen) as line:
+            for _ in ticks:
+                new, results = exploration.findings[self._recorded :], exploration.count_results()
+                if new or (results > saved_results and line.elapsed > saved_at + SAVE_SECONDS):
+                    self._save()
+                    saved_results, saved_at = results, line.elapsed
+                for finding in new:
+                    line.update(f"recording {finding.cause.violation.fingerprint}")
+                    self._enter(finding)
+                    line.remark(Line("seen", describe_cause(finding.cause), "warn"))
+                counts, goals = {"trials": results}, {"trials": exploration.count_trials()}
+                line.publish(ProgressStats(line.elapsed, counts, goals, ("trials",)))
+                line.update(f"{title}  {describe_progress(exploration)}  {line.elapsed:.0f} s")
+
+    def _save(self) -> None:
+        if self.exploration.count_trials():
+            self.exploration.save(self.rest)
+
+    def _enter(self, finding: PointFinding) -> None:
+        session, settings = self.session, self.settings
+        try:
+            trace = self.exploration.record(finding, locate=not settings.minimize)
+        except DivergenceError as error:  # The other findings are still reported.
+            self._errors.append(error)
+        else:
+            listener = MinimizeReporter(session)
+            entered = enter_violation(
+                session.project, self.loaded, self.subject, settings, trace, "explore", listener
+            )
+            self._entered.append((finding.cause, entered))
+        self._recorded += 1
+
+    def report(self, settings: Settings) -> list[Cause]:
+        """Print the worst finding in full, and a line for each other. Return those that fail the command."""
+        session, found = self.session, list[tuple[Cause, MinimizedViolation]]()
+        for cause, entered in sorted(self._entered, key=lambda one: worst_first(one[0].violation)):
+            is_stopped = any(finding.interrupted for _, finding in found)
+            with MinimizeReporter(session) as reporter:
+                own = replace(settings, minimize=False) if is_stopped else settings
+                found.append((cause, entered.process(own, reporter)))
+        failures = []
+        for position, (cause, finding) in enumerate(sorted(found, key=lambda one: one[1].is_known)):
+            fails = finding.violation.severity.fails(settings.strict) and not finding.is_known
+            commands = next_commands(self.loaded, self.subject, finding)
+            writer = DetailWriter(session.writer) if position else session.writer
+            if position:
+                session.writer.emit(brief_message(cause, finding))
+            write_finding(writer, self.subject, finding, commands, fails=fails)
+            writer.emit(cause_message(cause, commands))
+            failures += [cause] if fails else []
+        for _, finding in found:
+            raise_minimizer_error(session, self.loaded, finding)
+        if self._errors:
+            raise self._errors[0]
+        return failures

@@ -3,39 +3,53 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
 from demi.console.activity import control_lines, describe_omissions, inconclusive_data
-from demi.console.messages import command, summary
+from demi.console.messages import command, command_lines, summary
 from demi.console.writer import Line, Message
 from demi.core.exercise import Exercise
 from demi.core.formatting import count, plural
 from demi.core.invariant import Verdict
 from demi.core.phase import current_phase
 from demi.dpor.tally import SearchEnd
-from demi.engine.points import PointSearch
+from demi.engine.events import MinimizedViolation
+from demi.engine.point_exploration import PointExploration, list_some
 from demi.engine.verdict import Decision, HuntVerdict, completed_runs, decide
 from demi.fuzzer.points.causes import Cause
 from demi.fuzzer.points.trial import MISSED
 
-ITEMS_SHOWN = 3
+
+def describe_progress(exploration: PointExploration) -> str:
+    variant = exploration.current
+    if variant.search.survey is None:
+        return ": ".join(
+            filter(None, [f"surveying the fault points {variant}".strip(), current_phase()])
+        )
+    trials = (
+        f"{count(exploration.count_results())} of {plural(exploration.count_trials(), 'trial')}"
+    )
+    return f"{trials}  {plural(len(exploration.findings), 'finding')}"
 
 
-def describe_progress(search: PointSearch) -> str:
-    if search.survey is None:
-        return ": ".join(filter(None, ["surveying the calls that change a disk", current_phase()]))
-    trials = f"{count(len(search.results))} of {plural(len(search.trials), 'trial')}"
-    return f"{trials}  {plural(len(search.causes), 'finding')}"
+def describe_cause(cause: Cause) -> str:
+    return cause.violation.fingerprint + (f": {cause.task.trial}" if cause.needs_point else "")
 
 
-def _list_some(items: Sequence[str]) -> str:
-    more = f"; and {len(items) - ITEMS_SHOWN} more" if len(items) > ITEMS_SHOWN else ""
-    return "; ".join(items[:ITEMS_SHOWN]) + more
+def brief_message(cause: Cause, finding: MinimizedViolation) -> Message:
+    """Return the one line of a finding that is not the worst. It has no data."""
+    trial, violation = cause.task.trial, finding.violation
+    name = f"finding {finding.match.finding.id}" if finding.match else str(finding.path)
+    where = f" if {trial.point.describe(trial.node)}" if trial and cause.needs_point else ""
+    label = "known" if finding.is_known else violation.severity.value.upper()
+    return Message(
+        "point", {}, (Line(label, f"{name}: {violation.invariant}{where}", "warn", wrap=False),)
+    )
 
 
-def cause_message(cause: Cause) -> Message:
+def cause_message(cause: Cause, commands: Sequence[str]) -> Message:
     """Say what the further runs of a finding have shown."""
     result, trial = cause.result, cause.task.trial
     lines = [Line("control", cause.describe_controls())]
@@ -43,7 +57,7 @@ def cause_message(cause: Cause) -> Message:
         lines.append(Line("restart", second_start))
     others = [*dict.fromkeys(map(str, cause.trials))][1:] if cause.needs_point else []
     if others:
-        lines.append(Line("also if", _list_some(others)))
+        lines.append(Line("also if", list_some(others)))
     data = {
         "fingerprint": cause.violation.fingerprint,
         "point": trial.point.at(trial.node).args if trial and cause.needs_point else None,
@@ -52,86 +66,52 @@ def cause_message(cause: Cause) -> Message:
         "trials": len(cause.trials),
         "also": others,
     }
-    return Message("point", data, tuple(lines))
-
-
-def explain_nothing(search: PointSearch, servers: Sequence[str]) -> str:
-    """Return why no trial was judged."""
-    survey = search.survey
-    if survey is None:
-        return "the survey was not finished; allow more with --max-time"
-    if search.trials:
-        return "no trial was judged"
-    if not any(map(survey.may_kill, servers)):
-        return 'every trial kills a server, and the target lacks faults=["crash", ...]'
-    if survey.visits:
-        return "only servers that may not crash write files"
-    if survey.left_out:
-        return "the servers fail without any fault"
-    return "the servers write no file while they start or work; switch their persistence on"
+    return Message("point", data, (*lines, *command_lines(commands)))
 
 
 @dataclass(frozen=True, slots=True)
 class PointSummary:
     """Everything that the last message depends on. `target` has the arguments that select the target."""
 
-    search: PointSearch
+    exploration: PointExploration
     name: str
     target: Sequence[str]
-    servers: Sequence[str]
     failures: Sequence[Cause]
     rest: Path | None
     seconds: float
-    stop: SearchEnd
     require_complete: bool
     record: Exercise
 
     @property
-    def _judged(self) -> int:
-        return len(self.search.results) - self.search.count_flaws().total()
-
-    @property
-    def _is_complete(self) -> bool:
-        survey = self.search.survey
-        return bool(survey and not survey.left_out and 0 < self._judged == len(self.search.trials))
-
-    @property
     def decision(self) -> Decision:
-        lacks = self.require_complete and not self._is_complete
-        evidence = completed_runs(self._judged, {"some points": "not tried"} if lacks else {})
+        lacks = self.require_complete and not self.exploration.is_complete
+        evidence = completed_runs(
+            self.exploration.count_judged(), {"some points": "not tried"} if lacks else {}
+        )
         if gap := self.record.inconclusive:
             evidence.unchecked["the target"] = gap.why
-        is_interrupted = self.stop is SearchEnd.INTERRUPTED and not self.failures
+        is_interrupted = self.exploration.end is SearchEnd.INTERRUPTED and not self.failures
         return decide(self.failures, evidence, is_interrupted=is_interrupted)
 
-    def _list_blind_spots(self) -> Iterator[str]:
-        if (survey := self.search.survey) is None:
-            return
-        for phase, reason in survey.left_out.items():
-            yield f"{phase}: {reason}"
-        if spared := [name for name in self.servers if not survey.may_kill(name)]:
-            yield f"{', '.join(spared)}, which the target does not let crash"
-        if survey.mapped_files:
-            yield f"stores through mmap, which are no calls: {_list_some(sorted(survey.mapped_files))}"
-        yield from describe_omissions(self.record)
-        if growing := survey.list_growing_files():
-            yield (
-                f"the cleanup of {_list_some(growing)}, which were created but never removed; lower the"
-                " server's thresholds, or let the workload remove data"
-            )
-        if not survey.is_saturated:
-            yield "later work, since new points still appeared when the survey ended"
-        yield "code that the workload does not reach, and missing syncs, which demi fuzz finds"
-
     def message(self) -> Message:
-        search, flaws, unseen = self.search, self.search.count_flaws(), [*self._list_blind_spots()]
-        points, tried = search.count_points(), search.count_tried_points()
-        phases = search.survey.phases if search.survey else []
-        amount = (
-            f"{count(tried)} of {plural(points, 'fault point')}, in {count(self._judged)} of"
-            f" {plural(len(search.trials), 'trial')}"
+        exploration = self.exploration
+        flaws, judged, trials = (
+            exploration.count_flaws(),
+            exploration.count_judged(),
+            exploration.count_trials(),
         )
-        lines = [Line("tried", amount), Line("during", ", ".join(phases))] if search.trials else []
+        unseen = [*describe_omissions(self.record), *exploration.list_blind_spots()]
+        points = sum(search.count_points() for search in exploration.searches)
+        tried = sum(search.count_tried_points() for search in exploration.searches)
+        phases = [
+            *dict.fromkeys(phase for survey in exploration.surveys for phase in survey.phases)
+        ]
+        varied = [one for one in exploration.variants if one.settings and one.search.survey]
+        amount = f"{count(tried)} of {plural(points, 'fault point')}"
+        amount += f", in {count(judged)} of {plural(trials, 'trial')}"
+        lines = [Line("tried", amount), Line("during", ", ".join(phases))] if trials else []
+        if varied:
+            lines.append(Line("with", "; ".join(map(str, varied))))
         lines += (
             Line(
                 "missed" if flaw == MISSED else "unjudged", f"{plural(n, 'trial')}: {flaw}", "warn"
@@ -140,13 +120,13 @@ class PointSummary:
         )
         lines += control_lines(self.record)
         lines += (Line("not seen", text) for text in unseen)
-        nothing = "" if self._judged else explain_nothing(search, self.servers)
+        nothing = "" if judged else exploration.explain_nothing()
         if nothing:
             lines.append(Line("nothing", f"was tried: {nothing}", "bad"))
-        elif gap := self.record.inconclusive:
+        if gap := self.record.inconclusive:
             lines += Line("result", f"inconclusive: {gap.why}.", "bad"), Line("remedy", gap.remedy)
-        elif not self.failures:
-            found = "only possible or known violations" if search.causes else "no violation"
+        elif judged and not self.failures:
+            found = "only possible or known violations" if exploration.findings else "no violation"
             lines.append(Line("result", f"{found} in these trials. This is not a proof."))
         commands = [] if self.failures else [command("fuzz", *self.target)]
         if self.rest is not None:
@@ -163,9 +143,11 @@ class PointSummary:
             commands,
             target=self.name,
             algorithm="points",
-            complete=self._is_complete,
-            executions=self._judged,
-            trials=len(search.trials),
+            complete=self.exploration.is_complete,
+            executions=judged,
+            trials=trials,
+            lease_seconds=self.record.lease_seconds,
+            varied=[one.settings for one in varied],
             points=points,
             points_tried=tried,
             phases=phases,
@@ -175,7 +157,7 @@ class PointSummary:
             rest=str(self.rest or ""),
             seconds=round(self.seconds, 3),
             # An exploration of orders has these keys, too.
-            limit="" if search.is_finished else self.stop.value,
+            limit="" if exploration.is_finished else self.exploration.end.value,
             **dict.fromkeys(("blocked", "cut", "classes", "depth", "states", "transitions"), 0),
             model="",
             bounds="",

@@ -4,13 +4,11 @@ from __future__ import annotations
 
 import os
 from collections.abc import Sequence
-from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from demi.console.messages import (
     advisory_without_trace,
     command,
-    command_lines,
     debug_command,
     describe_rate,
     from_notice,
@@ -151,7 +149,7 @@ def write_finding(
     }
     if varied:
         text = " ".join(f"{key}={value}" for key, value in varied.items())
-        writer.emit(notice("with", f"{text}, chosen at random for this run", settings=varied))
+        writer.emit(notice("with", f"{text}, chosen from vary for this run", settings=varied))
     if finding.may_be_another_bug:
         writer.emit(changed_cause_message(finding))
     writer.emit(
@@ -253,24 +251,20 @@ def keep_and_show(
     settings: Settings,
     trace: Trace,
     found_by: str,
-    evidence: Message | None = None,
 ) -> bool:
     """Save, minimize, store and print a violation that the command `found_by` has found.
 
-    `evidence` follows its report. Return whether the violation fails the command.
+    Return whether the violation fails the command.
     """
-    from demi.engine.findings import keep_violation
+    from demi.engine.findings import enter_violation
 
     with MinimizeReporter(session) as reporter:
-        finding = keep_violation(
+        entered = enter_violation(
             session.project, loaded, subject, settings, trace, found_by, reporter
         )
+        finding = entered.process(settings, reporter)
     fails = finding.violation.severity.fails(settings.strict) and not finding.is_known
     commands = next_commands(loaded, subject, finding)
-    write_finding(
-        session.writer, subject, finding, commands, fails=fails, show_commands=not evidence
-    )
-    if evidence is not None:
-        session.writer.emit(replace(evidence, lines=(*evidence.lines, *command_lines(commands))))
+    write_finding(session.writer, subject, finding, commands, fails=fails, show_commands=True)
     raise_minimizer_error(session, loaded, finding)
     return fails

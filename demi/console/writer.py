@@ -86,6 +86,14 @@ class Writer(Protocol):
         """End the output of a command that exits with this code."""
 
 
+class DetailWriter:
+    """Passes results on as details, which programs get, and people only with `--verbose`."""
+
+    def __init__(self, writer: Writer) -> None:
+        self.masker, self.fail, self.finish = writer.masker, writer.fail, writer.finish
+        self.emit = self.note = self.detail = writer.detail
+
+
 class HumanWriter:
     """Writes aligned text: results to `out`, and errors to `err`."""
 

@@ -178,6 +178,9 @@ def explore(
 ) -> Exploration:
     """Run every order in which the inputs, and all that follows from them, can happen within bounds.
 
+    For a target of `demi.replicated`, try its fault points instead, as `demi explore` does. With other than
+    the default `inputs`, `algorithm`, `bounds` or `all_states`, it still explores orders.
+
     Args:
         target: The target, its builder, or its name.
         inputs: The inputs and faults, or how many to generate from the target's profile.
@@ -223,7 +226,18 @@ def explore(
             progress("explore", now.executions)
 
     found = []
+    asks_for_orders = inputs != 2 or algorithm != "auto" or bounds or all_states
     with _build_subject(loaded.target, config) as subject:
+        if engine.has_fault_points(subject) and not asks_for_orders:
+            from demi.engine.point_api import explore_points  # It needs Linux.
+
+            def make_found(own: Subject, trace: Trace) -> Found:
+                minimized = _minimize(own, trace, progress) if minimize else None
+                return _make_found(loaded.target, trace, minimized)
+
+            points = explore_points(subject, settings or {}, seed, procedure, make_found, progress)
+            if points is not None:
+                return points
         if isinstance(inputs, int):
             job = engine.explore_target(loaded, subject, seed, inputs)
         else:

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from demi.core.errors import DemiError, DivergenceError, TraceError
 from demi.core.identity import identify
@@ -69,7 +69,22 @@ def save_and_enter(prepared: PreparedHunt, store: HuntStore, trace: Trace) -> Pa
     return path
 
 
-def keep_violation(
+class EnteredViolation(NamedTuple):
+    """A violation that is saved and is a provisional finding, and so outlasts its command."""
+
+    prepared: PreparedHunt
+    store: HuntStore
+    path: Path
+    trace: Trace
+
+    def process(self, settings: Settings, listener: Listener) -> MinimizedViolation:
+        """Minimize it if the settings ask for that, within their budget, and store the result."""
+        prepared = replace(self.prepared, settings=settings)
+        minimize = settings.minimize and not driver_for(prepared.loaded.target).minimizes_findings
+        return process_violation(prepared, self.store, listener, self.path, self.trace, minimize)
+
+
+def enter_violation(
     project: Project,
     loaded: LoadedTarget,
     subject: Subject,
@@ -77,24 +92,22 @@ def keep_violation(
     trace: Trace,
     command: str,
     listener: Listener = ignore_event,
-) -> MinimizedViolation:
-    """Save, minimize and store a violation that was not found by `run_hunt`.
+) -> EnteredViolation:
+    """Save a violation that was not found by `run_hunt`.
 
     Args:
         project: The project whose store receives the finding.
         loaded: The target, with the name under which later commands will load it.
         subject: The target's world, in which the minimizer replays.
-        settings: Says where to save, whether to minimize, and with which budget.
+        settings: Says where to save.
         trace: The violating run.
         command: The name of the command that found it, such as "explore".
-        listener: Receives the minimizer's progress and notices.
+        listener: Receives the notices of the store.
     """
     plan = FuzzPlan(loaded.target.profile(subject.config), trace.header.strategy)
     prepared = PreparedHunt(project, loaded, settings, subject, plan)
     store = HuntStore(prepared, command, listener)
-    path = save_and_enter(prepared, store, trace)
-    minimize = settings.minimize and not driver_for(loaded.target).minimizes_findings
-    return process_violation(prepared, store, listener, path, trace, minimize)
+    return EnteredViolation(prepared, store, save_and_enter(prepared, store, trace), trace)
 
 
 def process_violation(

@@ -21,6 +21,7 @@ from demi.engine.points import PointSearch, Pool, start_workers
 from demi.engine.recheck_progress import SavedProgress
 from demi.engine.recheck_request import RecheckRequest
 from demi.faults.points import KILL, AtDiskCall, AtRequest, FaultPoint, find_point
+from demi.fuzzer.clusters.control import weigh_chosen_runs
 from demi.fuzzer.points.causes import Cause, is_same_error
 from demi.fuzzer.points.point_trial import Group, PointTrial
 from demi.fuzzer.points.survey import Survey
@@ -105,7 +106,7 @@ def _find_gap(subject: Subject, search: PointSearch, trace: Trace) -> str:
             f"{idle}, in which the finding has its fault point, is still in the program but has {deed}"
             " in these runs; lower the threshold at which it runs, or delete it if it is unused"
         )
-    gap = search.weigh_evidence(subject).inconclusive
+    gap = weigh_chosen_runs(subject, search.seed, search.list_records()).inconclusive
     return f"{gap.why}; {gap.remedy}" if gap else ""
 
 

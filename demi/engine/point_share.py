@@ -40,7 +40,10 @@ def make_share(job: HuntJob) -> Share | None:
     if plan.strategy != EPISODES or plan.profile.only_scenario or not plan.profile.steady_clients:
         return None
     survey = Survey(list_declared(plan.profile, world.names))
-    if not any(map(survey.may_kill, plan.profile.steady_clients.servers)):
+    clients = plan.profile.steady_clients
+    if not (
+        any(map(survey.may_kill, clients.servers)) or any(map(survey.declared.get, clients.workers))
+    ):
         return None
     relay = TaskRelay(perform)
     return Share(relay, _PointTurns(job, relay).take)

@@ -1,4 +1,4 @@
-"""Make the survey and the trials of a target's fault points in workers, and save what is left of them.
+"""Make the survey and the trials of a target's fault points in workers.
 
 Results are taken in the order of the trials, so the findings are the same for any number of workers.
 """
@@ -7,19 +7,14 @@ from __future__ import annotations
 
 import hashlib
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import replace
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
-from pathlib import Path
 
 import msgspec
 
-from demi.core.atomic_write import write
 from demi.core.errors import DemiError, DivergenceError, TargetError, UsageError
 from demi.core.exercise import Exercise
 from demi.core.real_time import SLOWDOWN
-from demi.core.target import Target
-from demi.fuzzer.clusters.control import weigh_chosen_runs
 from demi.fuzzer.points.causes import Cause
 from demi.fuzzer.points.point_trial import PointTrial
 from demi.fuzzer.points.selection import list_trials
@@ -43,25 +38,11 @@ TRIAL_SECONDS, TRIAL_SURVEYS = 60.0 * SLOWDOWN, 2
 Pool = TaskEngine[SurveyTask | TrialTask, Survey | PointResult | DemiError | None]
 
 
-class _Saved(msgspec.Struct):
-    """An unfinished search. `points` is a digest of its trials, whose first ones have `results`."""
+class SavedSearch(msgspec.Struct):
+    """The progress of a search. `points` is a digest of its trials, whose first ones have `results`."""
 
-    demi: str
-    points: str
-    seed: int
-    results: list[PointResult]
-    versions: dict[str, int] = {}
-    machine: int = 7  # That of the release which did not save it.
-
-
-def with_saved_machine(target: Target, saved: Mapping[str, object] | None) -> Target:
-    """Return a target on the machine of a saved search of fault points, whose survey must repeat."""
-    try:
-        return replace(target, machine=msgspec.convert(saved, _Saved).machine)
-    except (
-        msgspec.ValidationError
-    ):  # It is another kind of search, or `PointSearch` reports the damage.
-        return target
+    points: str = ""
+    results: list[PointResult] = []
 
 
 def start_workers(subject: Subject, count: int) -> Pool:
@@ -77,13 +58,8 @@ class PointSearch:
         results: Those of the first trials.
     """
 
-    def __init__(self, seed: int, saved: Mapping[str, object] | None = None) -> None:
-        try:
-            self._saved = msgspec.convert(saved, _Saved) if saved else None
-        except msgspec.ValidationError as error:
-            what, remedy = f"the saved exploration is damaged: {error}", "delete it to start over"
-            raise UsageError(what, where="--resume", remedy=remedy) from None
-        self.seed = self._saved.seed if self._saved else seed
+    def __init__(self, seed: int, saved: SavedSearch | None = None) -> None:
+        self.seed, self._saved = seed, saved or SavedSearch()
         self.survey: Survey | None = None
         self.trials: list[PointTrial] = []
         self.results: list[PointResult] = []
@@ -116,7 +92,7 @@ class PointSearch:
         """List the trials, and take over the saved results."""
         assert self.survey is not None
         self.trials = list_trials(self.survey, is_wanted)
-        if self._saved is None:
+        if not self._saved.points:
             return
         if self._saved.points != self._digest():
             raise UsageError(
@@ -178,11 +154,10 @@ class PointSearch:
     def is_finished(self) -> bool:
         return self.survey is not None and len(self.results) == len(self.trials)
 
-    def weigh_evidence(self, subject: Subject) -> Exercise:
-        """Return the record of the survey and the trials so far, with the control."""
-        assert self.survey is not None
+    def list_records(self) -> list[Exercise]:
+        """Return what the survey and the trials so far have tested."""
         records = map(record_of, self.results, map(self.task_of, self.trials))
-        return weigh_chosen_runs(subject, self.seed, [self.survey.record, *records])
+        return [self.survey.record, *records] if self.survey else []
 
     def count_flaws(self) -> Counter[str]:
         """Return how many trials were not judged, for each reason."""
@@ -202,13 +177,8 @@ class PointSearch:
     def _digest(self) -> str:
         return hashlib.blake2b(repr(self.trials).encode(), digest_size=8).hexdigest()
 
-    def save(self, path: Path, versions: dict[str, int], machine: int) -> None:
-        write(
-            path,
-            msgspec.json.encode(
-                _Saved("explore", self._digest(), self.seed, self.results, versions, machine)
-            ),
-        )
+    def to_saved(self) -> SavedSearch:
+        return SavedSearch(self._digest(), self.results) if self.results else self._saved
 
 
 def record_cause(subject: Subject, cause: Cause, *, locate: bool = False) -> Trace:

@@ -25,7 +25,7 @@ from demi.core.locations import (
     WORKLOAD_CLIENT,
 )
 from demi.faults.point_remarks import REACHED
-from demi.faults.points import read_callers
+from demi.faults.points import find_point, read_callers
 from demi.faults.sentences import held_place
 from demi.render.cells import brief
 from demi.render.client_story import disturbances, has_connection_fault
@@ -72,7 +72,7 @@ def choose_deciding_step(trace: Trace, sites: Sequence[Site]) -> DecidingStep | 
     """Return the deciding step of a trace that has a violation and steps, given the sites of its cause."""
     rules: Sequence[Callable[[], DecidingStep | None]] = (
         lambda: _held_line(trace),
-        lambda: _racing_write(trace, sites),
+        lambda: None if find_point(trace.entries) else _racing_write(trace, sites),
         lambda: _exception(trace, sites),
         lambda: _fault_point(trace),
         lambda: _network_message(trace),

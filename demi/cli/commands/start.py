@@ -30,10 +30,12 @@ KINDS = {
     "threads": "safe",
     "process": "atomic",
     "cluster": "resend",
+    "workers": "atomic",
     "openflow": "forgets",
 }
 """For each kind, the setting that fixes the bug of its template."""
 NEEDS = {
+    "workers": {"redis": "redis"},
     "fastapi": {"fastapi": "fastapi"},
     "openflow": {"os_ken": "os-ken"},
 }
@@ -77,6 +79,7 @@ def init(
         str,
         typer.Argument(
             help="The kind of system: actor, fastapi, asyncio, threads, process, cluster or openflow."
+            " For workers that take jobs from a queue: workers."
             " For an embedded storage engine: engine, engine-go or engine-rust."
             " For a cluster with a client in another language: client-go, client-java or client-js."
             " With compose, a workload for the Compose file in this folder.",
@@ -130,9 +133,8 @@ def init(
     else:
         path = _check_file_name(file or f"my_{kind.partition('-')[0]}.py")
         texts, build = _fill_templates(kind, path), _build_command(kind, path)
-        search, fix = (
-            ("explore", "atomic=true") if kind in ENGINES else ("fuzz", f"{KINDS[kind]}=true")
-        )
+        search = "explore" if kind in (*ENGINES, "workers") else "fuzz"
+        fix = "atomic=true" if kind in ENGINES else f"{KINDS[kind]}=true"
     _write_new_files(texts)
     for written in texts:
         session.writer.emit(

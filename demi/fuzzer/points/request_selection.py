@@ -91,6 +91,16 @@ def _is_declared(survey: Survey, visit: RequestVisit, effect: str) -> bool:
     return kinds.PAUSE.name in own if effect == PAUSE else survey.may_kill(visit.node)
 
 
+def list_undeclared(survey: Survey) -> dict[str, str]:
+    """Return the faults that would add trials, each with what those would try."""
+    optional = ("isolate", LOST_RESPONSE, "lost responses"), (kinds.PAUSE.name, PAUSE, "pauses")
+    return {
+        fault: what
+        for fault, effect, what in optional
+        if not any(_is_declared(survey, visit, effect) for visit in survey.requests)
+    }
+
+
 def name_visit(visit: RequestVisit) -> str:
     """Return the name of a request. In an unknown protocol, that is the name of its caller."""
     stack = visit.callers.own or visit.callers.stack
