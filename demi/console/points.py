@@ -43,7 +43,9 @@ def brief_message(cause: Cause, finding: MinimizedViolation) -> Message:
     trial, violation = cause.task.trial, finding.violation
     name = f"finding {finding.match.finding.id}" if finding.match else str(finding.path)
     where = f" if {trial.point.describe(trial.node)}" if trial and cause.needs_point else ""
-    label = "known" if finding.is_known else violation.severity.value.upper()
+    label = (
+        "known" if finding.is_known else "VIOLATED" if violation.severity.fails() else "POSSIBLE"
+    )
     return Message(
         "point", {}, (Line(label, f"{name}: {violation.invariant}{where}", "warn", wrap=False),)
     )

@@ -11,6 +11,7 @@ from demi.core.formatting import plural
 from demi.render.cause import find_sites_and_step
 from demi.render.cells import ansi
 from demi.render.chart.drawing import ChartDrawing
+from demi.render.chart.jobs import JOB_ROWS, follow_job
 from demi.render.chart.model import Chart
 from demi.render.chart.story import format_story
 from demi.render.headline import describe_lead
@@ -47,7 +48,8 @@ def chart_lines(chart: Chart, rows: int) -> list[Line]:
         if deciding.line is not None and deciding.line.text:
             lead.append(Line("", f"  {deciding.line.code[: WIDTH - 12]}", wrap=False))
     drawn = ChartDrawing(chart, WIDTH - 1, plain).list_rows()
-    room = max(MIN_EXPLAINING_ROWS, rows - len(drawn) - count_rows(lead))
+    least = JOB_ROWS if any(follow_job(chart)) else MIN_EXPLAINING_ROWS
+    room = max(least, rows - len(drawn) - count_rows(lead))
     drawn += format_story(chart, WIDTH, room, plain)
     return [*(Line("", row.text, room=0, wrap=False, painted=ansi(row)) for row in drawn), *lead]
 

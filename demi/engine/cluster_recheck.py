@@ -75,6 +75,7 @@ CALIBRATION_RUNS = 16
 MAX_CHANCE_OF_PASSES = 0.05
 """An unfinished check suggests a fix if the faulty program would pass its variations at most so often."""
 TICK_STEPS, TICK_SECONDS = 100, 0.2
+_PATIENT = "a run that waits for longer"
 _OWN = "a variation of its faults"
 
 Progress = Callable[[int, int], bool]
@@ -316,6 +317,7 @@ class _Check:
         if result.is_sample:
             result.planned = self._request.variations
             self._collect(variations, result.planned, _OWN)
+            self._make_other_runs([(_PATIENT, Variation(source, 0, is_patient=True))])
             self._weigh_evidence()
             return
         others, fresh = self._list_other_runs(), FRESH_RUNS
@@ -378,7 +380,7 @@ class _Check:
             (f"the run of the seed {seed}", SearchRun(seed, config))
             for seed, config in seeds.items()
         ]
-        runs.append(("a run that waits for longer", Variation(source, 0, is_patient=True)))
+        runs.append((_PATIENT, Variation(source, 0, is_patient=True)))
         declared = find_long_faults(
             subject.target.profile(subject.config).choices, subject.world.names
         )

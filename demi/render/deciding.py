@@ -28,6 +28,7 @@ from demi.faults.point_remarks import REACHED
 from demi.faults.points import find_point, read_callers
 from demi.faults.sentences import held_place
 from demi.render.cells import brief
+from demi.render.chart.jobs import find_job
 from demi.render.client_story import disturbances, has_connection_fault
 from demi.render.code_leads import find_code_lead
 from demi.render.judged_state import find_forgotten_state, find_last_change, find_last_progress
@@ -72,7 +73,9 @@ def choose_deciding_step(trace: Trace, sites: Sequence[Site]) -> DecidingStep | 
     """Return the deciding step of a trace that has a violation and steps, given the sites of its cause."""
     rules: Sequence[Callable[[], DecidingStep | None]] = (
         lambda: _held_line(trace),
-        lambda: None if find_point(trace.entries) else _racing_write(trace, sites),
+        lambda: (
+            None if find_point(trace.entries) or find_job(trace) else _racing_write(trace, sites)
+        ),
         lambda: _exception(trace, sites),
         lambda: _fault_point(trace),
         lambda: _network_message(trace),

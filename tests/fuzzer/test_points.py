@@ -11,11 +11,13 @@ from pathlib import Path
 
 import pytest
 
+import demi
 from demi.cli.main import perform
-from demi.core.errors import TargetError
+from demi.core.errors import TargetError, UsageError
 from demi.engine import points as engine
+from demi.engine.point_exploration import with_saved_machine
 from demi.faults import kinds
-from demi.faults.points import FIRST_START, KILL, NO_SPACE, AtDiskCall, parse_point
+from demi.faults.points import FIRST_START, IO_ERROR, KILL, NO_SPACE, AtDiskCall, parse_point
 from demi.fuzzer.points import survey
 from demi.fuzzer.points.causes import is_same_error, is_same_place, may_leave_same_damage
 from demi.fuzzer.points.selection import list_trials, number_points
@@ -117,7 +119,10 @@ def test_lost_or_damaged_data_is_one_violation(store, defect, phase, effect, cal
 
 
 @runs_servers
-@pytest.mark.parametrize(("defect", "code"), [("ignores_short_writes", 1), ("", 0)])
+@pytest.mark.parametrize(
+    ("defect", "code"),
+    [("ignores_short_writes", 1), ("", 0), ("vectors ignores_short_writes", 1), ("vectors", 0)],
+)
 def test_a_full_disk_cuts_a_write_at_the_end_of_a_block(store, defect, code):
     store.plant(f"long_records {defect}")
     store.select(STEADY_WORK, NO_SPACE, "write log", stops_early=True)
@@ -196,11 +201,12 @@ def test_a_failed_restart_is_certain_only_after_a_declared_error(store, faults, 
 
 
 @runs_servers
-def test_an_endless_loop_is_a_finding_that_replays(store, monkeypatch):
+def test_an_endless_loop_is_a_finding_that_minimizes_and_replays(store, monkeypatch):
     monkeypatch.setattr("demi.interpose.processes.faults.disk_points.FLOOD", 2000)
     store.plant("endless_loop", ["crash", "disk_full"])
     store.select(ACTION, NO_SPACE, "write next")
-    assert store.explore() == 1, store.text
+    assert store.demi("explore target.py --max-time 0") == 1, store.text
+    assert store.only("violation")["minimized"]
     assert "endless loop" in store.only("violation")["fingerprint"]
     assert store.demi("replay 1") == 1, store.text
     assert store.demi("export 1 --to native -o native") == 2
@@ -253,6 +259,68 @@ def test_without_fault_points_orders_are_explored(store, defects, fault, why):
     store.plant(defects, [fault])
     assert store.explore("--max-executions 1") == 0 and why in store.text
     assert store.summary["algorithm"] != "points" and store.summary["depth"] > 0
+
+
+@runs_servers
+@pytest.mark.parametrize(("defect", "code"), [("ignores_failed_syncs", 1), ("", 0)])
+def test_a_power_loss_follows_a_failed_sync(store, defect, code):
+    store.plant(f"never_compacts {defect}", ["crash", "disk_error", "power_loss"])
+    store.select(STEADY_WORK, IO_ERROR, "sync log", stops_early=True)
+    assert store.explore() == code, store.text
+
+
+def vary_the_defect(store):
+    store.plant("")
+    program, target = Path("store.py"), Path("target.py")
+    program.write_text(program.read_text().replace("file.read().split()", "[sys.argv.pop()]"))
+    varied = 'settings={"bug": "none"}, vary={"bug": ["none", "steady_work"]}, recovery'
+    text = (
+        target.read_text().replace('"python3', 'lambda bug: f"python3').replace("recovery", varied)
+    )
+    target.write_text(text.replace('defects"', 'defects {bug}"'))
+    store.select(STEADY_WORK, KILL, "write table")
+
+
+@runs_servers
+def test_a_finding_under_a_varied_setting_outlasts_its_command(store, monkeypatch):
+    vary_the_defect(store)
+    with monkeypatch.context() as patch:  # The command dies as soon as it has seen the finding.
+        patch.setattr("demi.cli.explore_points.describe_cause", lambda _: pytest.fail("killed"))
+        with pytest.raises(pytest.fail.Exception):
+            store.explore("--resume rest.json")
+    assert json.loads(Path("rest.json").read_text())["further"][0]["results"]
+    assert store.demi("replay 1") == 1, store.text
+    assert store.explore("--resume rest.json") == 1
+    assert store.summary["varied"] == [{"bug": "none"}, {"bug": "steady_work"}]
+
+
+@runs_servers
+def test_the_function_tries_the_same_points(store):
+    vary_the_defect(store)
+    result = demi.explore("target.py", minimize=False)
+    assert (result.exit_code, result.result.algorithm) == (1, "points")
+
+
+def test_a_later_version_of_the_saved_file_is_refused():
+    with pytest.raises(UsageError, match="version 3"):
+        with_saved_machine(None, {"demi": "explore", "points": "", "version": 3})
+
+
+@runs_servers
+@pytest.mark.needs("cc")
+def test_brief_damage_is_still_there_when_the_program_is_slower(store):
+    shutil.copytree(SOURCES.parents[1] / "contract/projects/store", ".", dirs_exist_ok=True)
+
+    def build(old="", new=""):
+        Path("store.c").write_text(Path("store.c").read_text().replace(old, new))
+        subprocess.run(["cc", "-g", "store.c", "-o", "store"], check=True)
+
+    build()
+    store.select(STEADY_WORK, NO_SPACE, "write draft")
+    assert store.demi("explore store.py:error --no-minimize") == 1
+    assert "save (store.c:18)" in store.only("violation")["advice"]
+    build("sendto(", "usleep(20000);\nsendto(")
+    assert store.demi("again 1 -j 1") == 1, store.text
 
 
 def visits_of(*calls):

@@ -81,9 +81,13 @@ def test_a_run_is_followed_beyond_its_step_limit(tmp_path, defect):
     assert ("judged" in lines["summary"]["activity"]) != bool(defect)
 
 
-@pytest.mark.soak
 def test_a_loss_during_a_flood_of_messages_is_unjudged(tmp_path):
-    code, lines = Project(tmp_path, "set cut misses spins recovery").fuzz("-n 1")
+    project = Project(tmp_path, "set cut misses spins recovery")
+    # The real limit takes 20,000 steps to reach.
+    project.add_to_target(
+        "from demi.interpose.network import exchanges\nexchanges.ENDLESS_DEPTH = 500"
+    )
+    code, lines = project.fuzz("-n 1")
     assert code == 5 and "--strict" in lines["summary"]["inconclusive"]["remedy"]
 
 

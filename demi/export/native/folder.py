@@ -16,7 +16,7 @@ from demi.export.native import run, stand_in
 from demi.export.native.attempt import list_releases
 from demi.export.native.faults import TimedFault
 from demi.history.workloads.checker import Promises
-from demi.interpose.processes.programs.program import Server, command_of
+from demi.interpose.processes.programs.program import DataServer, Server, command_of
 from demi.interpose.processes.programs.project_files import (
     copy_packages,
     link_node_modules,
@@ -90,7 +90,7 @@ def write_nodes(
     (folder / "nodes").mkdir()
     nodes = {}
     for name, server in servers.items():
-        own, words = folder / "nodes" / name, [*server.words, *server.isolation_arguments]
+        own, words = folder / "nodes" / name, _list_words(server)
         write_files(server, own, beside, addresses)
         first, *upgrades = (_write_release(one, own, beside, addresses) for one in server.releases)
         names = "|".join(rf"\b{re.escape(node)}\b" for node in servers)
@@ -115,7 +115,7 @@ def _write_release(
     server: Server, own: Path, beside: Path, addresses: Mapping[str, str]
 ) -> dict[str, Any]:
     """Copy the packages that a command needs, and return how it is started."""
-    words = [*server.words, *server.isolation_arguments]
+    words = _list_words(server)
     link_node_modules(words, own, beside)
     copy_packages(with_shell_words(words), own, beside)
     command = command_of(words, own, addresses, server.environment)
@@ -195,3 +195,8 @@ def _imported_by(statements: Sequence[ast.stmt]) -> Iterator[str]:
             if ast.unparse(statement.test) != "TYPE_CHECKING":
                 yield from _imported_by(statement.body)
             yield from _imported_by(statement.orelse)
+
+
+def _list_words(server: Server) -> list[str]:
+    durable = server.durable_arguments if isinstance(server, DataServer) else ()
+    return [*server.words, *durable, *server.isolation_arguments]

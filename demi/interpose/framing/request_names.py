@@ -29,13 +29,14 @@ def name_request(label: str, data: bytes, read: Read | None) -> list[str]:
     if label in _UNREADABLE:
         return [UNKNOWN_REQUEST]
     if isinstance(read, SqlRequest):
-        return [_name_statement(sql) or label for sql in read.sql]
+        return [_name_statement(sql) or "an empty statement" for sql in read.sql]
     content = None
     with suppress(Exception):  # A decoder may be the user's, and the label alone is a name, too.
         content = read(data) if read and label not in _WITH_SECRETS else None
     if isinstance(content, Mapping) and isinstance(content.get("sql"), str):
         return [_name_statement(content["sql"]) or label]
-    return [_without_values(f"{label} {_find_address(label, content)}")]
+    address = "" if " " in label else _find_address(label, content)  # Some labels have it.
+    return [_without_values(f"{label} {address}")]
 
 
 def _find_address(label: str, content: object) -> str:

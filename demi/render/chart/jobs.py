@@ -12,6 +12,8 @@ from demi.render.chart.model import Chart
 from demi.trace.model import Trace
 
 MAX_TAKINGS = 3
+JOB_ROWS = MAX_TAKINGS + 4
+"""The story of a job also has its acceptance, the fault with its line, and the wrong read."""
 
 
 def find_job(trace: Trace) -> int | None:
@@ -28,10 +30,11 @@ def follow_job(chart: Chart) -> Iterator[tuple[int, str]]:
         return
     takings = _list_takings(chart, job)
     for count, (step, worker, server) in enumerate(takings[:MAX_TAKINGS]):
-        yield step, f"{worker} takes {job} from {server}{' again' if count else ''}"
+        # A program may also get a job in order to put it back, so this says no more than was seen.
+        yield step, f"{worker} receives {job} from {server}{' again' if count else ''}"
     assert chart.trace.violation is not None
     if len(takings) == 1 and chart.trace.violation.detail.key.startswith(NEVER_READ):
-        yield len(chart.trace), "nobody has taken it again; if its lease is longer, raise recovery="
+        yield len(chart.trace), "nobody has received it again; for a longer lease, raise recovery="
 
 
 def _list_takings(chart: Chart, job: int) -> list[tuple[int, str, str]]:

@@ -11,6 +11,7 @@ from demi.faults.points import KILL, KILL_AFTER, LOST_RESPONSE, PAUSE, parse_poi
 from demi.render.chart.faults import FaultPeriod
 from demi.trace.model import Trace
 
+PROGRAM_ENDED = "the program of "
 LINES_SHOWN = 2
 """The innermost caller is often a helper."""
 
@@ -42,7 +43,7 @@ def _list_effects(trace: Trace, fault: FaultPeriod) -> Iterator[FaultPeriod]:
         yield fault._replace(kind=kinds.PAUSE if effect == PAUSE else kinds.CRASH, repair_step=over)
         return
     yield fault
-    ended = f"the program of {node} ended: "
+    ended = f"{PROGRAM_ENDED}{node} ended: "
     for step, entry in own if effect != LOST_RESPONSE else ():
         if reached <= step < (over or len(trace)) and has_remark(entry.log, ended):
             verb = "is killed" if f"{ended}SIGKILL" in entry.log else "exits"

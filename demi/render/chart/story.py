@@ -20,10 +20,12 @@ from demi.core.log_lines import without_prefix
 from demi.core.operations import Call
 from demi.faults.kinds import Role
 from demi.faults.plan_recorder import RARE_COUNT, classify_line
+from demi.faults.point_remarks import REMARK
 from demi.render.cells import Row, clip, join_rows, safe, styled_row
 from demi.render.chart.faults import FaultPeriod, join_words
 from demi.render.chart.jobs import follow_job
 from demi.render.chart.model import Chart
+from demi.render.chart.points import PROGRAM_ENDED
 from demi.render.value_story import find_unsynced
 from demi.trace.sequence import sequence_of
 
@@ -226,7 +228,7 @@ def _describe_rare_line(chart: Chart, writes: Sequence[Call]) -> Iterator[StoryE
         for step, entry in enumerate(entries, 1)
         if entry.log and entry.name.node in chart.servers
         for line in entry.log
-        if not line.startswith(_OTHER_WORKER)
+        if not line.startswith((_OTHER_WORKER, REMARK, PROGRAM_ENDED))
     ]
     kinds = {line: classify_line(line) for _, line in logged}
     counts = Counter(kinds[line] for _, line in logged)
