@@ -144,7 +144,11 @@ class PointSearch:
             if cause is None and not result.is_examined:
                 return False
             if cause is None:
-                cause = Cause(self.task_of(trial)._replace(control=result.failing_control), result)
+                task = self.task_of(trial)
+                lease = result.lease_seconds or task.lease_seconds
+                cause = Cause(
+                    task._replace(control=result.failing_control, lease_seconds=lease), result
+                )
                 self.causes.append(cause)
             cause.trials.append(trial)
         self.results.append(result)

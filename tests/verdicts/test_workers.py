@@ -41,6 +41,7 @@ class Workers(Project):
         ("pause checks_first", 1, TWICE, "pause", "charge"),
         ("isolate retries", 1, TWICE, "lost response", "charge_once"),
         ("crash repeats long_lease", 2, TWICE, "kill after", "charge"),
+        ("crash finishes_late long_lease", 1, TWICE, "kill", "charge"),
         ("crash repeats tls", 2, TWICE, "kill after", "charge"),
         ("crash repeats opaque", 2, TWICE, "kill after", "a request in Link.ask < handle"),
     ],

@@ -30,7 +30,6 @@ KINDS = {
     "threads": "safe",
     "process": "atomic",
     "cluster": "resend",
-    "workers": "atomic",
     "openflow": "forgets",
 }
 """For each kind, the setting that fixes the bug of its template."""
@@ -54,6 +53,10 @@ ENGINES = {
     "engine-rust": _Language(".rs", "rustc -g"),
 }
 """The servers around an embedded storage engine. They share one target, which is for `demi explore`."""
+
+
+EXPLORED = *ENGINES, "workers"
+"""The kinds whose bug `demi explore` finds, and the setting `atomic` fixes."""
 
 
 class _Client(NamedTuple):
@@ -120,11 +123,11 @@ def init(
         )
     if kind.endswith(".py") and not file:
         kind, file = "actor", kind
-    if kind not in (*KINDS, *ENGINES, *CLIENTS):
+    if kind not in (*KINDS, *EXPLORED, *CLIENTS):
         raise UsageError(
             f"there is no template {kind!r}",
             where="demi init",
-            remedy=nearest(kind, [*KINDS, *ENGINES, *CLIENTS, "compose"]),
+            remedy=nearest(kind, [*KINDS, *EXPLORED, *CLIENTS, "compose"]),
         )
     if kind in CLIENTS:
         path = Path(file or "my_store.toml")
@@ -133,8 +136,8 @@ def init(
     else:
         path = _check_file_name(file or f"my_{kind.partition('-')[0]}.py")
         texts, build = _fill_templates(kind, path), _build_command(kind, path)
-        search = "explore" if kind in (*ENGINES, "workers") else "fuzz"
-        fix = "atomic=true" if kind in ENGINES else f"{KINDS[kind]}=true"
+        search = "explore" if kind in EXPLORED else "fuzz"
+        fix = "atomic=true" if kind in EXPLORED else f"{KINDS[kind]}=true"
     _write_new_files(texts)
     for written in texts:
         session.writer.emit(

@@ -98,11 +98,17 @@ def follow_recovery(
     if clients and clients.workers and is_undone:
         strategy.executor.follow(_await_job(strategy.executor, clients, FOLLOW_SECONDS - limit))
     with in_phase("following a slow recovery"):
-        execute(subject, strategy, session.seed, steps=session.steps + MAX_STEPS, session=session)
-    if session.violation is not None or has_open_obligation(session):
-        return outcome
+        steps = session.steps + MAX_STEPS
+        later = execute(subject, strategy, session.seed, steps=steps, session=session).violation
     seconds = round(limit + session.log.now() - began, -1)
     world: Any = subject.world
+    if is_undone and later and later.invariant != violation.invariant:
+        world.notices.add(
+            f"a run with a missing value shows {later.fingerprint} after {seconds:g} virtual seconds;"
+            f" if that value has only waited for a lease, state recovery={2 * seconds:g}"
+        )
+    if later is not None or has_open_obligation(session):
+        return outcome
     world.notices.add(
         f"recovering took about {seconds:g} virtual seconds in a run;"
         " with recovery=SECONDS, a slower run is a violation and is saved"

@@ -30,7 +30,7 @@ class RequestVisit:
 
     Attributes:
         step: The number of steps before it.
-        names: Those of its requests, with one that carries a value first.
+        names: Those of its requests, beginning with one that has a value, or else an address.
         nth: Its position among the node's writes with that first name in the step, from 1.
         distance: How many writes of the node lie between it and the last message with a value.
     """
@@ -84,7 +84,9 @@ class RequestLog:
         if (process := thread.process) not in self._callers:
             self._callers[process] = RequestCallers(process)
         with_value = [name for name, data in requests.items() if self._has_value(data)]
-        names = tuple(dict.fromkeys([*with_value, *requests]))
+        names = tuple(
+            dict.fromkeys([*with_value, *(one for one in requests if " " in one), *requests])
+        )
         distance = self._distances.get(node, _BEFORE_ANY_JOB)
         self._distances[node] = 0 if with_value else distance + 1
         callers, nth = self._callers[process].read(thread), self._counts[node, names[0]]

@@ -231,7 +231,8 @@ class _SurveyRun(PlanStrategy):
         try:
             for server in servers:
                 is_own = server.name not in clients.ready_made
-                if not clients.workers or self.survey.declared[server.name]:
+                has_requests = is_own and self.survey.declared[server.name]
+                if not clients.workers or has_requests or self.survey.may_kill(server.name):
                     server.lasting_on_call = self._note_call
                     server.lasting_on_send = self._note_send if clients.workers and is_own else None
             with starting_cold(world):

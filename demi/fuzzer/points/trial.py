@@ -93,7 +93,7 @@ class PointResult:
         second_start_helps: For a server that is down or does not serve, and otherwise None.
         calls_before: The system calls of the survey's run before the point.
         calls: Those that the trial and its controls have added, in so many `steps`.
-        lease_seconds: The lease that later trials must outlast, if this one has recovered only slowly.
+        lease_seconds: The lease that it has measured, with a margin.
     """
 
     violation: Violation | None = None
@@ -137,7 +137,7 @@ def perform(
             return copy(error)  # Its traceback would keep the whole run.
     if task.trial is not None and task.trial.is_request:
         # A crash beside its step would be the same fault, so the survey is its only control.
-        return replace(_run_trial(subject, task._replace(examines=True)), is_examined=True)
+        return replace(_try_request(subject, task._replace(examines=True)), is_examined=True)
     result = first = _run_trial(subject, task)
     if task.examines and result.violation is not None:
         result = _with_controls(subject, task, result)
@@ -174,6 +174,15 @@ def _run_trial(subject: Subject, task: TrialTask) -> PointResult:
         return PointResult(flaw=error.what)
     finally:
         set_phase("")
+
+
+def _try_request(subject: Subject, task: TrialTask) -> PointResult:
+    result = _run_trial(subject, task)
+    if result.violation is None or not result.lease_seconds:
+        return result
+    # Another failure came while a missing job was awaited. A run that allows for the lease ends with that.
+    lease = result.lease_seconds
+    return replace(_run_trial(subject, task._replace(lease_seconds=lease)), lease_seconds=lease)
 
 
 def _with_controls(subject: Subject, task: TrialTask, result: PointResult) -> PointResult:
@@ -224,9 +233,12 @@ class _TrialRun(PlanStrategy):
         result = PointResult(violation, error=read_error(violation, session.log.entry.lines))
         if not self._task.examines:
             return result
-        if not follow_recovery(self._subject, self._profile, session, outcome).violation:
-            self._recovered_after = session.log.now() - self.executor.last_disturbed
+        is_lasting = follow_recovery(self._subject, self._profile, session, outcome).violation
+        self._recovered_after = session.log.now() - self.executor.last_disturbed
+        if not is_lasting:
             return self._judge("")
+        if session.violation and session.violation.invariant != violation.invariant:
+            result = replace(result, lease_seconds=self._estimate_lease())
         if violation.invariant in (CRASH, AVAILABLE) and violation.detail.nodes:
             with suppress(DemiError):
                 return replace(result, second_start_helps=self._start_again(violation))
@@ -236,8 +248,15 @@ class _TrialRun(PlanStrategy):
         record = judge_run(self._session, self._profile, None)
         if record.lease_seconds:
             record.lease_seconds = self._lease_seconds
-        lease = round(LEASE_FACTOR * self._recovered_after) if self._clients.assumed_limits else 0
-        return PointResult(flaw=flaw, record=record.to_saved(), lease_seconds=lease)
+        return PointResult(
+            flaw=flaw, record=record.to_saved(), lease_seconds=self._estimate_lease()
+        )
+
+    def _estimate_lease(self) -> float:
+        """Return 0 unless this trial is at a request, and the target has left its limit to demi."""
+        trial = self._task.trial
+        is_open = trial is not None and trial.is_request and self._clients.assumed_limits
+        return round(LEASE_FACTOR * self._recovered_after) if is_open else 0.0
 
     def with_cost(self, result: PointResult) -> PointResult:
         return replace(
@@ -300,7 +319,9 @@ class _TrialRun(PlanStrategy):
             self._flaw = ""
 
     def _await_recovery(self) -> Orders[bool]:
-        if self._task.trial is not None and self._task.trial.point.effect == PAUSE:
+        assert self._task.trial is not None
+        # A rest suspends the deadlines, so only a pause has one under a limit that the user has stated.
+        if self._task.lease_seconds or self._task.trial.point.effect == PAUSE:
             yield from rest_clients(self.executor, self._clients, self._lease_seconds)
         return (yield self._recover())
 
