@@ -81,6 +81,7 @@ def one_run(trace: Trace, shown: Sequence[ExportedStep]) -> Data:
         rows.append(row)
     bad = [step.number - 1 for step in shown if step.violates]
     telling = outline(trace)
+    messages = _describe_messages(trace, telling, place)
     return {
         "nodes": names,
         "guilty": [place[node] for node in (found.detail.nodes if found else ()) if node in place],
@@ -95,8 +96,10 @@ def one_run(trace: Trace, shown: Sequence[ExportedStep]) -> Data:
         "essential": sorted(step - 1 for step in telling.steps),
         "repeated": {step - 1: text for step, text in telling.repeated.items()}
         | {step.number - 1: step.note for step in shown if step.note},
-        **_describe_messages(trace, telling, place),
-        "calls": _calls(trace),
+        **messages,
+        "calls": []
+        if messages
+        else _calls(trace),  # Those of a cluster are mostly endless streams.
         "leastFolded": least_folded(telling, len(trace)),
         "deciding": next((step.number - 1 for step in shown if step.decides), -1),
         **({"opening": telling.opening - 1} if telling.opening else {}),

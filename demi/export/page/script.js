@@ -264,7 +264,7 @@ function event(parent, at, y) {
     draw(group, "text", {class: "label", x: start, y: y + 4}, label);
   }
   shape(group, KINDS[step.kind], x, y);
-  draw(group, "text", {class: "said", x: ends[1], y: y + 4}, clip(safe(said), width - ends[1]));
+  draw(group, "text", {class: isLabelled(at) ? "said" : "said told", x: ends[1], y: y + 4}, clip(safe(said), width - ends[1]));
 }
 
 /** An arrow that ends `gap` pixels before a lane, and in a cross if its message never arrives. */
@@ -285,7 +285,7 @@ function exchange(parent, [first, ...others], middle) {
       draw(parent, "circle", {class: "head", cx: lanes.get(from), cy: y, r: 3});
     }
     const x = ends[1] + (lines[0].from < 0 ? 0 : 4 * LETTER);
-    draw(parent, "text", {class: "said", x, y: y + 4}, clip(safe(lines.map(line => line.text).join("; ")), width - x));
+    draw(parent, "text", {class: lines[0].from < 0 ? "said told" : "said", x, y: y + 4}, clip(safe(lines.map(line => line.text).join("; ")), width - x));
   }
 }
 

@@ -8,6 +8,7 @@ from collections.abc import Iterator, Set
 from functools import lru_cache
 from itertools import islice
 
+from demi.core.formatting import plural
 from demi.core.message_content import read_hexadecimal
 
 MAX_SCANNED_BYTES = 1 << 15
@@ -73,7 +74,7 @@ def dump_bytes(data: bytes) -> str:
 def format_opaque(data: bytes, size: int) -> str:
     """Return the size and the first bytes of a message that does not say what its fields are."""
     more = " ..." if size > MAX_DUMPED_BYTES else ""
-    return f"<{size} bytes: {dump_bytes(data[:MAX_DUMPED_BYTES])}{more}>"
+    return f"<{plural(size, 'byte')}: {dump_bytes(data[:MAX_DUMPED_BYTES])}{more}>"
 
 
 def format_value(value: object, cited: Set[str], depth: int = 0) -> str:
