@@ -135,7 +135,13 @@ def _fault_point(trace: Trace) -> DecidingStep | None:
     advice = trace.violation.detail.advice if trace.violation else ""
     for step, entry in enumerate(trace.entries, 1):
         for said in (text.removeprefix(REACHED) for text in entry.log if text.startswith(REACHED)):
-            frames = tuple(SourceLine(*caller) for caller in read_callers(advice))
+            recorded = {
+                (frame.file.rpartition("/")[2], frame.line): frame
+                for location in locations_in(entry.extra)
+                for frame in location.frames
+            }
+            callers = read_callers(advice)
+            frames = tuple(recorded.get(caller[:2], SourceLine(*caller)) for caller in callers)
             return DecidingStep(step, entry.id, "disturbed", said, said.split()[0], frames)
     return None
 

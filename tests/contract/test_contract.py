@@ -95,11 +95,11 @@ def test_exports_name_the_line_that_the_terminal_names(project: Project) -> None
 @pytest.mark.needs("gdb")
 @columns(lambda column: column.search.startswith("explore"), soak=())
 def test_exports_and_the_debugger_name_the_call_of_a_fault_point(project: Project) -> None:
-    """Reports name the callers in C by their functions, so only gdb has the line."""
     number = project.search().number
     for form in ("text", "html", "mermaid", "junit", "sarif"):
         assert "draft" in project.demi(f"export {number} --to {form}").of("export")[0]["text"], form
     line = project.source.partition(project.column.line)[0].count("\n") + 1
+    assert exported_lines(project, number) == (("store.c", line),) * 2
     text = project.demi(f"debug {number} --do bt --do c --do c").of("debug")[0]["text"]
     assert f"store.c:{line}" in text and "the run has ended: nothing_lost" in text, text
 

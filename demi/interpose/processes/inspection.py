@@ -18,6 +18,7 @@ from demi.core.locations import (
     PREEMPTED,
     RAISED,
     RESUMED,
+    RUNS,
     SENT,
     SERVER_TASK,
     TIMED_OUT,
@@ -34,6 +35,7 @@ from demi.faults.recognize import kind_of
 from demi.interpose.framing.descriptors import Descriptors, read_descriptors
 from demi.interpose.network.model import TURN
 from demi.interpose.network.nodes import NodeSocket
+from demi.interpose.processes.coverage.native import NativeTraps
 from demi.interpose.processes.coverage.watcher import CodeWatcher
 from demi.interpose.processes.kernel.node import ProcessNode
 from demi.interpose.processes.kernel.process import Process, Thread
@@ -91,6 +93,7 @@ class ProcessInspection(ProcessLifecycle):
     _code_watcher: CodeWatcher | None = None
     _waits_before: dict[object, Suspension] | None = None
     _unreached: tuple[Suspension, ...] = ()
+    _at_disk_point: tuple[Suspension, ...] = ()
     _handled_before: Sequence[int] = ()
     """For each site of the Node script whose step is being recorded, `NodeSites.handled` before it."""
 
@@ -100,7 +103,7 @@ class ProcessInspection(ProcessLifecycle):
         self._code_watcher = None
         for host in self.kernel.hosts:
             host.on_send = host.on_refusal = host.on_breakpoint = host.on_signal = None
-            host.on_call = host.lasting_on_call
+            host.on_call, host.on_disk_point = host.lasting_on_call, None
 
     def watch_code(self, query: LineQuery) -> CodeWatcher:
         """Watch which lines the servers run; see `SupportsCodeWatch`."""
@@ -131,8 +134,8 @@ class ProcessInspection(ProcessLifecycle):
             or any(map(runtime_of, host.processes[:2]))
         ):
             host.on_send = self._note_sender
-        host.on_refusal = self._note_refusal
-        self._unreached = ()
+        host.on_refusal, host.on_disk_point = self._note_refusal, self._note_disk_point
+        self._unreached = self._at_disk_point = ()
         self._waits_before = self._waits_with_timeout(event) if self._may_time_out(event) else None
         sites = self._script_sites(event[1])
         self._handled_before = sites.handled if sites else ()
@@ -172,12 +175,22 @@ class ProcessInspection(ProcessLifecycle):
         if all(refusal.task != name for refusal in self._unreached):
             self._unreached = (*self._unreached, self._locate(UNREACHED, thread, task=name))
 
+    def _note_disk_point(self, thread: Thread) -> None:
+        """Record the callers of a fault point with their paths, of which the violation has only the ends."""
+        points = None
+        if runtime_of(thread.process) is None:
+            # A damaged or unusual table of lines must not cost the finding.
+            with contextlib.suppress(Exception):
+                reader = NativeTraps(list_modules(thread.process), LineQuery(only=frozenset()))
+                points = [point for point in reader.read_stack(thread) if point.line]
+        self._at_disk_point = (self._locate(RUNS, thread, points, SERVER_TASK),)
+
     def locate_after(self, step: Step) -> Sequence[Suspension]:
         """Stop the recording that `locate_before` began, and return the source locations of the threads
         that the step has preempted.
         """
         host = self.kernel.hosts[step.event[1]]
-        host.on_send = host.on_refusal = None
+        host.on_send = host.on_refusal = host.on_disk_point = None
         refusals, self._unreached = self._unreached, ()
         node, aside = step.event[1], self._aside
         sites = self._script_sites(node)
@@ -194,6 +207,7 @@ class ProcessInspection(ProcessLifecycle):
             *(self._locate(PREEMPTED, thread) for thread in preempted),
             *self._ended_waits(step.event),
             *refusals,
+            *self._at_disk_point,
             *(self._called_listeners(node, sites) if sites else ()),
             *self._locate_exit(step, sites),
         ]

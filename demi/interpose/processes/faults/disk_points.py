@@ -85,6 +85,8 @@ class DiskPoint(NodePoint):
         # A new start may have other names.
         self._facts = list_facts(replace(self._point, call=call.pattern), stack[:FRAMES_SHOWN])
         remark = REACHED + self._point.describe(node.name, str(call))
+        if node.on_disk_point is not None:
+            node.on_disk_point(thread)
         if node.debugger is not None:
             node.debugger.reaches_point(thread, remark)
         node.stall_notes.append(f"{remark}, after {call.fitting_bytes}{CUT}" if is_cut else remark)

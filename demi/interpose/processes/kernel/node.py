@@ -184,6 +184,8 @@ class ProcessNode(NodeHost):
     """Is called before a thread gets a signal."""
     on_breakpoint: Callable[[Thread], bool] | None = None
     """Called with a thread at a breakpoint. Returns whether it has made the thread ready to resume."""
+    on_disk_point: Callable[[Thread], None] | None = None
+    """Called with the thread whose call a fault point is about to hit."""
     on_refusal: Callable[[Thread, int], None] | None = None
     """Is told the thread and the other node of each connection that fails at once or is given up."""
     on_kill: Callable[[Process], None] | None = None
