@@ -218,7 +218,10 @@ def _describe_pass(finished: HuntFinished) -> tuple[str, ...]:
 
     result = finished.result
     if not result.runs and result.timed_out:
-        raise InconclusiveError("the time ran out during the first run", remedy="raise max_time=")
+        attempt = f"; in a first attempt, {why}" if (why := result.activity.unready) else ""
+        raise InconclusiveError(
+            f"the time ran out during the first run{attempt}", remedy="raise max_time="
+        )
     if not result.runs:
         raise InconclusiveError(
             "nothing ran, because the budget allows no run", remedy="raise runs="

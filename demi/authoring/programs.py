@@ -691,6 +691,9 @@ class _Processes:
         if steady is not None:
             world.spares, world.actions = steady.spares, steady.actions or ()
             world.data_checks = {*steady.data_checks, REPLICAS_AGREE} - {AVAILABLE}
+            world.unrestarted_workers = [
+                one for one in steady.workers if servers[one].restart == "no"
+            ]
             world.promises_failover = steady.least_fault_seconds > 0
             if re.fullmatch(r"-?\d{1,12}", shift := str(config.get(CLIENT_SHIFT))):
                 world.kernel.by_address[WORKLOAD_CLIENT].start_shift_ns = int(shift)

@@ -188,6 +188,7 @@ def verdict_lines(
             return [Line("nothing", "ran, because the budget allows no run", "bad")]
         text = "finished, because the time ran out during the first run"
         text += f", and {result.activity.unanswered}" if result.activity.last_log_lines else ""
+        text += f"; in a first attempt, {why}" if (why := result.activity.unready) else ""
         return [Line("nothing", text, "bad")]
     text = f"{plan.wanted} not found in {runs}".lstrip()
     if result.advisories and not plan.wanted:

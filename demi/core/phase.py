@@ -10,7 +10,7 @@ import mmap
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
-_SIZE = 64
+_SIZE = 256
 _shared, _costs = mmap.mmap(-1, _SIZE), mmap.mmap(-1, _SIZE)
 CONTROL = "making the control, which erases the data"
 """The phase that follows the runs of a search, and so their progress line."""

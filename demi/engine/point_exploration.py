@@ -17,6 +17,7 @@ from demi.core.atomic_write import write
 from demi.core.errors import UsageError
 from demi.core.exercise import NEEDS_NO_WORKER, Exercise
 from demi.core.formatting import plural
+from demi.core.phase import STARTING, current_phase
 from demi.core.target import Config, Target, variable_settings
 from demi.dpor.tally import SearchEnd
 from demi.engine.explore import Procedure, list_versions
@@ -115,7 +116,7 @@ class PointExploration:
         self.searches = [variant.search for variant in self.variants]
         self.current, self.end = self.variants[0], SearchEnd.INTERRUPTED
         self.findings: list[PointFinding] = []
-        self._resumed = 0
+        self._resumed, self._phase = 0, ""
         self._evidence: Exercise | None = None
 
     # ---- searching
@@ -132,7 +133,7 @@ class PointExploration:
                         self._collect_findings()
                         yield
                         if (limit := self._find_limit(deadline)) is not None:
-                            self.end = limit
+                            self.end, self._phase = limit, current_phase()
                             return
         self.end = SearchEnd.DONE
 
@@ -238,7 +239,7 @@ class PointExploration:
     def explain_nothing(self) -> str:
         """Return why no trial was judged."""
         if not self.surveys:
-            return "the survey was not finished; allow more with --max-time"
+            return f"the survey was not finished ({self._phase or STARTING}); allow more with --max-time"
         if self.count_trials():
             return "no trial was judged"
         survey, workers = self.surveys[0], self.clients.workers

@@ -181,14 +181,15 @@ def search(
     interrupted = False
     died: DemiError | None = None
     saved = time.monotonic()
-    following: list[tuple[int, Violation]] = []
+    # Unfinished runs report a violation that they follow, and why a first start has failed.
+    interim: list[tuple[int, Violation] | str] = []
     if share is not None:
         share.begin()
     if engine is None and workers <= 1 and inline:
         working = _run_in_process(make, plan, campaign, seconds, cover, share)
     else:
         here = engine or Workers(workers, lambda: blocks(make(), plan, keep, cover, draft))
-        following = here.interim if isinstance(here, Workers) else []
+        interim = here.interim if isinstance(here, Workers) else []
         records = bool(draft) and engine is None
         working = _run_in_workers(here, plan, campaign, seconds, records, share)
     try:
@@ -211,9 +212,11 @@ def search(
     has_streamed = plan.streams_failures and bool(result.others)
     if ended_by is not None and not (result.found or has_streamed):
         raise ended_by
+    if not result.runs:
+        result.activity.unready = next((one for one in interim if isinstance(one, str)), "")
     followed = tuple(
         FoundRun(seed - plan.seed, seed, violation, violation.step + 1)
-        for seed, violation in following
+        for seed, violation in (one for one in interim if not isinstance(one, str))
         if (interrupted or campaign.late) and not campaign.is_made(seed - plan.seed)
     )
     return replace(result, error=ended_by, followed=followed)

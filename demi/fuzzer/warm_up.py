@@ -63,6 +63,7 @@ from demi.scheduler.script import NEVER, Script
 from demi.scheduler.session import Session
 from demi.scheduler.strategies.base import Strategy
 from demi.scheduler.strategies.deviate import OrdinaryOrder
+from demi.scheduler.workers import send_interim
 
 SEARCH_START = "search_start"
 """The setting that, if true, gives every run a start of its own and searches it, too."""
@@ -156,6 +157,7 @@ def start_of(subject: Subject, observer: Observer | None = None) -> Start:
                     raise copy(_failed_starts[subject.world]) from None
                 # Another seed may get further. If none does, the time may be up before a run says so.
                 add_notice(world, f"in a trial run, {error.what}")
+                send_interim(error.what)
                 _starts[subject.world] = Start()
             except DemiError as error:
                 if isinstance(error, TargetError) and (

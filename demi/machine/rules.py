@@ -30,6 +30,8 @@ class Rules:
     """The path under which programs see their folder has the id of the user."""
     volatile_without_script: bool = False
     """A restart empties a ready-made Redis or Valkey, unless the target has a script."""
+    overlooks_class_paths: bool = False
+    """The class path of a Java command is not copied to its node."""
     crude_disk_points: bool = False
     """A fault point cuts no `writev`, its failed sync can be repeated, and its native callers lack lines."""
     memory_shares_device: bool = False
@@ -283,6 +285,7 @@ _VERSION_7 = Rules(
     machine=7,
     folder_names_user=True,
     volatile_without_script=True,
+    overlooks_class_paths=True,
     crude_disk_points=True,
     memory_shares_device=True,
     loader_takes_time=True,

@@ -98,3 +98,20 @@ def test_a_job_is_followed_and_only_its_whole_fix_is_gone(tmp_path):
     assert project.demi("again 1 -j 1").code == 1
     project.switch_to("crash pause")
     assert project.demi("again 1 -j 1").code == 0
+
+
+def test_a_worker_that_exits_is_pointed_to_a_restart_policy(tmp_path):
+    project, target = Workers(tmp_path, "isolate"), tmp_path / "target.py"
+    target.write_text(target.read_text().replace(', restart="always"', ""))
+    assert 'restart="always"' in project.explore(1).lines["violation"]["advice"]
+
+
+def test_a_class_path_is_copied(tmp_path):
+    project = Workers(tmp_path, "")
+    (tmp_path / "classes").mkdir()
+    (tmp_path / "classes/App.class").touch()
+    command = "python3 -Sc \"open('classes/' + 'App.class')\" -cp classes"
+    project.add_to_target(
+        f"target = demi.processes('a', {{'a': demi.Server({command!r}, ends=True)}})"
+    )
+    assert project.demi("run target.py").code == 0

@@ -18,8 +18,10 @@ from demi.export.native.faults import TimedFault
 from demi.history.workloads.checker import Promises
 from demi.interpose.processes.programs.program import DataServer, Server, command_of
 from demi.interpose.processes.programs.project_files import (
+    copy_files,
     copy_packages,
     link_node_modules,
+    list_class_path,
     with_shell_words,
     write_files,
 )
@@ -116,6 +118,7 @@ def _write_release(
 ) -> dict[str, Any]:
     """Copy the packages that a command needs, and return how it is started."""
     words = _list_words(server)
+    copy_files(list_class_path(with_shell_words(words), beside), own, beside)
     link_node_modules(words, own, beside)
     copy_packages(with_shell_words(words), own, beside)
     command = command_of(words, own, addresses, server.environment)

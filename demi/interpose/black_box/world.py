@@ -15,7 +15,7 @@ from demi.faults.recognize import is_interrupt, kind_of
 from demi.interpose.black_box.addresses import AddressBlock
 from demi.interpose.black_box.machines import GO_ON, STOP, BoxMachines, BoxProgram
 from demi.interpose.processes.programs.program import command_of
-from demi.interpose.processes.programs.project_files import copy_files
+from demi.interpose.processes.programs.project_files import copy_files, list_class_path
 from demi.interpose.processes.world import ProcessWorld
 
 SILENCE_SECONDS = 1.0  # timeouts that are longer do not come when nothing else happens
@@ -72,7 +72,7 @@ class BlackBoxWorld(ProcessWorld):
         host = self.kernel.hosts[node]
         assert self._place is not None
         folder = self._place.path / host.name
-        copy_files(words, folder, self._beside)
+        copy_files([*words, *list_class_path(words, self._beside)], folder, self._beside)
         environment = self._servers[node].environment
         command = command_of(words, folder, self.addresses(node), environment)
         if host.main is None and not isinstance(host.output, partial):

@@ -40,6 +40,7 @@ from demi.interpose.processes.programs.project_files import (
     copy_files,
     copy_packages,
     link_node_modules,
+    list_class_path,
     with_shell_words,
 )
 from demi.interpose.processes.syscalls import stops
@@ -115,6 +116,8 @@ class NodeCommands(NodeDisks):
         if self._containers and words and (server.image or words[0] == IN_IMAGE):
             return self._start_in_image(host, self._containers, words)
         copy_files(words, folder, self._beside)
+        if not self.legacy.overlooks_class_paths:
+            copy_files(list_class_path(with_shell_words(words), self._beside), folder, self._beside)
         if not self.legacy.host_shows_through:
             link_node_modules(words, folder, self._beside)
             named = words if self.legacy.shells_hide_packages else with_shell_words(words)

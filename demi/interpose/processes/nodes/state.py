@@ -15,7 +15,7 @@ from demi.core.events import (
     External,
     Kind,
 )
-from demi.core.invariant import HANG, View, Violation, is_quiescent
+from demi.core.invariant import CRASH, HANG, View, Violation, is_quiescent
 from demi.core.secrets import Redactor
 from demi.interpose.canonical import canonical
 from demi.interpose.network.exchanges import FLOOD_CONDITION
@@ -43,6 +43,11 @@ from demi.interpose.processes.supervisor import Supervisor
 
 DELIVER, TIMER = int(Kind.DELIVER), int(Kind.TIMER)
 Observe = Callable[[str, NodeOutput], object]
+
+_RESTART_ADVICE = (
+    "if it may exit on a lost connection, and is then started again,\n"
+    'give it restart="always", as in demi.Server(COMMAND, restart="always")'
+)
 
 
 class ProcessView(View):
@@ -118,6 +123,8 @@ class ProcessState(ConnectedWorld):
     """The inputs that are no operations of a client's history."""
     replicas: Collection[str] = ()
     """The servers of a ready-made workload, which have private files without asking for them."""
+    unrestarted_workers: Collection[str] = ()
+    """The workers of such a workload that have no restart policy."""
     data_checks: Collection[str] = ()
     """The invariants that show lost or wrong data."""
     promises_failover = False
@@ -235,6 +242,10 @@ class ProcessState(ConnectedWorld):
 
     def qualify(self, violation: Violation) -> Violation:
         violation = super().qualify(violation)
+        detail = violation.detail
+        has_exited = violation.invariant == CRASH and detail.key.startswith("exit ")
+        if has_exited and any(node in self.unrestarted_workers for node in detail.nodes):
+            violation = replace(violation, detail=replace(detail, advice=_RESTART_ADVICE))
         for host in self.kernel.hosts:
             if host.point is not None and host.point.is_reached:
                 violation = host.point.qualify(violation, self.data_checks)
