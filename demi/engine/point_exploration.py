@@ -129,29 +129,34 @@ class PointExploration:
                 self.current, now = variant, time.monotonic()
                 end_of_turn = now + (deadline - now) / (len(unfinished) - done)
                 with self.open(variant) as subject, start_pool(subject) as pool:
-                    for _ in self._take_turn(pool, end_of_turn):
+                    for _ in self._take_turn(pool, end_of_turn, deadline):
                         self._collect_findings()
                         yield
-                        if (limit := self._find_limit(deadline)) is not None:
-                            self.end, self._phase = limit, current_phase()
-                            return
+                    self._phase = current_phase()
+                if (limit := self._find_limit(deadline)) is not None:
+                    self.end = limit
+                    return
         self.end = SearchEnd.DONE
 
     def open(self, variant: Variant) -> AbstractContextManager[Subject]:
         return with_config(self._subject, {**self._subject.config, **variant.settings})
 
-    def _take_turn(self, pool: Pool, end: float) -> Iterator[None]:
+    def _take_turn(self, pool: Pool, end: float, deadline: float) -> Iterator[None]:
         search = self.current.search
         if search.survey is None:
-            yield from search.make_survey(pool)
+            for _ in search.make_survey(pool):
+                yield
+                if time.monotonic() > deadline:
+                    return
             search.select()
             self._resumed += len(search.results)
         made = len(search.results)
-        for _ in search.make_trials(pool):
-            yield
-            if len(search.results) > made and time.monotonic() > end:
-                return
-            made = len(search.results)
+
+        def is_over() -> bool:
+            has_had_turn = len(search.results) > made and time.monotonic() > end
+            return has_had_turn or self._find_limit(deadline) is not None
+
+        yield from search.make_trials(pool, is_over)
         yield
 
     def _find_limit(self, deadline: float) -> SearchEnd | None:

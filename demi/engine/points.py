@@ -107,19 +107,27 @@ class PointSearch:
         for result in results[: len(self.trials)]:
             self._accept(result)
 
-    def make_trials(self, pool: Pool) -> Iterator[None]:
+    def make_trials(
+        self, pool: Pool, is_over: Callable[[], bool] = lambda: False
+    ) -> Iterator[None]:
+        """Once `is_over`, no trial begins, but a failure that was seen still gets its verdict."""
+        failed: set[PointTrial | None] = set()
         arrived: dict[PointTrial | None, PointResult] = {}
         waiting = iter(self.trials[len(self.results) :])
         while len(self.results) < len(self.trials):
             current = self.trials[len(self.results)]
             if (result := arrived.pop(current, None)) is not None:
-                if not self._accept(result):
+                if self._accept(result):
+                    failed.discard(current)
+                else:
                     pool.submit(self.task_of(current)._replace(examines=True))
                 continue
             yield
+            if (is_ending := is_over()) and not failed:
+                return
             # The first kill of a worker measures the lease for all other trials.
             slots = 1 if current.is_request and not self.results else pool.slots
-            while len(pool.tasks) < slots and (trial := next(waiting, None)):
+            while not is_ending and len(pool.tasks) < slots and (trial := next(waiting, None)):
                 pool.submit(self.task_of(trial))
             for task, answer in pool.answers(TICK_SECONDS):
                 assert isinstance(task, TrialTask) and isinstance(answer, PointResult | Killed)
@@ -128,6 +136,8 @@ class PointSearch:
                     if isinstance(answer, Killed)
                     else answer
                 )
+                if arrived[task.trial].violation is not None:
+                    failed.add(task.trial)
 
     def task_of(self, trial: PointTrial) -> TrialTask:
         assert self.survey is not None

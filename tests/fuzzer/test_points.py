@@ -14,8 +14,9 @@ import pytest
 import demi
 from demi.cli.main import perform
 from demi.core.errors import TargetError, UsageError
+from demi.dpor.tally import SearchEnd
 from demi.engine import points as engine
-from demi.engine.point_exploration import with_saved_machine
+from demi.engine.point_exploration import PointExploration, with_saved_machine
 from demi.faults import kinds
 from demi.faults.points import FIRST_START, IO_ERROR, KILL, NO_SPACE, AtDiskCall, parse_point
 from demi.fuzzer.points import survey
@@ -267,6 +268,20 @@ def test_a_power_loss_follows_a_failed_sync(store, defect, code):
     store.plant(f"never_compacts {defect}", ["crash", "disk_error", "power_loss"])
     store.select(STEADY_WORK, IO_ERROR, "sync log", stops_early=True)
     assert store.explore() == code, store.text
+
+
+@runs_servers
+def test_a_failure_is_not_dropped_when_the_time_ends_before_its_controls(store, monkeypatch):
+    accept = engine.PointSearch._accept
+
+    def end_the_time(search, result):
+        monkeypatch.setattr(PointExploration, "_find_limit", lambda *_: SearchEnd.SECONDS)
+        return accept(search, result)
+
+    monkeypatch.setattr(engine.PointSearch, "_accept", end_the_time)
+    store.plant("steady_work")
+    store.select(STEADY_WORK, KILL, "write table")
+    assert store.explore() == 1 and store.summary["executions"] == 1, store.text
 
 
 def vary_the_defect(store):
