@@ -396,7 +396,7 @@ def regression_test_source(
 def _write_scenario_test(loaded: LoadedTarget, subject: Subject, trace: Trace, project: str) -> str:
     """Return the test of a cluster's scenario, or "" if that does not fail while the bug is there."""
     from demi.engine.recheck_request import TEST_VARIATIONS
-    from demi.engine.scenarios import calibrate_scenario, export_scenario
+    from demi.engine.scenarios import calibrate_scenario, export_patient_scenario, export_scenario
     from demi.export.regression import Import, scenario_test
     from demi.faults.points import find_point
 
@@ -417,7 +417,8 @@ def _write_scenario_test(loaded: LoadedTarget, subject: Subject, trace: Trace, p
     evidence = (
         f"While the bug was there, {len(found.failed)} of the first {found.runs} variations failed."
     )
-    return scenario_test(trace, Import(loaded.spec, folder=project), scenario, arguments, evidence)
+    where, patient = Import(loaded.spec, folder=project), export_patient_scenario(subject, trace)
+    return scenario_test(trace, where, scenario, arguments, evidence, patient)
 
 
 def minimized_path(path: Path) -> Path:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import inspect
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -24,8 +24,9 @@ from demi.engine.recheck_request import TEST_VARIATIONS
 from demi.export.scenario import SCENARIO, write_scenario
 from demi.faults.points import find_point
 from demi.fuzzer.clusters.control import weigh_chosen_runs
-from demi.fuzzer.clusters.trials import read_failing_run, run_scenario
+from demi.fuzzer.clusters.trials import PATIENT_WATCH_SECONDS, read_failing_run, run_scenario
 from demi.scheduler.execute import Subject
+from demi.scheduler.plans.variations import find_marked_fault
 from demi.store.findings import STILL, UNCLEAR
 from demi.trace.masking import mask_trace
 from demi.trace.model import Trace
@@ -39,6 +40,15 @@ def export_scenario(subject: Subject, trace: Trace) -> str:
         raise UsageError("a scenario cannot have a fault point", remedy=remedy)
     source = read_failing_run(subject, mask_trace(trace), subject.config)
     return write_scenario(source.plan, source.watch_seconds)
+
+
+def export_patient_scenario(subject: Subject, trace: Trace) -> str:
+    """Return the function `patient`, whose last fault waits for its log line, or "" without such a line."""
+    source = read_failing_run(subject, mask_trace(trace), subject.config)
+    if (marked := find_marked_fault(source.plan)) is None:
+        return ""
+    _, _, body = write_scenario(source.plan, source.watch_seconds, marked).partition("\n")
+    return f'def patient(run):\n    """Allow for an edit that only puts the faulty code off."""\n{body}'
 
 
 def _require_cluster(subject: Subject) -> None:
@@ -76,11 +86,13 @@ def check_scenario(
     settings: Config | None = None,
     variations: int = TEST_VARIATIONS,
     only: tuple[str, ...] = (),
+    patient: Callable[[Any], object] | None = None,
 ) -> Reproduction:
     """Run a scenario on a cluster until so many runs have passed, each with another start, or one fails.
 
     A run passes only if it completes the scenario, its actions succeed, and the cluster recovers.
     Together, the runs need the same evidence as a search. A test asserts `passes` of the result.
+    One further run goes on for a minute after the scenario, since an edit may only postpone the damage.
 
     Args:
         scenario: A generator function, as for `@target.scenario`.
@@ -88,25 +100,39 @@ def check_scenario(
         folder: The project's folder.
         settings: Settings of the target.
         only: The invariants to check, if not all.
+        patient: Another scenario for that further run, such as one that waits longer for a line.
 
     Raises:
         DemiError: The target is no cluster or does not start, or the scenario has a mistake.
     """
-    if not inspect.isgeneratorfunction(scenario) or type(variations) is not int or variations < 1:
+    last: Any = patient or scenario
+    if (
+        not all(map(inspect.isgeneratorfunction, (scenario, last)))
+        or type(variations) is not int
+        or variations < 1
+    ):
         raise UsageError("check_scenario needs a generator function, and at least one variation")
+
+    def watch_for_longer(run: Any) -> Iterator[object]:
+        yield from last(run)
+        yield run.seconds(PATIENT_WATCH_SECONDS)
+
+    runs = [scenario] * variations + [watch_for_longer]
     with contextlib.chdir(folder):
         loaded = Project().load(target).target
         config = configure(loaded, "", settings or {})
         with make_subject(restrict_invariants(loaded, config, only), config) as subject:
             _require_cluster(subject)
-            return _run_variations(subject, Scenario(scenario.__name__, scenario), variations)
+            return _run_variations(subject, [Scenario(scenario.__name__, one) for one in runs])
 
 
-def _run_variations(subject: Subject, scenario: Scenario, variations: int) -> Reproduction:
+def _run_variations(subject: Subject, scenarios: Sequence[Scenario]) -> Reproduction:
+    """Run each scenario until it counts. The last one is the patient run."""
+    variations = len(scenarios) - 1
     flaws, seed, records = Counter[str](), 0, list[Exercise]()
-    while seed - flaws.total() < variations:
+    while (passes := seed - flaws.total()) < len(scenarios):
         seed += 1
-        found = run_scenario(subject, scenario, seed)
+        found = run_scenario(subject, scenarios[passes], seed)
         if (seen := found.violation) is not None:
             reason = f"variation {seed} shows {seen.fingerprint}: {seen.detail.text}"
             return Reproduction(STILL, reason, severity=seen.severity)

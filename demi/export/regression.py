@@ -39,16 +39,22 @@ def regression_test(trace: Trace, where: Import) -> str:
 
 
 def scenario_test(
-    trace: Trace, where: Import, scenario: str, arguments: Mapping[str, object], evidence: str
+    trace: Trace,
+    where: Import,
+    scenario: str,
+    arguments: Mapping[str, object],
+    evidence: str,
+    patient: str = "",
 ) -> str:
     """Return the source of a pytest file that runs a cluster's scenario with `demi.check_scenario`."""
+    given = [f"{name}={value!r}" for name, value in arguments.items() if value]
     return _SCENARIO_FILE.format(
         title=write_title(mask_trace(trace)),
         evidence=evidence,
         folder=where.folder or ".",
         target=where.module,
-        scenario=scenario,
-        arguments=", ".join(f"{name}={value!r}" for name, value in arguments.items() if value),
+        scenario=f"{scenario}\n\n{patient}" if patient else scenario,
+        arguments=", ".join([*given, "patient=patient"] if patient else given),
         name=_name_test(trace),
     )
 

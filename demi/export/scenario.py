@@ -12,7 +12,11 @@ from demi.faults.arguments import action_of, arguments_of, declared_name
 from demi.faults.plan import AtEvent, Episode, FaultPlan, Injection
 from demi.faults.recognize import is_repair, kind_of
 from demi.faults.upgrades import OUT_OF_TURN, changes_command
-from demi.scheduler.plans.variations import DELAY_FACTORS, FIRST_TRIGGER_SECONDS
+from demi.scheduler.plans.variations import (
+    DELAY_FACTORS,
+    FIRST_TRIGGER_SECONDS,
+    MARKER_PATIENCE_SECONDS,
+)
 
 SCENARIO = "scenario"
 """The name of the format, and of the function that it defines."""
@@ -25,8 +29,11 @@ _PLAIN = (
 _PATTERN_WORDS = 8
 
 
-def write_scenario(plan: FaultPlan, watch_seconds: float) -> str:
-    """Return the source of a generator function whose ranges are those of the plan's variations."""
+def write_scenario(plan: FaultPlan, watch_seconds: float, marked: Injection | None = None) -> str:
+    """Return the source of a generator function whose ranges are those of the plan's variations.
+
+    A `marked` fault waits for long for the line that has preceded it.
+    """
     lines: list[str] = []
     previous: Injection | None = None
     for episode in plan.episodes:
@@ -34,7 +41,7 @@ def write_scenario(plan: FaultPlan, watch_seconds: float) -> str:
             lines.append(f"yield run.age({episode.start:.3g}, {episode.start + 2:.3g})")
         else:
             lines += _write_wait(episode.start - previous.seconds), "yield run.recovery()"
-        lines += _EpisodeWriter(episode).write()
+        lines += _EpisodeWriter(episode).write(marked)
         previous = episode.injections[-1]
     lines.append(f"yield run.seconds({watch_seconds:.3g})")
     return f"def {SCENARIO}(run):\n" + "".join(f"    {line}\n" for line in lines)
@@ -56,12 +63,14 @@ class _EpisodeWriter:
         self._episode = episode
         self._variables: dict[str, str] = {}
 
-    def write(self) -> Iterator[str]:
+    def write(self, marked: Injection | None) -> Iterator[str]:
         injections, leader = self._episode.injections, self._episode.roles.leader
         if leader:
             yield from self._bind_roles(leader)
         for position, injection in enumerate(injections):
-            if position:
+            if injection is marked and injection.last_line is not None:
+                yield from self._wait_for(injection.last_line, MARKER_PATIENCE_SECONDS)
+            elif position:
                 yield from self._wait_between(injections[position - 1], injection)
             elif injection.trigger is not None:
                 yield from self._wait_for(injection.trigger, FIRST_TRIGGER_SECONDS)

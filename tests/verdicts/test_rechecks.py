@@ -6,10 +6,12 @@ from pathlib import Path
 
 import pytest
 
+import demi
 from demi.engine import cluster_recheck
 from demi.engine.point_recheck import recheck_faults
 from demi.engine.project import Project
 from demi.engine.recheck_request import RecheckRequest
+from demi.engine.scenarios import export_patient_scenario, export_scenario
 from demi.scheduler.execute import Subject
 from demi.store.findings import GONE, STILL, UNCLEAR
 from demi.trace.codec import load
@@ -45,14 +47,16 @@ def recheck(tmp_path, monkeypatch):
     shutil.copytree(Path(__file__).with_name("compaction"), tmp_path, dirs_exist_ok=True)
     monkeypatch.chdir(tmp_path)
 
-    def check(trace, *edits):
+    def check(trace, *edits, variations=0):
         for old, new in edits:
             source = Path("server.py").read_text()
             assert old in source
             Path("server.py").write_text(source.replace(old, new))
         target = Project().load(f"{trace.header.target}.toml").target
         with Subject(target, dict(target.defaults)) as subject:
-            return recheck_faults(subject, trace, RecheckRequest(discovery=1))
+            return recheck_faults(
+                subject, trace, RecheckRequest(discovery=1, variations=variations)
+            )
 
     return check
 
@@ -62,6 +66,16 @@ def test_a_later_compaction_is_no_fix(recheck, crash, delay, verdict):
     result = recheck(crash, ("DELAY = 8", f"DELAY = {delay}"))
     assert result.verdict == verdict
     assert verdict == STILL or "compacting the journal" in result.obstacle
+
+
+def test_a_later_compaction_fails_both_forms_of_a_regression_test(recheck, crash):
+    result = recheck(crash, ("DELAY = 8", "DELAY = 50"), variations=1)
+    assert (result.passes, result.verdict) == (1, STILL)
+    target, names = Project().load("target.toml").target, {"demi": demi}
+    with Subject(target, dict(target.defaults)) as subject:
+        exec(export_scenario(subject, crash) + export_patient_scenario(subject, crash), names)
+    test = demi.check_scenario(names["scenario"], target, variations=1, patient=names["patient"])
+    assert test.verdict == STILL and test.reason.startswith("variation 2")
 
 
 def test_a_fault_point_whose_code_has_not_run_is_not_gone(recheck, point):
