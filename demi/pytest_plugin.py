@@ -15,7 +15,6 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from demi.core.flags import parses_flags
 from demi.core.race_arguments import RACE_ARGUMENTS
 
 if TYPE_CHECKING:
@@ -81,7 +80,6 @@ def pytest_configure(config: pytest.Config) -> None:
     )
 
 
-@parses_flags
 def test(
     *,
     target: str | Target,
@@ -107,6 +105,9 @@ def test(
     its arguments has the name of a setting of the target, it sets that setting, whether it comes
     from `parametrize` or from Hypothesis's `@given`.
     """
+    from demi.core.flags import parse_flag
+
+    strict = None if strict is None else parse_flag("strict", strict)
     named = {"runs": runs, "strategy": strategy, "seed": seed, "depth": depth, "steps": steps}
     given = {
         k: v for k, v in {**named, "max_time": max_time, "strict": strict}.items() if v is not None
