@@ -13,7 +13,7 @@ from demi.render.cells import ansi
 from demi.render.chart.drawing import ChartDrawing
 from demi.render.chart.jobs import JOB_ROWS, follow_job
 from demi.render.chart.model import Chart
-from demi.render.chart.story import format_story
+from demi.render.chart.story import format_story, format_with_chart
 from demi.render.headline import describe_lead
 from demi.render.network import describe_inputs, topology_of
 from demi.render.network_picture import describe_way, to_plain
@@ -23,6 +23,8 @@ from demi.trace.model import Trace
 SCREEN_ROWS = 23
 """The last row of a small terminal has the prompt."""
 MIN_EXPLAINING_ROWS = 4
+REPRODUCER_ROWS = 2
+"""The start, and a wait or the confirmation."""
 
 
 def count_rows(lines: Iterable[Line]) -> int:
@@ -48,9 +50,10 @@ def chart_lines(chart: Chart, rows: int) -> list[Line]:
         if deciding.line is not None and deciding.line.text:
             lead.append(Line("", f"  {deciding.line.code[: WIDTH - 12]}", wrap=False))
     drawn = ChartDrawing(chart, WIDTH - 1, plain).list_rows()
-    least = JOB_ROWS if any(follow_job(chart)) else MIN_EXPLAINING_ROWS
+    job_rows = JOB_ROWS + (REPRODUCER_ROWS if chart.reproducer else 0)
+    least = job_rows if any(follow_job(chart)) else MIN_EXPLAINING_ROWS
     room = max(least, rows - len(drawn) - count_rows(lead))
-    drawn += format_story(chart, WIDTH, room, plain)
+    drawn = format_with_chart(chart, drawn, format_story(chart, WIDTH, room, plain))
     return [*(Line("", row.text, room=0, wrap=False, painted=ansi(row)) for row in drawn), *lead]
 
 

@@ -36,6 +36,12 @@ NO_NEW_KEYS = "bursts use only the keys k1 and k2, since a value under a new key
 SET_UP_AGAIN = "set up again"
 """The order that follows an erasure of all disks by the control of a search."""
 DO, LOAD, WAKE, BURST_ORDER = "do", "load", "wake", "burst"
+OVERTAKE = "overtake"
+PAUSES = "pauses"
+"""The line `n1 pauses` says that the next operation of that client belongs to the same round."""
+FIRST_GIVEN_VALUE, FIRST_VALUE, FIRST_LATER_VALUE = 600_001, 700_001, 800_001
+"""Values have six digits, so that they stand out in the servers' messages and logs. Those of exported steps,
+those of the steady clients and those after a list of operations each have a range of their own."""
 GENERATED, LISTED, PROBES = "generated", "listed", "probes"
 BURST_BEGINNING, BURST_END = f"{BURST_ORDER} {BEGINS}: ", f"{BURST_ORDER} {ENDS}"
 BURST_CLIENTS = 6

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable
 from functools import lru_cache
 
 LINES_MAX = 1000
@@ -11,6 +12,8 @@ NUMBERS = re.compile(r"\b[^\W\d]*+\d\w*")
 """A word with a digit, such as a time, an address, an id or the name of a node."""
 CITED_CHARACTERS_MIN = 6
 """A shorter word with a digit is the name of a node or a count, and would match by chance."""
+COMMON_WORDS_SHARE = 0.75
+"""Two lines are of one kind if they share so many of their words. Generated names may lack a digit."""
 _MONTH = r"(?:Jan|Feb|Mar|Apr|May|Jun|Jul|Aug|Sep|Oct|Nov|Dec) +(?=\d)"
 _LOG_PREFIX = re.compile(rf"^.*?(?:\[[A-Za-z]{{3,7}}\]:?|\b[A-Z]>) +|^(?:\S*\d\S* +|{_MONTH})+")
 """What comes before the text of a line: all up to its level, or else the times and ids."""
@@ -53,3 +56,14 @@ class LogLineCounter:
             count += self._counts.pop(same)
             same = self._known[kind] = both
         self._counts[same] = self._counts.get(same, 0) + count
+
+
+def classify_line(line: str) -> str:
+    """Return the kind of a log line, as a trigger names it."""
+    return kind_of_line(without_prefix(line))
+
+
+def has_line(kinds: Iterable[str], wanted: str) -> bool:
+    words = {*wanted.split()}
+    others = ({*kind.split()} for kind in kinds)
+    return any(len(words & other) >= COMMON_WORDS_SHARE * len(words | other) for other in others)

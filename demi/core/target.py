@@ -170,6 +170,7 @@ class SteadyClients:
         programs: For each of `servers`, a name that its replicas share, if there are workers.
         recovery_seconds: The limit for a recovery, and so for the lease of a job.
         awaits_redelivery: A value must not appear twice, so a run outlasts that limit after its last fault.
+        has_dependent_operations: Whether an operation may make sense only after the others of its round.
     """
 
     rests: tuple[tuple[External, External], ...]
@@ -191,6 +192,7 @@ class SteadyClients:
     programs: tuple[str, ...] = ()
     recovery_seconds: float = 0.0
     awaits_redelivery: bool = False
+    has_dependent_operations: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import suppress
-from dataclasses import replace
 
 from demi.core.errors import DemiError
 from demi.core.run_code import FindingCode, RunCode
@@ -51,7 +50,7 @@ def _watch_brief_run(subject: Subject, trace: Trace) -> RunCode | None:
     """Return the lines of a run with brief faults, if it fails in the same words, as by losing that value."""
     with with_config(subject, trace.header.config) as own:
         source = read_failing_run(own, trace, own.config)
-        variation = Variation(replace(source, plan=with_brief_faults(source.plan)), 0)
+        variation = Variation(source.with_plan(with_brief_faults(source.plan)), 0)
         seen, recorded = run_trial(own, variation, follows=False).violation, trace.violation
         if seen is None or recorded is None or seen.detail.text != recorded.detail.text:
             return None

@@ -385,7 +385,7 @@ class _Check:
             subject.target.profile(subject.config).choices, subject.world.names
         )
         for name, plan in with_other_faults(source.plan, declared):
-            varied = Variation(replace(source, plan=plan), 0)
+            varied = Variation(source.with_plan(plan), 0)
             runs.append((f"a run with {name} in the place of its fault", varied))
         for original in originals:
             if original.plan != source.plan and not find_undeclared(subject, original.plan):

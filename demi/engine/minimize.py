@@ -133,7 +133,7 @@ class ResultFile:
         if self._unannounced is not None and self._unannounced[0].externals:
             (trace, path), self._unannounced = self._unannounced, None
             text = (
-                f"to {trace.externals} of its inputs and faults, saved as {path}; now testing the steps"
+                f"to {trace.externals} of its inputs and faults, saved as {path}; now examining the steps"
                 " between them, which Ctrl-C skips"
             )
             listener(Notice(text, "reduced", data={"saved": str(path), "inputs": trace.externals}))

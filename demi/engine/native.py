@@ -12,7 +12,14 @@ from demi.authoring.workloads.invariants import Consistency
 from demi.core.errors import DivergenceError, UsageError
 from demi.core.invariant import CRASH, FAILOVER, Violation
 from demi.core.world import now_of
-from demi.export.native.faults import TimedFault, describe_point, require_native_faults, timetable
+from demi.export.native.events import OF_CLIENTS, WAITS
+from demi.export.native.faults import (
+    TimedFault,
+    describe_point,
+    find_claim,
+    require_native_faults,
+    timetable,
+)
 from demi.export.native.folder import SHARED_DISK, write_nodes, write_plan
 from demi.export.native.likeness import describe_crash
 from demi.faults.point_remarks import ENDLESS_LOOP, NEVER_READY
@@ -77,9 +84,10 @@ def export_native(
         "seconds": round(max(times, default=0.0), 3),
         "recovery": max(limits),
         "folders": folders,
+        "claim": find_claim(mask_trace(trace)),
         "point": describe_point(trace),
     }
-    faults = timetable(trace, times)
+    faults = timetable(mask_trace(trace), times)
     try:
         folder.parent.mkdir(parents=True, exist_ok=True)
         # The folder appears whole or not at all.
@@ -94,7 +102,7 @@ def export_native(
     except (OSError, shutil.Error) as error:
         remedy = "name another folder with -o"
         raise UsageError(f"cannot write it: {error}", where=str(folder), remedy=remedy) from None
-    return faults
+    return [one for one in faults if one.do not in (*WAITS, *OF_CLIENTS)]
 
 
 def _require_own_disks(world: ProcessWorld) -> list[str]:

@@ -21,7 +21,7 @@ from demi.engine.drivers import is_cluster
 from demi.engine.project import Project, make_subject
 from demi.engine.recheck import Reproduction
 from demi.engine.recheck_request import TEST_VARIATIONS
-from demi.export.scenario import SCENARIO, write_scenario
+from demi.export.scenario import SCENARIO, write_scenario, write_steps
 from demi.faults.points import find_point
 from demi.fuzzer.clusters.control import weigh_chosen_runs
 from demi.fuzzer.clusters.trials import PATIENT_WATCH_SECONDS, read_failing_run, run_scenario
@@ -39,6 +39,9 @@ def export_scenario(subject: Subject, trace: Trace) -> str:
         remedy = "demi minimize --emit-test writes a test that tries the calls around it"
         raise UsageError("a scenario cannot have a fault point", remedy=remedy)
     source = read_failing_run(subject, mask_trace(trace), subject.config)
+    # Only a burst lets messages overtake each other in a scenario.
+    if (steps := source.reproducer) and steps.operations and steps.overtaking is None:
+        return write_steps(steps, source.watch_seconds)
     return write_scenario(source.plan, source.watch_seconds)
 
 

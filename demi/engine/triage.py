@@ -158,7 +158,7 @@ def _list_variations(subject: Subject, trace: Trace) -> Iterator[Variation]:
     source = read_failing_run(subject, trace, subject.config)
     declared = find_long_faults(subject.target.profile(subject.config).choices, subject.world.names)
     for _, plan in with_other_faults(source.plan, declared):
-        yield Variation(replace(source, plan=plan), 0)
+        yield Variation(source.with_plan(plan), 0)
     # Only these ignore the triggers, which would hit the moment of the known bug again.
     for number in islice(count(TIMED_INTERVAL, TIMED_INTERVAL), SEPARATING_VARIATIONS):
         # The store knows the run by its seed, so the variation keeps that.

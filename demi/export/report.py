@@ -23,7 +23,7 @@ from demi.render.cause import explanation_lines, find_cause
 from demi.render.cells import brief, clip, safe
 from demi.render.chart.drawing import ChartDrawing
 from demi.render.chart.model import Chart, chart_of
-from demi.render.chart.story import format_story
+from demi.render.chart.story import format_story, format_with_chart
 from demi.render.code_leads import explain_lead
 from demi.render.headline import has_earned_place, list_needs_and_lead, state_violation
 from demi.render.lanes import render
@@ -230,7 +230,8 @@ def _facts(trace: Trace) -> str:
 def _picture(trace: Trace) -> str:
     """Return the lane drawing of a run, or of its end if it is long. A cluster gets its chart."""
     if (chart := chart_of(trace)) is not None:
-        rows = *ChartDrawing(chart, CELLS).list_rows(), *format_story(chart, CELLS, STORY_ROWS)
+        drawn = ChartDrawing(chart, CELLS).list_rows()
+        rows = format_with_chart(chart, drawn, format_story(chart, CELLS, STORY_ROWS))
         return "\n".join(row.text for row in rows)
     long = len(trace) > PICTURE_MAX and trace.chosen is None  # else the outline is short
     first = len(trace) - PICTURE_MAX + 1 if long else None

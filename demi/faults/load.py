@@ -6,11 +6,27 @@ Apart from a burst, they have the label `REST`, so that they begin no episode an
 from __future__ import annotations
 
 import json
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
-from demi.core.client_lines import DO, LOAD, WAKE
+from demi.core.client_lines import (
+    DO,
+    GENERATED,
+    LISTED,
+    LOAD,
+    OK,
+    OVERTAKE,
+    WAKE,
+    parse_ranges,
+    server_of,
+)
 from demi.core.events import BURST, REST, External, Kind
 from demi.core.locations import WORKLOAD_CLIENT
+from demi.core.operations import Call
+
+BURST_ROUNDS = 48
+BACKLOG = "backlog"
+"""This order is for the default schedule, and the clients ignore it."""
 
 
 class ListedOperation(NamedTuple):
@@ -19,6 +35,24 @@ class ListedOperation(NamedTuple):
     client: str
     name: str
     arguments: tuple[Any, ...] = ()
+
+    @classmethod
+    def of(cls, call: Call) -> ListedOperation:
+        return cls(call.client, call.name, tuple(call.arguments))
+
+    def renamed(self, names: Mapping[str, str]) -> ListedOperation:
+        server = server_of(self.client)
+        return self._replace(client=names.get(server, server) + self.client[len(server) :])
+
+    def is_allowed_after(self, calls: Sequence[Call]) -> bool:
+        """Many stores ignore the removal of a value that the server does not have yet, which is no bug."""
+        if self.name != "remove" or [*map(type, self.arguments)] != [int]:
+            return True
+        wanted = server_of(self.client), "read", OK
+        reads = [one for one in calls if (one.server, one.name, one.status) == wanted]
+        return any(
+            self.arguments[0] in run for one in reads[-1:] for run in parse_ranges(one.response)
+        )
 
     def to_input(self) -> External:
         return make_client_order(f"{DO} {json.dumps(self)}")
@@ -36,6 +70,49 @@ def switch_load(load: str) -> External:
 def set_alarm(seconds: float) -> External:
     """Return the input that makes the virtual clock stop after so long, even if no program waits for it."""
     return make_client_order(f"{WAKE} {seconds:.6f}")
+
+
+def let_overtake(number: int) -> External:
+    """Return the input after which messages overtake each other, in the order that a number selects."""
+    return make_client_order(f"{OVERTAKE} {number}")
+
+
+def order_backlog(links: Iterable[tuple[str, str]]) -> External:
+    """Return the input that makes the next repair deliver waiting messages by link, or else by age."""
+    return make_client_order(f"{BACKLOG} {json.dumps([*links])}")
+
+
+def read_backlog_order(external: External) -> list[tuple[str, ...]] | None:
+    try:
+        return [*map(tuple, json.loads(_read_order(external, BACKLOG)))]
+    except (ValueError, TypeError, RecursionError):
+        return None
+
+
+def _read_order(external: External, word: str) -> str:
+    """Return what follows a word in an order to the clients, or "" for any other event."""
+    is_order = external.label == REST and isinstance(external.args, dict)
+    first, _, rest = str(external.args.get("order") if is_order else "").partition(" ")
+    return rest if first == word else ""
+
+
+def read_listed(external: External) -> ListedOperation | None:
+    try:
+        client, name, arguments = json.loads(_read_order(external, DO))
+        return ListedOperation(str(client), str(name), tuple(arguments))
+    except (ValueError, TypeError, RecursionError):
+        return None
+
+
+def read_overtaking(external: External) -> int | None:
+    number = _read_order(external, OVERTAKE)
+    return int(number) if number.isdecimal() else None
+
+
+def follows_list(externals: Iterable[External]) -> bool:
+    """Return whether the steady clients of a run give way to a list, and never return in full."""
+    loads = {_read_order(external, LOAD) for external in externals}
+    return LISTED in loads and GENERATED not in loads
 
 
 def make_burst(rounds: int) -> External:

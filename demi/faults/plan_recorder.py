@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 from math import inf
 from typing import NamedTuple, Protocol
@@ -11,7 +11,7 @@ from typing import NamedTuple, Protocol
 from demi.core.events import REST, EventName, External, Kind
 from demi.core.invariant import Fault
 from demi.core.locations import WORKLOAD_CLIENT
-from demi.core.log_lines import kind_of_line, without_prefix
+from demi.core.log_lines import classify_line, kind_of_line
 from demi.faults.arguments import duration_of
 from demi.faults.in_force import faults_after
 from demi.faults.plan import After, AtEvent, Episode, FaultPlan, Injection
@@ -36,11 +36,6 @@ class _PrecedingEvents(NamedTuple):
 
     lines: Sequence[_Line]
     messages: Sequence[Message]
-
-
-def classify_line(line: str) -> str:
-    """Return the kind of a log line, as a trigger names it."""
-    return kind_of_line(without_prefix(line))
 
 
 def classify_message(message: Message) -> Message:
@@ -227,8 +222,12 @@ def read_plan(
     nodes: Sequence[str],
     fixed: Collection[str] = (),
     times: Sequence[float] = (),
+    substitutes: Mapping[str, External] | None = None,
 ) -> FaultPlan:
-    """Return the plan of a trace. `times` has the end of each step, if the entries do not."""
+    """Return the plan of a trace. `times` has the end of each step, if the entries do not.
+
+    `substitutes` take the place of the inputs with their ids.
+    """
     recorder = PlanRecorder({*nodes} - {WORKLOAD_CLIENT}, fixed)
     for position, entry in enumerate(entries):
         name = entry.name
@@ -237,7 +236,7 @@ def read_plan(
         elif name.kind == Kind.TIMER:
             recorder.begin_timer()
         else:
-            recorder.begin_injection(_external_of(entry))
+            recorder.begin_injection((substitutes or {}).get(entry.id) or _external_of(entry))
         if entry.log:
             recorder.tracker.shown.note_fields(name.node, entry.delta)
         now = times[position] if times else entry.time

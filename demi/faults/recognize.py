@@ -17,6 +17,8 @@ from demi.core.world import SECONDS
 from demi.faults import kinds
 from demi.faults.kinds import BY_LABEL, BY_NAME, FaultKind, Role, Runtime, Scope
 
+RELEASING_KINDS = kinds.RESUME, kinds.HEAL, kinds.HEAL_ONE_WAY
+"""The repairs after which processes get the messages that have waited for them."""
 _BY_EVENT = {kind.event: kind for kind in BY_NAME.values() if not (kind.label or kind.variant_of)}
 
 

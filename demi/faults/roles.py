@@ -95,6 +95,11 @@ class Leader(NamedTuple):
     node: str
     evidence: str
 
+    @property
+    def is_claimed(self) -> bool:
+        """Whether the server has logged it."""
+        return self.evidence.startswith("logs ")
+
 
 class Roles(NamedTuple):
     """The parts that the servers played at some moment. `leader` is empty if none was known."""
@@ -330,7 +335,7 @@ class RoleTracker:
             self._confirm(Leader(write.hub, RELAYS_WRITES), write.seconds)
 
     def _is_leader_by_claim(self) -> bool:
-        return self.elected is not None and self.elected.evidence.startswith("logs ")
+        return self.elected is not None and self.elected.is_claimed
 
     def _confirm(self, leader: Leader, now: float) -> None:
         """Adopt a leader that the writes have shown, and distrust the claims of other servers."""

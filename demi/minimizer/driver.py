@@ -14,6 +14,7 @@ from demi.core.invariant import same_bug
 from demi.core.run_code import RunCode
 from demi.core.target import EPISODES
 from demi.core.world import redactor_of, supports
+from demi.history.reproducer import OPERATIONS
 from demi.minimizer.certificate import (
     EXPLANATION,
     NOT_JUDGED,
@@ -22,7 +23,7 @@ from demi.minimizer.certificate import (
     build_explanation,
 )
 from demi.minimizer.engine import Engine, Pass
-from demi.minimizer.episodes.rebuild import is_scripted, profile_of
+from demi.minimizer.episodes.rebuild import confirm_best, is_scripted, profile_of
 from demi.minimizer.episodes.same_cause import shows_any
 from demi.minimizer.episodes.selection import select_sequence
 from demi.minimizer.episodes.steps import StepResults, StepTester
@@ -36,7 +37,7 @@ from demi.scheduler.replay import Replayed, StrictReplay, replay
 from demi.scheduler.sources import describe_changes
 from demi.trace.codec import digest
 from demi.trace.masking import redact_trace
-from demi.trace.model import CHOSEN, REPLACED, Trace
+from demi.trace.model import CHOSEN, REPLACED, Trace, as_stored
 from demi.trace.sequence import with_sequence
 
 ROUNDS_MAX = 12  # each round must shrink the run; four are typical
@@ -132,7 +133,7 @@ def minimize(
         keep: Receives every better trace at once, so that a killed process leaves a result.
         workers: The number of processes for slow replays. It does not change the result.
         records_others: Return the other violations that candidates have shown, which costs a run each.
-        tests_all_steps: Test every step of a cluster's causal sequence, and not only the likeliest.
+        tests_all_steps: Test the steps between a cluster's faults, by freezing its nodes.
         other_bugs: The lines of bugs with the same symptom, into which the run must not be reduced.
 
     Raises:
@@ -163,8 +164,9 @@ def minimize(
         try:
             whys = _shrink_and_certify(engine, chosen, stages)
         except BudgetSpent:
-            exhausted = True
+            exhausted, whys = True, problem.known.certificate
         problem.limit_spending(1.0)
+        confirm_best(problem)
         if is_scripted(problem):
             tester = StepTester(problem, findings, recorder.keep_certified(whys, findings))
             if progress:
@@ -180,13 +182,15 @@ def minimize(
         engine.close()
     if progress:
         progress(VERIFYING, len(problem.best.plan), problem.replays)
+    confirm_best(problem)
     is_once_enough = interrupted or len(problem.best.plan) > NO_LUCK_EVENTS  # Ctrl-C waits for it
     verified = 1 if is_once_enough or findings.verified else VERIFICATIONS
     recorded = recorder.best(findings.verified)
     if is_scripted(problem):
         recorded = with_sequence(recorded, select_sequence(recorded, findings))
-    already_verified = 0 if findings.verified is None else 1
-    minimal = _verify(problem, recorded, whys, range(already_verified, verified))
+    minimal = _verify(
+        problem, recorded, whys, range(0 if findings.verified is None else 1, verified)
+    )
     problem.subject = problem.home
     met = sorted(problem.others.items()) if records_others else ()
     others = {name: _record_result(problem, run, trace) for name, run in met}
@@ -402,6 +406,8 @@ def _as_result(problem: Problem, run: ShorterRun, trace: Trace, original: Trace)
         extra = {**trace.footer.extra, CHOSEN: chosen}
         if problem.known.is_replaced or original.has_replaced_faults:
             extra[REPLACED] = True
+        if problem.known.operations is not None and run is problem.best:
+            extra[OPERATIONS] = as_stored(problem.known.operations)
         trace = replace(trace, footer=replace(trace.footer, extra=extra))
     return link_to_original(trace, original)
 

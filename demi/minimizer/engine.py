@@ -146,6 +146,7 @@ class Engine:
         """Stop the worker processes."""
         if self._replayers is not None:
             self._replayers.close()
+            self.problem.elsewhere = None
 
     def run(self, work: Pass, run: ShorterRun) -> ShorterRun:
         """Run one pass to its end, and return its best run. Raises BudgetSpent."""

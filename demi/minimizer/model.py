@@ -18,6 +18,7 @@ from demi.core.events import REST, Event, External
 from demi.core.invariant import Violation
 from demi.core.world import Step
 from demi.faults.recognize import passes_time
+from demi.history.reproducer import OperationsResult
 from demi.scheduler.candidate import Match, RequestedEvent
 
 Candidate = tuple[RequestedEvent, ...]
@@ -46,6 +47,8 @@ class ShorterRun:
             `scheduler/strategies/deviate.py`). None if every event was requested.
         moments: The requested events at those positions.
         course: The `RunSummary` of a cluster's run (see `episodes/candidate.py`).
+        waited_seconds: Unless it is 0, the run was ended once its hang had lasted so long. Its violation is
+            then only expected, and the run is no result until it is confirmed.
     """
 
     plan: Candidate
@@ -55,6 +58,7 @@ class ShorterRun:
     moments: tuple[Any, ...] = ()
     course: Any = field(default=None, compare=False)
     failed_actions: frozenset[str] = field(default=frozenset(), compare=False)
+    waited_seconds: float = 0.0
 
     @property
     def size(self) -> tuple[int, int]:
@@ -154,6 +158,8 @@ class KnownRun:
         is_replaced: The best run has faults that the original did not have.
         is_replacing: The candidates that are being tried have such faults.
         removals: The scripted runs of the last certificate, each of which lacks one input or fault.
+        operations: What became of the operations of a workload.
+        certificate: That of a run with listed operations, whose removals have all been tried.
         fails_under_plain: The default schedule shows the bug, in however many events.
     """
 
@@ -170,6 +176,8 @@ class KnownRun:
     is_replacing: bool = False
     removals: list[Any] = field(default_factory=list)
     fails_under_plain: bool = False
+    operations: OperationsResult | None = None
+    certificate: tuple[Any, ...] = ()
 
 
 Problem_contra = TypeVar("Problem_contra", contravariant=True)

@@ -9,10 +9,13 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from math import inf
 from typing import Protocol
 
 from demi.core.invariant import Violation, worst_first
-from demi.core.world import World
+from demi.core.world import SupportsConditions, World, supports
+from demi.history.reproducer import operations_result_of
 from demi.minimizer.episodes.candidate import (
     CandidateRun,
 )
@@ -42,6 +45,7 @@ from demi.scheduler.lenient import Lenient
 from demi.scheduler.outcome import Observers
 from demi.scheduler.prefix_cache import Prefixes
 from demi.scheduler.record import changes
+from demi.scheduler.run_code import REACTION_SECONDS
 from demi.trace.model import Trace
 
 REFUSALS_MAX = 20  # candidates in a row that the target could not run, before the best is run again
@@ -87,6 +91,8 @@ class Problem:
         accepted: How many candidates each oracle level has accepted.
         keep: A function that receives every better run.
         is_other_bug: Says whether a smaller run with the original's violation has another cause.
+        short_wait_seconds: A cluster's candidate ends once the original's hang has lasted so long. That
+            leaves enough of it for the comparison of causes.
         known: Results that passes leave for later passes.
         races: The races that the certificate names.
         notes: Free storage for the passes and oracles of plug-ins.
@@ -109,8 +115,11 @@ class Problem:
         self.fingerprint = first.violation.fingerprint
         self.first = self.best = first
         self._best_without_growth = subject, first, False
+        self._confirmed = first, False
         self._may_grow = True
         self.known = KnownRun()
+        self.earlier_operations = operations_result_of(trace)
+        self.short_wait_seconds = REACTION_SECONDS
         self.notes: dict[str, object] = {}
         self.races: Sequence[DecidingRace] = ()
         self.others: dict[str, ShorterRun] = {}
@@ -238,6 +247,14 @@ class Problem:
             self._progress(self.stage, len(self.best.plan), self.replays)
         return trial
 
+    def evaluate(self, strategy: Lenient) -> Trial:
+        """Do what `attempt` does, but leave it to the caller to adopt the run."""
+        self._spending.replay()
+        trial = self._replay(strategy)
+        if self._progress:
+            self._progress(self.stage, len(self.best.plan), self.replays)
+        return trial
+
     def expect(self, strategies: Sequence[CandidateRun]) -> None:
         """Announce the next experiments, so that workers can begin them."""
         if self.elsewhere is not None:
@@ -283,15 +300,31 @@ class Problem:
         """Let only this share of the whole budget be used, until the next call."""
         self._spending.usable_share = share
 
+    @contextmanager
+    def without_budget(self) -> Iterator[None]:
+        """Allow the runs that confirm a result, even if the budget is spent."""
+        share, self._spending.usable_share = self._spending.usable_share, inf
+        try:
+            yield
+        finally:
+            self._spending.usable_share = share
+
     def better(self, run: ShorterRun) -> None:
         """Adopt a failing run as the best one so far."""
         self.best, self.reached = run, self.replays
         self.known.is_replaced |= self.known.is_replacing
         self._answers.forget_ends()
+        if run.waited_seconds:
+            return
+        self._confirmed = run, self.known.is_replaced
         if not self.has_grown and self.subject.world is self.home.world:
             self._best_without_growth = self.subject, run, self.known.is_replaced
         if self.keep is not None:
             self.keep(run)
+
+    def return_to_confirmed(self) -> None:
+        """Give up the runs that were ended early, and wait in full from now on."""
+        (self.best, self.known.is_replaced), self.short_wait_seconds = self._confirmed, inf
 
     def moved(self, run: ShorterRun) -> None:
         """Adopt a failing run of a smaller system as the best one, and drop the old system's caches."""
@@ -394,7 +427,7 @@ class Problem:
     def _note_other(self, run: ShorterRun) -> None:
         """Remember a run with a different violation if it is the shortest for that violation."""
         known = self.others.get(run.violation.fingerprint)
-        if known is None or run.size < known.size:
+        if not run.waited_seconds and (known is None or run.size < known.size):
             self.others[run.violation.fingerprint] = run
 
 
@@ -407,12 +440,16 @@ def failing_run(
 ) -> ShorterRun | None:
     """Execute a strategy, and return its run if any invariant was violated."""
     planner = CandidateRecorder(subject.world)
-    summary = None
+    summary, waited = None, 0.0
     if isinstance(strategy, CandidateRun):  # It asks the session whether the cluster has recovered.
         strategy.session = session = subject.session(seed)
         observer = Observers(planner, clock) if clock else planner
         found = execute(subject, strategy, seed, observer=observer, session=session).violation
         strategy.finish()
+        if found is None and strategy.hang is not None:
+            found, waited = strategy.hang, strategy.waited_seconds
+            if supports(subject.world, SupportsConditions):
+                found = subject.world.qualify(found)
         summary = strategy.summarize() if found else None
     else:
         found = prefixes.execute(subject, strategy, seed, planner, clock).violation
@@ -420,7 +457,14 @@ def failing_run(
         return None
     plan, causes = tuple(planner.plan), tuple(planner.causes)
     return ShorterRun(
-        plan, found, causes, strategy.chosen, tuple(strategy.taken), summary, planner.failed_actions
+        plan,
+        found,
+        causes,
+        strategy.chosen,
+        tuple(strategy.taken),
+        summary,
+        planner.failed_actions,
+        waited,
     )
 
 

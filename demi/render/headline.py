@@ -28,6 +28,7 @@ from demi.core.log_lines import without_prefix
 from demi.faults.point_remarks import OVER, has_remark
 from demi.faults.points import AtRequest, find_point, read_fact
 from demi.history.report_rows import ANOMALY
+from demi.history.reproducer import operations_result_of
 from demi.render.chart.faults import count_in_words, find_faults, list_inputs
 from demi.render.chart.jobs import find_job
 from demi.render.chart.model import Chart, chart_of, list_servers
@@ -143,7 +144,19 @@ def describe_needs(trace: Trace, original: Trace | None = None, *, is_minimal: b
             text += (
                 f", {relation} {count(total)} {'inputs and faults' if earlier_inputs else 'faults'}"
             )
-    return text
+    return text + _describe_operations(trace)
+
+
+def _describe_operations(trace: Trace) -> str:
+    result, chart = operations_result_of(trace), chart_of(trace)
+    if result is None or chart is None:
+        return ""
+    if chart.reproducer is None:
+        return f"; the operations are not minimized: {result.obstacle}"
+    if not (left := len(chart.reproducer.operations)):
+        return "; no operation after the start"
+    text = plural(left, "operation") + (f", of {result.before}" if result.before > left else "")
+    return f"; {text}" if result.is_minimal else f"; at most {text}"
 
 
 def has_earned_place(deciding: DecidingStep | None) -> bool:

@@ -17,7 +17,7 @@ from demi.render.cause import cause_lines, find_cause, outcome_lines
 from demi.render.cells import Glyphs, Row, brief, clip, clip_row, safe, styled_row, width
 from demi.render.chart.drawing import ChartDrawing
 from demi.render.chart.model import chart_of
-from demi.render.chart.story import format_story
+from demi.render.chart.story import format_story, format_with_chart
 from demi.render.headline import list_needs_and_lead, state_violation
 from demi.render.network import DRAWING
 from demi.render.origin import describe_requests, is_race_of_tests, user_settings
@@ -115,9 +115,10 @@ def _cause_rows(trace: Trace, cells: int, glyphs: Glyphs, plain: bool) -> list[R
     """Return the violation's text and its cause in the source, if the trace shows one."""
     if trace.violation is not None and (chart := chart_of(trace)) is not None:
         words = safe(state_violation(trace, trace.violation), plain, VERDICT_MAX).split(" ")
-        drawn = (
-            *ChartDrawing(chart, cells, plain).list_rows(),
-            *format_story(chart, cells, LINES_MAX, plain),
+        drawn = format_with_chart(
+            chart,
+            ChartDrawing(chart, cells, plain).list_rows(),
+            format_story(chart, cells, LINES_MAX, plain),
         )
         rows = _wrap_parts(words, " ", cells, glyphs, "", INDENT)
         rows += [clip_row(row, cells, glyphs.more) for row in drawn]

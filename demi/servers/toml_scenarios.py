@@ -22,9 +22,9 @@ _FAULTS: _Constructors = {
     )
 }
 _REPAIRS = "restart", "resume", "fast_disk", "heal", "repair"
-_WITHOUT_VALUE = "recovery", "actions_end"
 _TEXT = re.compile(r""""(?:\\.|[^"\\])*"|'[^']*'|#.*""")
 """A string or a comment."""
+_WITHOUT_VALUE = "recovery", "actions_end", "rest_clients"
 _LIMITS = "within", "required"
 _OPTIONS: Mapping[str, Sequence[str]] = {
     **dict.fromkeys(
@@ -33,6 +33,8 @@ _OPTIONS: Mapping[str, Sequence[str]] = {
     "cut": ("one_way", "silent"),
     "send_signal": ("signal",),
     "action": ("on",),
+    "operation": ("on", "arguments", "client", "wait"),
+    "election": _LIMITS,
     "line": ("node", *_LIMITS),
     "message": ("sender", "receiver", *_LIMITS),
 }
@@ -84,6 +86,7 @@ class _StepReader:
 
     def __init__(self, run: Any) -> None:
         self._run = run
+        self._values: dict[str, int] = {}
         self._victims: dict[str, list[str]] = {role: [] for role in ROLES}
 
     def read(self, verb: str, value: Any, options: dict[str, Any]) -> object:
@@ -94,6 +97,8 @@ class _StepReader:
             return self._list_faults(verb, values, options)
         if verb == "action":
             return run.action(value, self._resolve(options.get("on", "")))
+        if verb in ("operation", "election"):
+            return self._read_client_step(verb, value, options)
         if verb in ("line", "message"):
             named = {
                 key: one if key in _LIMITS else self._resolve(one) for key, one in options.items()
@@ -104,6 +109,24 @@ class _StepReader:
                 f"{verb} = {value!r}", remedy="give a number, or the least and the most"
             )
         return getattr(run, verb)() if verb in _WITHOUT_VALUE else getattr(run, verb)(*values)
+
+    def _read_client_step(self, verb: str, value: Any, options: dict[str, Any]) -> object:
+        if verb == "election":
+            old = self._victims.get(str(value)) or [self._resolve(value)]
+            return self._run.election(old[-1], **options)
+        given, on = options.pop("arguments", []), self._resolve(options.pop("on", ""))
+        arguments = self._fill_values(given if isinstance(given, list) else [given])
+        return self._run.operation(value, *arguments, on=on, **options)
+
+    def _fill_values(self, argument: Any) -> Any:
+        """Replace each text such as `$a` by a new value, which is the same wherever that text stands."""
+        if isinstance(argument, list):
+            return [*map(self._fill_values, argument)]
+        if isinstance(argument, str) and argument.startswith("$"):
+            if argument not in self._values:
+                self._values[argument] = self._run.new_value()
+            return self._values[argument]
+        return argument
 
     def _list_faults(self, verb: str, names: list[Any], options: dict[str, Any]) -> list[External]:
         nodes: list[str] = []

@@ -143,6 +143,7 @@ def _build(
         {"faults": faults},
         operations=tuple((name, kind["arguments"]) for name, kind in kinds.items()),
         has_bursts=bool(kinds),
+        has_dependent_operations="commit_offsets" in kinds,
     )
     ledger: Any = KINDS[workload].check
     promises = Promises(level=level or DEFAULT_LEVELS.get(workload, "serializable"))

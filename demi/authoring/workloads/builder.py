@@ -296,6 +296,7 @@ def replicated_in(
         has_bursts=workload.is_concurrent,
         recovery_seconds=float(seconds["recovery"]),
         awaits_redelivery=promises.exactly_once,
+        has_dependent_operations=kind in ("lock", OWN_KIND),
         background=tuple(unchecked),
         least_fault_seconds=_least_fault_seconds(promises.failover, seconds),
     )

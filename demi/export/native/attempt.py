@@ -27,11 +27,29 @@ from typing import Any
 from demi.authoring.workloads.client.functions import Operations
 from demi.authoring.workloads.kinds import KINDS, make_checker
 from demi.confinement import seccomp
-from demi.core.client_lines import ADMIN, BACKGROUND, BURST_ORDER, FAULT_LINK, PLAN_FILE
+from demi.core.client_lines import (
+    ADMIN,
+    BACKGROUND,
+    BURST_ORDER,
+    DO,
+    FAULT_LINK,
+    GENERATED,
+    LISTED,
+    LOAD,
+    PLAN_FILE,
+)
 from demi.core.invariant import FAILOVER, Detail
 from demi.core.locations import WORKLOAD_CLIENT
 from demi.core.membership import RESTART_SECONDS, Standing, parse_standing
 from demi.export.native.disks import Disk
+from demi.export.native.events import (
+    AWAIT_LEADER,
+    OF_CLIENTS,
+    OPERATION,
+    REST_CLIENTS,
+    WAITS,
+    EventWatch,
+)
 from demi.export.native.files import SCRATCH_FOLDERS, enter_own_disk, protect_files
 from demi.export.native.likeness import is_same_crash
 from demi.export.native.namespaces import PATH, NamespaceError, Network, tool
@@ -78,7 +96,12 @@ ACTIONS = (
     AWAIT_POINT,
     *_OF_DISKS,
     *_OF_LINKS,
+    *WAITS,
+    *OF_CLIENTS,
 )
+_REPAIRS = "restart", "resume", "heal", "heal_one_way", "fast_disk"
+STEADY_INTERVAL = 4
+"""In one of so many attempts, the steady clients keep working beside the listed operations."""
 
 
 class _Over(Exception):
@@ -144,6 +167,8 @@ class Attempt:
     ) -> None:
         self._plan, self._folder, self._work = plan, folder, Path(work)
         self._pace, self._has_faults = pace, has_faults
+        self._events = EventWatch(plan["faults"], plan.get("claim", ""))
+        self._keeps_clients = (number + 1) % STEADY_INTERVAL == 0
         self._hit: set[str] = set()
         self._nodes: dict[str, Any] = plan["nodes"]
         self._running: dict[str, subprocess.Popen[bytes]] = {}
@@ -301,7 +326,7 @@ class Attempt:
             self._wait_until(max(time.monotonic(), self._began + self._plan["seconds"]))
             return
         zero = max(self._began, time.monotonic() + ROLE_SECONDS - faults[0]["at"])
-        previous = 0.0
+        previous, hit_as = 0.0, dict[str, str]()
         for fault in faults:
             if fault["do"] == AWAIT_POINT:
                 self._await_point(zero + fault["at"])
@@ -310,15 +335,22 @@ class Attempt:
                     self._wait_until(patience, lambda: not self._ledger.find_outage())
                 zero = time.monotonic() - fault["at"]
                 continue
+            if fault["do"] in (*WAITS, *OF_CLIENTS):
+                zero = self._take_step(fault, zero)
+                continue
             at = fault["at"]
             if fault["do"] == SET_POINT:  # Faster clients get to its call sooner.
                 at = previous + self._pace * (at - previous) - POINT_LEAD_SECONDS
             previous = at
             self._wait_until(zero + at)
-            if fault is faults[0]:
+            self._events.forget(with_election=fault["do"] not in _REPAIRS)
+            if not fault_link.is_symlink():
                 fault_link.symlink_to(".")
             self._cast(fault["busiest"])
-            nodes = [self._roles[name] for name in fault["nodes"]]
+            # A repair goes to the servers that got the fault, even if an election has changed their parts.
+            if fault["do"] not in _REPAIRS:
+                hit_as |= {name: self._roles[name] for name in fault["nodes"]}
+            nodes = [hit_as.get(name, self._roles[name]) for name in fault["nodes"]]
             self._hit.update(nodes)
             if self._has_faults:
                 self._note(
@@ -333,6 +365,47 @@ class Attempt:
                     zero += time.monotonic() - began
             self._victim = self._roles.get(fault.get("victim", ""), "")
             self._ledger.note_fault()
+
+    def _take_step(self, step: Mapping[str, Any], zero: float) -> float:
+        """Wait for an event, or direct the clients. Return the moment that now stands for the time 0."""
+        at: float = step["at"]
+        if step["do"] in WAITS:
+            end = max(zero + at, time.monotonic()) + step["patience"] * self._has_faults
+            self._wait_until(end, lambda: bool(self._events.find_time(step)))
+            came = self._events.find_time(step)
+            if came and step["do"] == AWAIT_LEADER:
+                self._cast(step["nodes"][0])
+                self._events.forget(with_election=True)
+            return came - at if came else zero
+        self._wait_until(zero + at)
+        self._cast(step["busiest"])
+        if step["do"] == OPERATION:
+            self._perform(self._roles[step["nodes"][0]], step)
+        elif not self._keeps_clients:
+            self._tell_clients(f"{LOAD} {LISTED if step['do'] == REST_CLIENTS else GENERATED}")
+        return max(zero, time.monotonic() - at)
+
+    def _perform(self, server: str, step: Mapping[str, Any]) -> None:
+        mark, name, arguments = json.loads(step["action"])
+        given, calls, earlier = (
+            [server + mark, name, arguments],
+            self._ledger.calls,
+            len(self._ledger.calls),
+        )
+        self._tell_clients(f"{DO} {json.dumps(given)}")
+
+        def has_ended() -> bool:
+            return any(
+                one.ended and [one.client, one.name, one.arguments] == given
+                for one in calls[earlier:]
+            )
+
+        self._wait_until(time.monotonic() + step["patience"], has_ended)
+
+    def _tell_clients(self, order: str) -> None:
+        orders = self._running[WORKLOAD_CLIENT].stdin
+        assert orders is not None
+        os.write(orders.fileno(), f"{order}\n".encode())
 
     def _await_point(self, recorded: float) -> None:
         """Wait until the server is started again. Its call may come much later than at the recorded time."""
@@ -355,7 +428,7 @@ class Attempt:
         (_, before), (_, after) = self._traffic[0], self._traffic[-1]
         traffic = {name: after[name] - before[name] for name in after}
         roles = self._roles
-        busiest = choose_leader(traffic, roles[recorded], self._hit)
+        busiest = self._events.leader or choose_leader(traffic, roles[recorded], self._hit)
         other = next(name for name in roles if roles[name] == busiest)
         # An action that changes the members names its servers, so those keep their parts.
         used = {fault.get("action") for fault in self._plan["faults"]}
@@ -391,10 +464,8 @@ class Attempt:
             if name not in self._running:
                 self._start(name)
         elif word in (ADMIN, BACKGROUND, BURST_ORDER):
-            orders = self._running[WORKLOAD_CLIENT].stdin
-            assert orders is not None
             order = f"{name} {ADMIN}" if word == ADMIN else word
-            os.write(orders.fileno(), f"{order} {fault['action']}\n".encode())
+            self._tell_clients(f"{order} {fault['action']}")
         elif word in _OF_LINKS:
             self._change_link(word, nodes)
         else:
@@ -548,6 +619,8 @@ class Attempt:
             self._note(name, line)
             if line.strip():
                 self._output[name].append(line)
+            if name != WORKLOAD_CLIENT:
+                self._events.note_line(name, line, time.monotonic())
             if name == WORKLOAD_CLIENT:
                 self._ledger.add_line(line)
                 if self._ledger.client_error:

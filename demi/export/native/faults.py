@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import json
 from bisect import bisect_right
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from math import inf
 from typing import NamedTuple
 
@@ -13,30 +14,43 @@ from demi.core.errors import UsageError
 from demi.core.events import BACKGROUND, BURST, REST
 from demi.core.invariant import Fault
 from demi.core.locations import WORKLOAD_CLIENT
+from demi.core.log_lines import classify_line
+from demi.export.native import events
 from demi.export.native.attempt import AWAIT_POINT, CALM_SECONDS, find_busiest
 from demi.faults import kinds
 from demi.faults.arguments import action_of, arguments_of, grace_of, quick_syncs_of, signal_of
 from demi.faults.in_force import faults_after, find_sole_victim
-from demi.faults.plan_recorder import read_plan
+from demi.faults.plan_recorder import find_leaders, read_plan
 from demi.faults.point_remarks import CUT, OVER, REACHED, has_remark
 from demi.faults.points import FIRST_START, AtDiskCall, find_point
 from demi.faults.recognize import kind_of, kind_of_entry
 from demi.faults.roles import Roles
+from demi.history.reproducer import (
+    WaitStep,
+    portable_reproducer_of,
+    read_steady_run,
+    reproducer_of,
+    restore_burst,
+)
 from demi.linux.disk_calls import pattern_of
 from demi.machine.damage import NO_SECOND_DISK
 from demi.trace.model import Trace
 
+OPERATION_SECONDS = 10.0
+
 
 class TimedFault(NamedTuple):
-    """A fault or a repair.
+    """A fault, a repair, an operation or a wait.
 
     Attributes:
         at: The seconds since the start.
         busiest: The server that led, or else had the most traffic, if no other fault was in force.
-        action: The name of an administrative action or a background operation.
+        action: The name of an administrative action or a background operation, the kind of an awaited
+            line, or an operation as JSON.
         grace: The seconds that an orderly stop may take.
         victim: The one server that has a fault from then on, if there is only one.
         after: How many syncs of a slow disk still return.
+        patience: For how many seconds more the event of a wait, or the end of an operation, is awaited.
     """
 
     at: float
@@ -48,6 +62,7 @@ class TimedFault(NamedTuple):
     victim: str = ""
     after: int = 0
     signal: int = 0
+    patience: float = 0.0
 
 
 def require_native_faults(trace: Trace) -> None:
@@ -71,7 +86,12 @@ def require_native_faults(trace: Trace) -> None:
 def timetable(trace: Trace, times: Sequence[float]) -> list[TimedFault]:
     """Return the faults of a trace whose steps have ended at these times. All are repaired in the end."""
     servers = [name for name in trace.header.nodes if name != WORKLOAD_CLIENT]
-    plan = read_plan(trace.entries[: len(times)], servers, times=times)
+    plan = read_plan(
+        trace.entries[: len(times)],
+        servers,
+        times=times,
+        substitutes=(burst := restore_burst(trace)),
+    )
     # A server that has no second disk to start with has only crashed.
     crashes = {entry.id for entry in trace if entry.is_external and NO_SECOND_DISK in entry.log}
     faults: list[TimedFault] = []
@@ -87,7 +107,9 @@ def timetable(trace: Trace, times: Sequence[float]) -> list[TimedFault]:
                 )
                 name = " ".join(map(str, arguments_of(external).values()))
                 faults.append(TimedFault(round(now, 3), word, external.nodes, action=name))
-                steps.append(step_of[injection.name])
+                steps.append(
+                    step_of[next(iter(burst)) if injection.name not in step_of else injection.name]
+                )
             if (kind := kinds.CRASH if injection.name in crashes else kind_of(external)) is None:
                 continue
             is_healthy = all(fault.until < inf for fault in in_force)
@@ -107,7 +129,51 @@ def timetable(trace: Trace, times: Sequence[float]) -> list[TimedFault]:
             )
             faults.append(timed)
             steps.append(step_of.get(injection.name, len(trace)))
-    return _with_end_of_point(trace, times, faults, steps)
+    if find_point(trace.entries):  # It waits for its call, which the steady clients bring about.
+        return _with_end_of_point(trace, times, faults, steps)
+    rows = [*zip(steps, faults, strict=True), *_list_waits(trace)]
+    # On a real machine, only a load makes the operations of a burst meet.
+    rows += () if burst else _list_operations(trace)
+    return [row for _, row in sorted(rows, key=lambda placed: placed[0])]
+
+
+def _list_waits(trace: Trace) -> Iterator[tuple[int, TimedFault]]:
+    if not any(entry.time for entry in trace):
+        return
+    for step in (reproducer_of(trace) or read_steady_run(trace, 0, None)).steps:
+        if isinstance(step, WaitStep):
+            wait = TimedFault(round(step.seconds, 3), events.AWAIT_LEADER, (step.leader,))
+            if step.event is not None:
+                wait = wait._replace(do=events.AWAIT_LINE, nodes=(), action=step.event.kind)
+            yield step.position - 1, wait._replace(patience=round(step.patience, 3))
+
+
+def _list_operations(trace: Trace) -> Iterator[tuple[int, TimedFault]]:
+    reproducer = portable_reproducer_of(trace)
+    if reproducer is None or not reproducer.operations:
+        return
+    start, end = reproducer.start, reproducer.end
+    yield (
+        start.position - 1,
+        TimedFault(round(start.seconds, 3), events.REST_CLIENTS, (), start.leader),
+    )
+    for step in reproducer.operations:
+        client, name, arguments = step.operation
+        call, text = step.call, json.dumps([client.removeprefix(step.call.server), name, arguments])
+        overlaps = any(step.position < one.position < call.step for one in reproducer.steps)
+        patience = OPERATION_SECONDS if call.status == client_lines.OK and not overlaps else 0.0
+        row = TimedFault(round(step.seconds, 3), events.OPERATION, (call.server,), action=text)
+        yield step.position - 1, row._replace(patience=patience)
+    yield end.position - 2, TimedFault(round(end.seconds, 3), events.RESUME_CLIENTS, ())
+
+
+def find_claim(trace: Trace) -> str:
+    """Return the kind of line with which the servers of a run announce that they lead, or ""."""
+    leaders = (
+        change.leader for change in reversed(find_leaders(trace.entries, trace.header.nodes))
+    )
+    claims = (one.evidence.removeprefix("logs ")[1:-1] for one in leaders if one and one.is_claimed)
+    return classify_line(next(claims, ""))
 
 
 def _with_end_of_point(

@@ -67,6 +67,8 @@ If a fault has hit the busiest server, which is usually the leader, it hits the 
 the attempt. To hit the recorded servers instead, set each `busiest` in `plan.json` to `""`.
 `drop` loses packets silently, and `reset` ends connections at once. `disk_point` kills a server before one
 of its file operations or fails that, and `await_point` waits until the server has been started again.
+`await_leader` and `await_line` wait for a log line, and move the later steps to it. From `rest_clients` to
+`resume_clients`, the clients perform only each `operation`; in every fourth attempt they also keep working.
 
 A failure here needs no trust in the simulation. **A pass refutes nothing,** because real time may not meet
 the order of events that the failure needs.

@@ -29,6 +29,7 @@ from demi.export.native.attempt import (
     find_program,
     list_releases,
 )
+from demi.export.native.events import OF_CLIENTS
 from demi.export.native.namespaces import NamespaceError, find_obstacle, isolated
 
 PLAN_FILE = "plan.json"
@@ -107,7 +108,7 @@ def _repeat(plan: dict[str, Any], folder: Path, attempts: int) -> int:
         summary += f"; {unjudged} ended while the servers still owed something"
     if others := verdicts.count(ANOTHER):
         summary += f"; {others} ended with another failure, which is quoted above"
-    if plan["faults"] and ready:
+    if ready and any(step["do"] not in OF_CLIENTS for step in plan["faults"]):
         control = _attempt(folder, "control", PACES[0], 0, has_faults=False)
         result = "passes" if control == PASSES else f"ends with {control}, so it is no comparison"
         summary += f"; the control without faults {result}"

@@ -5,14 +5,13 @@ from __future__ import annotations
 from math import inf
 
 from demi.core.client_lines import BURST_CLIENTS, BURST_END
-from demi.faults.load import make_burst
+from demi.faults.load import BURST_ROUNDS, make_burst
 from demi.fuzzer.clusters.cluster_run import LAST_EPISODE_AT, ClusterRun
 from demi.fuzzer.deck import deal
 from demi.scheduler.plans.orders import Inject, Orders
 
 WEIGHTS_WITH_FAULTS, WEIGHTS_WITHOUT_FAULTS = {0: 4, 1: 1}, {4: 7, 0: 1}
 """The shares of the runs with so many bursts. They are guesses."""
-MAX_ROUNDS = 48
 STEPS_PER_ROUND = 40
 """A burst has fewer rounds if the step limit leaves less than this for each, so that the run can end."""
 PATIENCE_SECONDS = 60.0
@@ -31,7 +30,9 @@ def run_burst(run: ClusterRun, *, waits: bool) -> Orders[bool]:
     """Begin a burst, and go on to its end or only into it. Return whether the run had room for it."""
     room = int(LAST_EPISODE_AT * run.profile.steps) - run.session.steps
     rounds = (
-        MAX_ROUNDS if run.profile.has_default_steps else min(MAX_ROUNDS, room // STEPS_PER_ROUND)
+        BURST_ROUNDS
+        if run.profile.has_default_steps
+        else min(BURST_ROUNDS, room // STEPS_PER_ROUND)
     )
     if rounds < BURST_CLIENTS or not (yield Inject(make_burst(rounds))):
         return False

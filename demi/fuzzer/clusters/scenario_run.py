@@ -22,6 +22,7 @@ from demi.faults.in_force import kind_in_force
 from demi.fuzzer.clusters.cluster_run import GAP_SECONDS, ClusterRun, recovery_patience
 from demi.fuzzer.clusters.scenario_faults import Mutation, ScenarioFaults
 from demi.fuzzer.clusters.scenario_guard import advance_guarded
+from demi.fuzzer.clusters.scenario_operations import ClientStep, ScenarioOperations
 from demi.scheduler.plans.orders import Orders, Proceed, Recover
 
 WAIT_SECONDS = 120.0
@@ -56,7 +57,10 @@ class ScenarioRun:
         place: Where the current step is written, if that is not the line of the generator.
     """
 
-    def __init__(self, run: ClusterRun, faults: ScenarioFaults) -> None:
+    def __init__(
+        self, run: ClusterRun, faults: ScenarioFaults, operations: ScenarioOperations | None = None
+    ) -> None:
+        self._operations = operations or ScenarioOperations(run)
         self._run, self._executor, self._draws = run, run.executor, run.draws
         names, clients = run.world.names, run.profile.steady_clients
         servers = (
@@ -86,6 +90,13 @@ class ScenarioRun:
         others = self.shuffled([name for name in others if name in replicas] or others)
         spare = next((name for name in others if name not in preferred), leader)
         return [spare if name == leader else name for name in preferred] or others
+
+    def other(self, preferred: str, *taken: str) -> str:
+        """Return the preferred server or, if that is among some others, a replica of it that is not."""
+        replicas = next((group for group in self._replicas if preferred in group), ())
+        return next(
+            (one for one in (self._check_node(preferred), *replicas) if one not in taken), preferred
+        )
 
     def next_to_upgrade(self, preferred: str = "") -> str:
         """Return a server that has not been upgraded, and the leader only if it is the last one."""
@@ -136,7 +147,44 @@ class ScenarioRun:
             for event in episodes.aim_action(name, node)
         ]
 
+    # ---- operations
+
+    def new_value(self) -> int:
+        """Return a value for one write, which no other client uses."""
+        return self._operations.new_value()
+
+    @parses_flags
+    def operation(
+        self, name: str, *arguments: object, on: str = "", client: int = 1, wait: bool = True
+    ) -> ClientStep:
+        """Perform an operation of the workload `on` a server, by default the leader. It is checked as usual.
+
+        It follows the earlier operations of that server's `client` with this number. Without `wait`, the
+        scenario goes on as soon as it has begun.
+        """
+        endpoints = self._operations.require_clients().endpoints
+        usual = self.leader() if self.leader() in endpoints else endpoints[0]
+        server = self._check_node(on) or usual
+        return ClientStep(self._operations.make(name, arguments, server, client), wait)
+
+    def rest_clients(self) -> ClientStep:
+        """Let the clients perform only the scenario's operations, until its end or the next `recovery`."""
+        self._operations.require_clients()
+        return ClientStep()
+
     # ---- waits
+
+    @parses_flags
+    def election(self, old: str, *, within: float = WAIT_SECONDS, required: bool = True) -> Waiting:
+        """Wait until another server than `old` leads. While the clients rest, only a log can show that."""
+        tracker = self._executor.recorder.tracker
+        self._check_node(old)
+
+        def is_over() -> bool:
+            return tracker.leader_name not in ("", old)
+
+        failure = f"no other leader than {old} was seen within {within:g} s" if required else ""
+        return Waiting(Proceed(self._draw(within, None), is_over), failure, is_over=is_over)
 
     def seconds(self, least: float, most: float | None = None) -> Waiting:
         """Wait for so many virtual seconds, or for a number between the two."""
@@ -269,7 +317,8 @@ class ScenarioFollower:
     ) -> None:
         self._scenario, self._run = scenario, run
         self._faults = ScenarioFaults(run, mutation)
-        self._given = ScenarioRun(run, self._faults)
+        self._operations = ScenarioOperations(run)
+        self._given = ScenarioRun(run, self._faults, self._operations)
         self.failure = "the step limit came before its first step"
         self.is_over = self.has_injected = False
         self._action_places: dict[int, str] = {}
@@ -280,6 +329,7 @@ class ScenarioFollower:
         failure = yield from self._take_steps()
         self.failure = failure or (self.failure if self._run.executor.actions.list_open() else "")
         yield from self._faults.repair_all()
+        yield from self._operations.end_rest()
         yield from self._faults.await_actions()
         self.failure = failure or self._find_misplaced_action()
         yield Proceed(SETTLING_SECONDS)
@@ -327,7 +377,13 @@ class ScenarioFollower:
 
     def _take(self, step: object, place: str) -> Orders[str]:
         """Carry out a step, and return why that has failed, if it has."""
+        if isinstance(step, ClientStep):
+            self.has_injected |= step.operation is not None
+            yield from self._faults.before_wait(is_recovery=False)
+            return (yield from self._operations.take(step))
         if isinstance(step, Waiting):
+            if isinstance(step.order, Recover):
+                yield from self._operations.end_rest()
             yield from self._faults.before_wait(is_recovery=isinstance(step.order, Recover))
             self._run.executor.reads_payloads = step.reads_payloads
             has_ended = (step.is_over is not None and step.is_over()) or (yield step.order)

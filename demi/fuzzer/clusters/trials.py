@@ -13,6 +13,7 @@ from demi.core.events import BACKGROUND, External, number
 from demi.core.exercise import Exercise
 from demi.core.invariant import HANG, Violation
 from demi.core.locations import WORKLOAD_CLIENT
+from demi.core.log_lines import classify_line, has_line
 from demi.core.operations import parse_events
 from demi.core.target import EPISODES, Config, Scenario, offer
 from demi.core.world import now_of
@@ -20,7 +21,7 @@ from demi.faults import kinds
 from demi.faults.arguments import action_of, arguments_of
 from demi.faults.load import make_burst
 from demi.faults.plan import FaultPlan
-from demi.faults.plan_recorder import classify_line, read_plan
+from demi.faults.plan_recorder import read_plan
 from demi.faults.recognize import is_disturbance, is_fault, is_repair, is_request, kind_of
 from demi.fuzzer.clusters.cluster_run import recovery_patience
 from demi.fuzzer.clusters.episodes import OneScenario
@@ -32,12 +33,32 @@ from demi.fuzzer.record import record_run
 from demi.fuzzer.run import execute_recipe
 from demi.fuzzer.survey import prepare_run
 from demi.fuzzer.warm_up import keeping_start_rule
+from demi.history.reproducer import (
+    InjectionStep,
+    Reproducer,
+    portable_reproducer_of,
+    restore_burst,
+)
 from demi.scheduler.execute import Recording, Subject, execute, with_config
 from demi.scheduler.outcome import Observer, Outcome
-from demi.scheduler.plans.executor import FixedOrders, has_line
-from demi.scheduler.plans.orders import AwaitEvent, FollowItems, Inject, Order, Proceed, Recover
+from demi.scheduler.plans.executor import FixedOrders
+from demi.scheduler.plans.orders import (
+    AwaitEvent,
+    FollowItems,
+    FollowSteps,
+    Inject,
+    Order,
+    Proceed,
+    Recover,
+)
 from demi.scheduler.plans.roles import Cluster, describe_cluster, list_fixed
-from demi.scheduler.plans.variations import find_marked_fault, follow_marker, vary
+from demi.scheduler.plans.variations import (
+    find_marked_fault,
+    follow_marker,
+    is_listed_variation,
+    vary,
+    vary_steps,
+)
 from demi.scheduler.session import Session
 from demi.scheduler.strategies.base import Draws
 from demi.scheduler.strategies.long_faults import SAMPLES_PER_CHOICE
@@ -57,6 +78,7 @@ class FailingRun:
         plan: Its fault plan, with the repairs that the run did not live to see.
         watch_seconds: For how long a variation goes on after that.
         successes: The operations and actions that succeeded in it.
+        reproducer: Its minimized steps with those repairs, which some variations follow instead.
     """
 
     plan: FaultPlan
@@ -65,6 +87,10 @@ class FailingRun:
     seed: int
     start: SharedStart | None
     config: Config
+    reproducer: Reproducer | None = None
+
+    def with_plan(self, plan: FaultPlan) -> FailingRun:
+        return replace(self, plan=plan, reproducer=None)
 
 
 class Variation(NamedTuple):
@@ -114,7 +140,7 @@ def read_failing_run(subject: Subject, trace: Trace, config: Config) -> FailingR
     has_times = any(entry.time is not None for entry in trace)
     times = () if has_times else _estimate_times(subject, trace)
     fixed = list_fixed(subject.target.profile(config))
-    plan = read_plan(trace.entries, trace.header.nodes, fixed, times)
+    plan = read_plan(trace.entries, trace.header.nodes, fixed, times, restore_burst(trace))
     late = plan.end - (plan.injections[-1].seconds if plan.episodes else 0.0)
     if (found := trace.violation) is not None and found.detail.key.endswith(HANG):
         checks = (check for check in subject.invariants if check.name == found.invariant)
@@ -122,9 +148,17 @@ def read_failing_run(subject: Subject, trace: Trace, config: Config) -> FailingR
     repaired = plan.with_repairs(LEAST_WATCH_SECONDS)
     watch = max(LEAST_WATCH_SECONDS, 1.5 * late if repaired is plan else 0.0)
     lines = (line for entry in trace if entry.name.node == WORKLOAD_CLIENT for line in entry.log)
-    header = trace.header
+    header, reproducer = trace.header, portable_reproducer_of(trace)
+    if reproducer is not None:
+        reproducer = reproducer.with_repairs(repaired.injections[len(plan.injections) :])
     return FailingRun(
-        repaired, watch, _list_successes(lines), header.seed, header.shared_start, config
+        repaired,
+        watch,
+        _list_successes(lines),
+        header.seed,
+        header.shared_start,
+        config,
+        reproducer,
     )
 
 
@@ -253,6 +287,8 @@ def _run_variation(
     orders: list[Order] = [FollowItems(fixed[: len(profile.prefix)], subject.target)]
     if variation.is_patient:
         orders += *follow_marker(source.plan, patience), Proceed(PATIENT_WATCH_SECONDS)
+    elif source.reproducer is not None and is_listed_variation(variation.number):
+        orders += vary_steps(source.reproducer, variation.number)
     else:
         orders += vary(source.plan, variation.number, patience)
     orders.append(Recover(source.watch_seconds + _seconds_still_held(source.plan), patience))
@@ -298,7 +334,7 @@ def _check_variation(
         _, _, output = session.log.read_since(None)
         logged = {classify_line(line) for _, lines, _ in output for line in lines}
         result = result._replace(has_marker=has_line(logged, fault.last_line.kind))
-    if any(isinstance(order, Inject | FollowItems) for order in strategy.unfinished):
+    if any(isinstance(order, Inject | FollowItems | FollowSteps) for order in strategy.unfinished):
         return result._replace(flaw="the run ended before its last fault or repair")
     if not ((is_slow or strategy.executor.is_finished) and strategy.executor.has_recovered()):
         return result._replace(flaw="the cluster did not recover")
@@ -307,7 +343,11 @@ def _check_variation(
 
 def _find_flaw(source: FailingRun, session: Session, strategy: FixedOrders) -> str:
     """Return why a run that has recovered did not put its plan to the test, or ""."""
-    for event in (order.external for order in strategy.failed if isinstance(order, Inject)):
+    impossible = [order.external for order in strategy.failed if isinstance(order, Inject)]
+    if source.reproducer is not None and (positions := strategy.executor.steps_taken.positions):
+        skipped = (one for at, one in enumerate(source.reproducer.steps) if at not in positions)
+        impossible += (one.external for one in skipped if isinstance(one, InjectionStep))
+    for event in impossible:
         # A repair is impossible if something else has ended its fault, and the recovery shows that.
         if is_request(event) or (is_disturbance(event) and not is_repair(event)):
             return f"{_name_of(event)} of {', '.join(event.nodes)} was impossible"

@@ -2,6 +2,7 @@
 
 Without an early fault another node leads later, and every random timeout differs, so such a run cannot be
 edited event by event. Its candidates are short scripts (`script`) that aim faults by role (`roles`).
-`rebuild` removes and replaces faults. `steps` then makes `experiments` on the result, `facts` compares their
-logs, and `selection` chooses the rows of the causal sequence.
+`rebuild` removes and replaces faults, and `operations` reduces what the clients do. `steps` then makes
+`experiments` on the result, `facts` compares their logs, and `selection` chooses the rows of the
+causal sequence.
 """

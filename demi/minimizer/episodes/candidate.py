@@ -17,6 +17,7 @@ from demi.scheduler.lenient import Lenient
 from demi.scheduler.plans.executor import PlanExecutor
 from demi.scheduler.plans.orders import (
     Branch,
+    FollowSteps,
     Inject,
     Order,
     Orders,
@@ -26,6 +27,7 @@ from demi.scheduler.plans.orders import (
     exactly,
 )
 from demi.scheduler.plans.roles import Cluster
+from demi.scheduler.plans.step_runner import StepsTaken
 from demi.scheduler.session import Session
 from demi.scheduler.strategies.deviate import Chosen
 
@@ -80,6 +82,9 @@ class CandidateSettings:
     steps: int
     least_fault_seconds: float = 0.0
     """The least time for which a long fault is held. A shorter one may end before the failover."""
+    known_hangs: tuple[str, ...] = ()
+    hang_seconds: float = inf
+    """A run ends early once a hang with one of the fingerprints `known_hangs` has lasted so long."""
 
 
 def injections_of(chosen: Iterable[Chosen]) -> list[Injection]:
@@ -114,6 +119,9 @@ class CandidateRun(Lenient):
         longest_stall: The greatest share of its limit for which an obligation has made no progress.
         hang: The violation that is to be expected, if the run was ended because an obligation had used
             up `hang_share` of its limit.
+        waited_seconds: For how long that hang has lasted.
+        starting_steps: The steps before the clients had seen every server serve.
+        steps_taken: See `PlanExecutor`.
         has_recovered: Whether all orders were carried out.
         lines: The lines of `query` that the servers have run since the last `Branch`.
         waits: With a `query`, where they wait in the end.
@@ -124,6 +132,7 @@ class CandidateRun(Lenient):
     results = (
         *Lenient.results,
         *("taken", "positions", "log", "longest_stall", "hang", "has_recovered", "lines", "waits"),
+        *("waited_seconds", "starting_steps", "steps_taken"),
     )
     session: Session
 
@@ -146,6 +155,8 @@ class CandidateRun(Lenient):
         self.longest_stall = 0.0
         self.hang: Violation | None = None
         self.has_recovered = False
+        self.waited_seconds, self.starting_steps = 0.0, 0
+        self.steps_taken = StepsTaken()
         self.lines: set[CodePoint] = set()
         self.waits: Sequence[Suspension] = ()
         self._code_watch: CodeWatch | None = None
@@ -169,6 +180,8 @@ class CandidateRun(Lenient):
             if last.log:
                 self.log[-1] = self.log[-1]._replace(log=last.log)
             self._note_stalls()
+        if self.starting_steps == len(self.log) and self._is_starting():
+            self.starting_steps += 1
         if len(self.log) >= self._settings.steps or self.hang:
             return None
         if (event := self._executor.choose(last)) is None:
@@ -183,8 +196,13 @@ class CandidateRun(Lenient):
             self._code_watch.begin_step(event)
         return event
 
+    def _is_starting(self) -> bool:
+        tests = (getattr(check, "is_starting", None) for check in self.session.invariants)
+        return any(is_starting(self.session.view) for is_starting in filter(None, tests))
+
     def finish(self) -> None:
         """Collect the lines and waits of the run that has just ended."""
+        self.steps_taken = self._executor.steps_taken
         if self._code_watch is not None:
             self.lines = {found.stack[0] for found in self._code_watch.take_stacks()}
             self.waits = self._code_watch.read_waits()
@@ -201,17 +219,20 @@ class CandidateRun(Lenient):
                 stall.events / (check.limit_events or inf),
             )
             self.longest_stall = max(self.longest_stall, share)
-            if share >= self._hang_share and self.hang is None:
+            is_long = share >= self._hang_share
+            if (is_long or stall.seconds >= self._settings.hang_seconds) and self.hang is None:
                 shortened = replace(check, limit_seconds=stall.seconds, limit_events=stall.events)
                 _, detail = shortened.check(session.view, session.memory[at])
-                if detail:
-                    self.hang = Violation(check.name, detail, len(self.log))
+                hang = detail and Violation(check.name, detail, len(self.log) - 1)
+                if hang and (is_long or hang.fingerprint in self._settings.known_hangs):
+                    self.hang, self.waited_seconds = hang, stall.seconds
 
     def _yield_orders(self) -> Orders[None]:
         for order in self._orders:
             if isinstance(order, Recover):
                 yield from self._end_faults(order.seconds)
-            yield order
+            if not (yield order) and isinstance(order, FollowSteps):
+                return
             is_unshared = isinstance(order, Branch) and order.is_last
             if is_unshared and self._query is not None and supports(self._world, SupportsCodeWatch):
                 self._code_watch = self._world.watch_code(self._query)

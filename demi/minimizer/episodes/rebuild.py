@@ -20,6 +20,7 @@ from random import Random
 
 from demi.core.events import External
 from demi.core.target import EPISODES, Profile
+from demi.faults.load import follows_list
 from demi.faults.plan import After, Episode, Injection
 from demi.faults.recognize import is_disturbance, is_interrupt, is_request
 from demi.faults.roles import Roles
@@ -101,6 +102,11 @@ def is_scripted(problem: Problem) -> bool:
     )
 
 
+def is_listed(run: ShorterRun) -> bool:
+    """Return whether the clients of a run perform a list of operations."""
+    return follows_list(one.external for one in injections_of(run.moments))
+
+
 def _is_preemption(external: External) -> bool:
     return is_interrupt(external) and not is_disturbance(external)
 
@@ -117,7 +123,7 @@ def rebuild_episodes(problem: Problem, run: ShorterRun) -> Asking:
     )
     is_long = profile_of(problem).strategy == EPISODES or len(groups) > LONG_RUN_GROUPS
     has_clock = bool(injections) and injections[-1].seconds > 0
-    if not (is_long and has_clock):
+    if not (is_long and has_clock) or is_listed(run):
         return problem.best
     settings = make_candidate_settings(problem)
     # Deviations from the default order do not carry over to another run, so this one may pass.
@@ -126,11 +132,36 @@ def rebuild_episodes(problem: Problem, run: ShorterRun) -> Asking:
         problem.experiment(observed)
         summary = observed.summarize()
     if summary.plan.episodes:
-        rebuilder = _Rebuilder(problem, settings, summary)
+        short = replace(
+            settings, known_hangs=(problem.fingerprint,), hang_seconds=problem.short_wait_seconds
+        )
+        rebuilder = _Rebuilder(problem, short, summary)
         yield from rebuilder.rebuild()
         yield from rebuilder.prefer_original_faults()
         rebuilder.prefer_original_cause()
+    # A workload's run is confirmed only once its operations are minimized too.
+    is_final = profile_of(problem).steady_clients is None or not is_scripted(problem)
+    if is_final and not confirm_best(problem):
+        return (yield from rebuild_episodes(problem, problem.best))
     return problem.best
+
+
+def confirm_best(problem: Problem) -> bool:
+    """Let a best run that was ended early go on to its verdict, and return whether it still fails.
+
+    Otherwise the last confirmed run becomes the best again, and no later candidate is ended early.
+    """
+    if not problem.best.waited_seconds:
+        return True
+    injections = injections_of(problem.best.moments)
+    orders = [*exactly(injections), Until(After(problem.best.course.plan.end)), Recover(0.0)]
+    with problem.without_budget():
+        run = problem.evaluate(CandidateRun(orders, make_candidate_settings(problem))).run
+    if run is None:
+        problem.return_to_confirmed()
+    else:
+        problem.better(run)
+    return run is not None
 
 
 def _seconds_to_fail(problem: Problem) -> float:

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from itertools import pairwise
+from itertools import pairwise, takewhile
 from math import inf
 from typing import NamedTuple
 
@@ -21,6 +21,7 @@ from demi.faults import kinds
 from demi.faults.arguments import duration_of
 from demi.faults.plan import After
 from demi.faults.recognize import is_repair
+from demi.history.reproducer import reproducer_of
 from demi.minimizer.episodes.candidate import (
     WATCH_SECONDS,
     CandidateRun,
@@ -47,11 +48,13 @@ from demi.minimizer.episodes.handlers import (
 from demi.minimizer.episodes.harmless_faults import plan_harmless_faults
 from demi.minimizer.episodes.leads import Lead, rank_leads
 from demi.minimizer.episodes.observation import WatchedRecording
+from demi.minimizer.episodes.operations import OFFSET_SECONDS
 from demi.minimizer.episodes.rebuild import GAP_SECONDS, PROBES, make_candidate_settings, profile_of
 from demi.minimizer.problem import Problem
 from demi.scheduler.plans.orders import (
     AssignRoles,
     Branch,
+    FollowSteps,
     Inject,
     Order,
     Proceed,
@@ -71,11 +74,8 @@ HEALTHY_SECONDS = 8.0
 FIRST_START_SECONDS = 0.5
 """A start goes on after its first wait, in threads and timers. The number is a guess."""
 DEFAULT_STEPS = 4000
-"""The experiments after a search take at most so many steps of their own (`causal_sequences.py`)."""
-LIKELY_STEPS = 3
-"""So many leads are tested by themselves, if their bisections do not fit into those steps."""
-LEAST_TEST_RUNS = 3
-"""A step is marked only after a freeze before it, one after it, and the placebo."""
+"""After a search, repeating the faults takes at most so many steps of its own (`causal_sequences.py`)."""
+NOT_TESTED = "the steps between the faults were not tested; demi minimize tests them"
 SHORT_RUN_STEPS = 500
 """In a run with no more steps after its first fault, the writes of every step are located."""
 CHANGED_BY_WATCHING = (
@@ -117,7 +117,7 @@ class _Gap(NamedTuple):
 
 
 class _Prefix(NamedTuple):
-    """The script up to the first episode, and the number of steps that it takes."""
+    """The script up to the first episode or the list of steps, and the number of steps that it takes."""
 
     script: list[Order]
     steps: int
@@ -135,7 +135,7 @@ class StepTester:
 
     def __init__(self, problem: Problem, results: StepResults, trace: Trace) -> None:
         """`trace` is that of the best run. `results` has the faults that its certificate has tested."""
-        self._trace = trace
+        self._trace, self._reproducer = trace, reproducer_of(trace)
         self._problem, self._results, self._settings = (
             problem,
             results,
@@ -145,7 +145,7 @@ class StepTester:
         self._violation = problem.best.violation
 
     def test(self, is_thorough: bool) -> None:
-        """Make all experiments, or else the most telling ones within `DEFAULT_STEPS`. Raises BudgetSpent."""
+        """Find the leads, and if `is_thorough` also freeze the nodes. Raises BudgetSpent."""
         results = self._results
         control = CandidateRun(repeat_to_end(self._injections), self._settings)
         violation = self._problem.experiment(control)
@@ -174,8 +174,10 @@ class StepTester:
         )
         try:
             self._test_faults(is_thorough)
-            self._rank_leads()
-            self._test_steps(is_thorough)
+            if is_thorough:
+                self._rank_leads()
+                self._test_steps()
+            results.untested = "" if is_thorough else NOT_TESTED
         finally:
             self._rank_leads()
 
@@ -198,6 +200,8 @@ class StepTester:
 
     def _make_prefix(self) -> _Prefix:
         start = self._episodes[0].injections[0].moment
+        if self._reproducer is not None:  # The runs for comparison keep their steady clients.
+            start = self._log[self._reproducer.start.position - 1].moment
         script = [
             *exactly(injection for injection in self._injections if injection.moment < start),
             Until(start),
@@ -285,14 +289,14 @@ class StepTester:
             for run in self._problem.known.removals:
                 if run.has_recovered:
                     experimenter.note_passing(run)
-        else:
+        elif self._reproducer is None:
             experimenter.run_series(map(self._leave_out, self._find_groups()))
         if is_thorough:
             experimenter.run_series(variants)
             return
         for number, variant in enumerate(variants):
-            # Tests of steps refute lines too, so further variants must leave them most of the budget.
-            if self._can_afford(self._make_prefix().steps, 4 * LEAST_TEST_RUNS if number else 1):
+            # The first repetition refutes most of the lines, so further ones have to be cheap.
+            if self._can_afford(self._make_prefix().steps, VARIANTS if number else 1):
                 experimenter.run_series([variant])
 
     def _find_groups(self) -> list[Group]:
@@ -321,6 +325,10 @@ class StepTester:
     def _repeat_later(self, attempt: int) -> ExperimentSeries[None]:
         script, shared = self._make_prefix()
         script.append(Branch(is_last=True))
+        if self._reproducer is not None:
+            later = self._reproducer.shifted(0, attempt * OFFSET_SECONDS)
+            yield Experiment([*script, FollowSteps(later), Recover(WATCH_SECONDS)], shared)
+            return
         for episode in self._episodes:
             gap = self._watch_seconds if episode is self._episodes[-1] else GAP_SECONDS
             script += AssignRoles(episode, attempt), *exactly(episode.injections), Recover(gap)
@@ -328,39 +336,11 @@ class StepTester:
 
     # ---- the steps between them
 
-    def _test_steps(self, is_thorough: bool) -> None:
+    def _test_steps(self) -> None:
         searches = self._plan_bisections()
-        self._untested = sum(len(steps) for steps, _ in searches)
-        if is_thorough:
-            for first in range(0, len(searches), BISECTIONS_AT_ONCE):
-                some = searches[first : first + BISECTIONS_AT_ONCE]
-                self._experimenter.run_series(self._find_last_needed(*search) for search in some)
-        else:
-            self._test_likeliest(searches)
-        remark = f"{self._untested} steps were not tested, to save time; demi minimize tests them"
-        self._results.untested = remark if self._untested else ""
-
-    def _test_likeliest(self, searches: Sequence[_Bisection]) -> None:
-        positions = (lead.position for lead in self._results.leads if not lead.is_restart)
-        likely = [*dict.fromkeys(positions)][:LIKELY_STEPS]
-        for steps, gap in searches:
-            if self._can_afford(steps[0], LEAST_TEST_RUNS + len(steps).bit_length()):
-                self._experimenter.run_series([self._find_last_needed(steps, gap)])
-                continue
-            for position in (at for at in likely if at in steps):
-                if self._can_afford(position, LEAST_TEST_RUNS):
-                    self._experimenter.run_series(
-                        [self._test_alone(steps[steps.index(position) :], gap)]
-                    )
-
-    def _test_alone(self, steps: Sequence[int], gap: _Gap) -> ExperimentSeries[None]:
-        """Mark the first of some steps if it is the last needed one."""
-        probe = self._list_probes(gap)[0]
-        if steps[1:] and not (
-            yield self._freeze(steps[1], gap, probe)._replace(waits_full_limit=True)
-        ):
-            return
-        yield from self._find_last_needed(steps[:1], gap)
+        for first in range(0, len(searches), BISECTIONS_AT_ONCE):
+            some = searches[first : first + BISECTIONS_AT_ONCE]
+            self._experimenter.run_series(self._bisect(*search) for search in some)
 
     def _plan_bisections(self) -> list[_Bisection]:
         """Return the steps of each node in each gap, those with the likeliest leads first.
@@ -419,10 +399,6 @@ class StepTester:
             if step.node == node and not step.is_external and at > first
             if gap.start <= step.moment.seconds and following.moment.seconds < gap.end
         ]
-
-    def _find_last_needed(self, steps: Sequence[int], gap: _Gap) -> ExperimentSeries[None]:
-        yield from self._bisect(steps, gap)
-        self._untested -= len(steps)
 
     def _bisect(self, steps: Sequence[int], gap: _Gap) -> ExperimentSeries[None]:
         """Bisect with the first probe alone, and try the others only on the answer."""
@@ -491,13 +467,25 @@ class StepTester:
         before = [injection for injection in self._injections if injection.moment < step.moment]
         after = self._injections[len(before) :]
         script = [*exactly(before), Branch(), Until(step.moment), Branch(is_last=True)]
-        script += Inject(kinds.PAUSE.at(node)), Until(After(gap.end), gap.is_placebo)
+        during = [
+            *takewhile(lambda one: one.external.label == REST and one.seconds < gap.end, after)
+        ]
+        after = after[len(during) :]
+        script += (
+            Inject(kinds.PAUSE.at(node)),
+            *exactly(during),
+            Until(After(gap.end), gap.is_placebo),
+        )
         if gap.is_final:
             return Experiment(script, position)
         script.append(Inject(kinds.RESUME.at(node)))
         if probe is None:
             script += exactly(after)
         else:
-            script += *exactly(after[: -len(last.injections)]), Until(last.injections[0].moment)
-            script += AssignRoles(last, probe), *exactly(last.injections)
+            start = last.injections[0].moment
+            script += *exactly(one for one in after if one.moment < start), Until(start)
+            script += (
+                AssignRoles(last, probe),
+                *exactly(one for one in after if one.moment >= start),
+            )
         return Experiment([*script, Recover(self._watch_seconds)], position)

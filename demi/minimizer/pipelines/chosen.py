@@ -60,7 +60,13 @@ from demi.minimizer.episodes.candidate import (
     repeat_without,
 )
 from demi.minimizer.episodes.groups import groups_of
-from demi.minimizer.episodes.rebuild import is_scripted, make_candidate_settings, rebuild_episodes
+from demi.minimizer.episodes.operations import confirm_or_repeat, minimize_operations
+from demi.minimizer.episodes.rebuild import (
+    is_listed,
+    is_scripted,
+    make_candidate_settings,
+    rebuild_episodes,
+)
 from demi.minimizer.model import Candidate, End, ShorterRun, States
 from demi.minimizer.passes.clusters import ask_sooner, leave_out
 from demi.minimizer.passes.inputs import Positions, atoms, external_ddmin, simplify
@@ -472,6 +478,8 @@ def _earlier(events: Sequence[Chosen], at: int, seconds: float) -> list[Chosen]:
 
 def certify_chosen(problem: Problem) -> Questioning[Whys]:
     """Return a `RemovalResult` for each chosen event of the best run, and None for the other events."""
+    if is_listed(problem.best):
+        return problem.known.certificate
     while True:
         whys = yield from _attempt(problem)
         if whys is not None:
@@ -554,6 +562,8 @@ DEVIATIONS = Pipeline(
         "inputs": _unless_scripted(remove_inputs),
         "interruptions": _unless_scripted(remove_interruptions),
         "waits": _unless_scripted(shorten_waits),
+        "operations": minimize_operations,
+        "confirm": confirm_or_repeat,
     },
     certificate=certify_chosen,
 )
@@ -583,7 +593,7 @@ EITHER = Pipeline(
         **{
             name: _if_plain(work, False)
             for name, work in DEVIATIONS.once.items()
-            if name != "faults"
+            if name not in ("faults", "operations", "confirm")
         },
         "system": _if_plain(leave_out, True),
         "simpler": _if_plain(simplify, True),

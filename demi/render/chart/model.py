@@ -10,6 +10,7 @@ from operator import attrgetter
 from typing import NamedTuple
 
 from demi.core.client_lines import OK, is_write
+from demi.core.events import Kind
 from demi.core.locations import WORKLOAD_CLIENT
 from demi.core.operations import Call
 from demi.core.target import EPISODES
@@ -17,6 +18,7 @@ from demi.faults import kinds
 from demi.faults.kinds import Scope
 from demi.faults.leader_terms import Term, find_terms
 from demi.faults.roles import IS_USED, SHOWS_ROLE
+from demi.history.reproducer import Reproducer, reproducer_of
 from demi.render.chart.faults import FaultPeriod, Input, find_faults, list_inputs
 from demi.render.chart.operations import WrongResult, find_wrong_result
 from demi.render.chart.points import with_effects_of_points
@@ -82,6 +84,7 @@ class Chart:
     """Those of a minimized run, which the failure needs. An original has too many to show."""
     causes: Sequence[Call] = ()
     """The operations that the wrong result contradicts."""
+    reproducer: Reproducer | None = None
 
     @property
     def failing_step(self) -> int:
@@ -100,6 +103,7 @@ class Chart:
         """The period that is drawn. It leaves out most of a long start, and of the wait for the verdict."""
         steps = [self.failing_step, *(one.step for one in self.faults)]
         steps += [one.step for one in self.inputs]
+        steps += [one.position for one in self.reproducer.operations] if self.reproducer else []
         steps += [fault.repair_step for fault in self.faults if fault.repair_step]
         first, last = self.times[min(steps)], self.times[max(steps)]
         margin = max(MIN_MARGIN_SECONDS, MARGIN_SHARE * (last - first))
@@ -110,6 +114,12 @@ class Chart:
         """Return who leads just before a step, or else was the last to lead."""
         terms = self.terms if with_doubtful else self.confirmed
         return [term.node for term in terms if term.first < step - 1 <= term.end]
+
+    def find_responder(self, call: Call) -> str:
+        """Return the server whose message has ended a call. A client need not call the one it was given."""
+        name = self.trace.entries[call.step - 1].name
+        is_response = call.step and name.kind == Kind.DELIVER and name.peer in self.servers
+        return name.peer if is_response else call.server
 
     def list_spans(self) -> list[Span]:
         """Return the periods of all servers, in the order in which they are drawn."""
@@ -191,7 +201,18 @@ def _make_chart(trace: Trace) -> Chart | None:
     confirmed = [part for term in terms for part in _split_at_outages(term, writes)]
     inputs = list_inputs(trace) if trace.header.parent else []
     return Chart(
-        trace, servers, times, terms, faults, operations, wrong, confirmed, used, inputs, causes
+        trace,
+        servers,
+        times,
+        terms,
+        faults,
+        operations,
+        wrong,
+        confirmed,
+        used,
+        inputs,
+        causes,
+        reproducer_of(trace),
     )
 
 

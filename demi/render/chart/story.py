@@ -4,26 +4,28 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from enum import IntEnum
-from itertools import groupby
+from itertools import count, groupby
 from textwrap import wrap
 from typing import NamedTuple
 
 from demi.core.client_lines import FAILS, OK
 from demi.core.error_lines import find_first_error, without_colours
-from demi.core.events import Kind
 from demi.core.evidence import ISOLATION, CitedCall, Evidence
 from demi.core.formatting import plural
 from demi.core.invariant import CRASH
-from demi.core.log_lines import without_prefix
+from demi.core.log_lines import classify_line, without_prefix
 from demi.core.operations import Call
 from demi.faults.kinds import Role
-from demi.faults.plan_recorder import RARE_COUNT, classify_line
+from demi.faults.plan_recorder import RARE_COUNT
 from demi.faults.point_remarks import REMARK
+from demi.faults.recognize import kind_of_entry
+from demi.faults.sentences import describe
 from demi.render.cells import Row, clip, join_rows, safe, styled_row
 from demi.render.chart.faults import FaultPeriod, join_words
 from demi.render.chart.jobs import follow_job
+from demi.render.chart.listed_steps import ListedSteps, Sentence
 from demi.render.chart.model import Chart
 from demi.render.chart.points import PROGRAM_ENDED
 from demi.render.value_story import find_unsynced
@@ -60,6 +62,8 @@ class StoryEvent(NamedTuple):
     rank: Rank
     text: str
     more: Sequence[str] = ()
+    number: int = 0
+    """Which step of a reproducer it is, if any. The text then begins with that."""
 
 
 class _LogLine(NamedTuple):
@@ -70,6 +74,8 @@ class _LogLine(NamedTuple):
 def tell_story(chart: Chart) -> list[StoryEvent]:
     """Return the faults, inputs, changes of leader, writes at issue and the failure, in their order."""
     assert chart.trace.violation is not None
+    if chart.reproducer is not None:
+        return _tell_reproducer(chart, ListedSteps(chart, chart.reproducer))
     wrong = chart.wrong and chart.wrong.operation
     writes = [one for one in chart.causes if one is not wrong][-MAX_WRITES:]
     events = [
@@ -78,9 +84,7 @@ def tell_story(chart: Chart) -> list[StoryEvent]:
         *(StoryEvent(step, Rank.WRITE, text) for step, text in follow_job(chart)),
         *_describe_faults(chart),
         *_describe_inputs(chart),
-        *(StoryEvent(step, Rank.CLUE, text) for step, text in find_unsynced(chart.trace)),
-        *_describe_rare_line(chart, writes),
-        *_describe_repeated_line(chart),
+        *_describe_clues(chart, writes),
     ]
     detail = chart.trace.violation.detail
     if detail.evidence is not None and detail.evidence.symptom == ISOLATION:
@@ -88,6 +92,52 @@ def tell_story(chart: Chart) -> list[StoryEvent]:
     else:
         events += [*(_describe_write(chart, write) for write in writes), _describe_failure(chart)]
     return sorted(events, key=lambda event: event.step)
+
+
+def name_values(chart: Chart) -> dict[int, str]:
+    """Return the short names that the story gives to written values."""
+    return ListedSteps(chart, chart.reproducer).names if chart.reproducer else {}
+
+
+def _tell_reproducer(chart: Chart, listed: ListedSteps) -> list[StoryEvent]:
+    """Return the start, the numbered steps with the clues between them, and the confirmation."""
+
+    def as_needed(sentences: Iterable[Sentence]) -> list[StoryEvent]:
+        return [StoryEvent(step, Rank.NEEDED, text) for step, text in sentences]
+
+    assert chart.trace.violation is not None
+    detail = chart.trace.violation.detail
+    anomaly = detail.evidence if detail.evidence and detail.evidence.symptom == ISOLATION else None
+    events = [
+        *(StoryEvent(step, Rank.WRITE, text) for step, text in follow_job(chart)),
+        *_describe_faults(chart, listed),
+        *_describe_inputs(chart),
+        *as_needed(listed.describe_operations(with_cited=anomaly is None)),
+        *as_needed(listed.describe_waits()),
+        *_describe_clues(chart, chart.causes[-1:]),
+    ]
+    if anomaly is None:
+        events.append(_describe_failure(chart))
+    else:
+        events += _describe_transactions(chart, anomaly, detail.rows)
+    start, elections = listed.describe_start(), {event.step for event in events}
+    roles = *_describe_leaders(chart), *_describe_used_servers(chart)
+    events += (one for one in roles if one.step > start.step and one.step not in elections)
+    numbers, told = count(1), as_needed([start])
+    for event in sorted(events, key=lambda event: event.step):
+        is_step = event.rank < Rank.FAILURE or (event.rank is Rank.FAILURE and anomaly is None)
+        number = next(numbers) if is_step else 0
+        label = f"{number}. " if number else "   "
+        more = [" " * len(label) + listed.shorten(line) for line in event.more]
+        text = label + listed.shorten(event.text)
+        told.append(event._replace(text=text, more=more, number=number))
+    return sorted([*told, *as_needed(listed.describe_confirmation())], key=lambda one: one.step)
+
+
+def _describe_clues(chart: Chart, writes: Sequence[Call]) -> Iterator[StoryEvent]:
+    yield from (StoryEvent(step, Rank.CLUE, text) for step, text in find_unsynced(chart.trace))
+    yield from _describe_rare_line(chart, writes)
+    yield from _describe_repeated_line(chart)
 
 
 def _message_of(line: str) -> str:
@@ -143,7 +193,16 @@ def _duration_of(chart: Chart, fault: FaultPeriod) -> str:
     return f" for {seconds:.1f} s" if seconds >= 0.05 else " for an instant"
 
 
-def _describe_faults(chart: Chart) -> Iterator[StoryEvent]:
+def _describe_repair(chart: Chart, fault: FaultPeriod, others: Sequence[str]) -> StoryEvent:
+    entry = chart.trace.entries[fault.repair_step - 1]
+    kind = kind_of_entry(entry)
+    text = describe(kind, entry.external()) if kind and entry.name.nodes == fault.nodes else ""
+    text = text or f"the {fault.noun} of {join_words(fault.nodes)} ends"
+    text += f"; {join_words(others)} too" if others else ""
+    return StoryEvent(fault.repair_step, Rank.NEEDED, text)
+
+
+def _describe_faults(chart: Chart, listed: ListedSteps | None = None) -> Iterator[StoryEvent]:
     def likeness(fault: FaultPeriod) -> tuple[str, float, str, tuple[str, ...]]:
         link = fault.nodes if len(fault.nodes) > 1 else ()
         return fault.noun, chart.times[fault.step], _duration_of(chart, fault), link
@@ -155,8 +214,11 @@ def _describe_faults(chart: Chart) -> Iterator[StoryEvent]:
             is_alone = len(fault.nodes) == 1 and not same
             name = _name_with_role(chart, node, fault.step, names_followers=is_alone)
             text = name.join(re.split(rf"(?<![\w-]){re.escape(node)}(?![\w-])", text, maxsplit=1))
-        text += _duration_of(chart, fault)
         nodes = dict.fromkeys(node for one in same for node in one.nodes if node not in fault.nodes)
+        if listed is not None and listed.has_own_repair(fault):
+            yield _describe_repair(chart, fault, [*nodes])
+        else:
+            text += _duration_of(chart, fault)
         if others := [
             _name_with_role(chart, node, fault.step, names_followers=False) for node in nodes
         ]:
@@ -181,20 +243,14 @@ def _describe_inputs(chart: Chart) -> Iterator[StoryEvent]:
         yield StoryEvent(first.step, Rank.NEEDED, text)
 
 
-def _find_responder(chart: Chart, call: Call) -> str:
-    """Return the server whose message has ended a call. A client need not call the one that it was given."""
-    name = chart.trace.entries[call.step - 1].name
-    return name.peer if name.kind == Kind.DELIVER and name.peer in chart.servers else call.server
-
-
 def _describe_write(chart: Chart, write: Call) -> StoryEvent:
     outcome = "is refused" if write.status == FAILS else "has an unknown outcome"
     text = f"{write.text} at {write.server} {outcome}"
     if write.status == OK:
         verb = "grants" if write.name == "acquire" else "acknowledges"
-        text = f"{_find_responder(chart, write)} {verb} {write.text}"
+        text = f"{chart.find_responder(write)} {verb} {write.text}"
     if chart.wrong is not None and (read := chart.wrong.last_right) is not None:
-        text += f"; {_find_responder(chart, read)} still reads it at {chart.times[read.step]:.1f} s"
+        text += f"; {chart.find_responder(read)} still reads it at {chart.times[read.step]:.1f} s"
     return StoryEvent(write.step, Rank.WRITE, text)
 
 
@@ -307,9 +363,29 @@ def shorten_story(events: Sequence[StoryEvent], rows: int) -> tuple[list[StoryEv
     return kept, f"(after {plural(len(hidden), 'earlier row')} of faults)"
 
 
+def _pack_steps(events: Sequence[StoryEvent], cells: int) -> list[StoryEvent]:
+    """Put as many numbered steps into each row as fit."""
+    packed: list[StoryEvent] = []
+    for event in events:
+        last = packed[-1] if packed else None
+        may_join = last and last.number and event.number and last.rank == event.rank
+        if (
+            last
+            and may_join
+            and not last.more
+            and len(text := f"{last.text}   {event.text}") <= cells
+        ):
+            packed[-1] = last._replace(text=text, more=event.more)
+        else:
+            packed.append(event)
+    return packed
+
+
 def format_story(chart: Chart, cells: int, rows: int, plain: bool = False) -> list[Row]:
     """Return the story in at most so many escaped rows, each after its time."""
     events, omission = shorten_story(tell_story(chart), rows)
+    if sum(1 + len(event.more) for event in events) > rows:
+        events = _pack_steps(events, cells - TIME_CELLS)
     formatted = [styled_row(" " * TIME_CELLS + omission, "dim")] if omission else []
     for event in events:
         time = f"{chart.times[event.step]:6.1f} s"
@@ -321,3 +397,8 @@ def format_story(chart: Chart, cells: int, rows: int, plain: bool = False) -> li
             )
             time = ""
     return formatted
+
+
+def format_with_chart(chart: Chart, drawn: Sequence[Row], story: Sequence[Row]) -> list[Row]:
+    """A story that is the whole reproducer comes first. Any other one comments on the chart."""
+    return [*story, *drawn] if chart.reproducer else [*drawn, *story]

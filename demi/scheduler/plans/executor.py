@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 from collections import Counter, deque
-from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
+from typing import TypeVar
 
 from demi.core.branching import leave_shared_path, mark_branch_point
 from demi.core.events import FIRST_EXTERNAL, Event, External, Kind, Program
 from demi.core.locations import WORKLOAD_CLIENT
+from demi.core.log_lines import classify_line, has_line
 from demi.core.world import Step, World, due_of, now_of
 from demi.faults.actions import ActionTracker
 from demi.faults.plan import After, AtEvent
-from demi.faults.plan_recorder import PlanRecorder, awaits_repair, classify_line, classify_message
+from demi.faults.plan_recorder import PlanRecorder, awaits_repair, classify_message
 from demi.faults.points import is_under_way
 from demi.faults.recognize import is_repair
 from demi.faults.roles import Message
@@ -23,6 +25,7 @@ from demi.scheduler.plans.orders import (
     AwaitEvent,
     Branch,
     FollowItems,
+    FollowSteps,
     Inject,
     Order,
     Orders,
@@ -32,6 +35,7 @@ from demi.scheduler.plans.orders import (
     Until,
 )
 from demi.scheduler.plans.roles import Cluster, Renaming, find_renamings, rename_nodes
+from demi.scheduler.plans.step_runner import StepRunner, StepsTaken
 from demi.scheduler.script import NEVER, Script
 from demi.scheduler.session import Session
 from demi.scheduler.shutdown import awaits_shutdown
@@ -41,9 +45,8 @@ BRANCH_POINT_STEPS = 200
 """Fewer steps are repeated faster than a checkpoint is taken."""
 LEADER_SECONDS = 10.0
 """For so long, an episode that knows a leader waits for the run to show one."""
-COMMON_WORDS_SHARE = 0.75
-"""Two lines are of one kind if they share so many of their words. Generated names may lack a digit."""
 
+_Result = TypeVar("_Result")
 _Events = Generator[Event, None, bool]
 
 
@@ -59,6 +62,7 @@ class PlanExecutor:
         last_healthy: The last time at which no obligation was open.
         last_disturbed: When a fault has last begun or ended, or else when this executor began.
         is_finished: Whether all orders have been carried out.
+        steps_taken: What has become of the order `FollowSteps`.
         missed_leader: The faults that were meant for the leader, and could not be aimed at it.
     """
 
@@ -80,6 +84,7 @@ class PlanExecutor:
         for node in range(len(world.names)):
             self._note_role(node)
         self.last_message: Message | None = None
+        self.steps_taken = StepsTaken()
         self.reads_payloads = False
         self.last_payload: object = None
         self.missed_leader: list[External] = []
@@ -166,12 +171,17 @@ class PlanExecutor:
     # ---- the orders
 
     def _execute_all(self, orders: Orders[None]) -> Iterator[Event]:
+        yield from self._execute_each(orders)
+        self.is_finished = True
+
+    def _execute_each(self, orders: Orders[_Result]) -> Generator[Event, None, _Result]:
         try:
             order = next(orders)
             while True:
                 order = orders.send((yield from self._execute(order)))
-        except StopIteration:
-            self.is_finished = True
+        except StopIteration as end:
+            result: _Result = end.value
+            return result
 
     def _execute(self, order: Order) -> _Events:
         match order:
@@ -197,6 +207,8 @@ class PlanExecutor:
                 yield from self._assign_roles(order)
             case FollowItems():
                 yield from self._follow_items(order)
+            case FollowSteps():
+                return (yield from self._follow_steps(order))
             case Branch(is_last):
                 self._branch(is_last)
         return True
@@ -324,18 +336,17 @@ class PlanExecutor:
             if event is not None:
                 yield event
 
+    def _follow_steps(self, order: FollowSteps) -> _Events:
+        runner = StepRunner(self, self._cluster, order.reproducer)
+        self.steps_taken = runner.taken
+        return (yield from self._execute_each(runner.follow(keeps_rounds=order.keeps_rounds)))
+
     def _branch(self, is_last: bool) -> None:
         if is_last:
             leave_shared_path(self._world)
         elif self.session.steps - self._branched_at >= BRANCH_POINT_STEPS:
             self._branched_at = self.session.steps
             mark_branch_point(self._world)
-
-
-def has_line(kinds: Iterable[str], wanted: str) -> bool:
-    words = {*wanted.split()}
-    others = ({*kind.split()} for kind in kinds)
-    return any(len(words & other) >= COMMON_WORDS_SHARE * len(words | other) for other in others)
 
 
 class PlanStrategy:

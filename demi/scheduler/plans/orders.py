@@ -10,6 +10,7 @@ from typing import TypeVar
 from demi.core.events import External, Item
 from demi.core.target import Target
 from demi.faults.plan import After, AtEvent, Episode, Injection
+from demi.history.reproducer import Reproducer
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,6 +94,17 @@ class FollowItems:
 
 
 @dataclass(frozen=True, slots=True)
+class FollowSteps:
+    """Stop the steady clients, and follow a reproducer up to its confirmation.
+
+    With `keeps_rounds`, it fails once a result differs on which a later operation may depend.
+    """
+
+    reproducer: Reproducer
+    keeps_rounds: bool = False
+
+
+@dataclass(frozen=True, slots=True)
 class Branch:
     """Announce that other runs are the same up to here."""
 
@@ -101,7 +113,16 @@ class Branch:
 
 
 Order = (
-    Inject | Until | Proceed | TakeSteps | AwaitEvent | Recover | AssignRoles | FollowItems | Branch
+    Inject
+    | Until
+    | Proceed
+    | TakeSteps
+    | AwaitEvent
+    | Recover
+    | AssignRoles
+    | FollowItems
+    | FollowSteps
+    | Branch
 )
 _Result = TypeVar("_Result")
 Orders = Generator[Order, bool, _Result]

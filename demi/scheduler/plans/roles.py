@@ -9,6 +9,7 @@ from math import factorial, prod
 
 from demi.core.events import External, Kind, number
 from demi.core.target import Profile, offer
+from demi.faults.load import read_listed
 from demi.faults.roles import Message, Roles
 from demi.faults.upgrades import changes_command
 from demi.scheduler.strategies.base import Draws
@@ -118,6 +119,8 @@ def string_arguments(external: External) -> list[str]:
 
 def rename_nodes(external: External, names: Mapping[str, str]) -> External:
     """Return an input or fault with other nodes, also where its arguments name one."""
+    if operation := read_listed(external):
+        return replace(external, args=operation.renamed(names).to_input().args, drawn=None)
     nodes = tuple(names.get(node, node) for node in external.nodes)
     if external.kind in (Kind.CUT, Kind.HEAL) and not external.one_way and nodes != external.nodes:
         nodes = tuple(sorted(nodes))

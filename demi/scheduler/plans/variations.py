@@ -11,11 +11,15 @@ from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 
+from demi.core.client_lines import GENERATED
+from demi.faults.load import switch_load
 from demi.faults.plan import After, Episode, FaultPlan, Injection
 from demi.faults.recognize import is_fault, is_repair, kind_of
+from demi.history.reproducer import Reproducer
 from demi.scheduler.plans.orders import (
     AssignRoles,
     AwaitEvent,
+    FollowSteps,
     Inject,
     Order,
     Proceed,
@@ -31,6 +35,8 @@ FIRST_TRIGGER_SECONDS = 6.0
 """For so long, the first injection of an episode waits for its message."""
 TIMED_INTERVAL, STRETCH_INTERVAL = 4, 5
 """One variation in so many ignores the triggers, and one in so many stretches a fault."""
+LISTED_INTERVAL = 3
+"""One in so many performs only the minimized operations. The steady clients of the others hit more often."""
 STRETCH_SECONDS = 30.0, 10.0, 120.0, 20.0, 60.0, 15.0
 """What those add, in turn. The longest is that of the search's outages."""
 ROUNDING_SECONDS = 2e-6
@@ -91,6 +97,22 @@ def vary(plan: FaultPlan, number: int, patience: float) -> list[Order]:
             orders.append(Inject(injection.external, is_recorded=True, leader=injection.leader))
             previous = injection
     return orders
+
+
+def is_listed_variation(number: int) -> bool:
+    is_stretched = number > 0 and number % STRETCH_INTERVAL == 0
+    return number % LISTED_INTERVAL == 0 and not is_stretched
+
+
+def vary_steps(reproducer: Reproducer, number: int) -> list[Order]:
+    """Return the orders that follow a reproducer a little later, and then let the steady clients return."""
+    start = Until(After(reproducer.start.seconds - ROUNDING_SECONDS))
+    varied = replace(reproducer, has_confirmation=False)
+    if number:
+        varied = varied.shifted(0, _draw_factor(number, Draws(number)))
+    if varied.overtaking is not None:
+        varied = replace(varied, overtaking=varied.overtaking + number)
+    return [start, FollowSteps(varied), Inject(switch_load(GENERATED))]
 
 
 def _draw_factor(number: int, draws: Draws) -> float:

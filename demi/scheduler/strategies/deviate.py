@@ -21,11 +21,11 @@ from dataclasses import dataclass
 from heapq import heapify, heappop, heappush
 
 from demi.core.client_lines import BURST_BEGINNING, BURST_END
-from demi.core.events import BURST, FIRST_EXTERNAL, Event, External, Kind
+from demi.core.events import BURST, FIRST_EXTERNAL, REST, Event, External, Kind
 from demi.core.target import Profile
 from demi.core.world import Step, World, due_of, now_of
-from demi.faults import kinds
-from demi.faults.recognize import kind_of
+from demi.faults.load import read_backlog_order
+from demi.faults.recognize import RELEASING_KINDS, kind_of
 from demi.machine.lanes import LANE_BITS
 from demi.scheduler.lenient import Lenient
 from demi.scheduler.record import Namer, Taken
@@ -47,13 +47,14 @@ Due = tuple[bool, float, int]
 class OrdinaryOrder:
     """Computes the default schedule, in which events happen oldest first. It must be given every step."""
 
-    __slots__ = ("_age", "_count", "_delays", "_world")
+    __slots__ = ("_age", "_backlog_order", "_count", "_delays", "_world")
 
     def __init__(self, world: World, boot: Step) -> None:
         self._world = world
         self._count = 0
         self._age: dict[Event, int] = {}
         self._delays: Draws | None = None
+        self._backlog_order: list[tuple[str, ...]] | None = None
         self.note(boot)
 
     def note(self, step: Step) -> None:
@@ -68,14 +69,36 @@ class OrdinaryOrder:
             self._age[event] = self._count
             if self._delays is not None and event[0] == Kind.DELIVER:
                 self._age[event] += int(MAX_OVERTAKERS ** (self._delays.unit() ** 2)) - 1
-        if step.event[0] >= FIRST_EXTERNAL and self._ends_a_wait(step.event):
+        if step.event[0] >= FIRST_EXTERNAL:
+            self._note_external(step)
+
+    def _note_external(self, step: Step) -> None:
+        order, self._backlog_order = self._backlog_order, None
+        if step.event[0] == Kind.INJECT and self._world.label(step.event) == REST:
+            self._backlog_order = read_backlog_order(self._world.external(step.event))
+        elif not self._ends_a_wait(step.event):
+            return
+        elif order is None:
             self._shuffle_backlog(step.sent)
+        else:
+            self._sort_backlog(step.sent, order)
+
+    def _list_waiting(self, new: Sequence[Event]) -> list[Event]:
+        return [one for one in self.pending() if one[0] == Kind.DELIVER and one not in new]
+
+    def _sort_backlog(self, new: Sequence[Event], links: Sequence[tuple[str, ...]]) -> None:
+        def rank(message: Event) -> int:
+            link = self._world.names[message[2]], self._world.names[message[1]]
+            return links.index(link) if link in links else len(links)
+
+        waiting = self._list_waiting(new)
+        self._age.update(zip(sorted(waiting, key=rank), [*map(self.age, waiting)], strict=True))
 
     def _follow_burst(self, step: Step) -> None:
         """The delays depend only on a number that the client logs, so they belong to the default schedule."""
         if BURST_END in step.log:
             self._delays = None
-        elif step.event[0] == Kind.INJECT and self._world.label(step.event) == BURST:
+        elif step.event[0] == Kind.INJECT and self._world.label(step.event) in (BURST, REST):
             for line in step.log:
                 if (number := line.removeprefix(BURST_BEGINNING)).isdecimal():
                     self._delays = Draws(int(number))
@@ -89,7 +112,7 @@ class OrdinaryOrder:
             or world.capabilities.machine < SHUFFLING_MACHINE
         ):
             return False
-        return kind_of(world.external(event)) in (kinds.RESUME, kinds.HEAL, kinds.HEAL_ONE_WAY)
+        return kind_of(world.external(event)) in RELEASING_KINDS
 
     def _shuffle_backlog(self, new: Sequence[Event]) -> None:
         """In half of the cases, let the connections deliver their waiting messages in a random order.
@@ -100,7 +123,7 @@ class OrdinaryOrder:
         draws = Draws(round(now_of(self._world) * 1e6))
         if draws.below(2):
             return
-        waiting = [one for one in self.pending() if one[0] == Kind.DELIVER and one not in new]
+        waiting = self._list_waiting(new)
         lanes: dict[tuple[int, int, int], list[Event]] = {}
         for message in waiting:
             _, receiver, sender, number = message

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 import demi
-from demi.authoring.workloads.client.schedule import FIRST_VALUE
+from demi.core.client_lines import FIRST_VALUE
 from demi.core.exercise import MIN_RUNS_FOR_VERDICT, Gap
 from demi.fuzzer.clusters import slow_recovery
 from demi.render.chart.model import chart_of

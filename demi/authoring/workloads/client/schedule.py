@@ -8,6 +8,7 @@ then. These lines on the standard input change that:
     do ["n1", "add", [500001]]  that client performs this operation, after its earlier ones
     load probes                 the first clients make rounds that show a recovery, with values of their own
     load generated              all clients work as at the start
+    overtake 7                  until the next `load`, messages overtake each other as in a burst
     wake 0.25                   sets a timer, since the virtual clock stops only where one is due
     n1 rests, n1 works          in between, the clients of n1 make no rounds
 """
@@ -39,10 +40,14 @@ from demi.core.client_lines import (
     BURST_ORDER,
     DO,
     ENDS,
+    FIRST_LATER_VALUE,
+    FIRST_VALUE,
     GENERATED,
     LISTED,
     LOAD,
     OK,
+    OVERTAKE,
+    PAUSES,
     PROBES,
     RESTS,
     SECOND,
@@ -54,9 +59,6 @@ from demi.core.client_lines import (
     server_of,
 )
 
-FIRST_VALUE, FIRST_LATER_VALUE = 700_001, 800_001
-"""Values have six digits, so that they stand out in the servers' messages and logs. Those after a list of
-operations have a range of their own, and so do not depend on that list."""
 MEETING_PERIODS = 3
 """Operations take milliseconds, so they overlap only by design: all clients meet once in so many periods."""
 BURST_PAUSE_SHARE, BURST_PAUSE_SECONDS = 1 / 3, 0.01
@@ -120,12 +122,15 @@ class Schedule:
     ) -> None:
         self.plan, self._generate, self._wake, self._output = plan, generate, wake, output
         self.clients: dict[str, LogicalClient] = {}
-        self.values: Iterator[int] = itertools.count(FIRST_VALUE)
+        self._generated_values = itertools.count(FIRST_VALUE)
+        self._later_values = itertools.count(FIRST_LATER_VALUE)
+        self.values: Iterator[int] = self._generated_values
         self.is_member: Callable[[str], bool] = lambda server: True
         self.is_held = False
         self.on_start: Callable[[], None] = lambda: None
         self._load, self._resting = GENERATED, set[str]()
         self._alarms: list[float] = []
+        self._is_overtaking = False
         self._burst_rounds, self._in_burst = 0, set[str]()
         self._history: list[tuple[str, Invocation, Result]] = []
         self._knowledge: dict[type[Knowledge], Any] = {}
@@ -228,12 +233,18 @@ class Schedule:
             self._switch_load(rest)
         elif word == WAKE:
             self._alarms.append(read_clock() + float(rest))
+        elif word == OVERTAKE:
+            self._is_overtaking = True
+            self.log(BURST_ORDER, BEGINS, rest)
         elif word == BURST_ORDER:
             self._begin_burst(int(rest))
 
     def _switch_load(self, load: str) -> None:
-        self._load, self._burst_rounds = load, 0
-        self.values = itertools.count(max(next(self.values), FIRST_LATER_VALUE))
+        if self._is_overtaking:
+            self.log(BURST_ORDER, ENDS)
+        self._load, self._burst_rounds, self._is_overtaking = load, 0, False
+        # The minimizer may list generated values, so those never come from the range of its probes.
+        self.values = self._generated_values if load == GENERATED else self._later_values
         for server in self.plan["endpoints"]:
             self.obey(f"{server} {RESTS if load == LISTED else WORKS}")
         if load != LISTED:
@@ -314,6 +325,7 @@ class Schedule:
             step = next(steps)
             while True:
                 if isinstance(step, Pause):
+                    self._add_line(client.name, PAUSES, "")
                     yield from self._sleep(client, step.seconds)
                     step = steps.send(Result(OK))
                 elif mistake := self._find_mistake(step):

@@ -1,0 +1,102 @@
+"""Perform the operations that a scenario yields, beside those of the steady clients or in their place."""
+
+from __future__ import annotations
+
+import json
+from typing import NamedTuple
+
+from demi.core.client_lines import BURST_CLIENTS, FIRST_GIVEN_VALUE, GENERATED, LISTED, SECOND
+from demi.core.errors import TargetError, nearest
+from demi.core.operations import list_scalars
+from demi.core.target import SteadyClients
+from demi.faults.load import ListedOperation, switch_load
+from demi.fuzzer.clusters.cluster_run import ClusterRun
+from demi.scheduler.plans.given_calls import RESPONSE_SECONDS, GivenCalls
+from demi.scheduler.plans.orders import Inject, Orders, Proceed
+
+
+class ClientStep(NamedTuple):
+    """An operation or, without one, the step after which the steady clients rest."""
+
+    operation: ListedOperation | None = None
+    waits: bool = True
+
+
+class ScenarioOperations:
+    """The operations of one run."""
+
+    def __init__(self, run: ClusterRun) -> None:
+        self._run, self._calls = run, GivenCalls(run.session)
+        self._next_value = FIRST_GIVEN_VALUE
+        self._unwritten: list[int] = []
+        self._is_resting = False
+
+    def require_clients(self) -> SteadyClients:
+        clients = self._run.profile.steady_clients
+        if clients is None or not clients.operations:
+            remedy = "use demi.replicated, or yield one of the target's inputs"
+            raise TargetError("the target has no workload with operations", remedy=remedy)
+        return clients
+
+    def new_value(self) -> int:
+        self._unwritten.append(self._next_value)
+        self._next_value += 1
+        return self._unwritten[-1]
+
+    def make(
+        self, name: str, arguments: tuple[object, ...], server: str, client: int
+    ) -> ListedOperation:
+        """Raise TargetError for an operation that no client could perform, or no checker judge."""
+        clients = self.require_clients()
+        kinds = dict(clients.operations)
+        if name not in kinds:
+            raise TargetError(f"there is no operation {name!r}", remedy=nearest(str(name), kinds))
+        if server not in clients.endpoints:
+            raise TargetError(
+                f"{server!r} has no client", remedy=nearest(server, clients.endpoints)
+            )
+        if type(client) is not int or not 1 <= client <= BURST_CLIENTS + 2:
+            raise TargetError(f"client={client!r}", remedy=f"give 1 to {BURST_CLIENTS + 2}")
+        usage = f"{name} takes ({', '.join(kinds[name])}), as JSON"
+        try:
+            arguments = tuple(json.loads(json.dumps(arguments)))
+            named = dict(zip(kinds[name], arguments, strict=True))
+        except (TypeError, ValueError):
+            raise TargetError(f"{name} cannot take {arguments!r}"[:200], remedy=usage) from None
+        if not (clients.has_dependent_operations or name == "remove"):
+            self._use_values(named)
+        mark = ("", SECOND)[client - 1] if client <= 2 else f"{SECOND}{client - 1}"
+        return ListedOperation(server + mark, name, arguments)
+
+    def _use_values(self, named: dict[str, object]) -> None:
+        """The built-in checkers tell writes apart by their values."""
+        appended = (one for one in list_scalars(named.get("steps")) if isinstance(one, int))
+        for value in [named["value"]] if "value" in named else appended:
+            if not (isinstance(value, int) and value in self._unwritten):
+                remedy = "give each write a run.new_value() of its own"
+                raise TargetError(f"{value!r} is not a new value"[:200], remedy=remedy)
+            self._unwritten.remove(value)
+
+    def take(self, step: ClientStep) -> Orders[str]:
+        """Carry out a step, and return why that has failed, if it has."""
+        if (operation := step.operation) is None:
+            self._is_resting = True
+            yield Inject(switch_load(LISTED))
+            return ""
+        if (given := self._calls.give(operation)) is None:
+            return f"{operation.client} has not read the value that it is to remove"
+        yield Inject(operation.to_input())
+
+        def is_far_enough() -> bool:
+            self._calls.read_output()
+            return given.has_ended if step.waits else given.call is not None
+
+        if is_far_enough() or (yield Proceed(RESPONSE_SECONDS, is_far_enough)):
+            return ""
+        return f"the client {operation.client} did not get to {operation.name}"
+
+    def end_rest(self) -> Orders[None]:
+        """Let the steady clients return, since only they can show a recovery."""
+        if self._is_resting:
+            self._is_resting = False
+            yield Inject(switch_load(GENERATED))

@@ -1,0 +1,485 @@
+"""Minimize the operations, clients and waits of a cluster's run, once its faults are reduced.
+
+The steady clients stop when the cluster is ready, and perform only listed operations from then on. The first
+list is a guess from what the violation cites. A candidate ends as soon as it shows the known damage, so only
+a result that has also passed the full check and the comparison of causes becomes the best run.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from itertools import pairwise
+from math import inf
+from typing import NamedTuple
+
+from demi.core.client_lines import FIRST_LATER_VALUE, OK, SECOND, is_write, parse_ranges, server_of
+from demi.core.events import BURST
+from demi.core.invariant import HANG, Violation
+from demi.core.operations import list_scalars
+from demi.core.target import EPISODES
+from demi.history.reproducer import (
+    LONG_WAIT_SECONDS,
+    OperationsResult,
+    OperationStep,
+    Reproducer,
+    WaitStep,
+    read_steady_run,
+    reproducer_of,
+)
+from demi.minimizer.certificate import RemovalResult, summarize_removal
+from demi.minimizer.engine import Asking
+from demi.minimizer.episodes.candidate import (
+    WATCH_SECONDS,
+    CandidateRun,
+    CandidateSettings,
+    injections_of,
+    repeat_to_end,
+)
+from demi.minimizer.episodes.rebuild import (
+    PROBES,
+    confirm_best,
+    is_listed,
+    is_scripted,
+    make_candidate_settings,
+    profile_of,
+    rebuild_episodes,
+)
+from demi.minimizer.episodes.same_cause import has_other_cause
+from demi.minimizer.model import BudgetSpent, ShorterRun, Trial
+from demi.minimizer.problem import Problem
+from demi.scheduler.execute import record
+from demi.scheduler.plans.orders import Branch, FollowSteps, Order, Recover, Until, exactly
+from demi.trace.calls import find_cited, find_evidence, read_history
+from demi.trace.model import Trace
+
+SHORT_WAIT_SECONDS = 1.0
+"""What is left of a wait that the failure does not need."""
+DAMAGE_SECONDS = 2.0
+"""A candidate ends once a loss that waiting does not cure has lasted so long."""
+OVERTAKINGS = 12
+"""The cited operations of a burst are tried with so many orders of their messages."""
+ELECTIONS = 4
+"""A candidate gets so many attempts to elect the recorded server."""
+FEW_OPERATIONS = 8
+"""Of more, single ones are removed only while quarters or smaller parts can be: the failure needs a load."""
+OFFSET_SECONDS = 0.618
+"""A further attempt comes so much later. Its multiples share no period with the programs' timers."""
+LIMIT_OF_STEPS = 12
+"""All candidates together take at most so many times the steps that one of them may. It is a guess."""
+
+OLD_CLIENTS = "an older release has recorded this run"
+OUT_OF_ORDER = "it needs a particular order of messages or threads"
+IN_THE_START = "it begins before the cluster is ready"
+FIXED_INPUTS = "the target prescribes inputs after its start"
+RARE_RACE = "a list of them did not fail, so it seems to need an exact timing"
+OTHER_CAUSE = "with fewer, the servers ran other code"
+STOPPED = "the minimizer was stopped"
+
+
+def minimize_operations(problem: Problem, run: ShorterRun) -> ShorterRun:
+    """Leave `problem.known.operations`, and the best run with the fewest operations. Raises BudgetSpent."""
+    known, clients = problem.known, profile_of(problem).steady_clients
+    if clients is None:
+        return run
+    obstacle = "" if is_scripted(problem) else OUT_OF_ORDER
+    known.operations = OperationsResult(0, obstacle=STOPPED)
+    if obstacle := (obstacle if clients.operations else OLD_CLIENTS) or _minimize(problem):
+        known.operations = OperationsResult(0, obstacle=obstacle)
+    return problem.best
+
+
+def confirm_or_repeat(problem: Problem, run: ShorterRun) -> Asking:
+    """Give the best run its full check. If it passes that, reduce the last confirmed one with full waits."""
+    if not confirm_best(problem):
+        minimize_operations(problem, (yield from rebuild_episodes(problem, problem.best)))
+    return problem.best
+
+
+def _minimize(problem: Problem) -> str:
+    """Return the obstacle, if there is one."""
+    best, settings = problem.best, make_candidate_settings(problem)
+    injections = injections_of(best.moments)
+    steady = CandidateRun(repeat_to_end(injections), replace(settings, steps=len(best.plan)))
+    problem.experiment(steady)
+    if len(steady.log) < len(best.plan):
+        return RARE_RACE
+    choices = [want.choice for want in best.plan]
+    trace = record(problem.subject, choices, problem.seed, strategy=EPISODES, locate=False)
+    if listed := reproducer_of(trace):
+        source, start = listed, listed.start.position - 1
+    else:
+        placed = [*zip(best.chosen or (), injections, strict=True)]
+        own = [at for at, one in placed if one.name not in settings.cluster.fixed]
+        first, shared = min(own, default=len(trace) - 1), trace.header.shared_start
+        if steady.starting_steps > first:
+            return IN_THE_START
+        fixed = [at + 1 for at, one in placed if one.name in settings.cluster.fixed]
+        if max(fixed, default=0) > first:
+            return FIXED_INPUTS
+        ready = max(steady.starting_steps, min(first, shared.steps) if shared else 0, *fixed)
+        source = read_steady_run(trace, ready, _count_confirmation_seconds(problem))
+        start = source.start.position
+    moment = steady.log[start].moment
+    prefix = [*exactly(one for one in injections if one.moment < moment), Until(moment), Branch()]
+    return _Reducer(problem, settings, prefix, trace, source).reduce()
+
+
+def _count_confirmation_seconds(problem: Problem) -> float | None:
+    """Return for how long the best run has only waited for its verdict, or None if that came at once."""
+    violation = problem.best.violation
+    if not violation.detail.key.endswith(HANG):
+        return None
+    checks = (one for one in problem.subject.invariants if one.name == violation.invariant)
+    limit: float = max((getattr(one, "limit_seconds", 0.0) for one in checks), default=0.0)
+    return problem.best.waited_seconds or limit
+
+
+class _Tested(NamedTuple):
+    trial: Trial
+    strategy: CandidateRun
+
+
+class _OutOfSteps(Exception):
+    """The candidates have used up `LIMIT_OF_STEPS`."""
+
+
+class _Reducer:
+    def __init__(
+        self,
+        problem: Problem,
+        settings: CandidateSettings,
+        prefix: Sequence[Order],
+        trace: Trace,
+        source: Reproducer,
+    ) -> None:
+        clients = profile_of(problem).steady_clients
+        assert clients is not None
+        self._problem, self._settings, self._prefix = problem, settings, prefix
+        self._trace, self._steady = trace, problem.best
+        self._keeps_rounds = clients.has_dependent_operations
+        if self._keeps_rounds:
+            steps = (
+                replace(one, group=f"round {one.round}") if isinstance(one, OperationStep) else one
+                for one in source.steps
+            )
+            source = replace(source, steps=tuple(steps))
+        self._source = source
+        self._result = OperationsResult(
+            len(source.operations),
+            keeps_rounds=self._keeps_rounds,
+            is_from_burst=any(want.label == BURST for want in problem.best.plan),
+        )
+        if is_listed(problem.best) and problem.earlier_operations is not None:
+            self._result = replace(problem.earlier_operations, is_minimal=False)
+        self._accepted: list[Reproducer] = []
+        """The lists that have failed, the smallest last."""
+        self._tested: dict[str, _Tested] = {}
+        self._steps_left = LIMIT_OF_STEPS * settings.steps
+        self._has_moved_end = False
+        self._needed_waits: set[tuple[int, int]] = set()
+        violation = problem.best.violation
+        losses = (f"{violation.invariant}/{key}/{HANG}" for key in clients.final_keys)
+        self._known_hangs = problem.fingerprint, *losses
+        is_lasting = violation.detail.key.startswith(clients.final_keys)
+        self._hang_seconds = DAMAGE_SECONDS if is_lasting else problem.short_wait_seconds
+
+    @property
+    def _best(self) -> Reproducer:
+        return self._accepted[-1]
+
+    def reduce(self) -> str:
+        """Adopt the smallest list that is confirmed, or return why there is none."""
+        if was_listed := is_listed(self._steady):
+            self._problem.known.operations = self._result
+        for seconds in self._hang_seconds, inf:
+            self._hang_seconds = seconds
+            self._accepted.clear()
+            try:
+                with suppress(_OutOfSteps):
+                    if self._try([self._source] if was_listed else self._list_guesses()):
+                        self._remove_halves()
+                        self._remove_singles()
+            except (BudgetSpent, KeyboardInterrupt):
+                with self._problem.without_budget():
+                    if self._accepted and (run := self._confirm(self._best)):
+                        self._adopt(self._best, run)
+                raise
+            if not self._accepted:
+                break
+            with self._problem.without_budget():
+                if self._confirm(self._best):
+                    return "" if self._adopt_same_cause() or was_listed else OTHER_CAUSE
+            # The damage has healed after the short wait, which therefore proves nothing here.
+            self._tested = {key: one for key, one in self._tested.items() if not one.trial.run}
+        return "" if was_listed else RARE_RACE
+
+    # ---- running candidates
+
+    def _make_strategy(self, reproducer: Reproducer, hang_seconds: float) -> CandidateRun:
+        orders = [
+            *self._prefix,
+            FollowSteps(reproducer, self._keeps_rounds),
+            Recover(WATCH_SECONDS),
+        ]
+        settings = replace(self._settings, known_hangs=self._known_hangs, hang_seconds=hang_seconds)
+        return CandidateRun(orders, settings)
+
+    def _test(self, reproducer: Reproducer, strategy: CandidateRun) -> None:
+        trial = self._problem.evaluate(strategy)
+        self._steps_left -= len(strategy.log) - self._source.start.position
+        # The confirmation writes too, and its operations must not stand in for listed ones.
+        if trial.run and self._is_of_probes(trial.run.violation):
+            trial = replace(trial, run=None)
+        self._tested[repr(reproducer)] = _Tested(trial, strategy)
+
+    def _is_of_probes(self, violation: Violation) -> bool:
+        values = violation.detail.evidence.values if violation.detail.evidence else ()
+        listed = [*list_scalars([step.operation.arguments for step in self._source.operations])]
+        return bool(values) and all(
+            one >= FIRST_LATER_VALUE and one not in listed for one in values
+        )
+
+    def _try(self, candidates: Iterable[Reproducer], elections: int = ELECTIONS) -> bool:
+        """Run candidates until one fails, and return whether one did.
+
+        Any change shifts the random timeouts. So if another server wins an election, its fault is put off.
+        """
+        keyed = {repr(one): one for one in candidates}
+        strategies = {
+            key: self._make_strategy(one, self._hang_seconds)
+            for key, one in keyed.items()
+            if key not in self._tested
+        }
+        self._problem.expect([*strategies.values()])
+        for key, candidate in keyed.items():
+            if key in strategies:
+                if self._steps_left < 0:
+                    raise _OutOfSteps
+                self._test(candidate, strategies[key])
+            if self._tested[key].trial.run is not None:
+                self._accepted.append(candidate)
+                return True
+            lost = self._tested[key].strategy.steps_taken.lost_election
+            if lost and elections > 1:
+                fault = next(one for one in candidate.injections if one.group == lost)
+                if self._try([candidate.shifted(fault.position, OFFSET_SECONDS)], elections - 1):
+                    return True
+        return False
+
+    # ---- the first list
+
+    def _list_guesses(self) -> Iterator[Reproducer]:
+        operations, cited = self._source.operations, self._find_cited()
+
+        def keep(kept: Iterable[OperationStep]) -> Reproducer:
+            groups = {step.group for step in (*cited, *kept)}
+            return self._source.without(
+                [one.group for one in operations if one.group not in groups]
+            )
+
+        yield keep(())
+        numbers = range(OVERTAKINGS if self._result.is_from_burst and cited else 0)
+        yield from (replace(keep(()), overtaking=number) for number in numbers)
+        related = self._find_related(cited)
+        yield keep(related)
+        writes = keep([*related, *(one for one in operations if is_write(one.operation.name))])
+        yield writes
+        yield self._source
+        for attempt in range(1, PROBES):
+            yield writes.shifted(0, attempt * OFFSET_SECONDS)
+        yield from (replace(self._source, overtaking=number) for number in numbers[:PROBES])
+
+    def _find_cited(self) -> list[OperationStep]:
+        """Return the operations that prove the violation, and the first that has read each value at issue."""
+        calls = read_history(self._trace)
+        evidence = find_evidence(self._steady.violation, calls)
+        if evidence is None:
+            return []
+        cited = find_cited([evidence.wrong, *evidence.causes], calls)
+        for value in evidence.values:
+            reads = (
+                call
+                for call in calls
+                if call.status == OK and any(value in run for run in parse_ranges(call.response))
+            )
+            cited += filter(None, [next(reads, None)])
+        places = {call.began for call in cited}
+        return [step for step in self._source.operations if step.call.began in places]
+
+    def _find_related(self, cited: Sequence[OperationStep]) -> list[OperationStep]:
+        """Return the rounds of some operations, and the first failure of each kind after each injection.
+
+        Such an operation may take effect late, or only make its client connect again.
+        """
+        rounds, related, failed = {step.round for step in cited}, [], set[tuple[str, str]]()
+        for step in self._source.steps:
+            if isinstance(step, OperationStep):
+                kind = step.operation.client, step.operation.name
+                if step.round in rounds or (step.call.status != OK and kind not in failed):
+                    related.append(step)
+                if step.call.status != OK:
+                    failed.add(kind)
+            elif not isinstance(step, WaitStep):
+                failed.clear()
+        return related
+
+    # ---- smaller lists
+
+    def _list_operation_groups(self) -> list[str]:
+        return [*dict.fromkeys(step.group for step in self._best.operations)]
+
+    def _remove_halves(self) -> None:
+        """Leave out halves of the operations that are not cited, then quarters and so on."""
+        cited = {step.group for step in self._find_cited()}
+        groups = [one for one in self._list_operation_groups() if one not in cited]
+        length = len(groups)
+        while length > 2:
+            length = (min(length, len(groups)) + 1) // 2
+            parts = [groups[max(0, end - length) : end] for end in range(len(groups), 0, -length)]
+            kept: list[list[str]] = []
+            for part in parts:
+                is_first_guess = part is parts[-1] and not kept
+                if is_first_guess or not self._try([self._best.without(part)]):
+                    kept.append(part)
+            groups = [group for part in reversed(kept) for group in part]
+            if not groups or (len(kept) == len(parts) > 2 and len(groups) > FEW_OPERATIONS):
+                return
+
+    def _remove_singles(self) -> None:
+        """Remove single faults, waits and operations, until none of them can be."""
+        count = 0
+        while count < len(self._accepted):
+            count = len(self._accepted)
+            self._shorten_waits()
+            self._end_with_damage()
+            self._try(one for one in self._list_plainer() if one != self._best)
+            groups = self._list_operation_groups()
+            for group in reversed(groups if len(groups) <= 2 * FEW_OPERATIONS else []):
+                self._try([self._best.without([group])])
+            for group in dict.fromkeys(step.group for step in self._best.injections):
+                self._try(self._list_without_fault(group))
+
+    def _list_without_fault(self, group: str) -> Iterator[Reproducer]:
+        """A fault before all operations may only steer the elections, so the rest gets further attempts."""
+        best = self._best
+        yield (rest := best.without([group]))
+        last = max(step.position for step in best.injections if step.group == group)
+        if rest.injections and rest.operations and last < rest.steps[0].position:
+            gap = rest.steps[0].seconds - rest.start.seconds
+            for attempt in range(1, PROBES + 1):
+                yield rest.shifted(0, SHORT_WAIT_SECONDS + attempt * OFFSET_SECONDS - gap)
+
+    def _shorten_waits(self) -> None:
+        best = self._best
+        timed = (
+            one for one in (best.start, *best.steps, best.end) if not isinstance(one, WaitStep)
+        )
+        for earlier, later in pairwise(timed):
+            gap = earlier.position, later.position
+            if gap not in self._needed_waits and not self._try(
+                self._list_sooner(*gap), ELECTIONS // 2
+            ):
+                self._needed_waits.add(gap)
+
+    def _end_with_damage(self) -> None:
+        """If the confirmation has found the cluster healthy at first, try once to make that time a wait."""
+        best, run = self._best, self._tested[repr(self._best)].trial.run
+        assert run is not None
+        late = run.course.last_healthy - injections_of(run.moments)[-1].seconds
+        if best.has_confirmation and late > SHORT_WAIT_SECONDS and not self._has_moved_end:
+            self._has_moved_end = True
+            self._try([best.shifted(best.end.position, late)])
+
+    def _list_sooner(self, earlier: int, later: int) -> Iterator[Reproducer]:
+        """Yield the list without the wait between two positions, and then with only that for its events."""
+        best = self._best
+        steps = [
+            one for one in (best.start, *best.steps, best.end) if earlier <= one.position <= later
+        ]
+        waits = [one for one in steps if isinstance(one, WaitStep)]
+        plain = replace(best, steps=tuple(one for one in best.steps if one not in waits))
+        for candidate, since in [(plain, steps[0]), *((best, wait) for wait in waits[-1:])]:
+            if (seconds := steps[-1].seconds - since.seconds) > LONG_WAIT_SECONDS:
+                yield candidate.shifted(later, SHORT_WAIT_SECONDS - seconds)
+
+    def _list_plainer(self) -> Iterator[Reproducer]:
+        """Yield the list with as few clients as its overlapping calls allow, and without overtaking."""
+        best = self._best
+        busy_until: dict[str, float] = {}
+        names: dict[str, str] = {}
+        for step in best.operations:
+            client, server = step.operation.client, server_of(step.operation.client)
+            if client not in names:
+                own = [
+                    one.call.step or inf
+                    for one in best.operations
+                    if one.operation.client == client
+                ]
+                marks = "", SECOND, *(f"{SECOND}{number + 2}" for number in range(len(names)))
+                free = (
+                    server + one
+                    for one in marks
+                    if busy_until.get(server + one, 0) <= step.position
+                )
+                names[client] = next(free)
+                busy_until[names[client]] = max(own)
+        steps = tuple(
+            replace(one, operation=one.operation._replace(client=names[one.operation.client]))
+            if isinstance(one, OperationStep)
+            else one
+            for one in best.steps
+        )
+        # An owner of a lock, for example, cannot stand in for another.
+        fewer = best if self._keeps_rounds else replace(best, steps=steps)
+        yield replace(fewer, overtaking=None)
+        yield fewer
+
+    # ---- the result
+
+    def _confirm(self, reproducer: Reproducer) -> ShorterRun | None:
+        run = self._tested[repr(reproducer)].trial.run
+        if run is not None and run.waited_seconds:
+            self._problem.expect(())
+            self._test(reproducer, self._make_strategy(reproducer, inf))
+        return self._tested[repr(reproducer)].trial.run
+
+    def _adopt_same_cause(self) -> bool:
+        """Adopt the best list, or else the last one that has all faults at their times."""
+        in_place = [one for one in self._accepted if one.injections == self._source.injections]
+        for reproducer in self._best, *in_place[-1:]:
+            if (run := self._confirm(reproducer)) and self._adopt(reproducer, run):
+                return True
+        return False
+
+    def _find_removal(self, reproducer: Reproducer, group: str) -> _Tested | None:
+        """Return the run that has shown a group to be needed, if there was one."""
+        tested = self._tested.get(repr(reproducer.without([group])))
+        if tested is None or tested.trial.run is not None:
+            return None
+        return tested if tested.trial.violation or tested.strategy.has_recovered else None
+
+    def _adopt(self, reproducer: Reproducer, run: ShorterRun) -> bool:
+        problem, known = self._problem, self._problem.known
+        if has_other_cause(problem, self._steady, run) or problem.is_other_bug(run):
+            return False
+        positions = self._tested[repr(reproducer)].strategy.steps_taken.positions
+        whys: list[RemovalResult | None] = [None] * len(run.plan)
+        removals: dict[str, CandidateRun] = {}
+        is_minimal = True
+        for index, position in positions.items():
+            step = reproducer.steps[index]
+            tested = self._find_removal(reproducer, step.group)
+            if isinstance(step, OperationStep):
+                is_minimal &= tested is not None
+            elif tested is not None:
+                whys[position] = summarize_removal(tested.trial, (), False, {}, {})
+                removals[step.group] = tested.strategy
+        known.operations, known.removals = (
+            replace(self._result, is_minimal=is_minimal),
+            [*removals.values()],
+        )
+        known.certificate = tuple(whys)
+        problem.better(run)
+        return True

@@ -1,0 +1,245 @@
+"""Turn the steps of a reproducer into orders, in a run that may go differently than the recorded one.
+
+A step comes at its time, but after the operations that had succeeded before it. A wait moves all later steps
+to its event, and an election gives the recorded winner's steps to the actual one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING
+
+from demi.core.client_lines import LISTED, OK, PROBES
+from demi.core.events import External
+from demi.core.log_lines import classify_line, has_line
+from demi.core.operations import Call
+from demi.faults.load import let_overtake, order_backlog, set_alarm, switch_load
+from demi.faults.recognize import is_fault, is_repair
+from demi.faults.roles import Message
+from demi.history.reproducer import (
+    INSTANT_SECONDS,
+    InjectionStep,
+    OperationStep,
+    Reproducer,
+    Step,
+    WaitStep,
+    classify_event,
+)
+from demi.scheduler.plans.given_calls import RESPONSE_SECONDS, GivenCall, GivenCalls
+from demi.scheduler.plans.orders import Branch, Inject, Orders, Proceed
+from demi.scheduler.plans.roles import Cluster, rename_nodes
+
+if TYPE_CHECKING:
+    from demi.scheduler.plans.executor import PlanExecutor
+
+LEAST_ALARM_SECONDS = 1e-4
+
+
+@dataclass(slots=True)
+class StepsTaken:
+    """How a run has followed a reproducer.
+
+    Attributes:
+        positions: For the index of each step that has happened, the number of the run's steps before it.
+        lost_election: The group of the first fault after which a server with another past was elected.
+    """
+
+    positions: dict[int, int] = field(default_factory=dict)
+    lost_election: str = ""
+
+
+class StepRunner:
+    """Follows a reproducer in a cluster that is ready."""
+
+    def __init__(self, executor: PlanExecutor, cluster: Cluster, reproducer: Reproducer) -> None:
+        self._executor, self._cluster, self._reproducer = executor, cluster, reproducer
+        self._tracker = executor.recorder.tracker
+        self.taken = StepsTaken()
+        self._names = {name: name for name in executor.session.world.names}
+        self._names_by_group: dict[str, dict[str, str]] = {}
+        self._shift = executor.seconds - reproducer.start.seconds
+        self._clients = GivenCalls(executor.session)
+        self._calls: dict[Call, GivenCall] = {}
+        """What has become of each recorded call."""
+        self._leader, self._hit = self._tracker.elected, set[str]()
+        self._repaired: set[str] = set()
+        self._elections: list[tuple[float, str]] = []
+        self._lines: list[tuple[float, str]] = []
+        self._events: list[tuple[float, Message | None]] = []
+
+    def follow(self, *, keeps_rounds: bool) -> Orders[bool]:
+        """Yield the orders up to the confirmation. Return False if a round has taken another course."""
+        reproducer = self._reproducer
+        self._swap(reproducer.start.leader, self._tracker.leader_name)
+        yield from self._inject(switch_load(LISTED))
+        if reproducer.overtaking is not None:
+            yield from self._inject(let_overtake(reproducer.overtaking))
+        for index, step in enumerate(reproducer.steps):
+            if isinstance(step, WaitStep):
+                yield from self._wait(step)
+                continue
+            if isinstance(step, InjectionStep):
+                yield Branch()
+            yield from self._reach(step)
+            if keeps_rounds and self._has_other_course():
+                return False
+            if (yield from self._perform(step)):
+                self.taken.positions[index] = self._executor.session.steps - 1
+            self._events.clear()
+        yield from self._reach(reproducer.end)
+        yield from self._proceed(RESPONSE_SECONDS, lambda: all(map(self._has_ended, self._calls)))
+        if keeps_rounds and self._has_other_course():
+            return False
+        if reproducer.has_confirmation:
+            yield from self._inject(switch_load(PROBES))
+        return True
+
+    def _has_other_course(self) -> bool:
+        """Return whether a result differs after which the generator might have chosen other operations."""
+        operations = self._reproducer.operations
+        last_of_round = {step.round: step for step in operations}
+        for step in operations:
+            recorded, given = step.call, self._calls.get(step.call)
+            call = given and given.call
+            # A refusal may be what has ended its round.
+            matters = last_of_round[step.round] is not step or recorded.result is False
+            if not (call and call.ended and recorded.ended):
+                continue
+            if call.status != recorded.status or (matters and call.result != recorded.result):
+                return True
+        return False
+
+    # ---- performing
+
+    def _perform(self, step: Step) -> Orders[bool]:
+        leader = self._tracker.leader
+        # Without steady writes, only a log line can show that the leader has changed.
+        if leader and (leader.is_claimed or not self._has_had_fault()):
+            self._swap(step.leader, leader.node)
+        if isinstance(step, OperationStep):
+            operation = step.operation.renamed(self._names)
+            if (given := self._clients.give(operation)) is None:
+                return False
+            self._calls[step.call] = given
+            return (yield from self._inject(operation.to_input()))
+        assert isinstance(step, InjectionStep)
+        self._lines.clear()
+        if is_fault(step.external):
+            self._elections.clear()
+        names = self._names_by_group.setdefault(step.group, self._names)
+        if step.backlog is not None:
+            links = ((self._names[sender], self._names[node]) for sender, node in step.backlog)
+            yield from self._inject(order_backlog(links))
+        if is_repair(step.external) and step.group not in self._repaired:
+            self._repaired.add(step.group)
+            self._hit |= self._find_victims()
+        return (yield from self._inject(rename_nodes(step.external, names)))
+
+    def _has_had_fault(self) -> bool:
+        return bool(self._hit or self._find_victims())
+
+    def _find_victims(self) -> set[str]:
+        """The victim of several cuts is the server at the end of each."""
+        faults = [{*fault.nodes} for fault in self._executor.session.log.faults()]
+        return (set.intersection(*faults) or set.union(*faults)) if faults else set()
+
+    def _inject(self, external: External) -> Orders[bool]:
+        has_happened = yield Inject(external)
+        self._read_output()
+        return has_happened
+
+    def _swap(self, recorded: str, actual: str) -> None:
+        assumed, victims = self._names.get(recorded, ""), self._find_victims()
+        if self._cluster.can_swap(assumed, actual) and victims.isdisjoint((assumed, actual)):
+            swap = {assumed: actual, actual: assumed}
+            self._names = {name: swap.get(node, node) for name, node in self._names.items()}
+
+    # ---- waiting
+
+    def _has_ended(self, recorded: Call) -> bool:
+        return self._calls[recorded].has_ended
+
+    def _seconds_until(self, step: Step) -> float:
+        return step.seconds + self._shift - self._executor.seconds
+
+    def _reach(self, step: Step) -> Orders[None]:
+        """Go on until a step is due."""
+        if isinstance(step, InjectionStep) and step.follows is not None:
+            sender, node, label = step.follows
+            wanted = Message(self._names.get(sender, ""), self._names[node], label)
+            since, count = step.seconds + self._shift - INSTANT_SECONDS, step.count
+
+            def has_come() -> bool:
+                events = self._events
+                is_near = bool(events) and events[-1][0] >= since
+                return is_near and sum(at >= since and one == wanted for at, one in events) >= count
+
+            yield from self._sleep(
+                max(0.0, self._seconds_until(step)) + INSTANT_SECONDS / 2, has_come
+            )
+        else:
+            yield from self._sleep(self._seconds_until(step))
+        earlier = [one for one in self._calls if one.status == OK and one.step <= step.position]
+        yield from self._proceed(RESPONSE_SECONDS, lambda: all(map(self._has_ended, earlier)))
+        if (late := -self._seconds_until(step)) > INSTANT_SECONDS:
+            self._shift += late
+
+    def _wait(self, step: WaitStep) -> Orders[None]:
+        patience = max(0.0, self._seconds_until(step)) + step.patience
+        if (event := step.event) is None:
+            if (yield from self._sleep(patience, lambda: bool(self._elections))):
+                seconds, winner = self._elections.pop(0)
+                self._shift = seconds - step.seconds
+                rivals = {winner, self._names[step.leader]}
+                if len(rivals) > 1 and rivals & self._hit:
+                    self.taken.lost_election = self.taken.lost_election or step.group
+                self._swap(step.leader, winner)
+            return
+
+        def is_logged() -> bool:
+            self._lines[:] = [
+                one for one in self._lines if has_line([classify_line(one[1])], event.kind)
+            ]
+            return bool(self._lines)
+
+        if (yield from self._sleep(patience, is_logged)):
+            self._shift = self._lines[0][0] - step.seconds
+
+    def _sleep(self, seconds: float, until: Callable[[], bool] = bool) -> Orders[bool]:
+        """Go on for exactly so long, even if no program has a timer then, or until a condition holds."""
+        end = self._executor.seconds + seconds
+        if seconds < LEAST_ALARM_SECONDS:
+            return until()
+        if (yield from self._proceed(seconds, until, is_limit=True)):
+            return True
+        if (rest := end - self._executor.seconds) < LEAST_ALARM_SECONDS:
+            return False
+        yield from self._inject(set_alarm(rest))
+        return (yield from self._proceed(rest - LEAST_ALARM_SECONDS / 10, until))
+
+    def _proceed(
+        self, seconds: float, until: Callable[[], bool], *, is_limit: bool = False
+    ) -> Orders[bool]:
+        def note_step() -> bool:
+            self._note_step()
+            return until()
+
+        return until() or (yield Proceed(seconds, note_step, is_limit))
+
+    # ---- observing
+
+    def _note_step(self) -> None:
+        executor = self._executor
+        kind, node, _, _ = executor.last_step.event
+        message = executor.last_message or Message("", executor.session.world.names[node], "")
+        self._events.append((executor.seconds, classify_event(kind, *message)))
+        if executor.last_step.log:
+            self._read_output()
+
+    def _read_output(self) -> None:
+        now = self._executor.seconds
+        self._lines += [(now, line) for line in self._clients.read_output()]
+        if (leader := self._tracker.elected) != self._leader and leader and leader.is_claimed:
+            self._elections.append((now, leader.node))
+        self._leader = leader

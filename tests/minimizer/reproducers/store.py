@@ -1,0 +1,28 @@
+"""A set with a journal. The file `defect` says what is wrong with it."""
+
+import socket
+import time
+from pathlib import Path
+
+DEFECT, began = Path("defect").read_text(), time.monotonic()
+with open("starts", "a") as starts:
+    restarts = starts.tell()
+    starts.write("x")
+journal = open("journal", "a+", buffering=1)  # noqa: SIM115
+journal.seek(0)
+stored, added = journal.read().split(), []
+link = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
+link.bind(("", 7000))
+while True:
+    request, sender = link.recvfrom(999)
+    age = time.monotonic() - began
+    for value in request.decode().split()[1:]:
+        added.append(value)
+        if not (DEFECT == "journals only at first" and restarts):
+            print(value, file=journal)
+    hides_first = {
+        "expires": age > 20,
+        "overflows": len(added) > 24,
+        "loads slowly, then never": restarts > 1 or (restarts and age < 25),
+    }.get(DEFECT, False)
+    link.sendto(" ".join(["ok", *[*stored, *added][hides_first:]]).encode(), sender)

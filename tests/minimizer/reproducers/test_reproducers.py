@@ -1,0 +1,166 @@
+"""A cluster's run is reduced to a few operations, faults and waits, which can be told and run again."""
+
+import json
+import shutil
+from pathlib import Path
+
+import pytest
+from small_cluster import SmallCluster
+
+from demi.history.reproducer import operations_result_of, reproducer_of
+from demi.render.chart.model import chart_of
+from demi.render.chart.story import format_story, tell_story
+from demi.render.headline import describe_needs
+from demi.trace.calls import read_operations
+from demi.trace.codec import load
+from tests.verdicts.matrix import Project
+
+pytestmark = [pytest.mark.needs("ptrace"), pytest.mark.slow]
+
+TARGET = """import socket
+import demi
+
+def ask(host, request):
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as link:
+        link.sendto(request.encode(), (host, 7000))
+        return link.recv(9999).decode().split()[1:]
+
+target = demi.replicated(
+    "store", {{"n1": "python3 -S store.py defect"}}, faults=["crash", "pause"], timeout=1, recovery={},
+    add=lambda host, value: ask(host, f"add {{value}}"), read=lambda host: ask(host, "read"),
+)
+
+@target.scenario
+def incident(run):
+"""
+RESTART, WORK = '[demi.crash("n1"), demi.restart("n1")]', "run.seconds(8)"
+PAUSE = 'demi.pause("n1")', "run.seconds(15)", 'demi.resume("n1")'
+
+
+def search(folder, defect, *steps, recovery=4, options="", code=1):
+    cluster = SmallCluster(folder)
+    shutil.copy(Path(__file__).with_name("store.py"), folder)
+    (folder / "defect").write_text(defect)
+    body = "".join(f"    yield {step}\n" for step in steps)
+    (folder / "target.py").write_text(TARGET.format(recovery) + body)
+    command = f"fuzz target.py --scenario incident -n 1 --seed 1 -j 1 --no-coverage {options}"
+    assert cluster.demi(command) == code
+    return cluster
+
+
+def load_result(cluster):
+    found = cluster.last("violation")
+    return load(cluster.folder / (found["minimized"] or found)["saved"])
+
+
+def list_steps(trace):
+    return [event.text for event in tell_story(chart_of(trace)) if event.number]
+
+
+@pytest.fixture(scope="module")
+def lost_write(tmp_path_factory):
+    steps = WORK, RESTART, WORK, *PAUSE, WORK, RESTART
+    cluster = search(tmp_path_factory.mktemp("lost"), "journals only at first", *steps)
+    return cluster, load_result(cluster)
+
+
+@pytest.mark.always
+def test_the_story_is_the_whole_reproducer(lost_write):
+    _, trace = lost_write
+    *steps, last = list_steps(trace)
+    assert steps == [
+        "1. n1 crashes, and restarts at once",
+        "2. add(a) on n1: ok",
+        "3. read() on n1: has a",
+        "4. n1 crashes, and restarts at once",
+    ]
+    assert last.startswith("5. n1 read(): - a  missing")
+    assert describe_needs(trace).startswith("two crashes; 2 operations, of ")
+    assert trace.violation.detail.text.endswith("no progress for 4 virtual seconds")
+    short = [row.text for row in format_story(chart_of(trace), 80, 5)]
+    assert len(short) == 5 and all(step in "".join(short) for step in steps)
+    assert "start: " in short[0] and "confirmed: " in short[-1]
+
+
+def test_minimizing_again_keeps_the_steps(lost_write):
+    cluster, trace = lost_write
+    assert cluster.demi("minimize 1 -j 1 -o again.jsonl") == 0
+    again = load(cluster.folder / "again.jsonl")
+    assert list_steps(again)[:-1] == list_steps(trace)[:-1]
+    assert describe_needs(again) == describe_needs(trace)
+
+
+def test_the_exported_steps_fail_only_while_the_defect_is_there(lost_write, tmp_path):
+    cluster, _ = lost_write
+    assert cluster.demi("export 1 --to scenario -o steps.py") == 0
+    source = (cluster.folder / "steps.py").read_text()
+    assert 'yield run.operation("add", a, on="n1")' in source
+    body = source.partition("(run):\n")[2].replace("run.choice(range(3))", "0")
+    steps = f"run.seconds(0)\n{body}"
+    failed = load_result(search(tmp_path, "journals only at first", steps, options="--no-minimize"))
+    assert failed.violation.detail.evidence.values == (600001,)
+    search(tmp_path, "none", steps, code=0)
+
+
+def test_the_native_plan_has_the_operations(lost_write):
+    cluster, _ = lost_write
+    assert cluster.demi("export 1 --to native -o native") == 0
+    steps = json.loads((cluster.folder / "native/plan.json").read_text())["faults"]
+    assert " ".join(step["do"] for step in steps) == (
+        "rest_clients crash restart operation operation crash restart resume_clients"
+    )
+    assert json.loads(steps[3]["action"]) == ["", "add", [600001]]
+
+
+def test_no_fault_stays_to_pass_time(tmp_path):
+    trace = load_result(search(tmp_path, "expires", "run.seconds(3)", *PAUSE))
+    assert describe_needs(trace).startswith("no fault")
+    waits = [float(step.split()[2]) for step in list_steps(trace) if ". wait " in step]
+    assert len(waits) == 1 and 17 < waits[0] < 22
+
+
+def test_a_load_that_is_needed_is_not_called_minimal(tmp_path):
+    trace = load_result(search(tmp_path, "overflows", RESTART, "run.seconds(30)"))
+    assert "at most" in describe_needs(trace) and not operations_result_of(trace).is_minimal
+    assert any("times add" in step for step in list_steps(trace))
+
+
+def test_damage_that_heals_after_the_short_wait_is_no_result(tmp_path):
+    steps = WORK, RESTART, "run.seconds(28)", RESTART
+    trace = load_result(search(tmp_path, "loads slowly, then never", *steps, recovery=30))
+    assert describe_needs(trace).startswith("two crashes")
+    assert trace.violation.detail.text.endswith("no progress for 30 virtual seconds")
+    assert reproducer_of(trace) is not None
+
+
+def test_a_spent_budget_leaves_a_confirmed_result(tmp_path):
+    steps = WORK, RESTART, WORK, RESTART
+    cluster = search(tmp_path, "journals only at first", *steps, options="--no-minimize")
+    cluster.demi("minimize 1 -j 1 --max-replays 14 -o small.jsonl")
+    trace = load(tmp_path / "small.jsonl")
+    assert "at most 2 operations" in describe_needs(trace)
+    assert trace.violation.detail.text.endswith("no progress for 4 virtual seconds")
+    assert cluster.demi("replay small.jsonl --target target.py") == 1
+
+
+@pytest.mark.parametrize("workload", ["register", "keys", "queue", "transactions", "lock"])
+def test_each_workload_keeps_few_operations(tmp_path, workload):
+    project = Project(tmp_path, f"{workload} restart swallows recovery")
+    answer = project.demi("fuzz target.py --scenario trigger --seed 1 -j 1 -n 4 --no-coverage")
+    trace = load(tmp_path / answer.lines["violation"]["minimized"]["saved"])
+    assert operations_result_of(trace).is_minimal, describe_needs(trace)
+    assert len(reproducer_of(trace).operations) <= 4 < len(read_operations(trace))
+    assert any("DEFECT" in line for entry in trace for line in entry.log)
+
+
+@pytest.mark.parametrize(
+    ("step", "error"),
+    [
+        ('run.operation("ad", run.new_value())', "there is no operation 'ad'"),
+        ('run.operation("add")', "add cannot take ()"),
+        ('run.operation("add", 700001)', "700001 is not a new value"),
+    ],
+)
+def test_a_wrong_operation_is_an_error_with_its_line(tmp_path, step, error):
+    found = search(tmp_path, "none", step, code=2).last("error")
+    assert error in found["what"] and found["where"].endswith("target.py:16")
