@@ -110,10 +110,13 @@ def calibrate(subject: Subject, trace: Trace, keep_going: Callable[[], bool]) ->
     if find_point(trace.entries):  # Its check varies the call instead; see `point_recheck.py`.
         return trace
     source, failed = read_failing_run(subject, trace, subject.config), list[int]()
-    runs = 0
+    clients, runs = subject.target.profile(subject.config).steady_clients, 0
+    # An outage or a lagging replica may just be slow, so only a value that no server has ends a run early.
+    is_loss = clients is not None and trace.violation.detail.key.startswith(clients.final_keys)
+    loss = trace.violation.invariant if is_loss else ""
     while runs < CALIBRATION_RUNS and len(failed) < CALIBRATION_FAILURES and keep_going():
         runs += 1
-        seen = run_trial(subject, Variation(source, runs), follows=False).violation
+        seen = run_trial(subject, Variation(source, runs, known_loss=loss), follows=False).violation
         if seen is not None and is_same_failure(trace.violation, seen):
             failed.append(runs)
     return with_footer_key(trace, VARIATIONS, Calibration(runs, tuple(failed)))
@@ -321,7 +324,8 @@ class _Check:
             self._weigh_evidence()
             return
         others, fresh = self._list_other_runs(), FRESH_RUNS
-        if not result.calibration.can_fail:
+        is_old_test = self._request.is_embedded and not result.calibration.runs
+        if not (result.calibration.can_fail or is_old_test):
             fresh = max(
                 fresh, DISCOVERY_FACTOR * (self._request.discovery or UNKNOWN_DISCOVERY_RUNS)
             )

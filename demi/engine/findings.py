@@ -7,6 +7,7 @@ import time
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
+from math import inf
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -118,10 +119,12 @@ def process_violation(
     trace: Trace,
     minimize: bool,
     triage: Triage | None = None,
+    deadline: float = inf,
 ) -> MinimizedViolation:
     """Minimize a saved trace if asked to, match it with the stored findings, and explain it.
 
     An error of the minimizer is returned in the result, so that the original is still reported.
+    `deadline` is the `time.monotonic()` at which the search has to end.
     """
     finding = MinimizedViolation(path, trace, path, trace)
     already_minimal = driver_for(prepared.loaded.target).minimizes_findings
@@ -129,6 +132,10 @@ def process_violation(
     in_memory = prepared.mode.in_memory
     violation, seed = finding.violation, trace.header.seed
     seconds = prepared.settings.max_time
+    if minimize and deadline < inf:
+        seconds = deadline - time.monotonic()
+        if not (minimize := seconds > 0):
+            listener(Notice(f"--max-time has passed, so {path} is left to demi minimize"))
     other_bugs: Sequence[RunCode] = ()
     may_be_known = False
     if triage is not None and not is_deadly:
@@ -153,7 +160,12 @@ def process_violation(
     retry = not already_minimal and finding.violation.severity.fails()
     is_minimal = is_final and _has_minimal_faults(finding)
     code = None
-    if is_minimal and trace.header.strategy == EPISODES and not in_memory:
+    if (
+        is_minimal
+        and trace.header.strategy == EPISODES
+        and not in_memory
+        and time.monotonic() < deadline
+    ):
         finding, code = _compare_lines(prepared.subject, store, finding)
     if may_be_known and not is_minimal and finding.violation.severity.fails():
         return replace(finding, match=store.leave_provisional(seed), is_unsorted=True)

@@ -6,9 +6,11 @@ server start the command line as a process, and read the same events as JSON lin
 
 from __future__ import annotations
 
+import time
 from collections.abc import Mapping
 from dataclasses import replace
 from functools import partial
+from math import inf
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -122,9 +124,12 @@ def _run_hunt(prepared: PreparedHunt, listener: Listener, may_change_seeds: bool
                 if file != event.match.finding.trace:
                     remove(file)
 
+    # Other runs are minimized within moments, which is worth a small delay.
+    is_limited = settings.max_time and plan.strategy == EPISODES and not mode.in_memory
+    deadline = time.monotonic() + settings.max_time if is_limited else inf
     events = hunt(
         replace(make_job(prepared), may_change_seeds=may_change_seeds),
-        partial(process_violation, prepared, store, listener, triage=triage),
+        partial(process_violation, prepared, store, listener, triage=triage, deadline=deadline),
         save=(lambda trace: Path()) if mode.in_memory else partial(save_and_enter, prepared, store),
         save_unconfirmed=None if mode.in_memory else partial(save_violation, settings),
         triage=triage,

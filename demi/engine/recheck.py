@@ -440,7 +440,7 @@ def recheck(
         environment = {
             key: value for key, value in os.environ.items() if not key.startswith("PYTEST_XDIST")
         }
-        request = RecheckRequest(variations=variations)
+        request = RecheckRequest(variations=variations, is_embedded=not isinstance(run, str | Path))
         result = recheck_finding(
             path,
             violation.fingerprint,

@@ -30,6 +30,7 @@ class RecheckRequest:
         saves: Write a new run that fails into the project's folder of traces.
         progress: The file in which the check of a cluster keeps its results for the next night, or "".
         known: The fingerprints of the stored findings. Any other failure is reported before these.
+        is_embedded: The trace is part of a regression test. One of 0.6.0 gets no longer search than it had.
     """
 
     discovery: int = 0
@@ -41,6 +42,7 @@ class RecheckRequest:
     saves: bool = False
     progress: str = ""
     known: tuple[str, ...] = ()
+    is_embedded: bool = False
 
     def encode(self) -> str:
         return msgspec.json.encode(self).decode()

@@ -10,9 +10,9 @@ end of a run, so that it never hides a certain violation which the run would hav
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Container, Iterable, Mapping, Sequence
 from dataclasses import replace
-from typing import Protocol, runtime_checkable
+from typing import Any, Protocol, runtime_checkable
 
 from demi.core.events import FIRST_EXTERNAL, Event, Kind
 from demi.core.invariant import HANG, Detail, Invariant, Memory, View, Violation
@@ -25,6 +25,8 @@ from demi.scheduler.outcome import ExitReason, Observer, Outcome
 from demi.scheduler.session import Session
 
 DEFAULT_HANG_SECONDS = 30.0
+KNOWN_LOSS_SECONDS = 5.0
+"""A run that only has to show an expected loss waits so long. It is a guess."""
 MAX_EXTRA_STEPS = 5000
 """How far a run is continued for a limit in seconds. A limit in events adds its own number."""
 PACE_CHECK_STEPS = 200
@@ -74,6 +76,17 @@ def session_with_hang_limit(subject: Subject, seed: int) -> Session:
         for invariant in subject.invariants
     ]
     return Session(subject.world, invariants, seed)
+
+
+def with_short_wait(invariants: Iterable[Invariant], names: Container[str]) -> list[Invariant]:
+    """Let some obligations end a run after `KNOWN_LOSS_SECONDS`. Such a violation must never be reported."""
+    checks: list[Any] = [*invariants]
+    return [
+        replace(check, limit_seconds=KNOWN_LOSS_SECONDS)
+        if check.name in names and getattr(check, "limit_seconds", 0.0) > KNOWN_LOSS_SECONDS
+        else check
+        for check in checks
+    ]
 
 
 def needs_hang_limit(subject: Subject, violation: Violation | None) -> bool:

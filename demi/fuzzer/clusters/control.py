@@ -34,7 +34,7 @@ from demi.core.world import diagnostics_of
 from demi.faults import kinds
 from demi.fuzzer.clusters.episodes import Episodes
 from demi.fuzzer.clusters.slow_recovery import MAX_STEPS, count_values
-from demi.fuzzer.hangs import has_open_obligation
+from demi.fuzzer.hangs import has_open_obligation, with_short_wait
 from demi.fuzzer.warm_up import execute_from_start, keeping_start_rule, start_of
 from demi.scheduler.execute import Subject
 from demi.scheduler.plans.orders import (
@@ -88,7 +88,7 @@ def _with_control(subject: Subject, profile: Profile, seed: int, record: Exercis
         return record
     awaited = {item.condition for item in profile.prefix if isinstance(item, Wait)}
     checks += [check for check in subject.invariants if check.name in awaited]
-    session = Session(world, checks, seed)
+    session = Session(world, with_short_wait(checks, clients.data_checks), seed)
     try:
         with keeping_start_rule(world), in_phase(CONTROL):
             start, profile = start_of(subject), replace(profile, postfix=())

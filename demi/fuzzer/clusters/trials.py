@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from typing import NamedTuple
 
-from demi.core.branching import SharedStart, share_start
+from demi.core.branching import AFTER_BOOT, SharedStart, share_start
 from demi.core.client_lines import OK
 from demi.core.errors import DemiError
 from demi.core.events import BACKGROUND, External, number
@@ -15,7 +15,7 @@ from demi.core.invariant import HANG, Violation
 from demi.core.locations import WORKLOAD_CLIENT
 from demi.core.log_lines import classify_line, has_line
 from demi.core.operations import parse_events
-from demi.core.target import EPISODES, Config, Scenario, offer
+from demi.core.target import EPISODES, Config, Profile, Scenario, offer
 from demi.core.world import now_of
 from demi.faults import kinds
 from demi.faults.arguments import action_of, arguments_of
@@ -27,6 +27,7 @@ from demi.fuzzer.clusters.cluster_run import recovery_patience
 from demi.fuzzer.clusters.episodes import OneScenario
 from demi.fuzzer.clusters.run_verdict import conclude_run, judge_run, list_client_lines
 from demi.fuzzer.clusters.slow_recovery import MAX_STEPS, follow_recovery
+from demi.fuzzer.hangs import with_short_wait
 from demi.fuzzer.instrumentation import drawn
 from demi.fuzzer.plan import FuzzPlan, make_plan
 from demi.fuzzer.record import record_run
@@ -44,6 +45,7 @@ from demi.scheduler.outcome import Observer, Outcome
 from demi.scheduler.plans.executor import FixedOrders
 from demi.scheduler.plans.orders import (
     AwaitEvent,
+    Branch,
     FollowItems,
     FollowSteps,
     Inject,
@@ -64,6 +66,8 @@ from demi.scheduler.strategies.base import Draws
 from demi.scheduler.strategies.long_faults import SAMPLES_PER_CHOICE
 from demi.trace.model import Trace
 
+VARIATIONS_PER_START = 4
+"""So the twelve of a regression test still meet three starts."""
 PATIENT_WATCH_SECONDS = 60.0
 """It is a guess."""
 LEAST_WATCH_SECONDS = 5.0
@@ -94,15 +98,18 @@ class FailingRun:
 
 
 class Variation(NamedTuple):
-    """A run of a plan. All but number 0 have a seed and a start of their own.
+    """A run of a plan. All but number 0 have a seed of their own, and another start.
 
     One that `is_patient` allows for an edit that has only put off the faulty code: its last fault waits for
     the line that has preceded it, and it goes on for long after that.
+
+    On the faulty program, `known_loss` can name the invariant whose violation needs no full wait.
     """
 
     source: FailingRun
     number: int
     is_patient: bool = False
+    known_loss: str = ""
 
 
 class SearchRun(NamedTuple):
@@ -281,10 +288,17 @@ def _run_variation(
     subject: Subject, variation: Variation, observer: Observer | None
 ) -> tuple[Session, FixedOrders, Outcome]:
     source, profile = variation.source, subject.target.profile(subject.config)
-    share_start(subject.world, None if variation.number else source.start)
-    session = subject.session(source.seed + variation.number)
+    start = _choose_start(source, profile) if variation.number else source.start
+    share_start(subject.world, start)
+    checks = with_short_wait(subject.invariants, [variation.known_loss])
+    session = Session(subject.world, checks, source.seed + variation.number)
     patience, fixed = recovery_patience(session), number((*profile.prefix, *profile.postfix))
     orders: list[Order] = [FollowItems(fixed[: len(profile.prefix)], subject.target)]
+    if variation.number and start is not None and start.inputs != AFTER_BOOT:
+        orders.append(Branch())
+        if profile.steady_clients is not None:  # Any input ends the shared start.
+            _, works = profile.steady_clients.rests[0]
+            orders.append(Inject(works))
     if variation.is_patient:
         orders += *follow_marker(source.plan, patience), Proceed(PATIENT_WATCH_SECONDS)
     elif source.reproducer is not None and is_listed_variation(variation.number):
@@ -304,6 +318,13 @@ def _run_variation(
         subject, strategy, session.seed, steps=MAX_STEPS, observer=observer, session=session
     )
     return session, strategy, conclude_run(subject, profile, strategy, outcome, observer)
+
+
+def _choose_start(source: FailingRun, profile: Profile) -> SharedStart | None:
+    """Let some variations share a start, if the search has found that slow enough to share it too."""
+    if source.start is None or not (source.plan.episodes or profile.steady_clients):
+        return None
+    return SharedStart(VARIATIONS_PER_START, source.start.inputs)
 
 
 def _seconds_still_held(plan: FaultPlan) -> float:

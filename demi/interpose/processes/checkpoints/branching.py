@@ -50,6 +50,8 @@ MEMORY_VARIABLE = "DEMI_CHECKPOINT_MB"
 DEFAULT_MEMORY_BYTES = 4 << 30
 """For the checkpoints of one world, unless that is more than a quarter of the machine's memory."""
 MAX_CHECKPOINTS = 12
+MAX_STARTS = 2
+"""Checkpoints of different cold starts share no memory, and a search never returns to an earlier start."""
 MAX_FAILURES = 3
 """After so many checkpoints that could not be taken or restored, the world gives up."""
 BRANCH_SECONDS, BRANCH_COST_FACTOR = 0.2, 3
@@ -564,6 +566,7 @@ class BranchingWorld:
         for earlier in position.path():
             earlier.checkpoints_ahead += 1
         self._kept.append(position)
+        self._drop_old_starts()
         while len(self._kept) > 1 and (
             len(self._kept) > MAX_CHECKPOINTS
             or sum(kept.checkpoint.size for kept in self._kept if kept.checkpoint)
@@ -572,6 +575,14 @@ class BranchingWorld:
             # Replays mostly use late checkpoints, but the one behind a slow start must outlast them.
             worth = [rank * kept.seconds_to_rebuild() for rank, kept in enumerate(self._kept, 1)]
             self._drop_checkpoint(self._kept[worth.index(min(worth[:-1]))])
+
+    def _drop_old_starts(self) -> None:
+        # The last position of a path is the origin, and the one before it a cold start.
+        starts = {kept: [*kept.path()][-2] for kept in reversed(self._kept)}
+        recent = [*dict.fromkeys(starts.values())][:MAX_STARTS]
+        for kept, start in starts.items():
+            if start not in recent:
+                self._drop_checkpoint(kept)
 
     def _drop_checkpoint(self, position: _Position) -> None:
         """Release the checkpoint at a position, and update the counts of the positions before it."""
