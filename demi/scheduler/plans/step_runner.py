@@ -8,13 +8,15 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
+from typing import Protocol
 
+from demi.core import world
 from demi.core.client_lines import LISTED, OK, PROBES
 from demi.core.events import External
 from demi.core.log_lines import classify_line, has_line
 from demi.core.operations import Call
 from demi.faults.load import let_overtake, order_backlog, set_alarm, switch_load
+from demi.faults.plan_recorder import PlanRecorder
 from demi.faults.recognize import is_fault, is_repair
 from demi.faults.roles import Message
 from demi.history.reproducer import (
@@ -29,11 +31,21 @@ from demi.history.reproducer import (
 from demi.scheduler.plans.given_calls import RESPONSE_SECONDS, GivenCall, GivenCalls
 from demi.scheduler.plans.orders import Branch, Inject, Orders, Proceed
 from demi.scheduler.plans.roles import Cluster, rename_nodes
-
-if TYPE_CHECKING:
-    from demi.scheduler.plans.executor import PlanExecutor
+from demi.scheduler.session import Session
 
 LEAST_ALARM_SECONDS = 1e-4
+
+
+class RunInProgress(Protocol):
+    """What the runner reads of the `PlanExecutor` that carries out its orders."""
+
+    session: Session
+    recorder: PlanRecorder
+    last_step: world.Step
+    last_message: Message | None
+
+    @property
+    def seconds(self) -> float: ...
 
 
 @dataclass(slots=True)
@@ -52,7 +64,7 @@ class StepsTaken:
 class StepRunner:
     """Follows a reproducer in a cluster that is ready."""
 
-    def __init__(self, executor: PlanExecutor, cluster: Cluster, reproducer: Reproducer) -> None:
+    def __init__(self, executor: RunInProgress, cluster: Cluster, reproducer: Reproducer) -> None:
         self._executor, self._cluster, self._reproducer = executor, cluster, reproducer
         self._tracker = executor.recorder.tracker
         self.taken = StepsTaken()
