@@ -446,6 +446,8 @@ def failing_run(
         observer = Observers(planner, clock) if clock else planner
         found = execute(subject, strategy, seed, observer=observer, session=session).violation
         strategy.finish()
+        if strategy.steps_taken.has_other_course:
+            return None
         if found is None and strategy.hang is not None:
             found, waited = strategy.hang, strategy.waited_seconds
             if supports(subject.world, SupportsConditions):

@@ -17,7 +17,6 @@ from demi.scheduler.lenient import Lenient
 from demi.scheduler.plans.executor import PlanExecutor
 from demi.scheduler.plans.orders import (
     Branch,
-    FollowSteps,
     Inject,
     Order,
     Orders,
@@ -231,8 +230,7 @@ class CandidateRun(Lenient):
         for order in self._orders:
             if isinstance(order, Recover):
                 yield from self._end_faults(order.seconds)
-            if not (yield order) and isinstance(order, FollowSteps):
-                return
+            yield order
             is_unshared = isinstance(order, Branch) and order.is_last
             if is_unshared and self._query is not None and supports(self._world, SupportsCodeWatch):
                 self._code_watch = self._world.watch_code(self._query)

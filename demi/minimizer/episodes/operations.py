@@ -275,8 +275,11 @@ class _Reducer:
 
         def keep(kept: Iterable[OperationStep]) -> Reproducer:
             groups = {step.group for step in (*cited, *kept)}
-            return self._source.without(
-                [one.group for one in operations if one.group not in groups]
+            # A refused attempt, as for a lock, would tie its round to that of another client.
+            refused = [one for one in operations if one.call.result is False and one not in cited]
+            gone = [*refused, *(one for one in operations if one.group not in groups)]
+            return replace(
+                self._source, steps=tuple(one for one in self._source.steps if one not in gone)
             )
 
         yield keep(())

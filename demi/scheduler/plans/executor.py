@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections import Counter, deque
 from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
-from typing import TypeVar
 
 from demi.core.branching import leave_shared_path, mark_branch_point
 from demi.core.events import FIRST_EXTERNAL, Event, External, Kind, Program
@@ -46,7 +46,6 @@ BRANCH_POINT_STEPS = 200
 LEADER_SECONDS = 10.0
 """For so long, an episode that knows a leader waits for the run to show one."""
 
-_Result = TypeVar("_Result")
 _Events = Generator[Event, None, bool]
 
 
@@ -174,14 +173,11 @@ class PlanExecutor:
         yield from self._execute_each(orders)
         self.is_finished = True
 
-    def _execute_each(self, orders: Orders[_Result]) -> Generator[Event, None, _Result]:
-        try:
+    def _execute_each(self, orders: Orders[None]) -> Iterator[Event]:
+        with suppress(StopIteration):
             order = next(orders)
             while True:
                 order = orders.send((yield from self._execute(order)))
-        except StopIteration as end:
-            result: _Result = end.value
-            return result
 
     def _execute(self, order: Order) -> _Events:
         match order:
@@ -208,7 +204,7 @@ class PlanExecutor:
             case FollowItems():
                 yield from self._follow_items(order)
             case FollowSteps():
-                return (yield from self._follow_steps(order))
+                yield from self._follow_steps(order)
             case Branch(is_last):
                 self._branch(is_last)
         return True
@@ -336,10 +332,10 @@ class PlanExecutor:
             if event is not None:
                 yield event
 
-    def _follow_steps(self, order: FollowSteps) -> _Events:
+    def _follow_steps(self, order: FollowSteps) -> Iterator[Event]:
         runner = StepRunner(self, self._cluster, order.reproducer)
         self.steps_taken = runner.taken
-        return (yield from self._execute_each(runner.follow(keeps_rounds=order.keeps_rounds)))
+        yield from self._execute_each(runner.follow(keeps_rounds=order.keeps_rounds))
 
     def _branch(self, is_last: bool) -> None:
         if is_last:

@@ -97,7 +97,7 @@ class FollowItems:
 class FollowSteps:
     """Stop the steady clients, and follow a reproducer up to its confirmation.
 
-    With `keeps_rounds`, it fails once a result differs on which a later operation may depend.
+    With `keeps_rounds`, the run notes if a result differs on which a later operation may depend.
     """
 
     reproducer: Reproducer

@@ -55,10 +55,12 @@ class StepsTaken:
     Attributes:
         positions: For the index of each step that has happened, the number of the run's steps before it.
         lost_election: The group of the first fault after which a server with another past was elected.
+        has_other_course: The generator might never have chosen these operations, so a failure means nothing.
     """
 
     positions: dict[int, int] = field(default_factory=dict)
     lost_election: str = ""
+    has_other_course: bool = False
 
 
 class StepRunner:
@@ -80,8 +82,8 @@ class StepRunner:
         self._lines: list[tuple[float, str]] = []
         self._events: list[tuple[float, Message | None]] = []
 
-    def follow(self, *, keeps_rounds: bool) -> Orders[bool]:
-        """Yield the orders up to the confirmation. Return False if a round has taken another course."""
+    def follow(self, *, keeps_rounds: bool) -> Orders[None]:
+        """Yield the orders up to the confirmation."""
         reproducer = self._reproducer
         self._swap(reproducer.start.leader, self._tracker.leader_name)
         yield from self._inject(switch_load(LISTED))
@@ -94,18 +96,15 @@ class StepRunner:
             if isinstance(step, InjectionStep):
                 yield Branch()
             yield from self._reach(step)
-            if keeps_rounds and self._has_other_course():
-                return False
+            self.taken.has_other_course = keeps_rounds and self._has_other_course()
             if (yield from self._perform(step)):
                 self.taken.positions[index] = self._executor.session.steps - 1
             self._events.clear()
         yield from self._reach(reproducer.end)
         yield from self._proceed(RESPONSE_SECONDS, lambda: all(map(self._has_ended, self._calls)))
-        if keeps_rounds and self._has_other_course():
-            return False
+        self.taken.has_other_course = keeps_rounds and self._has_other_course()
         if reproducer.has_confirmation:
             yield from self._inject(switch_load(PROBES))
-        return True
 
     def _has_other_course(self) -> bool:
         """Return whether a result differs after which the generator might have chosen other operations."""

@@ -149,7 +149,9 @@ def test_each_workload_keeps_few_operations(tmp_path, workload):
     answer = project.demi("fuzz target.py --scenario trigger --seed 1 -j 1 -n 4 --no-coverage")
     trace = load(tmp_path / answer.lines["violation"]["minimized"]["saved"])
     assert operations_result_of(trace).is_minimal, describe_needs(trace)
-    assert len(reproducer_of(trace).operations) <= 4 < len(read_operations(trace))
+    # The rounds of a lock stay whole, and one of them has to reconnect its client.
+    most = 6 if workload == "lock" else 4
+    assert len(reproducer_of(trace).operations) <= most < len(read_operations(trace))
     assert any("DEFECT" in line for entry in trace for line in entry.log)
 
 
@@ -160,6 +162,7 @@ def test_each_workload_keeps_few_operations(tmp_path, workload):
         ('run.operation("add")', "add cannot take ()"),
         ('run.operation("add", 700001)', "700001 is not a new value"),
     ],
+    ids=["name", "count", "value"],
 )
 def test_a_wrong_operation_is_an_error_with_its_line(tmp_path, step, error):
     found = search(tmp_path, "none", step, code=2).last("error")
