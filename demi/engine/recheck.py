@@ -34,6 +34,7 @@ from demi.core.invariant import Severity, same_bug
 from demi.core.target import RUNS
 from demi.engine.recheck_request import CALIBRATION_FAILURES, UNKNOWN_DISCOVERY_RUNS, RecheckRequest
 from demi.engine.references import TRACE_LOST, finding_target_options
+from demi.faults.points import find_point
 from demi.store.findings import GONE, PROBABLY_GONE, STILL, UNCLEAR, Finding
 from demi.store.originals import folder_of, list_originals
 from demi.trace.codec import load
@@ -432,8 +433,8 @@ def recheck(
         else:
             path = scratch / "trace.jsonl"
             path.write_text("".join(f"{line}\n" for line in run), "utf-8")
-        violation = load(path).violation
-        if violation is None:
+        trace = load(path)
+        if (violation := trace.violation) is None:
             raise TraceError("the trace has no violation to check", where=str(path))
         options = ["--target", target] if target else []
         # Options of the pytest that runs this check must not reach the one that the trace names.
@@ -450,7 +451,9 @@ def recheck(
             seconds=max_time,
             request=request,
         )
-    if result.is_sample and result.counts["failed_before"] < CALIBRATION_FAILURES:
+    # The trials around a fault point are the whole check, and are never calibrated.
+    is_varied = result.is_sample and not find_point(trace.entries)
+    if is_varied and result.counts["failed_before"] < CALIBRATION_FAILURES:
         text = f"this test proves little: {result.reason}; demi again also makes a new search"
         warnings.warn(text, NothingTested, stacklevel=2)
     return result

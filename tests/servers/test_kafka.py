@@ -94,3 +94,15 @@ def test_the_example(kafka, tmp_path, commit, error):
     assert commit != "before" or re.search(
         r"had last sent (\w+( \w+)?, then )*OffsetCommit", report
     )
+
+
+@pytest.mark.soak
+@pytest.mark.needs("ptrace", "java")
+@pytest.mark.parametrize("commit", ["before", "together"])
+def test_the_worker_is_killed_at_its_requests(kafka, commit):
+    result = demi.explore(
+        str(EXAMPLE / "jobs.py"), settings={"commit": commit}, max_executions=4, minimize=False
+    )
+    assert result.exit_code == (commit == "before"), result.blind
+    for found in result.violations:
+        assert "waiting: charge (worker.py:" in found.run.violation.detail.advice

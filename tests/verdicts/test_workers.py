@@ -2,10 +2,12 @@
 
 import shutil
 import subprocess
+import warnings
 from pathlib import Path
 
 import pytest
 
+import demi
 from demi.render.chart.model import chart_of
 from demi.render.chart.story import tell_story
 from demi.trace.codec import load
@@ -88,7 +90,7 @@ def test_a_run_of_a_search_outlasts_the_lease(tmp_path, cell, code):
 
 def test_a_job_is_followed_and_only_its_whole_fix_is_gone(tmp_path):
     project = Workers(tmp_path, "crash pause repeats")
-    trace = load(tmp_path / project.explore(2).lines["violation"]["saved"])
+    trace = load(saved := tmp_path / project.explore(2).lines["violation"]["saved"])
     story = " ".join(f"{one.text} {one.more}" for one in tell_story(chart_of(trace)))
     parts = "acknowledges", "receives", "killed after `charge`", "in handle", "again", "twice"
     assert sorted(parts, key=story.index) == [*parts]
@@ -98,6 +100,8 @@ def test_a_job_is_followed_and_only_its_whole_fix_is_gone(tmp_path):
     assert project.demi("again 1 -j 1").code == 1
     project.switch_to("crash pause")
     assert project.demi("again 1 -j 1").code == 0
+    with warnings.catch_warnings(action="error"):  # A regression test does the same.
+        assert demi.recheck(saved, "target.py", folder=tmp_path, variations=12).passes
 
 
 def test_a_worker_that_exits_is_pointed_to_a_restart_policy(tmp_path):

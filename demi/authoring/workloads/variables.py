@@ -11,6 +11,8 @@ from pathlib import Path
 _OWN_TO_A_NODE = {"PATH", "LANG", "HOME", "TZ", "TMPDIR"}
 """Every node has its own value of these."""
 _READERS = {"os.environ", "environ", "os.environ.get", "environ.get", "os.getenv", "getenv"}
+_OF_SERVERS = {"kafka": ["KAFKA_HOME"], "zookeeper": ["ZOOKEEPER_HOME"]}
+"""The variables that `demi.server` reads."""
 
 
 def read_named_variables(files: Iterable[Path]) -> dict[str, str]:
@@ -33,3 +35,7 @@ def _find_names(file: Path) -> Iterator[str]:
                     | ast.Call(func=reader, args=[ast.Constant(value=str(name)), *_])
                 ) if ast.unparse(reader) in _READERS:
                     yield name
+                case ast.Call(func=function, args=[ast.Constant(value=str(name)), *_]) if (
+                    ast.unparse(function) in ("demi.server", "server")
+                ):
+                    yield from _OF_SERVERS.get(name.lower(), ())

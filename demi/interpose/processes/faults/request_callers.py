@@ -72,14 +72,18 @@ class RequestCallers:
         own = filter(self._is_own, points)
         return Callers(tuple(map(format_frame, points)), tuple(map(format_frame, own)))
 
-    def list_waiting(self) -> tuple[str, ...]:
-        """Return the user's lines at which tasks wait, since a driver may send from a task of its own."""
+    def list_waiting(self, sender: Thread) -> tuple[str, ...]:
+        """Return the user's lines that wait, since a driver may send from a task or thread of its own."""
         if sites := self._read_sites():
             pending = zip(sites.stacks, sites.pending, strict=True)
             stacks = [stack for stack, count in pending if count > 0]
         else:
             stacks = [*read_tasks(self._process).values()]
         # A handler is called by its library, unlike the task that has started that.
-        handlers = (stack for stack in stacks if stack and not self._is_own(stack[-1]))
+        handlers = [stack for stack in stacks if stack and not self._is_own(stack[-1])]
+        runtime = runtime_of(self._process)
+        if not handlers and runtime and runtime.shows_waits and not runtime.stack(sender):
+            threads = (one for one in self._process.threads.values() if not one.gone)
+            handlers = [tuple(runtime.stack(thread)) for thread in threads]
         lines = (next(filter(self._is_own, stack), None) for stack in handlers)
         return tuple(sorted({format_frame(line) for line in lines if line}))

@@ -106,7 +106,7 @@ class RequestPoint(NodePoint):
     def _note_arrival(self, thread: Thread) -> None:
         node, reader = self._node, RequestCallers(thread.process, with_lines=True)
         stack, own = reader.read(thread)
-        waiting = () if own else reader.list_waiting()
+        waiting = () if own else reader.list_waiting(thread)
         self._facts = list_facts(self._point, (own or stack)[:FRAMES_SHOWN], waiting)
         node.stall_notes.append(remark := REACHED + self._point.describe(node.name))
         self._world.current.wide = True
