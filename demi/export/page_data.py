@@ -97,9 +97,9 @@ def one_run(trace: Trace, shown: Sequence[ExportedStep]) -> Data:
         "repeated": {step - 1: text for step, text in telling.repeated.items()}
         | {step.number - 1: step.note for step in shown if step.note},
         **messages,
-        "calls": []
-        if messages
-        else _calls(trace),  # Those of a cluster are mostly endless streams.
+        # The calls between the servers of a cluster are mostly endless streams.
+        "calls": [] if messages else _calls(trace),
+        **({"isStory": True} if telling.reproducer else {}),
         "leastFolded": least_folded(telling, len(trace)),
         "deciding": next((step.number - 1 for step in shown if step.decides), -1),
         **({"opening": telling.opening - 1} if telling.opening else {}),

@@ -8,7 +8,7 @@ from textwrap import wrap
 
 from msgspec.structs import replace as replace_fields
 
-from demi.core.events import THREAD_STOPPED_PREFIX, EventName, Kind
+from demi.core.events import REST, THREAD_STOPPED_PREFIX, EventName, Kind
 from demi.core.formatting import short_test_name
 from demi.core.invariant import Violation
 from demi.faults import kinds
@@ -139,7 +139,7 @@ def rows(
         window,
         apart,
         names_code=bool(shown.decisive),
-        has_messages=bool(shown.messages.lines),
+        is_prose=shown.is_prose,
     )
     return [
         *heading(trace, cells, glyphs, ascii, (first, last), shown.description),
@@ -238,13 +238,13 @@ class Painter:
         has_times: bool = False,
         has_notes: bool = False,
         names_code: bool = False,
-        has_messages: bool = False,
+        is_prose: bool = False,
     ) -> None:
         """Lay out one lane per node in `cells` columns, sized for the labels of the entries in `window`.
         The `idle` nodes are left out if the node names would not fit otherwise. The step `deciding` gets
         a mark, and with `has_times` each step gets its virtual time. For `has_notes`, see `plan_layout`.
         With `names_code`, the notes begin with a function, and need room more than the labels do.
-        With `has_messages`, the lanes have no labels at all.
+        With `is_prose`, the lanes have no labels at all.
         """
         self.found = violation
         self._deciding = deciding
@@ -260,7 +260,7 @@ class Painter:
         text = TEXT_MIN_NARROW if self._has_code else TEXT_FULL
         labels = [(width(self.label(e, name := e.name)), _event_nodes(name)) for e in window]
         self._has_notes, self._names_code = has_notes, names_code
-        least_text = cells if has_messages else CODE_NOTE_CELLS if names_code else TEXT_MIN
+        least_text = cells if is_prose else CODE_NOTE_CELLS if names_code else TEXT_MIN
         room = self._clock, text, has_notes, least_text
         self.layout: Layout = plan_layout(cells, names, labels, steps, *room)
         if idle and len(idle) < len(names) and self._titles(names) != list(names):
@@ -323,6 +323,8 @@ class Painter:
             caption = [(safe(repeated, self.plain), "timer")]
         if repeated and self._has_notes:  # A note has what matters of the log and of the content.
             parts = [part for part in parts if part[1] not in ("dim", "payload")]
+        if repeated and name.label == REST:  # Its argument is an order to demi's own client.
+            parts = []
         self._paint_side_texts(strip, caption + parts)
         return strip.row(step)
 

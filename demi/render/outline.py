@@ -21,7 +21,7 @@ from demi.machine.tcp import ACCEPTED, CONNECT
 from demi.render.cause import find_cause, racing_statements
 from demi.render.cells import safe
 from demi.render.chart.model import Chart, chart_of
-from demi.render.chart.story import tell_story
+from demi.render.chart.story import Rank, tell_story
 from demi.render.conflicts import Conversations, unrelated_statements
 from demi.render.headline import has_earned_place
 from demi.render.messages.lines import MessageLine, MessageRows, describe_messages
@@ -103,7 +103,14 @@ class Outline(NamedTuple):
     legend: Sequence[str] = ()
     decisive: Sequence[int] = ()
     """If a causal sequence has code, its steps in the order in which a small screen keeps them."""
+    reproducer: frozenset[int] = frozenset()
+    """The steps of a numbered story, which even a small screen keeps with all their lines."""
     messages: MessageRows = MessageRows()
+
+    @property
+    def is_prose(self) -> bool:
+        """Whether the text of each row says all, so that the lanes need no labels."""
+        return bool(self.reproducer or self.messages.lines)
 
     def list_lines(self, step: int) -> list[MessageLine]:
         """Return the lines of a step with messages: what arrives, its notes, and what it sends in vain."""
@@ -154,11 +161,12 @@ def with_messages(shown: Outline, trace: Trace) -> Outline:
     if not messages.lines:
         return shown
     story = [event.step for event in tell_story(chart)]
+    repairs = [fault.repair_step for fault in chart.faults if fault.repair_step in shown.steps]
     return shown._replace(
         steps=shown.steps.union(messages.lines),
         messages=messages,
         legend=[*shown.legend, f"arrows without a mark: {messages.description}"],
-        decisive=[*shown.decisive[: len(story)], *messages.lines, *shown.decisive],
+        decisive=[*shown.decisive[: len(story)], *repairs, *messages.lines, *shown.decisive],
     )
 
 
@@ -174,7 +182,12 @@ def _with_story(
         opening = deciding.step if has_earned_place(deciding) else opening
     steps = frozenset([*(shown.steps if shown.notes else ()), *notes, len(chart.trace)])
     decisive = [*(event.step for event in story), *shown.decisive, *sorted(steps)]
-    return shown._replace(steps=steps, repeated={}, notes=notes, opening=opening, decisive=decisive)
+    whole = frozenset(
+        event.step for event in story if chart.reproducer and event.rank <= Rank.FAILURE
+    )
+    return shown._replace(
+        steps=steps, repeated={}, notes=notes, opening=opening, decisive=decisive, reproducer=whole
+    )
 
 
 def _choose_steps(trace: Trace, with_times: bool) -> Outline:
@@ -203,7 +216,7 @@ def _choose_steps(trace: Trace, with_times: bool) -> Outline:
 
 def least_folded(shown: Outline, steps: int) -> int:
     """Return how many hidden steps in a row get a row that stands for them, in a view that can unfold it."""
-    if shown.messages.lines:  # Every other row would be a fold.
+    if shown.is_prose:  # Every other row would be a fold.
         return steps + 1
     return 1 if shown.sequence else steps + 1 if shown.repeated else FOLDED_MIN
 

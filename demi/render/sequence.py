@@ -113,6 +113,8 @@ def describe_rows(
         first, *others = _describe(trace, row)
         if row.code:  # It comes first, so that a narrow view keeps it.
             first = f"[{bare_place(row.code[0].frames[0])}] {first}"
+        elif place := _locate_response(trace.entries[row.step - 1]):
+            first += f" [{place}]"
         seconds = chart.times[row.step] if chart else row.seconds
         time = f" {seconds:.1f}s" if has_times else ""
         described[row.step] = [f"{MARKS[row.evidence]}{time} {first}", *(f"  {o}" for o in others)]

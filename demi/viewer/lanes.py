@@ -152,7 +152,7 @@ class Picture:
         """
         self.model = model
         self.cells = cells
-        self.version = model.version, model.has_messages
+        self.version = model.version, model.is_prose
         self.marks = MARKS_ASCII if model.plain else MARKS
         self.glyphs = ASCII if model.plain else UNICODE
         sources = [facts.source for facts in model.sides]
@@ -185,7 +185,7 @@ class Picture:
                 has_times=model.has_times and cells >= TIMED_CELLS_MIN,
                 names_code=model.has_notes and model.explanation.has_unusual_lines,
                 has_notes=model.has_notes,
-                has_messages=model.has_messages,
+                is_prose=model.is_prose,
             )
             for source in sources
         ]

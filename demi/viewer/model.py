@@ -181,6 +181,10 @@ class ViewerModel:
         """Whether the chosen messages between servers are shown."""
         return self.filter == OUTLINE and bool(self._shown.messages.lines)
 
+    @property
+    def is_prose(self) -> bool:
+        return self.filter == OUTLINE and self._shown.is_prose
+
     def list_message_lines(self, step: int) -> list[MessageLine]:
         """Return the lines that stand in place of a step with chosen messages."""
         if not self.has_messages or (self._decisive and step in self._shown.notes):
@@ -278,13 +282,20 @@ class ViewerModel:
         if self.pairs is not None or not self._rows.has_step(step):
             return []
         if self._decisive and self.filter == OUTLINE:
-            return []
+            return [*self._list_brief_remarks(step)]
         notes: Sequence[str | MessageLine] = ()
         if self.filter == OUTLINE:
             notes = (self.list_message_lines(step) or self._shown.notes.get(step, ()))[1:]
         is_known = step <= len(self.explanation.trace)
         failures = failed_connections(self.entry_at(step).extra) if is_known else ()
         return [*notes, *range(len(failures))]
+
+    def _list_brief_remarks(self, step: int) -> Sequence[str | MessageLine]:
+        """Return those lines below a step that a small screen keeps."""
+        shown = self._shown
+        if step in shown.notes:
+            return shown.notes[step][1:] if step in shown.reproducer else ()
+        return [line for line in shown.list_lines(step)[1:] if line.receivers]
 
     def _violating_rows(self, side: int) -> list[int]:
         """Return the row of a trace's violating step as a list, which is empty if it is not shown."""
@@ -441,21 +452,24 @@ class ViewerModel:
         self._expanded.clear()
         self._show_outline()
         marks = " (!, *)" if self._shown.sequence else ""
-        what = f"{self._shown.description}{marks}"
+        what = "showing the story" if self._shown.reproducer else self._shown.description + marks
         if self.has_messages:
             what = f"with {self._shown.messages.description}; M: hide"
         self.note = f"{what}; z: all {self.steps}"
 
     def fit_sequence(self, height: int) -> None:
-        """Show only the decisive rows of a causal sequence, each in one line, if it is too long."""
+        """Show only the decisive rows of a causal sequence, in few lines, if it is too long."""
         shown = self._shown
         if self.filter != OUTLINE or not shown.decisive or not 0 < height < len(self.lines):
             return
-        steps = [*dict.fromkeys([self.step, *shown.decisive])]
-        # The violation has a line of its own below its step.
-        self._decisive = frozenset(
-            steps[: max(1, height - (self.violating_step in steps[:height]))]
-        )
+        kept = {self.step, *shown.reproducer}
+        steps = [*dict.fromkeys([*sorted(kept), *shown.decisive])]
+        for step in steps:
+            # The violation has a line of its own below its step.
+            height -= 1 + len(self._list_brief_remarks(step)) + (step == self.violating_step)
+            if height >= 0:
+                kept.add(step)
+        self._decisive = frozenset(kept)
         self.show(OutlineRows(self._decisive, self.steps, self.steps + 1))
         share = f"{len(self._decisive)} of {len(steps)} rows"
         what = "story" if self.explanation.chart else "causal sequence"

@@ -228,7 +228,7 @@ class LanesWidget(ScrollView, can_focus=True, inherit_bindings=False):
         """Redraw after the model or the size has changed, scrolling the selected row into view."""
         cells = self.scrollable_content_region.width
         model, old = self.model, self.picture
-        version = model.version, model.has_messages
+        version = model.version, model.is_prose
         if (cells and (old.cells, old.version) != (cells, version)) or old.model is not model:
             self.picture = Picture(model, max(1, cells))
         lines = model.lines

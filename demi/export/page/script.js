@@ -43,7 +43,7 @@ const deciding = data.deciding ?? -1;
 let withMessages = false; // whether the chosen messages between servers stand among the essential events
 const linesOf = at => withMessages && data.messages.lines[at] || null;
 const saidOf = at => linesOf(at)?.[0].text || essentialOnly && data.repeated?.[at] || steps[at].said;
-const isLabelled = at => !withMessages || !(linesOf(at) || data.repeated[at]); // else its words name it
+const isLabelled = at => !(withMessages || essentialOnly && data.isStory) || !(linesOf(at) || data.repeated[at]); // else its words name it
 const sideOf = at => steps[at].node < split ? 0 : 1;
 const rowOf = at => steps[at + 1]?.second ? [at, at + 1] : [at]; // the steps in the row that begins with this one
 const twinOf = at => steps[at]?.second ? at - 1 : steps[at + 1]?.second ? at + 1 : -1;

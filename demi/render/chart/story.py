@@ -11,11 +11,11 @@ from textwrap import wrap
 from typing import NamedTuple
 
 from demi.core.client_lines import FAILS, OK
-from demi.core.error_lines import find_first_error, without_colours
+from demi.core.error_lines import find_first_error
 from demi.core.evidence import ISOLATION, CitedCall, Evidence
 from demi.core.formatting import plural
 from demi.core.invariant import CRASH
-from demi.core.log_lines import classify_line, without_prefix
+from demi.core.log_lines import classify_line
 from demi.core.operations import Call
 from demi.faults.kinds import Role
 from demi.faults.plan_recorder import RARE_COUNT
@@ -28,6 +28,7 @@ from demi.render.chart.jobs import follow_job
 from demi.render.chart.listed_steps import ListedSteps, Sentence
 from demi.render.chart.model import Chart
 from demi.render.chart.points import PROGRAM_ENDED
+from demi.render.log_messages import message_of
 from demi.render.value_story import find_unsynced
 from demi.trace.sequence import sequence_of
 
@@ -38,7 +39,6 @@ TRANSACTION_CELLS = 64
 MAX_WRITES = 3
 _OTHER_WORKER = "another worker reads it"
 """The machine adds this remark to a server's log, also after each restart."""
-_STRUCTURED = re.compile(r'\b(?:msg|message|error)"?[:=] ?"((?:[^"\\]|\\.)+)"')
 
 
 class Rank(IntEnum):
@@ -138,12 +138,6 @@ def _describe_clues(chart: Chart, writes: Sequence[Call]) -> Iterator[StoryEvent
     yield from (StoryEvent(step, Rank.CLUE, text) for step, text in find_unsynced(chart.trace))
     yield from _describe_rare_line(chart, writes)
     yield from _describe_repeated_line(chart)
-
-
-def _message_of(line: str) -> str:
-    """Return what a log line says, without its time, its level and most fields of a structured one."""
-    line = without_colours(line)
-    return ": ".join(_STRUCTURED.findall(line)) or without_prefix(line).strip()
 
 
 def _describe_leaders(chart: Chart) -> Iterator[StoryEvent]:
@@ -280,7 +274,7 @@ def _describe_rare_line(chart: Chart, writes: Sequence[Call]) -> Iterator[StoryE
     entries, times = chart.trace.entries, chart.times
     anchor = writes[-1].step if writes else chart.failing_step
     logged = [
-        (step, _message_of(line))
+        (step, message_of(line))
         for step, entry in enumerate(entries, 1)
         if entry.log and entry.name.node in chart.servers
         for line in entry.log
@@ -317,7 +311,7 @@ def _describe_repeated_line(chart: Chart) -> Iterator[StoryEvent]:
     errors = [(row, node, line) for row, node, line in repeated if find_first_error([line])]
     for row, node, line in (errors or repeated)[:1]:
         yield StoryEvent(
-            row.step, Rank.CLUE, f"{node} logs {row.repeats} times: {_message_of(line)}"
+            row.step, Rank.CLUE, f"{node} logs {row.repeats} times: {message_of(line)}"
         )
 
 

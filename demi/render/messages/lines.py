@@ -15,7 +15,8 @@ from demi.core.message_content import find_type_field
 from demi.faults.recognize import kind_of_entry
 from demi.faults.sentences import describe
 from demi.render.chart.model import Chart
-from demi.render.chart.story import _message_of
+from demi.render.chart.story import name_values
+from demi.render.log_messages import message_of
 from demi.render.messages.content import format_opaque, format_value
 from demi.render.messages.peers import PeerMessage, list_peer_messages
 from demi.render.messages.selection import (
@@ -75,6 +76,7 @@ class _LineWriter:
         self, chart: Chart, messages: Sequence[PeerMessage], cited: Set[str], told: Set[int]
     ) -> None:
         self._chart, self._cited, self._told = chart, cited, {*told}
+        self._names = {str(value): name for value, name in name_values(chart).items()}
         self._disturbances = list_disturbances(chart)
         values: defaultdict[tuple[str, str], list[object]] = defaultdict(list)
         for message in messages:
@@ -116,7 +118,9 @@ class _LineWriter:
         if delay >= LATE_SECONDS:
             remarks.append(f"sent {delay:.1f} s earlier")
         if values := first.find_values(self._cited):
-            remarks.insert(0, f"with {', '.join(values)}")
+            remarks.insert(
+                0, f"with {', '.join(self._names.get(value, value) for value in values)}"
+            )
         if remarks:  # They follow the name, since a narrow view cuts off the end.
             name = _shorten_name(first)
             text = f"{name} ({'; '.join(dict.fromkeys(remarks))}){text.removeprefix(name)}"
@@ -124,7 +128,7 @@ class _LineWriter:
         log = self._chart.trace.entries[first.step - 1].log
         if log and first.is_received and first.step not in self._told:
             self._told.add(first.step)
-            said = _message_of(log[0])[:MAX_LINE_CHARACTERS]
+            said = message_of(log[0])[:MAX_LINE_CHARACTERS]
             yield first.step, MessageLine(f"  {first.receiver} logs: {said}", first.receiver)
 
     def _describe(self, message: PeerMessage) -> str:

@@ -17,6 +17,7 @@ from math import inf
 
 from demi.core.log_lines import distinctive_values
 from demi.render.chart.model import Chart
+from demi.render.chart.story import name_values
 from demi.render.messages.peers import PeerMessage
 from demi.render.value_story import cited_values
 
@@ -43,9 +44,11 @@ class Exchange:
 
 
 def list_values_at_issue(chart: Chart) -> set[str]:
-    """Return the values that the violation cites, and those that its operations have written."""
+    """Return the values that the violation cites, and those that its operations or the story write."""
     written = distinctive_values(" ".join(call.text for call in chart.causes))
-    values = dict.fromkeys([*sorted(cited_values(chart.trace)), *sorted(written)])
+    values = dict.fromkeys(
+        [*sorted(cited_values(chart.trace)), *sorted(written), *map(str, name_values(chart))]
+    )
     return {*[*values][:MAX_VALUES]}
 
 
@@ -53,6 +56,8 @@ def list_disturbances(chart: Chart) -> list[int]:
     """Return the steps after which every shape is new again. Without a fault, an operation is one."""
     steps = {step for fault in chart.faults for step in (fault.step, fault.repair_step) if step}
     steps.update(one.step for one in chart.inputs)
+    if not steps and chart.reproducer is not None:
+        return [chart.reproducer.start.position]
     return sorted(steps) or [min((call.first_step for call in chart.causes), default=0)]
 
 
