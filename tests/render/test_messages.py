@@ -67,6 +67,17 @@ def test_opaque_messages_of_one_size_differ_by_their_sender_and_keep_their_bytes
     ]
 
 
+def test_the_numbers_in_a_crash_are_not_followed():
+    trace = run(message("gossip", {"id": 700001}), CRASH)
+    last = structs.replace(trace.entries[-1], fail={"error": "exit 1"})
+    assert chosen(trace) and not chosen(replace(trace, entries=(*trace.entries[:-1], last)))
+
+
+def test_a_receivers_log_line_is_shown_once():
+    logging = (structs.replace(message(label, "x"), log=("unknown type",)) for label in "ab")
+    assert chosen(run(CRASH, *logging)).count("  n2 logs: unknown type") == 1
+
+
 def unseen(content, **extra):
     stored = {"id": "n1>n3:chunk#1", "msg": content, **extra}
     sending = Entry("n1!clock", out=(stored["id"],), extra={"undelivered": [stored]})

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from bisect import bisect_right
 from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence, Set
+from collections.abc import Hashable, Iterator, Mapping, Sequence, Set
 from itertools import dropwhile
 from math import inf
 from typing import NamedTuple
@@ -17,7 +17,7 @@ from demi.faults.sentences import describe
 from demi.render.chart.model import Chart
 from demi.render.chart.story import name_values
 from demi.render.log_messages import message_of
-from demi.render.messages.content import format_opaque, format_value
+from demi.render.messages.content import format_opaque, format_value, mask_numbers
 from demi.render.messages.peers import PeerMessage, list_peer_messages
 from demi.render.messages.selection import (
     MAX_EXCHANGES,
@@ -75,7 +75,8 @@ class _LineWriter:
     def __init__(
         self, chart: Chart, messages: Sequence[PeerMessage], cited: Set[str], told: Set[int]
     ) -> None:
-        self._chart, self._cited, self._told = chart, cited, {*told}
+        self._chart, self._cited, self._told = chart, cited, told
+        self._logged: set[Hashable] = set()
         self._names = {str(value): name for value, name in name_values(chart).items()}
         self._disturbances = list_disturbances(chart)
         values: defaultdict[tuple[str, str], list[object]] = defaultdict(list)
@@ -127,9 +128,11 @@ class _LineWriter:
         yield first.step, MessageLine(text, sender, receivers, (*missed,))
         log = self._chart.trace.entries[first.step - 1].log
         if log and first.is_received and first.step not in self._told:
-            self._told.add(first.step)
             said = message_of(log[0])[:MAX_LINE_CHARACTERS]
-            yield first.step, MessageLine(f"  {first.receiver} logs: {said}", first.receiver)
+            news = bisect_right(self._disturbances, first.step), first.receiver, mask_numbers(said)
+            if news not in self._logged:
+                self._logged.add(news)
+                yield first.step, MessageLine(f"  {first.receiver} logs: {said}", first.receiver)
 
     def _describe(self, message: PeerMessage) -> str:
         name = _shorten_name(message)

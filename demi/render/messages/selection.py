@@ -46,9 +46,9 @@ class Exchange:
 def list_values_at_issue(chart: Chart) -> set[str]:
     """Return the values that the violation cites, and those that its operations or the story write."""
     written = distinctive_values(" ".join(call.text for call in chart.causes))
-    values = dict.fromkeys(
-        [*sorted(cited_values(chart.trace)), *sorted(written), *map(str, name_values(chart))]
-    )
+    # The text of a crash only quotes the last lines, whose numbers are mostly the ids of servers.
+    cited = () if chart.trace.entries[-1].fail else cited_values(chart.trace)
+    values = dict.fromkeys([*sorted(cited), *sorted(written), *map(str, name_values(chart))])
     return {*[*values][:MAX_VALUES]}
 
 
