@@ -161,12 +161,20 @@ def with_messages(shown: Outline, trace: Trace) -> Outline:
     if not messages.lines:
         return shown
     story = [event.step for event in tell_story(chart)]
+    sequence = sequence_of(trace)
+    tested = [row.step for row in sequence.rows if row.evidence == "deciding"] if sequence else []
     repairs = [fault.repair_step for fault in chart.faults if fault.repair_step in shown.steps]
     return shown._replace(
         steps=shown.steps.union(messages.lines),
         messages=messages,
         legend=[*shown.legend, f"arrows without a mark: {messages.description}"],
-        decisive=[*shown.decisive[: len(story)], *repairs, *messages.lines, *shown.decisive],
+        decisive=[
+            *shown.decisive[: len(story)],
+            *repairs,
+            *tested,
+            *messages.lines,
+            *shown.decisive,
+        ],
     )
 
 

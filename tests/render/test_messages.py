@@ -78,6 +78,15 @@ def test_a_receivers_log_line_is_shown_once():
     assert chosen(run(CRASH, *logging)).count("  n2 logs: unknown type") == 1
 
 
+def test_a_forwarded_write_is_followed_to_its_acknowledgement():
+    chain = (
+        message("request", 700001, "n2>n1"),
+        message("propose", 700001),
+        message("ack", 1, "n2>n1"),
+    )
+    assert [text.split()[0] for text in chosen(run(*chain, CRASH))] == ["request", "propose", "ack"]
+
+
 def unseen(content, **extra):
     stored = {"id": "n1>n3:chunk#1", "msg": content, **extra}
     sending = Entry("n1!clock", out=(stored["id"],), extra={"undelivered": [stored]})

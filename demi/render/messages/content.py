@@ -73,8 +73,10 @@ def dump_bytes(data: bytes) -> str:
 
 def format_opaque(data: bytes, size: int) -> str:
     """Return the size and the first bytes of a message that does not say what its fields are."""
-    more = " ..." if size > MAX_DUMPED_BYTES else ""
-    return f"<{plural(size, 'byte')}: {dump_bytes(data[:MAX_DUMPED_BYTES])}{more}>"
+    dump = dump_bytes(data[:MAX_DUMPED_BYTES])
+    if size > MAX_DUMPED_BYTES:  # A text that is cut off must not look complete.
+        dump = f"{dump[:-1]}..." if dump.endswith('"') else f"{dump} ..."
+    return f"<{plural(size, 'byte')}: {dump}>"
 
 
 def format_value(value: object, cited: Set[str], depth: int = 0) -> str:

@@ -1,6 +1,7 @@
 """Choose the exchanges between servers that may explain a failure.
 
-1. A value at issue is followed on its first passage over each link, in each kind of message.
+1. A value at issue is followed on its first passage over each link, in each kind of message. So is
+   the reply to it.
 2. After each fault, repair or input, the first message of each shape on each link is a candidate.
 3. If there are too many, those stay whose shapes occur in the fewest seconds and have the fewest rows so far.
 
@@ -25,6 +26,8 @@ MAX_EXCHANGES = 40
 MAX_FOR_VALUES = 20
 """Further passages of values compete with the other messages."""
 MAX_VALUES = 8
+REPLY_COST = 0.01
+"""The reply to a value comes after all values, and before the rarest shape."""
 REACTION_SECONDS = 1.0
 """If the failure shows before the last repair, messages are still chosen for so long after that."""
 
@@ -82,6 +85,7 @@ def rank_exchanges(
     disturbances, last = list_disturbances(chart), find_last_step(chart)
     exchanges = _group([message for message in messages if message.step <= last], disturbances)
     seen, with_values = set[Hashable](), set[Exchange]()
+    carriers: set[tuple[int, str]] = set()
     rows: defaultdict[Hashable, set[Exchange]] = defaultdict(set)
     for message, exchange in exchanges.items():
         link = message.sender, message.receiver, message.is_received
@@ -91,6 +95,9 @@ def rank_exchanges(
         if passages - seen and len(with_values | {exchange}) <= MAX_FOR_VALUES:
             with_values.add(exchange)
             exchange.costs[message] = 0
+            carriers.add((message.arrival_step, message.sender))
+        elif message.sent_step and (message.sent_step, message.receiver) in carriers:
+            exchange.costs[message] = REPLY_COST
         elif period and news not in seen:
             rows[message.shape].add(exchange)
             exchange.costs[message] = len(seconds[message.shape]) * len(rows[message.shape])
