@@ -30,17 +30,21 @@ from demi.confinement import seccomp
 from demi.core.client_lines import (
     ADMIN,
     BACKGROUND,
+    BEGINS,
     BURST_ORDER,
     DO,
     FAULT_LINK,
     GENERATED,
+    LEFT_OUT,
     LISTED,
     LOAD,
+    OPERATOR,
     PLAN_FILE,
 )
 from demi.core.invariant import FAILOVER, Detail
 from demi.core.locations import WORKLOAD_CLIENT
 from demi.core.membership import RESTART_SECONDS, Standing, parse_standing
+from demi.core.operations import parse_event
 from demi.export.native.disks import Disk
 from demi.export.native.events import (
     AWAIT_LEADER,
@@ -181,6 +185,9 @@ class Attempt:
         """When the grace period of each program that has got SIGTERM ends."""
         self._start_times: dict[str, float] = {}
         self._victim = ""
+        self._open_actions = 0
+        self._under_repair: set[str] = set()
+        """The stopped servers whose restart waits for an action."""
         self._upgraded: dict[str, bool] = dict.fromkeys(self._nodes, False)
         self._disks: dict[str, Disk] = {}
         recorded = plan.get("point") if has_faults else None
@@ -358,10 +365,8 @@ class Attempt:
                 )
                 began = time.monotonic()
                 self._apply(fault, nodes)
-                if fault["do"] in (
-                    "crash",
-                    "restart",
-                ):  # It may have waited for a sync or a shutdown.
+                # These may have waited for a sync, a shutdown or an action.
+                if fault["do"] in ("crash", "restart", ADMIN):
                     zero += time.monotonic() - began
             self._victim = self._roles.get(fault.get("victim", ""), "")
             self._ledger.note_fault()
@@ -460,16 +465,36 @@ class Attempt:
                 terminate(self._running[name].pid, fault["signal"])
         elif word == "restart":
             self._wait_until(inf, lambda: name not in self._kill_times)
+            self._wait_until(inf, lambda: name not in self._under_repair)
             self._down.discard(name)
             if name not in self._running:
                 self._start(name)
         elif word in (ADMIN, BACKGROUND, BURST_ORDER):
-            order = f"{name} {ADMIN}" if word == ADMIN else word
-            self._tell_clients(f"{order} {fault['action']}")
+            self._give_order(fault, name)
         elif word in _OF_LINKS:
             self._change_link(word, nodes)
         else:
             self._change_disk(fault, name)
+
+    def _give_order(self, fault: Mapping[str, Any], name: str) -> None:
+        order = fault["do"]
+        if fault.get("is_sequential"):
+            self._wait_until(inf, lambda: not self._open_actions)
+        if fault.get("is_offline"):
+            self._wait_until(inf, lambda: name not in self._kill_times)
+            self._under_repair.add(name)
+        if order == ADMIN:
+            self._open_actions += 1
+            order = f"{name} {ADMIN}"
+        self._tell_clients(f"{order} {fault['action']}")
+
+    def _note_end_of_action(self, line: str) -> None:
+        if (call := parse_event(line)) is None:
+            self._open_actions -= line.startswith("the action ") and LEFT_OUT in line
+        elif call.mark == OPERATOR and call.status != BEGINS and not call.arguments:
+            self._open_actions -= 1
+        if not self._open_actions:
+            self._under_repair.clear()
 
     def _stop(self, fault: Mapping[str, Any], name: str) -> None:
         self._down.add(name)
@@ -623,6 +648,7 @@ class Attempt:
                 self._events.note_line(name, line, time.monotonic())
             if name == WORKLOAD_CLIENT:
                 self._ledger.add_line(line)
+                self._note_end_of_action(line)
                 if self._ledger.client_error:
                     raise _Over(NOT_READY, self._ledger.client_error)
                 server, standing = parse_standing(line)

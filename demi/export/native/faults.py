@@ -18,6 +18,7 @@ from demi.core.log_lines import classify_line
 from demi.export.native import events
 from demi.export.native.attempt import AWAIT_POINT, CALM_SECONDS, find_busiest
 from demi.faults import kinds
+from demi.faults.actions import is_offline
 from demi.faults.arguments import action_of, arguments_of, grace_of, quick_syncs_of, signal_of
 from demi.faults.in_force import faults_after, find_sole_victim
 from demi.faults.plan_recorder import find_leaders, read_plan
@@ -51,6 +52,8 @@ class TimedFault(NamedTuple):
         victim: The one server that has a fault from then on, if there is only one.
         after: How many syncs of a slow disk still return.
         patience: For how many seconds more the event of a wait, or the end of an operation, is awaited.
+        is_sequential: An action waits for the end of the earlier ones.
+        is_offline: An action waits until its server is down, and holds up the restart.
     """
 
     at: float
@@ -63,6 +66,8 @@ class TimedFault(NamedTuple):
     after: int = 0
     signal: int = 0
     patience: float = 0.0
+    is_sequential: bool = False
+    is_offline: bool = False
 
 
 def require_native_faults(trace: Trace) -> None:
@@ -126,6 +131,8 @@ def timetable(trace: Trace, times: Sequence[float]) -> list[TimedFault]:
                 victim=find_sole_victim(in_force, servers),
                 after=quick_syncs_of(external) if kind is kinds.SLOW_DISK else 0,
                 signal=int(signal_of(external)) if kind is kinds.SEND_SIGNAL else 0,
+                is_sequential=kinds.SEQUENTIAL in arguments_of(external),
+                is_offline=is_offline(external),
             )
             faults.append(timed)
             steps.append(step_of.get(injection.name, len(trace)))

@@ -1,6 +1,10 @@
 """Each step of a scenario happens where and when it is written, and none changes a real file."""
 
+import json
 import random
+import re
+import subprocess
+import sys
 import textwrap
 
 import pytest
@@ -152,6 +156,26 @@ def test_actions_on_two_servers_stay_in_order_when_the_first_has_become_slower(t
         one for entry in load(saved) for one in parse_events(entry.log) if not one.is_of_workload
     ]
     assert [one.name for one in calls] == ["quick", "quick", "prune", "prune"]
+
+
+@pytest.mark.needs("namespaces")
+def test_a_native_run_waits_for_actions_that_take_longer_than_recorded(tmp_path):
+    steps = 'run.action("slow", "aux")', 'demi.terminate("n1")', 'run.action("slow", "n1")'
+    cluster = write(tmp_path, *steps)
+    (tmp_path / "store.py").write_text(STORE.replace("a+", "w+"))
+    assert (cluster.fuzz(ONE_RUN), cluster.demi("export 1 --to native -o native")) == (1, 0)
+    plan = json.loads((path := tmp_path / "native/plan.json").read_text())
+    path.write_text(json.dumps(plan | {"faults": [one | {"at": 0} for one in plan["faults"]]}))
+    subprocess.run([sys.executable, "native/run.py", "-n", "1"], cwd=tmp_path, check=False)
+    (log,) = tmp_path.glob("native/logs/attempt-1*")
+    seen = re.findall(r"(\w+)(?:! slow\(\)| \| has) (\w+)", log.read_text())
+    assert [*map(" ".join, seen[2:])] == [
+        "aux begins",
+        "aux ok",
+        "n1 begins",
+        "n1 ok",
+        "n1 started",
+    ]
 
 
 def test_a_failed_action_is_shown(tmp_path):
