@@ -54,6 +54,27 @@ def compose(services, volumes=None, **ours):
     return "compose.yaml"
 
 
+def redis_beside_a_program():
+    asking = demi.Server("redis-cli config get appendonly", ends=True)
+    servers, end = (
+        {"db": demi.server("redis"), "a": asking},
+        [demi.Wait(seconds=1), demi.crash("db")],
+    )
+    return demi.processes("redis", servers, prefix=end, items=(0, 0))
+
+
+def vector_write_on_full_disk():
+    code = "import os; print(os.writev(os.open('log', 65), [bytes(5000)]))"
+    point = kinds.DISK_POINT.at("a", args={"call": "write log", "effect": "ENOSPC"})
+    return shell(f'sleep 3; sleep 1; python -Sc "{code}" 2>/dev/null', point)
+
+
+def class_path():
+    code = "import os, time; time.sleep(1); print(len(os.listdir())); time.sleep(1)"
+    words = ["python", "-Sc", code, "-cp", "./none:./loops.py"]
+    return demi.processes("path", {"a": demi.Server(words, ends=True, shows={"line": "(.+)"})})
+
+
 def read_only_mount():
     service = {"image": "tools", "command": "sh -c 'sleep 1; echo >/data/x && echo wrote; sleep 1'"}
     shown = {"a": {"ends": True, "shows": {"line": "(.+)"}}}
@@ -179,6 +200,9 @@ CASES = {
     ),
     "buries_fatal_lines": lambda: shell("echo stepping down; seq 1000 1200", fatal="stepping"),
     "ignores_volume_options": volume_in_memory,
+    "volatile_without_script": redis_beside_a_program,
+    "overlooks_class_paths": class_path,
+    "crude_disk_points": vector_write_on_full_disk,
 }
 
 
