@@ -27,6 +27,7 @@ from demi.core.exercise import (
     Exercise,
     merge_exercises,
 )
+from demi.core.invariant import AVAILABLE
 from demi.core.locations import WORKLOAD_CLIENT
 from demi.core.phase import CONTROL, in_phase
 from demi.core.target import Profile, SteadyClients
@@ -88,7 +89,8 @@ def _with_control(subject: Subject, profile: Profile, seed: int, record: Exercis
         return record
     awaited = {item.condition for item in profile.prefix if isinstance(item, Wait)}
     checks += [check for check in subject.invariants if check.name in awaited]
-    session = Session(world, with_short_wait(checks, clients.data_checks), seed)
+    # A brief outage must not end the run before a read can show the loss.
+    session = Session(world, with_short_wait(checks, {*clients.data_checks} - {AVAILABLE}), seed)
     try:
         with keeping_start_rule(world), in_phase(CONTROL):
             start, profile = start_of(subject), replace(profile, postfix=())
