@@ -57,13 +57,13 @@ def test_of_too_many_shapes_the_rarest_stay():
 
 def test_opaque_messages_of_one_size_differ_by_their_sender_and_keep_their_bytes():
     def sent_by(function, counter):
-        frame = {"file": "Peer.java", "line": 1, "function": function}
+        frame = {"file": "Peer.java", "line": 1, "function": f"org.Peer.{function}"}
         location = {"kind": "sent", "node": "n1", "task": "", "frames": [frame]}
         return message("chunk", f"0000000{counter}", sender=function, locations=[location])
 
     pings = [sent_by("ping", counter) for counter in range(1, 8)]
     assert chosen(run(CRASH, *pings, sent_by("commit", 1))) == [
-        f"{name} (sent 1.0 s earlier) <4 bytes: .. 01>" for name in ("ping", "commit")
+        f"Peer.{name} (sent 1.0 s earlier) <4 bytes: .. 01>" for name in ("ping", "commit")
     ]
 
 

@@ -17,7 +17,7 @@ from demi.faults.sentences import describe
 from demi.render.chart.model import Chart
 from demi.render.chart.story import name_values
 from demi.render.log_messages import message_of
-from demi.render.messages.content import format_opaque, format_value, mask_numbers
+from demi.render.messages.content import MAX_FIELDS, format_opaque, format_value, mask_numbers
 from demi.render.messages.peers import PeerMessage, list_peer_messages
 from demi.render.messages.selection import (
     MAX_EXCHANGES,
@@ -139,17 +139,16 @@ class _LineWriter:
         if message.opaque:
             return f"{name} {format_opaque(*message.opaque)}"
         parts = message.content if isinstance(message.content, list) else [message.content]
-        text = format_value([self._format_fields(message, part) for part in parts], self._cited)
-        if len(parts) == 1 and isinstance(parts[0], dict):
-            text = str(self._format_fields(message, parts[0]))
+        text = " ".join(self._format_part(message, part) for part in parts[:MAX_FIELDS])
+        text += " ..." if len(parts) > MAX_FIELDS else ""
         repeated = {*name.lower().split()}
         text = " ".join(dropwhile(lambda word: word.lower() in repeated, text.split()))
         return f"{name} {text}".rstrip()[:MAX_LINE_CHARACTERS]
 
-    def _format_fields(self, message: PeerMessage, part: object) -> object:
-        """Return the telling fields of a structure, with its numbers first, and any other part as it is."""
+    def _format_part(self, message: PeerMessage, part: object) -> str:
+        """Return one value of a message. A structure keeps only its telling fields, the numbers first."""
         if not isinstance(part, dict):
-            return part
+            return format_value(part, self._cited, depth=1)
         type_key, type_name = find_type_field(part)
         fields = [
             (key, value)

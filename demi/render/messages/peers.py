@@ -14,7 +14,7 @@ from itertools import islice
 from typing import NamedTuple
 
 from demi.core.events import Kind
-from demi.core.locations import SENT
+from demi.core.locations import JVM_SUFFIXES, SENT
 from demi.core.message_content import BODY_KEYS, read_hexadecimal, without_chunk_header
 from demi.render.chart.model import Chart
 from demi.render.messages.content import (
@@ -28,7 +28,7 @@ from demi.render.messages.content import (
 from demi.render.sites import location_of
 from demi.trace.message_details import content_of, list_undelivered
 from demi.trace.message_names import message_name
-from demi.trace.model import Entry
+from demi.trace.model import SENDER, Entry
 
 MAX_MESSAGES = 20_000
 """Of a longer run, only the last ones are read, which takes about two seconds."""
@@ -66,7 +66,13 @@ class PeerMessage:
 
     @cached_property
     def name(self) -> str:
-        return message_name(self.entry)
+        """A method in Java keeps its class, without which `run` or `flush` would say nothing."""
+        name = message_name(self.entry)
+        sender = location_of(self.entry, SENT) if name == self.entry.extra.get(SENDER) else None
+        for frame in sender.frames if sender else ():
+            if frame.file.endswith(JVM_SUFFIXES) and frame.function.endswith(f".{name}"):
+                return ".".join(frame.function.split(".")[-2:])
+        return name
 
     @cached_property
     def kind(self) -> str:
