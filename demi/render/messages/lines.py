@@ -93,10 +93,13 @@ class _LineWriter:
 
     def write(self, exchange: Exchange) -> Iterator[tuple[int, MessageLine]]:
         """Yield the lines of an exchange with their steps. Equal messages to several servers share one."""
+        drawn = {message.sent_step for message in exchange.sent}
         for messages in exchange.sent, exchange.replies:
             groups: defaultdict[tuple[str, str], list[PeerMessage]] = defaultdict(list)
             for message in sorted(messages, key=lambda message: exchange.costs.get(message, inf)):
-                groups[message.sender, self._describe(message)].append(message)
+                # The reply to a hidden request of a batch would seem to answer the one that is shown.
+                if message.sent_step in drawn or exchange.costs.get(message) == exchange.cost:
+                    groups[message.sender, self._describe(message)].append(message)
             families: set[str] = set()
             for number, ((sender, text), group) in enumerate(groups.items()):
                 best = group[0]
@@ -106,6 +109,7 @@ class _LineWriter:
                 )
                 if not number or not cost or (is_as_rare and number < MAX_LINES_PER_DIRECTION):
                     families.add(best.family)
+                    drawn.update(message.step for message in group)
                     yield from self._write_group(sender, text, group)
 
     def _write_group(
