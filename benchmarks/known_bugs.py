@@ -3,8 +3,8 @@
     python benchmarks/known_bugs.py RELEASES WORK [SUBJECT ...] [--steps find edits partial fixed]
 
 `subjects.py` lists the reports. `RELEASES/SYSTEM-VERSION`, or its `bin`, holds the programs of one release,
-and goes first on the PATH. Redis, PostgreSQL, MongoDB and etcd 3.4 come from conda-forge, Galera from Debian,
-and NATS and later releases of etcd are built from their Go modules. Patroni (`patroni[etcd3]` with
+and goes first on the PATH. Redis, PostgreSQL, MongoDB and etcd to 3.4 come from conda-forge, Galera from
+Debian, and NATS and later releases of etcd are built from their Go modules. Patroni (`patroni[etcd3]` with
 `psycopg2-binary`) and PySyncObj are virtual environments, and Raft is a GOPATH. MongoDB needs `pymongo<4.11`.
 
 `find` searches the affected release with one process until the first finding, which counts if its trace has
