@@ -211,6 +211,8 @@ def add_checks(
         def list_all(view: View) -> Sequence[Debt] | None:
             if (ledger := read(view)).legacy.passes_without_evidence:
                 return None
+            if not ledger.succeeded_at:  # From the start on, also steps that change no state count.
+                view.ask_every_step()
             debts: Sequence[Debt] = getattr(find_debts(ledger, reader.revision), kind)
             return debts
 

@@ -41,9 +41,9 @@ class RecoveryObligation(Obligation):
     def check(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:
         if (debts := self.list_debts(view)) is None:
             return Obligation.check(self, view, memory)
-        view.ask_every_step()
-        if not debts:
+        if not debts:  # Only a line of the log or a fault can change that.
             return None, None
+        view.ask_every_step()
         if is_disturbed(run := view.run_facts()):
             return _InDebt(), None
         clocks = advance_clocks(memory.clocks if memory else (), debts, run.now())
