@@ -73,7 +73,7 @@ def find_faults(trace: Trace, servers: Sequence[str]) -> list[FaultPeriod]:
                 actions = actions or iter(_follow_actions(trace))
                 action = next(actions, None)
             found.append(_read_fault(entry, kind, step, action))
-    return _join_isolations(found, servers)
+    return _join_isolations(trace, found, servers)
 
 
 def _follow_actions(trace: Trace) -> list[ActionRun]:
@@ -105,7 +105,14 @@ def _read_fault(entry: Entry, kind: FaultKind, step: int, action: ActionRun | No
     )
 
 
-def _join_isolations(faults: Sequence[FaultPeriod], servers: Sequence[str]) -> list[FaultPeriod]:
+def _count_steps(trace: Trace, first: int, last: int) -> int:
+    """Return how many steps follow one up to another, without the orders of a list of operations."""
+    return sum(entry.name.label != REST for entry in trace.entries[first:last])
+
+
+def _join_isolations(
+    trace: Trace, faults: Sequence[FaultPeriod], servers: Sequence[str]
+) -> list[FaultPeriod]:
     joined = []
     # The faults of consecutive steps have the same distance between their step and their index.
     keys = [(fault.kind, fault.step - index) for index, fault in enumerate(faults)]
@@ -117,7 +124,7 @@ def _join_isolations(faults: Sequence[FaultPeriod], servers: Sequence[str]) -> l
             kind in (kinds.CUT, kinds.SILENT_CUT)
             and len(common) == 1
             and {node for cut in cuts for node in cut.nodes} == set(servers)
-            and max(repairs) - min(repairs) < len(cuts)
+            and _count_steps(trace, min(repairs), max(repairs)) < len(cuts)
         )
         if is_isolation:
             (node,) = common

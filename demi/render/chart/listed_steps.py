@@ -116,7 +116,8 @@ class ListedSteps:
             text = f"has {join_words(present)}" if present else OK
         text = text if len(text) <= RESULT_CELLS else f"{text[:RESULT_CELLS]}..."
         overlaps = any(call.first_step < one.position < call.step for one in self._reproducer.steps)
-        return f"{text} later" if overlaps else text
+        seconds = self._chart.times[call.step] - self._chart.times[call.first_step]
+        return f"{text} after {seconds:.2f} s" if overlaps and seconds > INSTANT_SECONDS else text
 
     def describe_waits(self) -> Iterator[Sentence]:
         """Yield the waits, except those that are told as the duration of a fault."""
