@@ -367,7 +367,9 @@ class _Reader:
     ) -> Iterator[WaitStep]:
         injection = self.injections[step.position]
         line, gap = injection.last_line, step.seconds - previous.seconds
-        if line is None or gap < INSTANT_SECONDS:
+        # A restart waits by itself until its server has shut down.
+        is_after_stop = step.external.kind == Kind.RESTART and step.group == previous.group
+        if line is None or gap < INSTANT_SECONDS or is_after_stop:
             return
         delay, seconds = line.delay.seconds, step.seconds - line.delay.seconds
         is_at_once = delay < INSTANT_SECONDS

@@ -38,9 +38,15 @@ def find(name, **options):
     return found
 
 
+def find_and_test_steps(name):
+    """A search alone freezes no node."""
+    found = find(name, minimize=False)
+    return replace(found, minimized=demi.minimize(found.run, f"{TARGETS}:{name}"))
+
+
 @pytest.fixture(scope="module")
 def silent():
-    return find("silent_step")
+    return find_and_test_steps("silent_step")
 
 
 @pytest.fixture(scope="module")
@@ -163,7 +169,7 @@ def test_a_search_keeps_its_budget_and_minimize_tests_the_rest(silent, tmp_path,
 @pytest.mark.slow
 @on_processes
 def test_a_power_loss_is_kept_and_its_steps_are_tested():
-    found = find("unsynced")
+    found = find_and_test_steps("unsynced")
     trace = found.best.trace
     rows = sequence_of(trace).rows
     needed = [trace.entries[row.step - 1].id for row in rows if row.evidence == "needed"]
@@ -249,7 +255,7 @@ def test_repeats_of_a_fault_are_joined_into_one():
 @pytest.mark.slow
 @on_processes
 def test_the_warnings_of_one_statement_are_folded():
-    lines = [row.text for row in lanes.rows(find("chatty").best.trace, 80)]
+    lines = [row.text for row in lanes.rows(find_and_test_steps("chatty").best.trace, 80)]
     chart_lines = 8
     assert len(lines) <= 40 + chart_lines and any("handover" in line for line in lines)
     assert 0 < sum("warning" in line for line in lines) <= 8

@@ -19,6 +19,8 @@ from demi.core.events import BURST
 from demi.core.invariant import HANG, Violation
 from demi.core.operations import list_scalars
 from demi.core.target import EPISODES
+from demi.faults.plan import After
+from demi.faults.recognize import is_fault
 from demi.history.reproducer import (
     LONG_WAIT_SECONDS,
     OperationsResult,
@@ -75,6 +77,7 @@ IN_THE_START = "it begins before the cluster is ready"
 FIXED_INPUTS = "the target prescribes inputs after its start"
 RARE_RACE = "a list of them did not fail, so it seems to need an exact timing"
 OTHER_CAUSE = "with fewer, the servers ran other code"
+IDLING = "idle clients alone cause this symptom, as when they renew no lease"
 STOPPED = "the minimizer was stopped"
 
 
@@ -203,12 +206,15 @@ class _Reducer:
                         self._remove_singles()
             except (BudgetSpent, KeyboardInterrupt):
                 with self._problem.without_budget():
-                    if self._accepted and (run := self._confirm(self._best)):
+                    is_sound = self._accepted and not self._fails_by_idling()
+                    if is_sound and (run := self._confirm(self._best)):
                         self._adopt(self._best, run)
                 raise
             if not self._accepted:
                 break
             with self._problem.without_budget():
+                if self._fails_by_idling():
+                    return IDLING
                 if self._confirm(self._best):
                     return "" if self._adopt_same_cause() or was_listed else OTHER_CAUSE
             # The damage has healed after the short wait, which therefore proves nothing here.
@@ -441,6 +447,25 @@ class _Reducer:
 
     # ---- the result
 
+    def _fails_by_idling(self) -> bool:
+        """Return whether the best list fails without the faults that the steady clients need for that.
+
+        Their operations may renew a lease, for example, and its expiry is then another failure.
+        """
+        groups = [step.group for step in self._source.injections if is_fault(step.external)]
+        if not groups or is_listed(self._steady):
+            return False
+        faultless = self._best.without(groups)
+        self._problem.expect(())
+        if repr(faultless) not in self._tested:
+            self._test(faultless, self._make_strategy(faultless, self._hang_seconds))
+        if self._tested[repr(faultless)].trial.run is None:
+            return False
+        injections = injections_of(self._steady.moments)
+        others = (one for one in injections if (one.external.group or one.name) not in groups)
+        orders = [*exactly(others), Until(After(self._source.end.seconds)), Recover(WATCH_SECONDS)]
+        return self._problem.evaluate(CandidateRun(orders, self._settings)).run is None
+
     def _confirm(self, reproducer: Reproducer) -> ShorterRun | None:
         run = self._tested[repr(reproducer)].trial.run
         if run is not None and run.waited_seconds:
@@ -476,7 +501,7 @@ class _Reducer:
             tested = self._find_removal(reproducer, step.group)
             if isinstance(step, OperationStep):
                 is_minimal &= tested is not None
-            elif tested is not None:
+            elif tested is not None and run.plan[position].external is not None:
                 whys[position] = summarize_removal(tested.trial, (), False, {}, {})
                 removals[step.group] = tested.strategy
         known.operations, known.removals = (

@@ -12,6 +12,7 @@ from typing import NamedTuple
 from demi.core.client_lines import BEGINS, FAILS, FIRST_GIVEN_VALUE, OK, parse_ranges
 from demi.core.formatting import plural
 from demi.core.operations import Call, list_scalars
+from demi.faults.recognize import is_repair
 from demi.history.reproducer import (
     INSTANT_SECONDS,
     LONG_WAIT_SECONDS,
@@ -136,7 +137,8 @@ class ListedSteps:
 
     def has_own_repair(self, fault: FaultPeriod) -> bool:
         """Return whether the repair of a fault is a step of its own, since others come in between."""
-        if all(step.position != fault.repair_step for step in self._reproducer.injections):
+        repairs = (one.position for one in self._reproducer.injections if is_repair(one.external))
+        if fault.repair_step not in repairs:
             return False
         times = self._chart.times
         first, last = (

@@ -114,7 +114,6 @@ def _tell_reproducer(chart: Chart, listed: ListedSteps) -> list[StoryEvent]:
         *_describe_inputs(chart),
         *as_needed(listed.describe_operations(with_cited=anomaly is None)),
         *as_needed(listed.describe_waits()),
-        *_describe_clues(chart, chart.causes[-1:]),
     ]
     if anomaly is None:
         events.append(_describe_failure(chart))
@@ -123,6 +122,7 @@ def _tell_reproducer(chart: Chart, listed: ListedSteps) -> list[StoryEvent]:
     start, elections = listed.describe_start(), {event.step for event in events}
     roles = *_describe_leaders(chart), *_describe_used_servers(chart)
     events += (one for one in roles if one.step > start.step and one.step not in elections)
+    events += (one for one in _describe_clues(chart, chart.causes[-1:]) if one.step > start.step)
     numbers, told = count(1), as_needed([start])
     for event in sorted(events, key=lambda event: event.step):
         is_step = event.rank < Rank.FAILURE or (event.rank is Rank.FAILURE and anomaly is None)

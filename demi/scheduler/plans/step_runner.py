@@ -97,8 +97,11 @@ class StepRunner:
                 yield Branch()
             yield from self._reach(step)
             self.taken.has_other_course = keeps_rounds and self._has_other_course()
+            self.taken.positions[index] = -1  # It stays so if the run fails in this very step.
             if (yield from self._perform(step)):
                 self.taken.positions[index] = self._executor.session.steps - 1
+            else:
+                del self.taken.positions[index]
             self._events.clear()
         yield from self._reach(reproducer.end)
         yield from self._proceed(RESPONSE_SECONDS, lambda: all(map(self._has_ended, self._calls)))

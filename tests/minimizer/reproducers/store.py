@@ -13,15 +13,18 @@ journal.seek(0)
 stored, added = journal.read().split(), []
 link = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
 link.bind(("", 7000))
+last_request, has_idled = 0.0, False
 while True:
     request, sender = link.recvfrom(999)
     age = time.monotonic() - began
+    has_idled, last_request = has_idled or age - last_request > 10, age
     for value in request.decode().split()[1:]:
         added.append(value)
         if not (DEFECT == "journals only at first" and restarts):
             print(value, file=journal)
     hides_first = {
         "expires": age > 20,
+        "expires unless used": has_idled,
         "overflows": len(added) > 24,
         "loads slowly, then never": restarts > 1 or (restarts and age < 25),
     }.get(DEFECT, False)

@@ -119,6 +119,11 @@ def test_no_fault_stays_to_pass_time(tmp_path):
     assert len(waits) == 1 and 17 < waits[0] < 22
 
 
+def test_resting_clients_do_not_replace_the_fault(tmp_path):
+    trace = load_result(search(tmp_path, "expires unless used", "run.seconds(3)", *PAUSE))
+    assert describe_needs(trace).startswith("one pause; the operations are not minimized: idle")
+
+
 def test_a_load_that_is_needed_is_not_called_minimal(tmp_path):
     trace = load_result(search(tmp_path, "overflows", RESTART, "run.seconds(30)"))
     assert "at most" in describe_needs(trace) and not operations_result_of(trace).is_minimal
