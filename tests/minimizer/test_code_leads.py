@@ -251,7 +251,7 @@ def test_a_step_of_a_jvm_has_its_stacks():
     build("java")
     # Without unusual lines, only the experiments of `minimize` single that step out.
     (found,) = demi.fuzz(os.path.abspath("lease.py"), seed=1, runs=4, minimize=False).violations
-    trace = demi.minimize(found.run, os.path.abspath("lease.py")).trace
+    trace = demi.minimize(found.run, os.path.abspath("lease.py")).best.trace
     code = [one for row in sequence_of(trace).rows for one in row.code]
     (frames,) = (one.frames for one in code if one.kind == WRITES and one.node == "store")
     assert [frame.function for frame in frames] == ["Store.expire", "Store.main"]

@@ -40,8 +40,7 @@ def find(name, **options):
 
 def find_and_test_steps(name):
     """A search alone freezes no node."""
-    found = find(name, minimize=False)
-    return replace(found, minimized=demi.minimize(found.run, f"{TARGETS}:{name}"))
+    return demi.minimize(find(name, minimize=False).run, f"{TARGETS}:{name}")
 
 
 @pytest.fixture(scope="module")

@@ -6,6 +6,7 @@ import pytest
 from small_cluster import SERVERS, SmallCluster
 
 import demi
+from demi.core.events import REST
 from demi.core.target import Profile, Scenario
 from demi.fuzzer.scenario_turns import find_turn, first_scenario_seed
 from demi.servers.toml_scenarios import read_scenario
@@ -54,8 +55,8 @@ def test_an_incident_is_found_minimized_exported_and_kept_as_a_test(cluster):
     cluster.write_target("lonely", INCIDENT)
     assert cluster.fuzz() == 1 and "no backup is left" in cluster.text
     assert cluster.demi("minimize 1 -j 1 -o small.jsonl --emit-test check_it.py") == 0
-    faults = [one.name.kind for one in load(cluster.folder / "small.jsonl") if one.is_external]
-    assert faults == [demi.Kind.CRASH] * 2
+    externals = [one.name for one in load(cluster.folder / "small.jsonl") if one.is_external]
+    assert [one.kind for one in externals if one.label != REST] == [demi.Kind.CRASH] * 2
     assert cluster.demi("export 1 --to scenario") == 0
     exported = cluster.last("export")["text"]
     assert 'run.line("a backup is evicted"' in exported and "demi.crash(follower2)" in exported
