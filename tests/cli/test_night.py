@@ -194,7 +194,8 @@ def test_a_long_and_a_short_crash_that_lose_the_same_way_are_one_finding(demi, o
         "    yield run.line('add.* ok', 'client')\n"
         f"    yield run.seconds(0.05)\n    yield [demi.crash(one) for one in run.servers[:2]]\n"
         f"    yield run.seconds({seconds})\n    yield run.repairs()\n"
-        for name, seconds in (("long", 4), ("short", 0.01))
+        # The minimizer would shorten a longer crash, and the two runs would not differ.
+        for name, seconds in (("long", 2), ("short", 0.01))
     )
     demi.write("three_defects.py", (demi.folder / "three_defects.py").read_text() + scenarios)
     for name in order:

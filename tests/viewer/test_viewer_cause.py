@@ -125,6 +125,7 @@ def test_a_flow_entry_leads_to_its_message_and_its_line(monkeypatch: pytest.Monk
 def test_folds_open_one_at_a_time_and_threads_give_way_to_steps() -> None:
     async def folds(session: Session) -> None:
         await session.press("z")  # The first screen has the story in brief, without folds.
+        await session.press("M")  # The messages would take the place of the fold.
         rows = len(session.model.rows)
         await session.press("k", "k", "enter")
         assert len(session.model.rows) == rows + 24

@@ -4,6 +4,7 @@ import pytest
 from small_cluster import SmallCluster
 
 from demi.authoring.workloads.client.comparison import describe_state
+from demi.core.events import REST
 from demi.history.workloads.relapses import SETTLING_READS, RelapseWatch
 from demi.trace.codec import digest, load
 
@@ -70,7 +71,9 @@ def test_only_the_background_operation_that_matters_stays(cluster):
     cluster.plant("bad_lease")
     assert cluster.fuzz("-n 1") == 1
     (path,) = (cluster.folder / "traces").glob("*.min.jsonl")
-    assert [entry.msg for entry in load(path) if entry.is_external] == [
+    assert [
+        entry.msg for entry in load(path) if entry.is_external and entry.name.label != REST
+    ] == [
         {"name": "lease"},
         None,
         None,
