@@ -8,12 +8,15 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import suppress
+from dataclasses import replace
 
+from demi.core.client_lines import FIRST_GIVEN_VALUE, FIRST_VALUE
 from demi.core.errors import DemiError
+from demi.core.invariant import Violation
 from demi.core.run_code import FindingCode, RunCode
 from demi.fuzzer.clusters.trials import Variation, read_failing_run, record_trial, run_trial
 from demi.scheduler.execute import Subject, with_config
-from demi.scheduler.plans.variations import with_brief_faults
+from demi.scheduler.plans.variations import with_brief_faults, with_brief_steps
 from demi.scheduler.run_code import watch_trace
 from demi.store.finding_code import load_code, save_code
 from demi.store.findings import Finding
@@ -50,8 +53,20 @@ def _watch_brief_run(subject: Subject, trace: Trace) -> RunCode | None:
     """Return the lines of a run with brief faults, if it fails in the same words, as by losing that value."""
     with with_config(subject, trace.header.config) as own:
         source = read_failing_run(own, trace, own.config)
-        variation = Variation(source.with_plan(with_brief_faults(source.plan)), 0)
+        steps = source.reproducer and with_brief_steps(source.reproducer)
+        brief = replace(source, plan=with_brief_faults(source.plan), reproducer=steps)
+        variation = Variation(brief, 0)
         seen, recorded = run_trial(own, variation, follows=False).violation, trace.violation
-        if seen is None or recorded is None or seen.detail.text != recorded.detail.text:
+        if seen is None or recorded is None or not _is_same_text(seen, recorded):
             return None
         return watch_trace(own, record_trial(own, variation))
+
+
+def _is_same_text(seen: Violation, recorded: Violation) -> bool:
+    """A variation gives the values of listed operations other numbers."""
+    text, new, old = seen.detail.text, seen.detail.evidence, recorded.detail.evidence
+    if new is not None and old is not None:
+        for value, original in zip(new.values, old.values, strict=False):
+            if FIRST_GIVEN_VALUE <= value < FIRST_VALUE:
+                text = text.replace(str(value), str(original))
+    return text == recorded.detail.text

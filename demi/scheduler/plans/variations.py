@@ -10,12 +10,13 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
+from itertools import pairwise
 
 from demi.core.client_lines import GENERATED
 from demi.faults.load import switch_load
 from demi.faults.plan import After, Episode, FaultPlan, Injection
 from demi.faults.recognize import is_fault, is_repair, kind_of
-from demi.history.reproducer import Reproducer
+from demi.history.reproducer import InjectionStep, Reproducer
 from demi.scheduler.plans.orders import (
     AssignRoles,
     AwaitEvent,
@@ -156,6 +157,15 @@ def with_brief_faults(plan: FaultPlan) -> FaultPlan:
             injections.append(at_once if is_repair(injection.external) else injection)
         episodes.append(replace(episode, injections=tuple(injections)))
     return replace(plan, episodes=tuple(episodes))
+
+
+def with_brief_steps(reproducer: Reproducer) -> Reproducer:
+    """Return the steps in which each repair, and the return of the clients, follows at once."""
+    end = reproducer.end
+    for earlier, step in pairwise([*reproducer.steps, end]):
+        if step is end or (isinstance(step, InjectionStep) and is_repair(step.external)):
+            reproducer = reproducer.shifted(step.position, earlier.seconds - step.seconds)
+    return reproducer
 
 
 def with_other_faults(
