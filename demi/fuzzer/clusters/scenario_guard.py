@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import atexit
-from collections.abc import Generator
-from contextlib import suppress
+import os
+from collections.abc import Callable, Generator, Iterator
+from contextlib import contextmanager, suppress
+from functools import partial
 
 from demi.interpose.python.sandbox import EscapeGuard, guarded
 
@@ -24,12 +26,29 @@ class _ScenarioGuard(EscapeGuard):
         )
 
 
+@contextmanager
+def _guarding() -> Iterator[EscapeGuard]:
+    """Python has no audit event for the calls that make special files, so those are replaced meanwhile."""
+    guard, originals = _ScenarioGuard(), {name: vars(os)[name] for name in ("mkfifo", "mknod")}
+
+    def make(original: Callable[..., None], *arguments: object, **options: object) -> None:
+        guard.refuse("file", f"os.{original.__name__}")
+        original(*arguments, **options)
+
+    vars(os).update({name: partial(make, original) for name, original in originals.items()})
+    try:
+        with guarded(guard):
+            yield guard
+    finally:
+        vars(os).update(originals)
+
+
 def advance_guarded(steps: Generator[object, None, None]) -> object:
     """Return the next step. Raise EscapeError if it reaches outside, even if the scenario catches that."""
     if steps not in _begun:
         _close_abandoned()
         _begun.append(steps)
-    with guarded(_ScenarioGuard()) as guard:
+    with _guarding() as guard:
         try:
             return next(steps)
         finally:
@@ -40,5 +59,5 @@ def advance_guarded(steps: Generator[object, None, None]) -> object:
 @atexit.register
 def _close_abandoned() -> None:
     while _begun:
-        with guarded(_ScenarioGuard()), suppress(Exception):
+        with _guarding(), suppress(Exception):
             _begun.pop().close()

@@ -219,6 +219,7 @@ def test_a_departure_is_named_and_only_possible_unless_its_fault_is_declared(
     [
         'shutil.rmtree("data", ignore_errors=True)',
         'open("data/log", "w")',
+        'os.mkfifo("data/pipe")',
         'subprocess.run(["rm", "data/log"])',
     ],
 )
