@@ -42,7 +42,7 @@ _OPTIONS: Mapping[str, Sequence[str]] = {
 
 
 def find_step_lines(lines: Sequence[str], first: int) -> list[int]:
-    """Return the line of each step of the scenario that begins in the line `first`. `tomllib` keeps none."""
+    """Return the line numbers of the steps of the scenario at line `first`, which `tomllib` discards."""
     if lines[first - 1].lstrip().startswith("[["):
         return [number for number, line in enumerate(lines, 1) if line == lines[first - 1]]
     numbered = enumerate(lines[first - 1 :], first)

@@ -92,7 +92,7 @@ class ScenarioRun:
         return [spare if name == leader else name for name in preferred] or others
 
     def other(self, preferred: str, *taken: str) -> str:
-        """Return the preferred server or, if that is among some others, a replica of it that is not."""
+        """Return a server that is not in `taken`: `preferred` if possible, or else one of its replicas."""
         replicas = next((group for group in self._replicas if preferred in group), ())
         return next(
             (one for one in (self._check_node(preferred), *replicas) if one not in taken), preferred

@@ -62,7 +62,7 @@ def _is_shallow(value: object, levels: int) -> bool:
 
 
 def _split(data: bytes) -> Iterator[list[bytes]]:
-    """Yield each way in which length prefixes account for exactly these bytes, and then the whole."""
+    """Yield each way to split the bytes into length-prefixed parts, and last the bytes unsplit."""
     for skipped, size, order in _PREFIXES:
         parts, end = list[bytes](), 0
         while end < len(data) and len(parts) < MAX_PARTS:

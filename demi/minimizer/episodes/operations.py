@@ -193,7 +193,7 @@ class _Reducer:
         return self._accepted[-1]
 
     def reduce(self) -> str:
-        """Adopt the smallest list that is confirmed, or return why there is none."""
+        """Make the shortest failing list of steps the best run. Return "", or why no list could be used."""
         if was_listed := is_listed(self._steady):
             self._problem.known.operations = self._result
         for seconds in self._hang_seconds, inf:

@@ -39,7 +39,7 @@ PAUSE = 'demi.pause("n1")', "run.seconds(15)", 'demi.resume("n1")'
 
 def search(folder, defect, *steps, recovery=4, options="", code=1):
     cluster = SmallCluster(folder)
-    shutil.copy(Path(__file__).with_name("store.py"), folder)
+    shutil.copy(Path(__file__).with_name("journal_server.py"), folder / "store.py")
     (folder / "defect").write_text(defect)
     body = "".join(f"    yield {step}\n" for step in steps)
     (folder / "target.py").write_text(TARGET.format(recovery) + body)
