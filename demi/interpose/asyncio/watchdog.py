@@ -19,6 +19,7 @@ from collections.abc import Callable
 from types import FrameType
 
 from demi.interpose.asyncio.host import Stuck, program_site
+from demi.interpose.python.own_time import OwnTime
 
 TRACING_SECONDS, TRACING_PERIODS = 0.08, 3
 """How long a blocked step is traced at most, to find the loop in which it is. On a busy machine one period
@@ -101,6 +102,7 @@ class Watchdog:
         self._late = late
         self._seen = -1  # the step that the last alarm found running
         self._blocked = 0.0  # seconds for which alarms have found it
+        self._own_time = OwnTime()
         self._stops = 0
         self._before = 0  # steps begun at the last alarm
         self._busy = 0.0  # seconds for which alarms have found this run at work
@@ -145,8 +147,9 @@ class Watchdog:
             else:
                 self._stop(frame)
             return
+        own_seconds = self._own_time.count(seconds)
         if self.running or self.ticks != self._before:
-            self._busy += seconds
+            self._busy += own_seconds
         self._before = self.ticks
         if self._busy > self._run_seconds and not self._is_late:
             self._is_late = True
@@ -156,7 +159,7 @@ class Watchdog:
         elif self._seen != self.ticks:
             self._seen, self._blocked, self._stops = self.ticks, 0.0, 0
         else:
-            self._blocked += seconds
+            self._blocked += own_seconds
             if self._blocked >= self.interval():
                 self._finder, self._tracing_periods = _LoopFinder(frame, self._stop), 0
                 _set_timer(signal.ITIMER_REAL, min(seconds, TRACING_SECONDS), seconds)

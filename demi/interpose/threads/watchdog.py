@@ -27,6 +27,7 @@ import greenlet
 
 from demi.core.real_time import SLOWDOWN
 from demi.interpose.python.call_sites import call_site, first_in_program, place_in_program, site_of
+from demi.interpose.python.own_time import OwnTime
 from demi.interpose.python.sandbox import must_end
 from demi.interpose.threads.host import CURRENT, Task
 from demi.interpose.threads.visits import VisitRecorder
@@ -95,7 +96,7 @@ class WallBudget:
             calls = calls[: [*same, False].index(False)]
         self._calls = calls
         imports = any(code.co_filename.startswith("<frozen importlib") for code in calls)
-        self._ticks += _IMPORT if imports else 1
+        self._ticks += (_IMPORT if imports else 1) * (_OWN_TIME.count(TICK_SECONDS) / TICK_SECONDS)
         known = not _ENDLESS.isdisjoint(calls)
         if (self._ticks - 1) * TICK_SECONDS < self._seconds * (_KNOWN if known else 1):
             return False
@@ -104,6 +105,7 @@ class WallBudget:
         return True
 
 
+_OWN_TIME = OwnTime()
 _ENDLESS: set[types.CodeType] = set()  # functions that have used all the time of a step
 
 

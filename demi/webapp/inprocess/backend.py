@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from demi.core.errors import ContractError
+from demi.core.errors import ContractError, TargetError
 from demi.core.events import External, Kind
+from demi.core.real_time import MORE_TIME
 from demi.history.serial import (
     BACK_TO_BACK,
     CLOCK_SHIFT_SECONDS,
@@ -108,6 +109,8 @@ class InProcessBackend:
         longest = max(calls[len(scenario.first) :], key=len, default=[])
         self.calls.setdefault(program_key(scenario), longest)
         self._input("read", {"requests": [dict(final_request) for final_request in scenario.then]})
+        if world.hosts[0] is None:
+            raise TargetError("a step of demi's own client did not finish", remedy=MORE_TIME)
         return sequential_outcome(world.hosts[0], scenario)
 
     def forget_world(self) -> None:
