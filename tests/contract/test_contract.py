@@ -14,6 +14,7 @@ import signal
 import subprocess
 import sys
 import threading
+from collections.abc import Callable
 from pathlib import Path
 from xml.etree import ElementTree
 
@@ -158,24 +159,35 @@ def test_a_known_finding_fails_nothing_and_hides_nothing(project: Project) -> No
     assert not all(one["known"] for one in new.findings)
 
 
-@columns(services=SERVICES)
-def test_a_fix_is_gone_and_a_rename_is_not(project: Project) -> None:
-    """`demi again` and an emitted test agree, also after an edit that changes messages and timing."""
+def edit_and_check(project: Project, minimizing: str, check: Callable[[], int]) -> None:
+    """A check must fail after an edit that changes messages and timing, and pass after the fix."""
     assert project.find().code == 1
     # A cluster's finding gets the result, since each variation of its original would repeat ten faults.
     out = "" if project.column.file in ("my_cluster_program.py", "store.c") else "-o small.jsonl"
-    assert project.demi(f"minimize 1 {out} --emit-test check_it.py").code == 0
+    assert project.demi(f"minimize 1 {out} {minimizing}").code == 0
     project.edit(project.column.retime)
     if project.column.rename:
         project.edit(project.column.rename)
-    assert project.demi("again").code == 1
-    assert project.pytest("check_it.py") == 1
+    assert check() == 1
     if project.column.rename and project.column.rename[0] in project.column.fix[0]:
         project.edit(project.column.rename[::-1])
     project.edit(project.column.fix)
-    again = project.demi("again")
-    assert (again.code, again.of("summary")[0]["gone"]) == (0, 1), again
-    assert project.pytest("check_it.py") == 0
+    assert check() == 0
+
+
+@columns(services=SERVICES)
+def test_a_fix_is_gone_and_a_rename_is_not(project: Project) -> None:
+    def check_again() -> int:
+        again = project.demi("again")
+        assert again.of("summary")[0]["gone"] == int(again.code == 0), again
+        return again.code
+
+    edit_and_check(project, "", check_again)
+
+
+@columns(services=SERVICES)
+def test_an_emitted_test_passes_only_after_the_fix(project: Project) -> None:
+    edit_and_check(project, "--emit-test check_it.py", lambda: project.pytest("check_it.py"))
 
 
 @columns(

@@ -104,7 +104,8 @@ def test_a_divergence_names_the_program_that_has_changed(cluster):
     )
 
 
-def test_a_search_whose_scenario_never_ends_is_no_evidence(tmp_path):
+@pytest.mark.parametrize(("awaited", "code"), [("evicted", 5), ("dropped", 0)])
+def test_a_search_is_evidence_only_if_its_scenario_ends(tmp_path, awaited, code):
     cluster = SmallCluster(tmp_path)
     scenario = OUTAGE.replace("seconds(10)", "line('evicted', within=25)")
     cluster.write_target("gives_up", scenario, read="ops.dump", steps=600)
@@ -112,7 +113,6 @@ def test_a_search_whose_scenario_never_ends_is_no_evidence(tmp_path):
     cluster.plant("")
     store = cluster.folder / "store.py"
     store.write_text(store.read_text().replace("is evicted", "is dropped"))
-    assert cluster.demi("again -j 1") == 5
-    assert "no run completed the scenario outage" in cluster.last("again")["reason"]
-    cluster.write_target("", scenario.replace("evicted", "dropped"), read="ops.dump", steps=600)
-    assert cluster.demi("again -j 1") == 0
+    cluster.write_target("", scenario.replace("evicted", awaited), read="ops.dump", steps=600)
+    assert cluster.demi("again -j 1") == code
+    assert ("no run completed the scenario outage" in cluster.last("again")["reason"]) == bool(code)
