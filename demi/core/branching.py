@@ -115,3 +115,9 @@ def take_over(world: World) -> None:
 def starting_cold(world: World) -> AbstractContextManager[None]:
     """Return a context in which every run really starts its programs, as a verification must."""
     return world.starting_cold() if supports(world, SupportsBranching) else nullcontext()
+
+
+def estimate_cold_seconds(world: World) -> float:
+    """Return the wall time that the latest repeated run takes from a cold start, or 0 if that is unknown."""
+    estimate = getattr(type(world), "estimate_cold_seconds", None)
+    return float(estimate(world)) if estimate else 0.0

@@ -49,12 +49,15 @@ from demi.fuzzer.clusters.trials import (
     run_trial,
 )
 from demi.fuzzer.driver import is_same_violation
+from demi.fuzzer.hangs import KNOWN_LOSS_SECONDS
 from demi.fuzzer.record import expect_replays
 from demi.fuzzer.scenario_turns import first_scenario_seed
+from demi.history.workloads.replicas import REPLICAS_AGREE
 from demi.scheduler.candidate import trace_to_candidate
 from demi.scheduler.execute import Subject, execute
 from demi.scheduler.lenient import FollowRecorded
 from demi.scheduler.plans.variations import find_marked_fault, with_other_faults
+from demi.scheduler.run_code import REACTION_SECONDS
 from demi.scheduler.strategies.long_faults import find_long_faults
 from demi.scheduler.workers import Killed, Workers
 from demi.store.findings import GONE, STILL, UNCLEAR
@@ -104,22 +107,31 @@ class Calibration:
         return f"Before the change, {len(self.failed)} of {self.runs} variations failed"
 
 
-def calibrate(subject: Subject, trace: Trace, keep_going: Callable[[], bool]) -> Trace:
+def calibrate(
+    subject: Subject, trace: Trace, keep_going: Callable[[], bool], *, waits_in_full: bool = False
+) -> Trace:
     """Vary the plan of a new finding until some runs fail, and return its trace with the counts."""
     assert trace.violation is not None
     if find_point(trace.entries):  # Its check varies the call instead; see `point_recheck.py`.
         return trace
     source, failed = read_failing_run(subject, trace, subject.config), list[int]()
-    clients, runs = subject.target.profile(subject.config).steady_clients, 0
-    # An outage or a lagging replica may just be slow, so only a value that no server has ends a run early.
-    is_loss = clients is not None and trace.violation.detail.key.startswith(clients.final_keys)
-    loss = trace.violation.invariant if is_loss else ""
+    runs, waits = 0, {} if waits_in_full else _choose_short_waits(subject, trace.violation)
     while runs < CALIBRATION_RUNS and len(failed) < CALIBRATION_FAILURES and keep_going():
         runs += 1
-        seen = run_trial(subject, Variation(source, runs, known_loss=loss), follows=False).violation
+        seen = run_trial(
+            subject, Variation(source, runs, short_waits=waits), follows=False
+        ).violation
         if seen is not None and is_same_failure(trace.violation, seen):
             failed.append(runs)
     return with_footer_key(trace, VARIATIONS, Calibration(runs, tuple(failed)))
+
+
+def _choose_short_waits(subject: Subject, known: Violation) -> dict[str, float]:
+    """Return for how long a variation awaits damaged data. An outage may just be a slow failover."""
+    clients = subject.target.profile(subject.config).steady_clients
+    if clients is not None and known.detail.key.startswith(clients.final_keys):
+        return {known.invariant: KNOWN_LOSS_SECONDS}
+    return {REPLICAS_AGREE: REACTION_SECONDS} if known.invariant == REPLICAS_AGREE else {}
 
 
 def _is_milder(recorded: Violation | None, seen: Violation) -> bool:

@@ -11,6 +11,7 @@ from math import inf
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
+from demi.core.branching import estimate_cold_seconds
 from demi.core.errors import DemiError, DivergenceError, TraceError
 from demi.core.identity import identify
 from demi.core.invariant import CRASH
@@ -133,9 +134,11 @@ def process_violation(
     violation, seed = finding.violation, trace.header.seed
     seconds = prepared.settings.max_time
     if minimize and deadline < inf:
+        from demi.minimizer.driver import FINAL_RUNS
+
         seconds = deadline - time.monotonic()
-        if not (minimize := seconds > 0):
-            listener(Notice(f"--max-time has passed, so {path} is left to demi minimize"))
+        if not (minimize := seconds > FINAL_RUNS * estimate_cold_seconds(prepared.subject.world)):
+            listener(Notice(f"--max-time is used up, so {path} is left to demi minimize"))
     other_bugs: Sequence[RunCode] = ()
     may_be_known = False
     if triage is not None and not is_deadly:

@@ -256,10 +256,13 @@ def minimize_trace(
     from demi.render.cause import with_deciding_step
 
     file, rate, original = ResultFile(path) if path else None, None, trace
+    began = time.monotonic()
+    end = began + budget.seconds if budget.seconds else inf
     is_varied = bool(file and subject.target.vary) and subject.world.capabilities.exact
     # Under other settings, the same symptom might be that of one of the other bugs.
     if is_varied and not (repeats or other_bugs) and is_cluster(subject):
         trace = _with_default_settings(subject, original, budget, listener)
+        budget = budget.without(time.monotonic() - began)
         if trace is not original:
             subject = subject.switch_to(trace.header.config)
 
@@ -311,7 +314,7 @@ def minimize_trace(
         report = _with_calibration(
             subject,
             report,
-            budget,
+            end,
             lambda: listener(
                 MinimizeProgress("variations", len(trace), len(report.trace), report.replays)
             ),
@@ -350,19 +353,25 @@ def _with_default_settings(
 
 
 def _with_calibration(
-    subject: Subject, report: Report, budget: Budget, show_progress: Callable[[], None]
+    subject: Subject, report: Report, end: float, show_progress: Callable[[], None]
 ) -> Report:
     """Find out whether variations of a cluster's faults can fail, in the time that is left."""
     from demi.engine.cluster_recheck import calibrate
-
-    end = time.monotonic() + budget.seconds - report.seconds if budget.seconds else inf
 
     def keep_going() -> bool:
         show_progress()
         return time.monotonic() < end
 
     try:
-        return replace(report, trace=calibrate(subject, report.trace, keep_going))
+        return replace(
+            report,
+            trace=calibrate(
+                subject,
+                report.trace,
+                keep_going,
+                waits_in_full=report.has_slow_recovery or report.exhausted,
+            ),
+        )
     except KeyboardInterrupt:
         return replace(report, interrupted=True)
 

@@ -91,7 +91,7 @@ def check_scenario(
     only: tuple[str, ...] = (),
     patient: Callable[[Any], object] | None = None,
 ) -> Reproduction:
-    """Run a scenario on a cluster until so many runs have passed, each with another start, or one fails.
+    """Run a scenario on a cluster until so many runs have passed, each with another seed, or one fails.
 
     A run passes only if it completes the scenario, its actions succeed, and the cluster recovers.
     Together, the runs need the same evidence as a search. A test asserts `passes` of the result.

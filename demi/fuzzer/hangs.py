@@ -10,7 +10,7 @@ end of a run, so that it never hides a certain violation which the run would hav
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, Protocol, runtime_checkable
 
@@ -78,12 +78,14 @@ def session_with_hang_limit(subject: Subject, seed: int) -> Session:
     return Session(subject.world, invariants, seed)
 
 
-def with_short_wait(invariants: Iterable[Invariant], names: Container[str]) -> list[Invariant]:
-    """Let some obligations end a run after `KNOWN_LOSS_SECONDS`. Such a violation must never be reported."""
+def with_short_waits(
+    invariants: Iterable[Invariant], seconds: Mapping[str, float]
+) -> list[Invariant]:
+    """Lower the limits of some obligations, by their names. Their violations must never be reported."""
     checks: list[Any] = [*invariants]
     return [
-        replace(check, limit_seconds=KNOWN_LOSS_SECONDS)
-        if check.name in names and getattr(check, "limit_seconds", 0.0) > KNOWN_LOSS_SECONDS
+        replace(check, limit_seconds=seconds[check.name])
+        if check.name in seconds and getattr(check, "limit_seconds", 0.0) > seconds[check.name]
         else check
         for check in checks
     ]

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import gc
+import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass, field, replace
 from functools import partial
 
-from demi.core.branching import SupportsBranching, share_start, starting_cold
+from demi.core.branching import SupportsBranching, estimate_cold_seconds, share_start, starting_cold
 from demi.core.errors import DivergenceError, UsageError
 from demi.core.invariant import same_bug
 from demi.core.run_code import RunCode
@@ -53,6 +54,8 @@ VERIFYING = "verify"  # what progress is told when the search is over
 VERIFICATIONS = 3  # strict replays of the result: one could be luck on a nondeterministic target
 NO_LUCK_EVENTS = 1000  # so many do not repeat by luck, and each replay of them takes seconds
 
+FINAL_RUNS = 2  # to record and verify a cluster's result; their time is kept back from the budget
+
 RECORDING_SHARE = (
     0.05  # of the time, for saving the intermediate results of a system with checkpoints
 )
@@ -74,6 +77,7 @@ class Report:
         accepted: How many candidates each oracle level accepted, beginning with `lenient`.
         unread: How many events of the original were dropped because its violation came earlier than
             recorded.
+        has_slow_recovery: A candidate has shown the damage for a while, and then recovered.
     """
 
     trace: Trace
@@ -88,6 +92,7 @@ class Report:
     refusals: tuple[int, str] = (0, "")
     accepted: dict[str, int] = field(default_factory=dict)
     unread: int = 0
+    has_slow_recovery: bool = False
 
 
 Keep = Callable[[Trace], None]
@@ -147,8 +152,8 @@ def minimize(
         )
     name = subject.target.pipeline_of(subject.config) if pipeline == DEFAULT else pipeline
     chosen = name if isinstance(name, Pipeline) else find_pipeline(name)
-    first = first_run(subject, trace)
-    problem = Problem(subject, trace, first, budget or Budget(), progress, chosen.oracle)
+    first, budget = _begin(subject, trace, budget or Budget())
+    problem = Problem(subject, trace, first, budget, progress, chosen.oracle)
     problem.prove, problem.levels = prove, levels
     problem.is_other_bug = partial(shows_any, problem, other_bugs)
     recorder = RecordedRun(problem, trace, keep)
@@ -207,7 +212,17 @@ def minimize(
         (problem.refusals, problem.refusal),
         problem.accepted,
         _count_events_early(trace, first),
+        problem.has_slow_recovery,
     )
+
+
+def _begin(subject: Subject, trace: Trace, budget: Budget) -> tuple[ShorterRun, Budget]:
+    """Replay the original, and return it with the budget that is left for the candidates."""
+    began, first = time.monotonic(), first_run(subject, trace)
+    if subject.target.profile(subject.config).strategy != EPISODES:
+        return first, budget
+    reserve = FINAL_RUNS * estimate_cold_seconds(subject.world)
+    return first, budget.without(time.monotonic() - began + reserve)
 
 
 def _test_steps(

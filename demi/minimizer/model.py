@@ -10,7 +10,7 @@ from __future__ import annotations
 import time
 from collections import deque
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any, NamedTuple, Protocol, TypeVar
 
 from demi.core.errors import ContractError, DemiError, TargetError, raised_by_user
@@ -203,6 +203,10 @@ class Budget:
 
     replays: int = 0
     seconds: float = 0.0
+
+    def without(self, seconds: float) -> Budget:
+        """Return what is left after some time. A moment always is, since 0 would mean no limit."""
+        return replace(self, seconds=self.seconds and max(self.seconds - seconds, 1e-6))
 
 
 class BudgetSpent(Exception):

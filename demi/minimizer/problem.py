@@ -93,6 +93,7 @@ class Problem:
         is_other_bug: Says whether a smaller run with the original's violation has another cause.
         short_wait_seconds: A cluster's candidate ends once the original's hang has lasted so long. That
             leaves enough of it for the comparison of causes.
+        has_slow_recovery: A candidate that was ended early has passed its full check.
         known: Results that passes leave for later passes.
         races: The races that the certificate names.
         notes: Free storage for the passes and oracles of plug-ins.
@@ -119,7 +120,7 @@ class Problem:
         self._may_grow = True
         self.known = KnownRun()
         self.earlier_operations = operations_result_of(trace)
-        self.short_wait_seconds = REACTION_SECONDS
+        self.short_wait_seconds, self.has_slow_recovery = REACTION_SECONDS, False
         self.notes: dict[str, object] = {}
         self.races: Sequence[DecidingRace] = ()
         self.others: dict[str, ShorterRun] = {}
@@ -325,6 +326,7 @@ class Problem:
     def return_to_confirmed(self) -> None:
         """Give up the runs that were ended early, and wait in full from now on."""
         (self.best, self.known.is_replaced), self.short_wait_seconds = self._confirmed, inf
+        self.has_slow_recovery = True
 
     def moved(self, run: ShorterRun) -> None:
         """Adopt a failing run of a smaller system as the best one, and drop the old system's caches."""

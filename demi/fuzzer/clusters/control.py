@@ -35,7 +35,7 @@ from demi.core.world import diagnostics_of
 from demi.faults import kinds
 from demi.fuzzer.clusters.episodes import Episodes
 from demi.fuzzer.clusters.slow_recovery import MAX_STEPS, count_values
-from demi.fuzzer.hangs import has_open_obligation, with_short_wait
+from demi.fuzzer.hangs import KNOWN_LOSS_SECONDS, has_open_obligation, with_short_waits
 from demi.fuzzer.warm_up import execute_from_start, keeping_start_rule, start_of
 from demi.scheduler.execute import Subject
 from demi.scheduler.plans.orders import (
@@ -90,7 +90,8 @@ def _with_control(subject: Subject, profile: Profile, seed: int, record: Exercis
     awaited = {item.condition for item in profile.prefix if isinstance(item, Wait)}
     checks += [check for check in subject.invariants if check.name in awaited]
     # A brief outage must not end the run before a read can show the loss.
-    session = Session(world, with_short_wait(checks, {*clients.data_checks} - {AVAILABLE}), seed)
+    waits = {name: KNOWN_LOSS_SECONDS for name in clients.data_checks if name != AVAILABLE}
+    session = Session(world, with_short_waits(checks, waits), seed)
     try:
         with keeping_start_rule(world), in_phase(CONTROL):
             start, profile = start_of(subject), replace(profile, postfix=())

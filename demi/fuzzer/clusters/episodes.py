@@ -52,6 +52,7 @@ from demi.scheduler.plans.orders import (
     ONE_STEP,
     FollowItems,
     Inject,
+    Order,
     Orders,
     Proceed,
 )
@@ -310,13 +311,25 @@ class Episodes(PlanStrategy):
 
 
 class OneScenario(Episodes):
-    """Follows a scenario as it is written, whatever the seed and the target's own scenarios."""
+    """Follows a scenario as it is written, whatever the seed and the target's own scenarios.
+
+    The orders of its `opening` stand for the target's prefix.
+    """
 
     def __init__(
-        self, session: Session, target: Target, profile: Profile, scenario: Scenario
+        self,
+        session: Session,
+        target: Target,
+        profile: Profile,
+        scenario: Scenario,
+        opening: Sequence[Order],
     ) -> None:
-        super().__init__(session, target, replace(profile, only_scenario=""), 0)
-        self._turn = ScenarioTurn(scenario, 0)
+        super().__init__(session, target, replace(profile, only_scenario=""), len(profile.prefix))
+        self._turn, self._opening = ScenarioTurn(scenario, 0), opening
+
+    def orders(self) -> Orders[None]:
+        yield from (order for order in self._opening)  # A list could not be sent their results.
+        yield from super().orders()
 
     @property
     def failure(self) -> str:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 from typing import NamedTuple
 
@@ -27,13 +27,13 @@ from demi.fuzzer.clusters.cluster_run import recovery_patience
 from demi.fuzzer.clusters.episodes import OneScenario
 from demi.fuzzer.clusters.run_verdict import conclude_run, judge_run, list_client_lines
 from demi.fuzzer.clusters.slow_recovery import MAX_STEPS, follow_recovery
-from demi.fuzzer.hangs import with_short_wait
+from demi.fuzzer.hangs import with_short_waits
 from demi.fuzzer.instrumentation import drawn
 from demi.fuzzer.plan import FuzzPlan, make_plan
 from demi.fuzzer.record import record_run
 from demi.fuzzer.run import execute_recipe
 from demi.fuzzer.survey import prepare_run
-from demi.fuzzer.warm_up import keeping_start_rule
+from demi.fuzzer.warm_up import keeping_start_rule, start_of
 from demi.history.reproducer import (
     InjectionStep,
     Reproducer,
@@ -103,13 +103,13 @@ class Variation(NamedTuple):
     One that `is_patient` allows for an edit that has only put off the faulty code: its last fault waits for
     the line that has preceded it, and it goes on for long after that.
 
-    On the faulty program, `known_loss` can name the invariant whose violation needs no full wait.
+    On the faulty program, `short_waits` can lower the limit of the invariant that is known to fail.
     """
 
     source: FailingRun
     number: int
     is_patient: bool = False
-    known_loss: str = ""
+    short_waits: Mapping[str, float] | None = None
 
 
 class SearchRun(NamedTuple):
@@ -249,11 +249,14 @@ def run_trial(
 
 
 def run_scenario(subject: Subject, scenario: Scenario, seed: int) -> TrialResult:
-    """Follow a scenario from a start of its own. Raises DemiError."""
+    """Follow a scenario with a seed. Raises DemiError."""
     profile = replace(subject.target.profile(subject.config), steps=MAX_STEPS)
-    share_start(subject.world, None)
+    start = _narrow_start(start_of(subject).shared)
+    share_start(subject.world, start)
     session = subject.session(seed)
-    strategy = OneScenario(session, subject.target, profile, scenario)
+    strategy = OneScenario(
+        session, subject.target, profile, scenario, _open_run(subject, profile, start)
+    )
     outcome = execute(subject, strategy, seed, steps=MAX_STEPS, session=session)
     outcome = conclude_run(subject, profile, strategy, outcome)
     outcome = follow_recovery(subject, profile, session, outcome)
@@ -288,17 +291,14 @@ def _run_variation(
     subject: Subject, variation: Variation, observer: Observer | None
 ) -> tuple[Session, FixedOrders, Outcome]:
     source, profile = variation.source, subject.target.profile(subject.config)
-    start = _choose_start(source, profile) if variation.number else source.start
-    share_start(subject.world, start)
-    checks = with_short_wait(subject.invariants, [variation.known_loss])
+    # Without any input, nothing would end the shared start.
+    has_inputs = source.plan.episodes or profile.steady_clients
+    start = _narrow_start(source.start) if variation.number and has_inputs else None
+    share_start(subject.world, start if variation.number else source.start)
+    checks = with_short_waits(subject.invariants, variation.short_waits or {})
     session = Session(subject.world, checks, source.seed + variation.number)
     patience, fixed = recovery_patience(session), number((*profile.prefix, *profile.postfix))
-    orders: list[Order] = [FollowItems(fixed[: len(profile.prefix)], subject.target)]
-    if variation.number and start is not None and start.inputs != AFTER_BOOT:
-        orders.append(Branch())
-        if profile.steady_clients is not None:  # Any input ends the shared start.
-            _, works = profile.steady_clients.rests[0]
-            orders.append(Inject(works))
+    orders = _open_run(subject, profile, start)
     if variation.is_patient:
         orders += *follow_marker(source.plan, patience), Proceed(PATIENT_WATCH_SECONDS)
     elif source.reproducer is not None and is_listed_variation(variation.number):
@@ -320,11 +320,22 @@ def _run_variation(
     return session, strategy, conclude_run(subject, profile, strategy, outcome, observer)
 
 
-def _choose_start(source: FailingRun, profile: Profile) -> SharedStart | None:
-    """Let some variations share a start, if the search has found that slow enough to share it too."""
-    if source.start is None or not (source.plan.episodes or profile.steady_clients):
-        return None
-    return SharedStart(VARIATIONS_PER_START, source.start.inputs)
+def _narrow_start(of_search: SharedStart | None) -> SharedStart | None:
+    """Let some variations share a start, if a search finds that slow enough to share it too."""
+    return of_search and SharedStart(VARIATIONS_PER_START, of_search.inputs)
+
+
+def _open_run(subject: Subject, profile: Profile, start: SharedStart | None) -> list[Order]:
+    """Return the orders for the target's prefix, with a checkpoint at the end of a shared start."""
+    prefix = FollowItems(number(profile.prefix), subject.target)
+    if start is None:
+        return [prefix]
+    if start.inputs == AFTER_BOOT:
+        return [Branch(), prefix]
+    if profile.steady_clients is None:
+        return [prefix, Branch()]
+    _, works = profile.steady_clients.rests[0]
+    return [prefix, Branch(), Inject(works)]  # Any input ends the shared start.
 
 
 def _seconds_still_held(plan: FaultPlan) -> float:

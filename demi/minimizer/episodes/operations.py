@@ -218,6 +218,7 @@ class _Reducer:
                 if self._confirm(self._best):
                     return "" if self._adopt_same_cause() or was_listed else OTHER_CAUSE
             # The damage has healed after the short wait, which therefore proves nothing here.
+            self._problem.has_slow_recovery = True
             self._tested = {key: one for key, one in self._tested.items() if not one.trial.run}
         return "" if was_listed else RARE_RACE
 
@@ -374,8 +375,11 @@ class _Reducer:
         """A fault before all operations may only steer the elections, so the rest gets further attempts."""
         best = self._best
         yield (rest := best.without([group]))
-        last = max(step.position for step in best.injections if step.group == group)
-        if rest.injections and rest.operations and last < rest.steps[0].position:
+        own = [step for step in best.injections if step.group == group]
+        may_steer = (
+            any(is_fault(step.external) for step in own) and rest.injections and rest.operations
+        )
+        if may_steer and own[-1].position < rest.steps[0].position:
             gap = rest.steps[0].seconds - rest.start.seconds
             for attempt in range(1, PROBES + 1):
                 yield rest.shifted(0, SHORT_WAIT_SECONDS + attempt * OFFSET_SECONDS - gap)
@@ -385,11 +389,15 @@ class _Reducer:
         timed = (
             one for one in (best.start, *best.steps, best.end) if not isinstance(one, WaitStep)
         )
-        for earlier, later in pairwise(timed):
-            gap = earlier.position, later.position
-            if gap not in self._needed_waits and not self._try(
-                self._list_sooner(*gap), ELECTIONS // 2
-            ):
+        pairs = pairwise(step.position for step in timed)
+        gaps = [gap for gap in pairs if gap not in self._needed_waits]
+        # Most waits are needless, so all are first cut at once, down to the events that they await.
+        for gap in gaps:
+            *_, best = best, *self._list_sooner(best, *gap)
+        if best != self._best:
+            self._try([best], 1)
+        for gap in gaps:
+            if not self._try(self._list_sooner(self._best, *gap), ELECTIONS // 2):
                 self._needed_waits.add(gap)
 
     def _end_with_damage(self) -> None:
@@ -401,9 +409,8 @@ class _Reducer:
             self._has_moved_end = True
             self._try([best.shifted(best.end.position, late)])
 
-    def _list_sooner(self, earlier: int, later: int) -> Iterator[Reproducer]:
+    def _list_sooner(self, best: Reproducer, earlier: int, later: int) -> Iterator[Reproducer]:
         """Yield the list without the wait between two positions, and then with only that for its events."""
-        best = self._best
         steps = [
             one for one in (best.start, *best.steps, best.end) if earlier <= one.position <= later
         ]

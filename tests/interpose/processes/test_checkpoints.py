@@ -287,3 +287,12 @@ def test_a_watch_keeps_its_number_and_its_unread_events_in_every_branch() -> Non
         assert (events[0], events[16], events[32:36]) == (1, 2, b"show")
         assert [run(world, [], rest) for rest in branches] == expected
         assert world.restores == len(branches)
+
+
+def test_only_the_latest_starts_keep_their_checkpoints() -> None:
+    with closing(world_of()) as world:
+        world.shared_start, starts = SharedStart(2, 100), []
+        for seed in 0, 2, 4, 5, 3, 1:
+            run(world, ["write"], ["show"], seed)
+            starts.append(world.cold_starts)
+    assert starts == [1, 2, 3, 3, 3, 4]

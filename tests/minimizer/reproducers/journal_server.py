@@ -13,18 +13,20 @@ journal.seek(0)
 stored, added = journal.read().split(), []
 link = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
 link.bind(("", 7000))
-last_request, has_idled = 0.0, False
+last_request = longest_rest = 0.0
 while True:
     request, sender = link.recvfrom(999)
     age = time.monotonic() - began
-    has_idled, last_request = has_idled or age - last_request > 10, age
+    longest_rest, last_request = max(longest_rest, age - last_request), age
     for value in request.decode().split()[1:]:
         added.append(value)
         if not (DEFECT == "journals only at first" and restarts):
             print(value, file=journal)
     hides_first = {
         "expires": age > 20,
-        "expires unless used": has_idled,
+        "expires unless used": longest_rest > 10,
+        "expires in a long pause": longest_rest > 20,
+        "loads slowly": bool(restarts) and age < 25,
         "overflows": len(added) > 24,
         "loads slowly, then never": restarts > 1 or (restarts and age < 25),
     }.get(DEFECT, False)

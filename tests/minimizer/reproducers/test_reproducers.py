@@ -1,11 +1,8 @@
 """A cluster's run is reduced to a few operations, faults and waits, which can be told and run again."""
 
 import json
-import shutil
-from pathlib import Path
 
 import pytest
-from small_cluster import SmallCluster
 
 from demi.history.reproducer import operations_result_of, reproducer_of
 from demi.render.chart.model import chart_of
@@ -13,44 +10,10 @@ from demi.render.chart.story import format_story, tell_story
 from demi.render.headline import describe_needs
 from demi.trace.calls import read_operations
 from demi.trace.codec import load
+from tests.minimizer.reproducers.journal_cluster import PAUSE, RESTART, WORK, load_result, search
 from tests.verdicts.matrix import Project
 
 pytestmark = [pytest.mark.needs("ptrace"), pytest.mark.slow]
-
-TARGET = """import socket
-import demi
-
-def ask(host, request):
-    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as link:
-        link.sendto(request.encode(), (host, 7000))
-        return link.recv(9999).decode().split()[1:]
-
-target = demi.replicated(
-    "store", {{"n1": "python3 -S store.py defect"}}, faults=["crash", "pause"], timeout=1, recovery={},
-    add=lambda host, value: ask(host, f"add {{value}}"), read=lambda host: ask(host, "read"),
-)
-
-@target.scenario
-def incident(run):
-"""
-RESTART, WORK = '[demi.crash("n1"), demi.restart("n1")]', "run.seconds(8)"
-PAUSE = 'demi.pause("n1")', "run.seconds(15)", 'demi.resume("n1")'
-
-
-def search(folder, defect, *steps, recovery=4, options="", code=1):
-    cluster = SmallCluster(folder)
-    shutil.copy(Path(__file__).with_name("journal_server.py"), folder / "store.py")
-    (folder / "defect").write_text(defect)
-    body = "".join(f"    yield {step}\n" for step in steps)
-    (folder / "target.py").write_text(TARGET.format(recovery) + body)
-    command = f"fuzz target.py --scenario incident -n 1 --seed 1 -j 1 --no-coverage {options}"
-    assert cluster.demi(command) == code
-    return cluster
-
-
-def load_result(cluster):
-    found = cluster.last("violation")
-    return load(cluster.folder / (found["minimized"] or found)["saved"])
 
 
 def list_steps(trace):

@@ -222,6 +222,11 @@ class BranchingWorld:
         """Announce that the next run, which has this seed, will be repeated."""
         self._seed = seed
 
+    def estimate_cold_seconds(self) -> float:
+        """Return the wall time that all remembered steps of the latest run have taken."""
+        end = self._position or self._previous_run
+        return end.seconds if end else 0.0
+
     def recall_runs(self, is_allowed: bool) -> None:
         """Say whether a run that equals an earlier one may be answered without executing it."""
         self._recalls_runs = is_allowed and not fast_paths.is_off(fast_paths.RECALL)

@@ -1,0 +1,77 @@
+"""What saves time changes no verdict: short waits, shared starts and the time limit."""
+
+import pytest
+
+from demi.core.branching import AFTER_BOOT, SharedStart
+from demi.core.exercise import NOTICED
+from demi.engine.cluster_recheck import calibrate
+from demi.engine.project import Project
+from demi.fuzzer import warm_up
+from demi.fuzzer.clusters import trials
+from demi.fuzzer.clusters.control import weigh_chosen_runs
+from demi.minimizer import driver
+from demi.minimizer.model import Budget
+from demi.scheduler.execute import Subject
+from demi.trace.model import VARIATIONS
+from tests.minimizer.reproducers.journal_cluster import RESTART, WORK, load_result, search
+
+pytestmark = [pytest.mark.needs("ptrace"), pytest.mark.slow]
+
+
+@pytest.fixture(scope="module")
+def found(tmp_path_factory):
+    steps = WORK, RESTART, WORK, RESTART
+    folder = tmp_path_factory.mktemp("found")
+    return search(folder, "journals only at first", *steps, recovery=None, options="--no-minimize")
+
+
+@pytest.fixture
+def subject(found, monkeypatch):
+    monkeypatch.chdir(found.folder)
+    target = Project().load("target.py").target
+    with Subject(target, dict(target.defaults)) as subject:
+        yield subject
+
+
+def work(run):
+    yield run.seconds(4)
+
+
+@pytest.mark.parametrize(("defect", "code"), [("expires in a long pause", 1), ("loads slowly", 0)])
+def test_the_plain_search_has_long_faults_and_full_waits(tmp_path, defect, code):
+    cluster = search(tmp_path, "none", WORK, RESTART, recovery=None, code=0)
+    target = tmp_path / "target.py"
+    target.write_text(target.read_text().partition("@target.scenario")[0])
+    (tmp_path / "defect").write_text(defect)
+    assert cluster.fuzz(f"-n {64 if code else 8} --no-coverage") == code
+
+
+@pytest.mark.parametrize("waits_in_full", [False, True])
+def test_a_variation_ends_with_the_known_loss(subject, found, waits_in_full):
+    trace = calibrate(subject, load_result(found), lambda: True, waits_in_full=waits_in_full)
+    assert [*trace.footer.extra[VARIATIONS]["failed"]] == [1, 2]
+    assert (subject.world.now > 50) == waits_in_full
+
+
+def test_the_control_ends_with_its_loss(subject):
+    scenario = trials.Scenario("work", work)
+    record = trials.run_scenario(subject, scenario, 1).record
+    assert weigh_chosen_runs(subject, 1, [record]).control == NOTICED
+    assert subject.world.now < 20
+
+
+@pytest.mark.parametrize("inputs", [AFTER_BOOT, 0])
+def test_the_runs_of_a_scenario_share_a_slow_start_and_still_differ(subject, monkeypatch, inputs):
+    monkeypatch.setattr(trials, "start_of", lambda _: warm_up.Start(SharedStart(0, inputs)))
+    scenario = trials.Scenario("work", work)
+    records = [trials.run_scenario(subject, scenario, seed).record for seed in range(4, 12)]
+    assert subject.world.cold_starts == 2
+    assert len({digest for record in records for digest in record.passed}) > 4
+
+
+def test_the_minimizer_keeps_time_for_its_last_runs(subject, found, monkeypatch):
+    monkeypatch.setattr(driver, "estimate_cold_seconds", lambda _: 5000.0)
+    trace = load_result(found)
+    report = driver.minimize(subject, trace, budget=Budget(seconds=9000))
+    assert (report.exhausted, report.replays) == (True, 0)
+    assert report.trace.violation == trace.violation
