@@ -10,9 +10,12 @@ beyond its limit. What is only possible is counted apart. `sentinel.py` is a fur
 from __future__ import annotations
 
 import argparse
+import math
+import os
 from collections import Counter
 
-from clusters import load
+from clusters import adopt_orphans, adopt_restored_processes, load
+from reported_bugs import cpu_seconds_of_tree
 
 from demi.core.target import configure
 from demi.fuzzer.plan import make_plan
@@ -25,18 +28,26 @@ def main() -> None:
     parser.add_argument("target")
     parser.add_argument("--runs", type=int, default=64)
     parser.add_argument("--seed", type=int, default=1)
+    parser.add_argument(
+        "--cpu-seconds", type=float, default=math.inf, help="begin no run after so many"
+    )
     options = parser.parse_args()
+    adopt_orphans()
+    adopt_restored_processes()
     target, counts, steps = load(options.target), Counter[str](), 0
     config = configure(target)
     plan = make_plan(target, config, (), "", 3, 0, seed=options.seed)
     with Subject(target, config) as subject:
-        for _, outcome in hunt(subject, plan, iter(range(options.runs))):
+        for number, outcome in hunt(subject, plan, iter(range(options.runs))):
             steps += outcome.steps
             if (violation := outcome.violation) is not None:
                 counts[f"{violation.fingerprint} ({violation.severity.value})"] += 1
-    print(f"{target.name}: {options.runs} runs with {steps} steps")
+            seconds, made = cpu_seconds_of_tree(os.getpid()), number + 1
+            if seconds >= options.cpu_seconds:
+                break
+    print(f"{target.name}: {made} runs with {steps} steps in {seconds:.0f} CPU seconds")
     for name, runs in sorted(counts.items()):
-        print(f"{runs:6} {name}")
+        print(f"{runs:6} {name}, {60 * runs / seconds:.1f} in a CPU minute")
 
 
 if __name__ == "__main__":

@@ -119,11 +119,17 @@ def main() -> None:
     parser.add_argument("--minutes", type=float, default=45)
     parser.add_argument("--cpu-share", type=float, default=1)
     parser.add_argument("--seed", type=int, default=1)
+    parser.add_argument(
+        "--no-kill", action="store_true", help="let one process search all the time"
+    )
     options = parser.parse_args()
     seconds, folder, began = 60 * options.minutes, options.folder.resolve(), time.monotonic()
     search = MeteredSearch(options.target.resolve(), folder, options.seed, seconds)
     list_findings = [sys.executable, "-m", "demi", "findings"]
-    search.run(KILLED_SHARE * seconds, signal.SIGKILL, options.cpu_share)
+    if options.no_kill:
+        search.run(seconds, signal.SIGINT, options.cpu_share)
+    else:
+        search.run(KILLED_SHARE * seconds, signal.SIGKILL, options.cpu_share)
     subprocess.run(list_findings, cwd=folder, check=False)
     while search.cpu_seconds < seconds:
         share = search.cpu_seconds / (time.monotonic() - began)

@@ -206,6 +206,12 @@ class CandidateRun(Lenient):
             self.lines = {found.stack[0] for found in self._code_watch.take_stacks()}
             self.waits = self._code_watch.read_waits()
 
+    def copy_results(self) -> CandidateRun:
+        """Return a run that has ended without its session and executor, which hold its whole history."""
+        copy = CandidateRun((), self._settings)
+        vars(copy).update({name: getattr(self, name) for name in self.results})
+        return copy
+
     def _note_stalls(self) -> None:
         session = self.session
         for at in self._executor.obligations:

@@ -239,7 +239,7 @@ class _Reducer:
         # The confirmation writes too, and its operations must not stand in for listed ones.
         if trial.run and self._is_of_probes(trial.run.violation):
             trial = replace(trial, run=None)
-        self._tested[repr(reproducer)] = _Tested(trial, strategy)
+        self._tested[repr(reproducer)] = _Tested(trial, strategy.copy_results())
 
     def _is_of_probes(self, violation: Violation) -> bool:
         values = violation.detail.evidence.values if violation.detail.evidence else ()
@@ -393,7 +393,8 @@ class _Reducer:
         gaps = [gap for gap in pairs if gap not in self._needed_waits]
         # Most waits are needless, so all are first cut at once, down to the events that they await.
         for gap in gaps:
-            *_, best = best, *self._list_sooner(best, *gap)
+            sooner = self._list_sooner(best, *gap)
+            best = next((one for one in sooner if len(one.steps) == len(best.steps)), best)
         if best != self._best:
             self._try([best], 1)
         for gap in gaps:

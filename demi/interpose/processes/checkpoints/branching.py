@@ -50,6 +50,8 @@ MEMORY_VARIABLE = "DEMI_CHECKPOINT_MB"
 DEFAULT_MEMORY_BYTES = 4 << 30
 """For the checkpoints of one world, unless that is more than a quarter of the machine's memory."""
 MAX_CHECKPOINTS = 12
+MAX_CHECKPOINTS_OF_MINIMIZER = 6
+"""Its process also holds several whole runs, and a better run makes most checkpoints useless."""
 MAX_STARTS = 2
 """Checkpoints of different cold starts share no memory, and a search never returns to an earlier start."""
 MAX_FAILURES = 3
@@ -170,7 +172,7 @@ class BranchingWorld:
         """Whether `_world` has yet to be brought to the position."""
         self._left_at: _Position | None = None
         """While it is behind: where an earlier run has left it, if that is known."""
-        self._recalls_runs = False
+        self._recalls_runs, self._max_checkpoints = False, MAX_CHECKPOINTS
         self._kept: list[_Position] = []
         """The positions with a checkpoint, from the least recently used one on."""
         self._checkpoint_seconds = self._saved_seconds = 0.0
@@ -230,6 +232,7 @@ class BranchingWorld:
     def recall_runs(self, is_allowed: bool) -> None:
         """Say whether a run that equals an earlier one may be answered without executing it."""
         self._recalls_runs = is_allowed and not fast_paths.is_off(fast_paths.RECALL)
+        self._max_checkpoints = min(self._max_checkpoints, MAX_CHECKPOINTS_OF_MINIMIZER)
 
     def repeats_costly_boot(self) -> bool:
         """Return whether the programs compute for long at their start, in a way that depends on the seed."""
@@ -573,7 +576,7 @@ class BranchingWorld:
         self._kept.append(position)
         self._drop_old_starts()
         while len(self._kept) > 1 and (
-            len(self._kept) > MAX_CHECKPOINTS
+            len(self._kept) > self._max_checkpoints
             or sum(kept.checkpoint.size for kept in self._kept if kept.checkpoint)
             > self._memory_limit
         ):
