@@ -128,7 +128,8 @@ def path_on_host(own: Process, physical: str) -> str:
         return path_in_image(own, physical) or physical
     path: str = _name_machine_file(own, physical) or node.name_of(physical)
     shown, real = map(str, node.own[:2])
-    if path.startswith(real) and os.path.samefile(f"/proc/{own.pid}/root{shown}", real):
+    mounted = f"/proc/{own.pid}/root{shown}"  # It is absent where mounts are refused, as in Docker.
+    if path.startswith(real) and os.path.isdir(mounted) and os.path.samefile(mounted, real):
         return shown + path.removeprefix(real)
     return with_virtual_id(own, path)
 
