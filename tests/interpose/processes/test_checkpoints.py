@@ -296,3 +296,16 @@ def test_only_the_latest_starts_keep_their_checkpoints() -> None:
             run(world, ["write"], ["show"], seed)
             starts.append(world.cold_starts)
     assert starts == [1, 2, 3, 3, 3, 4]
+
+
+def test_repeating_another_run_keeps_only_the_checkpoint_of_the_start() -> None:
+    with closing(world_of()) as world:
+        world.shared_start = SharedStart(0, 1)
+        world.expect_repeats(1)
+        run(world, ["write"], ["show"], 1)
+        run(world, ["write", "sync"], ["show"], 1)
+        before = len(world._kept)
+        world.expect_repeats(2)
+        assert 0 < len(world._kept) < before
+        run(world, ["write"], ["show"], 2)
+        assert world.cold_starts == 1

@@ -50,7 +50,7 @@ MEMORY_VARIABLE = "DEMI_CHECKPOINT_MB"
 DEFAULT_MEMORY_BYTES = 4 << 30
 """For the checkpoints of one world, unless that is more than a quarter of the machine's memory."""
 MAX_CHECKPOINTS = 12
-MAX_CHECKPOINTS_OF_MINIMIZER = 6
+MAX_CHECKPOINTS_OF_MINIMIZER = 4
 """Its process also holds several whole runs, and a better run makes most checkpoints useless."""
 MAX_STARTS = 2
 """Checkpoints of different cold starts share no memory, and a search never returns to an earlier start."""
@@ -178,6 +178,7 @@ class BranchingWorld:
         self._checkpoint_seconds = self._saved_seconds = 0.0
         self._failures = 0
         self._seed: int | None = None
+        self._repeated_seed: int | None = None
         self._is_repeating = self._is_cold = self._is_past_branch_point = False
         self._inputs_until_reseed: int | None = None
         self._steps_until_reseed = inf
@@ -221,8 +222,14 @@ class BranchingWorld:
         self._may_lose_power = self._may_lose_power or is_expected
 
     def expect_repeats(self, seed: int) -> None:
-        """Announce that the next run, which has this seed, will be repeated."""
-        self._seed = seed
+        """Announce that the next run, which has this seed, will be repeated instead of any earlier one."""
+        if seed != self._repeated_seed:
+            self._failed_runs.clear()
+            reseeding = _Operation("reseed", (self._repeated_seed,))
+            for kept in [*self._kept]:
+                if any(earlier.operation == reseeding for earlier in kept.path()):
+                    self._drop_checkpoint(kept)
+        self._seed = self._repeated_seed = seed
 
     def estimate_cold_seconds(self) -> float:
         """Return the wall time that all remembered steps of the latest run have taken."""
