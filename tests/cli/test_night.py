@@ -186,15 +186,30 @@ def test_a_known_bug_does_not_hide_another_with_its_symptom(demi):
     assert first.fingerprint == second.fingerprint
 
 
+NOTICES_A_LONG_STOP = """
+def warm_up():
+%s
+with open("alive", "a+") as file:
+    file.seek(0)
+    if time.time() - float(file.read() or "inf") > 0.6:
+        warm_up()
+while True:
+    with open("alive", "w") as file:
+        file.write(str(time.time()))
+""" % ("    time.time()\n" * 30)
+"""Harmless code that only a long crash sets off, even one that the minimizer has cut to a second."""
+
+
 @pytest.mark.parametrize("order", [("long", "short"), ("short", "long")], ids="-".join)
 def test_a_long_and_a_short_crash_that_lose_the_same_way_are_one_finding(demi, order):
     demi.write("defects.txt", "tail")
+    store = (demi.folder / "store.py").read_text().replace("[], [], 1)", "[], [], 0.25)")
+    demi.write("store.py", store.replace("\nwhile True:\n", NOTICES_A_LONG_STOP))
     scenarios = "".join(
         f"@target.scenario\ndef {name}(run):\n    yield run.age(3)\n"
         "    yield run.line('add.* ok', 'client')\n"
         f"    yield run.seconds(0.05)\n    yield [demi.crash(one) for one in run.servers[:2]]\n"
         f"    yield run.seconds({seconds})\n    yield run.repairs()\n"
-        # The minimizer would shorten a longer crash, and the two runs would not differ.
         for name, seconds in (("long", 2), ("short", 0.01))
     )
     demi.write("three_defects.py", (demi.folder / "three_defects.py").read_text() + scenarios)
