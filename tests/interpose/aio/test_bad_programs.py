@@ -186,6 +186,7 @@ def test_only_a_known_endless_loop_is_stopped_after_a_twentieth_of_the_limit() -
         return 0
 
     watch = watchdog.Watchdog(1000.0, 1e9, print)
+    watch._own_time.count = float  # No real time passes between these alarms.
     with patch.object(watchdog, "_set_timer"), patch.object(watchdog, "_endless_loops", set()):
         assert (watch.interval(), alarms_until_stopped("app.spin:1")) == (1000.0, 2)
         assert (watch.interval(), alarms_until_stopped("app.spin:1")) == (50.0, 2)
