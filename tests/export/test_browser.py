@@ -113,6 +113,7 @@ def test_folds_open_by_click_and_by_key_and_the_stack_chooses_the_source(
     with Page(exported(cluster, tmp_path / "cluster.html")) as page:
         assert page.ask(EVENTS.format(".selected")) == [deciding]
         assert "socket.create_connection" in page.ask(here)
+        page.press("M")  # Beside the messages, the page draws no folds.
         folded = page.ask("shown.length")
         first, size = page.ask(f"[...folds].findLast(([at]) => at < {deciding})")
         page.click(f'g[data-fold="{first}"]')
