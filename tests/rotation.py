@@ -15,7 +15,7 @@ from collections.abc import Collection, Mapping, Sequence
 import pytest
 from costs import read_costs
 
-SLICE_SECONDS = 180
+SLICE_SECONDS = 120
 """The processor time of a slice. It is what 15 minutes on two cores leave beside the other tests."""
 
 
