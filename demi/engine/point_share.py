@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Generator, Iterator
 from dataclasses import replace
 
+from demi.core.branching import recall_runs
 from demi.core.errors import DemiError
 from demi.core.exercise import Exercise
 from demi.core.target import EPISODES
@@ -16,10 +17,11 @@ from demi.engine.prepare import HuntJob
 from demi.fuzzer.plan import counts
 from demi.fuzzer.points.causes import Cause
 from demi.fuzzer.points.survey import Survey, list_declared
-from demi.fuzzer.points.trial import PointResult, perform, record_of
+from demi.fuzzer.points.trial import PointResult, SurveyTask, TrialTask, perform, record_of
 from demi.fuzzer.results import Block, FoundRun, ShareState
 from demi.fuzzer.run import add_violation
 from demi.fuzzer.share import Share, TaskRelay, Turn
+from demi.scheduler.execute import Subject
 from demi.scheduler.outcome import ExitReason
 
 SHARE = 0.2
@@ -45,8 +47,14 @@ def make_share(job: HuntJob) -> Share | None:
         any(map(survey.may_kill, clients.servers)) or any(map(survey.declared.get, clients.workers))
     ):
         return None
-    relay = TaskRelay(perform)
+    relay = TaskRelay(perform_between_runs)
     return Share(relay, _PointTurns(job, relay).take)
+
+
+def perform_between_runs(subject: Subject, task: SurveyTask | TrialTask) -> object:
+    """Do a task in a worker of a search, where its checkpoints would lie unused for most of the time."""
+    recall_runs(subject.world, False)  # This also lowers the world's limit of checkpoints.
+    return perform(subject, task)
 
 
 class _PointTurns:
