@@ -30,7 +30,7 @@ from demi.core.errors import DemiError
 from demi.core.events import Event
 from demi.core.exercise import SCENARIO
 from demi.core.formatting import plural
-from demi.core.invariant import Violation, worst_first
+from demi.core.invariant import AVAILABLE, Violation, worst_first
 from demi.core.target import configure_recorded
 from demi.core.world import Step
 from demi.engine.recheck_progress import SavedProgress
@@ -131,7 +131,9 @@ def _choose_short_waits(subject: Subject, known: Violation) -> dict[str, float]:
     clients = subject.target.profile(subject.config).steady_clients
     if clients is not None and known.detail.key.startswith(clients.final_keys):
         return {known.invariant: KNOWN_LOSS_SECONDS}
-    return {REPLICAS_AGREE: REACTION_SECONDS} if known.invariant == REPLICAS_AGREE else {}
+    data_checks = REPLICAS_AGREE, *(clients.data_checks if clients else ())
+    is_of_data = known.invariant in data_checks and known.invariant != AVAILABLE
+    return {known.invariant: REACTION_SECONDS} if is_of_data else {}
 
 
 def _is_milder(recorded: Violation | None, seen: Violation) -> bool:

@@ -56,6 +56,8 @@ NO_LUCK_EVENTS = 1000  # so many do not repeat by luck, and each replay of them 
 
 FINAL_RUNS = 2  # to record and verify a cluster's result; their time is kept back from the budget
 
+RUN_COST_FACTOR = 2  # such a run also checks and locates, and so takes longer than its bare steps
+
 RECORDING_SHARE = (
     0.05  # of the time, for saving the intermediate results of a system with checkpoints
 )
@@ -221,7 +223,7 @@ def _begin(subject: Subject, trace: Trace, budget: Budget) -> tuple[ShorterRun, 
     began, first = time.monotonic(), first_run(subject, trace)
     if subject.target.profile(subject.config).strategy != EPISODES:
         return first, budget
-    reserve = FINAL_RUNS * estimate_cold_seconds(subject.world)
+    reserve = FINAL_RUNS * RUN_COST_FACTOR * estimate_cold_seconds(subject.world)
     return first, budget.without(time.monotonic() - began + reserve)
 
 

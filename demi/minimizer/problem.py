@@ -94,6 +94,7 @@ class Problem:
         short_wait_seconds: A cluster's candidate ends once the original's hang has lasted so long. That
             leaves enough of it for the comparison of causes.
         has_slow_recovery: A candidate that was ended early has passed its full check.
+        seconds_limit: The value of `elapsed` at which the budget ends.
         known: Results that passes leave for later passes.
         races: The races that the certificate names.
         notes: Free storage for the passes and oracles of plug-ins.
@@ -119,6 +120,7 @@ class Problem:
         self._confirmed = first, False
         self._may_grow = True
         self.known = KnownRun()
+        self.seconds_limit = budget.seconds or inf
         self.earlier_operations = operations_result_of(trace)
         self.short_wait_seconds, self.has_slow_recovery = REACTION_SECONDS, False
         self.notes: dict[str, object] = {}

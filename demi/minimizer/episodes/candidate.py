@@ -84,6 +84,8 @@ class CandidateSettings:
     known_hangs: tuple[str, ...] = ()
     hang_seconds: float = inf
     """A run ends early once a hang with one of the fingerprints `known_hangs` has lasted so long."""
+    any_hang_seconds: float = inf
+    """The same for any hang. Such a run is no evidence that the known one would not have followed."""
 
 
 def injections_of(chosen: Iterable[Chosen]) -> list[Injection]:
@@ -224,7 +226,7 @@ class CandidateRun(Lenient):
                 stall.events / (check.limit_events or inf),
             )
             self.longest_stall = max(self.longest_stall, share)
-            is_long = share >= self._hang_share
+            is_long = share >= self._hang_share or stall.seconds >= self._settings.any_hang_seconds
             if (is_long or stall.seconds >= self._settings.hang_seconds) and self.hang is None:
                 shortened = replace(check, limit_seconds=stall.seconds, limit_events=stall.events)
                 _, detail = shortened.check(session.view, session.memory[at])

@@ -14,6 +14,7 @@ from itertools import pairwise
 from math import inf
 from typing import NamedTuple
 
+from demi.core.branching import estimate_cold_seconds
 from demi.core.client_lines import FIRST_LATER_VALUE, OK, SECOND, is_write, parse_ranges, server_of
 from demi.core.events import BURST
 from demi.core.invariant import HANG, Violation
@@ -70,6 +71,8 @@ OFFSET_SECONDS = 0.618
 """A further attempt comes so much later. Its multiples share no period with the programs' timers."""
 LIMIT_OF_STEPS = 12
 """All candidates together take at most so many times the steps that one of them may. It is a guess."""
+ADOPTION_RUNS = 4
+"""A list becomes the result after a control, its full check, and two runs that compare the causes."""
 
 OLD_CLIENTS = "an older release has recorded this run"
 OUT_OF_ORDER = "it needs a particular order of messages or threads"
@@ -180,6 +183,7 @@ class _Reducer:
         """The lists that have failed, the smallest last."""
         self._tested: dict[str, _Tested] = {}
         self._steps_left = LIMIT_OF_STEPS * settings.steps
+        self._run_seconds = estimate_cold_seconds(problem.subject.world)
         self._has_moved_end = False
         self._needed_waits: set[tuple[int, int]] = set()
         violation = problem.best.violation
@@ -205,6 +209,8 @@ class _Reducer:
                         self._remove_halves()
                         self._remove_singles()
             except (BudgetSpent, KeyboardInterrupt):
+                if not self._has_time_to_adopt():
+                    raise
                 with self._problem.without_budget():
                     is_sound = self._accepted and not self._fails_by_idling()
                     if is_sound and (run := self._confirm(self._best)):
@@ -212,6 +218,8 @@ class _Reducer:
                 raise
             if not self._accepted:
                 break
+            if not self._has_time_to_adopt():
+                raise BudgetSpent
             with self._problem.without_budget():
                 if self._fails_by_idling():
                     return IDLING
@@ -224,14 +232,27 @@ class _Reducer:
 
     # ---- running candidates
 
-    def _make_strategy(self, reproducer: Reproducer, hang_seconds: float) -> CandidateRun:
+    def _make_strategy(
+        self, reproducer: Reproducer, hang_seconds: float, any_hang_seconds: float = inf
+    ) -> CandidateRun:
         orders = [
             *self._prefix,
             FollowSteps(reproducer, self._keeps_rounds),
             Recover(WATCH_SECONDS),
         ]
         settings = replace(self._settings, known_hangs=self._known_hangs, hang_seconds=hang_seconds)
-        return CandidateRun(orders, settings)
+        return CandidateRun(orders, replace(settings, any_hang_seconds=any_hang_seconds))
+
+    def _choose_any_hang_seconds(self, candidate: Reproducer) -> float:
+        """Return when to give up a candidate that hangs in another way.
+
+        One that lacks an operation or a fault is awaited in full, since it may prove that step necessary.
+        """
+        is_retimed = bool(self._accepted) and (
+            len(candidate.operations) == len(self._best.operations)
+            and len(candidate.injections) == len(self._best.injections)
+        )
+        return max(self._hang_seconds, self._problem.short_wait_seconds) if is_retimed else inf
 
     def _test(self, reproducer: Reproducer, strategy: CandidateRun) -> None:
         trial = self._problem.evaluate(strategy)
@@ -255,7 +276,7 @@ class _Reducer:
         """
         keyed = {repr(one): one for one in candidates}
         strategies = {
-            key: self._make_strategy(one, self._hang_seconds)
+            key: self._make_strategy(one, self._hang_seconds, self._choose_any_hang_seconds(one))
             for key, one in keyed.items()
             if key not in self._tested
         }
@@ -454,6 +475,10 @@ class _Reducer:
         yield fewer
 
     # ---- the result
+
+    def _has_time_to_adopt(self) -> bool:
+        needed = ADOPTION_RUNS * self._run_seconds
+        return self._problem.elapsed() + needed <= self._problem.seconds_limit
 
     def _fails_by_idling(self) -> bool:
         """Return whether the best list fails without the faults that the steady clients need for that.

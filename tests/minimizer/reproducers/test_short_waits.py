@@ -1,17 +1,25 @@
 """What saves time changes no verdict: short waits, shared starts and the time limit."""
 
+from math import inf
+
 import pytest
 
 from demi.core.branching import AFTER_BOOT, SharedStart
 from demi.core.exercise import NOTICED
 from demi.engine.cluster_recheck import calibrate
 from demi.engine.project import Project
+from demi.faults import kinds
 from demi.fuzzer import warm_up
 from demi.fuzzer.clusters import trials
 from demi.fuzzer.clusters.control import weigh_chosen_runs
+from demi.history.reproducer import operations_result_of
 from demi.minimizer import driver
+from demi.minimizer.episodes import operations
+from demi.minimizer.episodes.candidate import CandidateRun, CandidateSettings
 from demi.minimizer.model import Budget
-from demi.scheduler.execute import Subject
+from demi.scheduler.execute import Subject, execute
+from demi.scheduler.plans.orders import Inject, Proceed, Recover
+from demi.scheduler.plans.roles import describe_cluster
 from demi.trace.model import VARIATIONS
 from tests.minimizer.reproducers.journal_cluster import RESTART, WORK, load_result, search
 
@@ -53,6 +61,18 @@ def test_a_variation_ends_with_the_known_loss(subject, found, waits_in_full):
     assert (subject.world.now > 50) == waits_in_full
 
 
+@pytest.mark.parametrize("seconds", [3.0, inf])
+def test_a_candidate_gives_up_an_unknown_hang_only_if_it_may(subject, seconds):
+    restart = Proceed(4), Inject(kinds.CRASH.at("n1")), Inject(kinds.RESTART.at("n1"))
+    cluster = describe_cluster(subject.target.profile(subject.config), subject.world.names)
+    settings = CandidateSettings(cluster, 5000, hang_seconds=1.0, any_hang_seconds=seconds)
+    run = CandidateRun([*restart, *restart, Recover(3)], settings)
+    run.session = subject.session(1)
+    violation = execute(subject, run, 1, session=run.session).violation
+    assert (violation is None) == (run.hang is not None) == (seconds < inf)
+    assert (subject.world.now < 20) == (seconds < inf)
+
+
 def test_the_control_ends_with_its_loss(subject):
     scenario = trials.Scenario("work", work)
     record = trials.run_scenario(subject, scenario, 1).record
@@ -75,3 +95,12 @@ def test_the_minimizer_keeps_time_for_its_last_runs(subject, found, monkeypatch)
     report = driver.minimize(subject, trace, budget=Budget(seconds=9000))
     assert (report.exhausted, report.replays) == (True, 0)
     assert report.trace.violation == trace.violation
+
+
+def test_a_list_is_not_adopted_without_the_time_to_check_it(subject, found, monkeypatch):
+    monkeypatch.setattr(operations, "estimate_cold_seconds", lambda _: 5000.0)
+    trace = load_result(found)
+    report = driver.minimize(subject, trace, budget=Budget(seconds=9000), tests_all_steps=False)
+    assert report.exhausted
+    assert operations_result_of(report.trace).obstacle == operations.STOPPED
+    assert report.trace.violation.fingerprint == trace.violation.fingerprint
