@@ -7,6 +7,7 @@ explains it. Once the known failures have had their share of the time, further o
 
 from __future__ import annotations
 
+import gc
 import math
 import time
 from collections.abc import Iterator, Sequence
@@ -64,6 +65,7 @@ class Triage:
     def note_reported(self, match: FindingMatch) -> None:
         """Treat a finding as known for the rest of the search."""
         self._reported.add(match.finding.id)
+        self._free_memory()
 
     def is_known(self, match: FindingMatch) -> bool:
         """Return whether this search has reported the finding, or wants only new ones and it is old."""
@@ -76,6 +78,14 @@ class Triage:
         self.seconds += seconds
         if not was_minimized:
             self._comparison_seconds = max(self._comparison_seconds, seconds)
+        self._free_memory()
+
+    def _free_memory(self) -> None:
+        """End the servers and checkpoints of the run that was examined. The next failure starts its own."""
+        world = self._prepared.subject.world
+        if world.capabilities.how == "processes":
+            world.close()
+            gc.collect()
 
     def list_known(self, violation: Violation) -> list[Finding]:
         """Return the known findings that have a violation's symptom."""
