@@ -117,7 +117,8 @@ class Changes:
             name = (
                 rf'/ "{file.parts[0]}\b|\b{re.escape(file.stem)}\b'
                 if is_computed
-                else re.escape(file.name)
+                # The bare name of a script such as .ci/run is a word in most tests.
+                else re.escape(file.name if file.suffix else path)
             )
             self.add_tests_matching(name)
 
