@@ -17,6 +17,7 @@ to anything.
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, suppress
@@ -34,7 +35,12 @@ from demi.core.invariant import AVAILABLE, Violation, worst_first
 from demi.core.target import configure_recorded
 from demi.core.world import Step
 from demi.engine.recheck_progress import SavedProgress
-from demi.engine.recheck_request import CALIBRATION_FAILURES, UNKNOWN_DISCOVERY_RUNS, RecheckRequest
+from demi.engine.recheck_request import (
+    CALIBRATION_FAILURES,
+    TEST_VARIATIONS,
+    UNKNOWN_DISCOVERY_RUNS,
+    RecheckRequest,
+)
 from demi.faults.points import find_point
 from demi.fuzzer.clusters.control import weigh_chosen_runs
 from demi.fuzzer.clusters.trials import (
@@ -78,6 +84,8 @@ CALIBRATION_RUNS = 16
 MAX_CHANCE_OF_PASSES = 0.05
 """An unfinished check suggests a fix if the faulty program would pass its variations at most so often."""
 TICK_STEPS, TICK_SECONDS = 100, 0.2
+_UP_TO_0_6 = re.compile(r"0\.[0-6]\.")
+"""The regression tests of these releases ask for `gone`, but must take no longer than today's."""
 _PATIENT = "a run that waits for longer"
 _OWN = "a variation of its faults"
 
@@ -312,6 +320,7 @@ class _Check:
     ) -> None:
         self._subject, self._request, self._progress = subject, request, progress
         self._recorded = trace.violation
+        self._is_old_test = request.is_embedded and bool(_UP_TO_0_6.match(trace.header.tool))
         self._source = read_failing_run(subject, trace, subject.config)
         calibration = stored_in_footer(trace.footer, VARIATIONS, Calibration) or Calibration()
         self.result = ClusterRecheck(calibration, is_sample=request.variations > 0)
@@ -337,17 +346,18 @@ class _Check:
             self._make_other_runs([(_PATIENT, Variation(source, 0, is_patient=True))])
             self._weigh_evidence()
             return
-        others, fresh = self._list_other_runs(), FRESH_RUNS
-        is_old_test = self._request.is_embedded and not result.calibration.runs
-        if not (result.calibration.can_fail or is_old_test):
+        others, passes, fresh = self._list_other_runs(), PASSES, FRESH_RUNS
+        if self._is_old_test:
+            passes, fresh = TEST_VARIATIONS, 0
+        elif not result.calibration.can_fail:
             fresh = max(
                 fresh, DISCOVERY_FACTOR * (self._request.discovery or UNKNOWN_DISCOVERY_RUNS)
             )
         fresh = max(fresh, len(self._subject.target.profile(source.config).scenarios))
-        result.planned = PASSES + len(others) + fresh
+        result.planned = passes + len(others) + fresh
         self._collect(variations, EARLY_PASSES, _OWN)
         self._make_other_runs(others)
-        self._collect(variations, PASSES - EARLY_PASSES, _OWN)
+        self._collect(variations, passes - EARLY_PASSES, _OWN)
         self._search(fresh)
         self._weigh_evidence()
         result.obstacle = result.find_lost_timing() or self._find_idle_code()

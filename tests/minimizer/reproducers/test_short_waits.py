@@ -1,13 +1,15 @@
 """What saves time changes no verdict: short waits, shared starts and the time limit."""
 
+from dataclasses import replace
 from math import inf
 
 import pytest
 
 from demi.core.branching import AFTER_BOOT, SharedStart
 from demi.core.exercise import NOTICED
-from demi.engine.cluster_recheck import calibrate
+from demi.engine.cluster_recheck import calibrate, recheck_cluster
 from demi.engine.project import Project
+from demi.engine.recheck_request import RecheckRequest
 from demi.faults import kinds
 from demi.fuzzer import warm_up
 from demi.fuzzer.clusters import trials
@@ -71,6 +73,20 @@ def test_a_candidate_gives_up_an_unknown_hang_only_if_it_may(subject, seconds):
     violation = execute(subject, run, 1, session=run.session).violation
     assert (violation is None) == (run.hang is not None) == (seconds < inf)
     assert (subject.world.now < 20) == (seconds < inf)
+
+
+@pytest.mark.parametrize(
+    ("release", "is_embedded", "is_short"),
+    [("0.6.0", True, True), ("0.6.0", False, False), ("0.10.0", True, False)],
+)
+def test_only_an_old_regression_test_gets_a_short_check(
+    subject, found, release, is_embedded, is_short
+):
+    trace = load_result(found)
+    trace = replace(trace, header=replace(trace.header, tool=release))
+    result = recheck_cluster(subject, trace, RecheckRequest(is_embedded=is_embedded))
+    assert result.is_still
+    assert result.planned < 20 if is_short else result.planned > 180
 
 
 def test_the_control_ends_with_its_loss(subject):
