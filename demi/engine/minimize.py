@@ -61,11 +61,21 @@ class Deadline:
 
     has_passed: bool = False
     timer: threading.Timer | None = None
+    earliest_end: float = inf
 
     def cancel(self) -> None:
         """Remove the limit, so that the result can be recorded and verified."""
         if self.timer is not None:
             self.timer.cancel()
+
+    def bring_forward(self, end: float) -> None:
+        """Let a running limit pass at this `time.monotonic()`, unless an earlier one was given."""
+        if self.timer is not None and not self.has_passed and end < self.earliest_end:
+            self.timer.cancel()
+            self.earliest_end, seconds = end, max(end - time.monotonic(), 0.0)
+            self.timer = threading.Timer(seconds + GRACE_SECONDS, self.timer.function)
+            self.timer.daemon = True
+            self.timer.start()
 
 
 @contextmanager
@@ -103,7 +113,7 @@ def deadline(seconds: float) -> Iterator[Deadline]:
             remedy="raise the limit",
         ) from None
     finally:
-        timer.cancel()
+        limit.cancel()
         if previous_handler is signal.SIG_IGN:
             signal.signal(signal.SIGINT, previous_handler)
 
@@ -251,7 +261,13 @@ def minimize_trace(
     and the majority decides. The other keyword arguments are those of `minimizer.driver.minimize`.
     """
     from demi.fuzzer.record import expect_replays
-    from demi.minimizer.driver import TESTING_STEPS, VERIFYING, link_to_original, minimize
+    from demi.minimizer.driver import (
+        TESTING_STEPS,
+        VERIFYING,
+        estimate_final_seconds,
+        link_to_original,
+        minimize,
+    )
     from demi.minimizer.oracles import REPEATS, minimize_repeated
     from demi.render.cause import with_deciding_step
 
@@ -284,6 +300,8 @@ def minimize_trace(
             """Report the minimizer's progress, and let verification execute its runs without a limit."""
             if stage == TESTING_STEPS and file is not None:
                 file.announce(listener)
+                # Reading the servers' line tables can take long, and only the timer interrupts that.
+                limit.bring_forward(end - estimate_final_seconds(subject.world))
             if stage == VERIFYING:
                 limit.cancel()
                 recall_runs(subject.world, False)

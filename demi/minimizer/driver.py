@@ -14,7 +14,7 @@ from demi.core.errors import DivergenceError, UsageError
 from demi.core.invariant import same_bug
 from demi.core.run_code import RunCode
 from demi.core.target import EPISODES
-from demi.core.world import redactor_of, supports
+from demi.core.world import World, redactor_of, supports
 from demi.history.reproducer import OPERATIONS
 from demi.minimizer.certificate import (
     EXPLANATION,
@@ -218,12 +218,17 @@ def minimize(
     )
 
 
+def estimate_final_seconds(world: World) -> float:
+    """Return the wall time that it will take to record and verify a cluster's latest run."""
+    return FINAL_RUNS * RUN_COST_FACTOR * estimate_cold_seconds(world)
+
+
 def _begin(subject: Subject, trace: Trace, budget: Budget) -> tuple[ShorterRun, Budget]:
     """Replay the original, and return it with the budget that is left for the candidates."""
     began, first = time.monotonic(), first_run(subject, trace)
     if subject.target.profile(subject.config).strategy != EPISODES:
         return first, budget
-    reserve = FINAL_RUNS * RUN_COST_FACTOR * estimate_cold_seconds(subject.world)
+    reserve = estimate_final_seconds(subject.world)
     return first, budget.without(time.monotonic() - began + reserve)
 
 

@@ -1,5 +1,6 @@
 """What saves time changes no verdict: short waits, shared starts and the time limit."""
 
+import time
 from dataclasses import replace
 from math import inf
 
@@ -8,6 +9,7 @@ import pytest
 from demi.core.branching import AFTER_BOOT, SharedStart
 from demi.core.exercise import NOTICED
 from demi.engine.cluster_recheck import calibrate, recheck_cluster
+from demi.engine.minimize import minimize_trace
 from demi.engine.project import Project
 from demi.engine.recheck_request import RecheckRequest
 from demi.faults import kinds
@@ -120,3 +122,16 @@ def test_a_list_is_not_adopted_without_the_time_to_check_it(subject, found, monk
     assert report.exhausted
     assert operations_result_of(report.trace).obstacle == operations.STOPPED
     assert report.trace.violation.fingerprint == trace.violation.fingerprint
+
+
+def test_a_stalled_search_for_leads_leaves_the_time_for_the_last_runs(
+    subject, found, monkeypatch, tmp_path
+):
+    estimates = iter([0.0])
+    monkeypatch.setattr(driver, "estimate_final_seconds", lambda _: next(estimates, 9000.0))
+    monkeypatch.setattr(driver.StepTester, "test", lambda *_: time.sleep(120))
+    report = minimize_trace(
+        subject, load_result(found), tmp_path / "a.jsonl", Budget(seconds=9000)
+    ).report
+    assert (report.exhausted, report.interrupted) == (True, False)
+    assert report.verified
