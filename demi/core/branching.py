@@ -60,7 +60,8 @@ class SupportsBranching(Protocol):
     def recall_runs(self, is_allowed: bool) -> None:
         """Say whether a run that equals an earlier one may be answered without executing it.
 
-        Such a run cannot show that the system is not deterministic.
+        Such a run cannot show that the system is not deterministic. After either answer, the world keeps
+        fewer checkpoints, to save memory.
         """
 
     def repeats_costly_boot(self) -> bool:

@@ -15,7 +15,7 @@ class OwnTime:
         self._cpu_seconds, self._blocks = 0.0, 0
 
     def count(self, seconds: float) -> float:
-        """Return that part of the wall-clock seconds since the last call."""
+        """Given the wall-clock seconds since the last call, return how many of them count for a watchdog."""
         usage = getrusage(RUSAGE_SELF)
         used = usage.ru_utime + usage.ru_stime - self._cpu_seconds
         # A call blocks anew after each alarm. Some sandboxes count no switches, and a fork resets both.

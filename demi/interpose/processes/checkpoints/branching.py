@@ -51,7 +51,7 @@ DEFAULT_MEMORY_BYTES = 4 << 30
 """For the checkpoints of one world, unless that is more than a quarter of the machine's memory."""
 MAX_CHECKPOINTS = 12
 MAX_CHECKPOINTS_OF_MINIMIZER = 4
-"""Its process also holds several whole runs, and a better run makes most checkpoints useless."""
+"""The lower limit after a call of `recall_runs`. The minimizer seldom returns to old checkpoints."""
 MAX_STARTS = 2
 """Checkpoints of different cold starts share no memory, and a search never returns to an earlier start."""
 MAX_FAILURES = 3
