@@ -85,7 +85,7 @@ MAX_CHANCE_OF_PASSES = 0.05
 """An unfinished check suggests a fix if the faulty program would pass its variations at most so often."""
 TICK_STEPS, TICK_SECONDS = 100, 0.2
 _UP_TO_0_6 = re.compile(r"0\.[0-6]\.")
-"""The regression tests of these releases ask for `gone`, but must take no longer than today's."""
+"""Matches the releases whose regression tests request a full recheck. Those tests get a shorter one."""
 _PATIENT = "a run that waits for longer"
 _OWN = "a variation of its faults"
 

@@ -52,7 +52,7 @@ def make_share(job: HuntJob) -> Share | None:
 
 
 def perform_between_runs(subject: Subject, task: SurveyTask | TrialTask) -> object:
-    """Do a task in a worker of a search, where its checkpoints would lie unused for most of the time."""
+    """Survey or try fault points in a worker of `demi fuzz`, with few checkpoints to save memory."""
     recall_runs(subject.world, False)  # This also lowers the world's limit of checkpoints.
     return perform(subject, task)
 

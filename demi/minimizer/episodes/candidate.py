@@ -85,7 +85,7 @@ class CandidateSettings:
     hang_seconds: float = inf
     """A run ends early once a hang with one of the fingerprints `known_hangs` has lasted so long."""
     any_hang_seconds: float = inf
-    """The same for any hang. Such a run is no evidence that the known one would not have followed."""
+    """A run also ends once any other hang has lasted so long. The known one might still have followed."""
 
 
 def injections_of(chosen: Iterable[Chosen]) -> list[Injection]:

@@ -72,7 +72,7 @@ OFFSET_SECONDS = 0.618
 LIMIT_OF_STEPS = 12
 """All candidates together take at most so many times the steps that one of them may. It is a guess."""
 ADOPTION_RUNS = 4
-"""A list becomes the result after a control, its full check, and two runs that compare the causes."""
+"""The runs that check a reduced list: one without faults, one with the full wait, two to compare lines."""
 
 OLD_CLIENTS = "an older release has recorded this run"
 OUT_OF_ORDER = "it needs a particular order of messages or threads"
@@ -244,7 +244,7 @@ class _Reducer:
         return CandidateRun(orders, replace(settings, any_hang_seconds=any_hang_seconds))
 
     def _choose_any_hang_seconds(self, candidate: Reproducer) -> float:
-        """Return when to give up a candidate that hangs in another way.
+        """Return after how many virtual seconds a hang other than the original's ends a candidate.
 
         One that lacks an operation or a fault is awaited in full, since it may prove that step necessary.
         """
