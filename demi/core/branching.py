@@ -60,9 +60,11 @@ class SupportsBranching(Protocol):
     def recall_runs(self, is_allowed: bool) -> None:
         """Say whether a run that equals an earlier one may be answered without executing it.
 
-        Such a run cannot show that the system is not deterministic. After either answer, the world keeps
-        fewer checkpoints, to save memory.
+        Such a run cannot show that the system is not deterministic.
         """
+
+    def keep_few_checkpoints(self) -> None:
+        """Lower the limit of checkpoints for good, because later runs seldom return to old ones."""
 
     def repeats_costly_boot(self) -> bool:
         """Return whether the programs have computed for long at their start, in a way that depends on the
@@ -105,6 +107,12 @@ def recall_runs(world: World, is_allowed: bool) -> None:
     """Let a world with checkpoints answer repeated runs from memory, or make it execute them again."""
     if supports(world, SupportsBranching):
         world.recall_runs(is_allowed)
+
+
+def keep_few_checkpoints(world: World) -> None:
+    """Make a world with checkpoints keep fewer of them from now on, to save memory."""
+    if supports(world, SupportsBranching):
+        world.keep_few_checkpoints()
 
 
 def take_over(world: World) -> None:

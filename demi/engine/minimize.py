@@ -14,14 +14,14 @@ import signal
 import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from math import inf
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from demi.core.atomic_write import remove
-from demi.core.branching import recall_runs
+from demi.core.branching import keep_few_checkpoints, recall_runs
 from demi.core.errors import DemiError, TraceError, UsageError, nearest
 from demi.core.formatting import plural
 from demi.core.identity import TESTS_PREFIX
@@ -239,6 +239,20 @@ class Minimization:
     """How often the result fails, if each candidate was run several times."""
 
 
+@contextmanager
+def _running_candidates(subject: Subject, trace: Trace, may_recall: bool) -> Iterator[None]:
+    """Prepare the world for many runs that resemble a trace."""
+    from demi.fuzzer.record import expect_replays
+
+    expect_replays(subject.world, trace)
+    keep_few_checkpoints(subject.world)
+    try:
+        recall_runs(subject.world, may_recall)
+        yield
+    finally:
+        recall_runs(subject.world, False)
+
+
 def minimize_trace(
     subject: Subject,
     trace: Trace,
@@ -260,7 +274,6 @@ def minimize_trace(
     If the target is not deterministic, or `repeats` is given, each candidate is run several times
     and the majority decides. The other keyword arguments are those of `minimizer.driver.minimize`.
     """
-    from demi.fuzzer.record import expect_replays
     from demi.minimizer.driver import (
         TESTING_STEPS,
         VERIFYING,
@@ -290,11 +303,11 @@ def minimize_trace(
         if file is not None:
             file.save_improvement(link(result))
 
-    expect_replays(subject.world, trace)
-    # A library call, which has no file, must not send signals to its caller's process.
-    with deadline(budget.seconds if file else 0.0) as limit, ExitStack() as at_end:
-        at_end.callback(recall_runs, subject.world, False)
-        recall_runs(subject.world, not repeats)
+    with (
+        _running_candidates(subject, trace, may_recall=not repeats),
+        # A library call, which has no file, must not send signals to its caller's process.
+        deadline(budget.seconds if file else 0.0) as limit,
+    ):
 
         def progress(stage: str, size: int, replays: int) -> None:
             """Report the minimizer's progress, and let verification execute its runs without a limit."""

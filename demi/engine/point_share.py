@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Generator, Iterator
 from dataclasses import replace
 
-from demi.core.branching import recall_runs
+from demi.core.branching import keep_few_checkpoints
 from demi.core.errors import DemiError
 from demi.core.exercise import Exercise
 from demi.core.target import EPISODES
@@ -53,7 +53,7 @@ def make_share(job: HuntJob) -> Share | None:
 
 def perform_between_runs(subject: Subject, task: SurveyTask | TrialTask) -> object:
     """Survey or try fault points in a worker of `demi fuzz`, with few checkpoints to save memory."""
-    recall_runs(subject.world, False)  # This also lowers the world's limit of checkpoints.
+    keep_few_checkpoints(subject.world)
     return perform(subject, task)
 
 

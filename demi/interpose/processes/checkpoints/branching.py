@@ -50,8 +50,8 @@ MEMORY_VARIABLE = "DEMI_CHECKPOINT_MB"
 DEFAULT_MEMORY_BYTES = 4 << 30
 """For the checkpoints of one world, unless that is more than a quarter of the machine's memory."""
 MAX_CHECKPOINTS = 12
-MAX_CHECKPOINTS_OF_MINIMIZER = 4
-"""The lower limit after a call of `recall_runs`. The minimizer seldom returns to old checkpoints."""
+FEW_CHECKPOINTS = 4
+"""The limit for the minimizer and for trials of fault points, which seldom return to old checkpoints."""
 MAX_STARTS = 2
 """Checkpoints of different cold starts share no memory, and a search never returns to an earlier start."""
 MAX_FAILURES = 3
@@ -239,7 +239,10 @@ class BranchingWorld:
     def recall_runs(self, is_allowed: bool) -> None:
         """Say whether a run that equals an earlier one may be answered without executing it."""
         self._recalls_runs = is_allowed and not fast_paths.is_off(fast_paths.RECALL)
-        self._max_checkpoints = min(self._max_checkpoints, MAX_CHECKPOINTS_OF_MINIMIZER)
+
+    def keep_few_checkpoints(self) -> None:
+        """Lower the limit of checkpoints for good, because later runs seldom return to old ones."""
+        self._max_checkpoints = min(self._max_checkpoints, FEW_CHECKPOINTS)
 
     def repeats_costly_boot(self) -> bool:
         """Return whether the programs compute for long at their start, in a way that depends on the seed."""
