@@ -339,6 +339,34 @@ def test_a_class_in_place_of_its_framing_is_as_good() -> None:
     assert cut(streams(Resp)[1], b"+OK\r\n") == [("ok", "OK")]
 
 
+@pytest.mark.parametrize(
+    ("side", "writes", "labels"),
+    [
+        (0, [b"*2\r\n$3\r\nget\r\n$1\r\na\r\n"], ["GET"]),
+        (0, [b"*2\r\n$3\r\nget\r\n$0\r\n\r\n"], ["GET"]),
+        (0, [b"*2\r\n$3\r\nget\r\n"], []),
+        (0, [b"*2\r\n$3\r\nget\r\n$4\r\na\r\n", b"b\r\n"], ["GET"]),
+        (0, [b"*1\r\n$4\r\nPING\r\n" * 2], ["PING", "PING"]),
+        (
+            1,
+            [b"+OK\r\n", b"$2\r\nab\r\n", b"$0\r\n\r\n", b"$-1\r\n"],
+            ["ok", "bulk", "bulk", "nil"],
+        ),
+        (1, [b"$-1\r\n+", b"OK\r\n"], ["nil", "ok"]),
+        (1, [b"*2\r\n", b"+OK\r\n", b"$2\r\nab\r\n"], ["array"]),
+        (1, [b"+FULLRESYNC abc 0\r\n", SNAPSHOT + b"*1"], ["fullresync", "rdb"]),
+    ],
+)
+def test_whole_writes_of_redis_give_the_same_messages_as_single_bytes(side, writes, labels):
+    def decode(pieces):
+        decoder = Resp().pair()[side]
+        frames = [frame for piece in pieces for frame in decoder.feed(piece)]
+        return [(label, data, decode_for_display(data)) for label, data in frames]
+
+    assert decode(writes) == decode(bytes([byte]) for byte in b"".join(writes))
+    assert [label for label, _, _ in decode(writes)] == labels
+
+
 def test_a_long_value_is_cut_and_still_differs_from_others() -> None:
     one, other = (value_of(b"x" * 5000 + end) for end in (b"a", b"b"))
     assert one.startswith("x" * VALUE_MAX + "... (5001 bytes, crc32 ")

@@ -63,6 +63,9 @@ _PUSHED = frozenset(
     }
 )
 _MARK = 40  # bytes that end a snapshot of unknown size
+_SHORT_BYTES = 1024
+"""Only a write up to this size is tried as one plain message, since a failed attempt reads it twice."""
+_PLAIN_COMMAND = re.compile(rb"\*\d+\r\n\$\d+\r\n([A-Za-z]{1,20})\r\n")
 
 
 class Resp(WireProtocol):
@@ -71,9 +74,10 @@ class Resp(WireProtocol):
     def pair(self) -> Pair:
         """Return new decoders for the commands and the replies of a connection."""
         commands, replies = _RespScan(), _RespScan()
+        server = _Replies(replies)
         return (
-            Buffered(partial(_commands, commands), scan=commands),
-            Buffered(_Replies(replies).cut, scan=replies),
+            Buffered(partial(_commands, commands), _whole_command, scan=commands),
+            Buffered(server.cut, server.whole, scan=replies),
         )
 
     def begins(self, data: bytes, answers: bool) -> bool:
@@ -82,6 +86,17 @@ class Resp(WireProtocol):
             return False
         size, _, rest = data[1:].partition(b"\r\n")
         return size.isdigit() and rest[:1] == b"$"
+
+
+def _whole_command(data: bytes) -> Frame | None:
+    """Return the frame if the bytes are exactly one short command whose words have no line break."""
+    if len(data) > _SHORT_BYTES or (found := _PLAIN_COMMAND.match(data)) is None:
+        return None
+    words = data.split(b"\r\n")[2::2]
+    encoded = b"*%d\r\n" % len(words)
+    for word in words:
+        encoded += b"$%d\r\n%b\r\n" % (len(word), word)
+    return Frame(found[1].decode().upper(), FramedMessage(data, read)) if encoded == data else None
 
 
 def _commands(scan: _RespScan, buffer: bytearray) -> Iterator[Frame]:
@@ -101,6 +116,16 @@ class _Replies:
     def __init__(self, scan: _RespScan) -> None:
         self._scan = scan
         self._snapshot = self._replica = False
+
+    def whole(self, data: bytes) -> Frame | None:
+        """Return the frame if the bytes are exactly the usual reply to a write or to a read."""
+        if data == b"+OK\r\n":
+            return Frame("ok", FramedMessage(data, read))
+        if self._snapshot or len(data) > _SHORT_BYTES:
+            return None
+        header, _, rest = data.partition(b"\r\n")
+        is_bulk = len(rest) >= 2 and header == b"$%d" % (len(rest) - 2)
+        return Frame("bulk", FramedMessage(data, read)) if is_bulk else None
 
     def cut(self, buffer: bytearray) -> Iterator[Frame]:
         """Remove and yield the complete replies at the start of the buffer."""
