@@ -73,6 +73,11 @@ class GeneratorError(Exception):
     """The generator of a workload has failed, or has yielded something else than one of its operations."""
 
 
+def _to_json(value: object) -> str:
+    """Equals `json.dumps`, which builds an encoder for anything but a text."""
+    return str(value) if type(value) is int else json.dumps(value)
+
+
 def read_clock() -> float:
     return monotonic_ns() / 1e9
 
@@ -188,7 +193,9 @@ class Schedule:
             self._wake_others(client)
             client.call = next(client.life)
         if (call := client.call) is not None and call.is_logged:
-            client.subject = f"{client.name} {call.name}({json.dumps(call.arguments)[1:-1]})"
+            client.subject = (
+                f"{client.name} {call.name}({', '.join(map(_to_json, call.arguments))})"
+            )
             self._add_line(
                 client.subject, BEGINS, f"{read_clock():.3f}" if "failover" in self.plan else ""
             )
@@ -198,7 +205,7 @@ class Schedule:
     def _note_result(self, client: LogicalClient, call: Invocation, result: Result) -> None:
         if not call.is_logged:
             return
-        detail = result.reason if result.value is None else json.dumps(result.value)
+        detail = result.reason if result.value is None else _to_json(result.value)
         self._add_line(client.subject, result.status, detail)
         if call.name != SETUP:
             self._history.append((client.name, call, result))

@@ -20,6 +20,9 @@ from demi.authoring.workloads.client.rounds import Invocation, Result
 from demi.authoring.workloads.client.schedule import Schedule
 from demi.core.client_lines import FAILS, MALFORMED, OK, UNKNOWN, is_read_only
 
+_PLAIN_TYPES = frozenset({type(None), bool, int, str, bytes, list})
+"""Most results have one of these, and need no inspection."""
+
 
 class NoEffectError(ReportedError):
     """An operation has failed before it was sent, or has certainly had no effect."""
@@ -77,7 +80,9 @@ class ServerSession:
             except Exception as error:
                 raise NoEffectError(f"connect raised {describe_error(error)}") from error
         given |= {"client": self._connection, "owner": self.owner, **arguments}
-        result = self._finish(functions[name](given))
+        if type(result := functions[name](given)) in _PLAIN_TYPES:
+            return result
+        result = self._finish(result)
         # A generator does its requests, and may fail, only when it is read.
         return [*result] if inspect.isgenerator(result) or isinstance(result, map) else result
 

@@ -7,16 +7,21 @@ import errno
 from demi.core.client_lines import FAULT_LINK, SEED_LINK
 from demi.interpose.processes.kernel.process import Thread
 from demi.interpose.processes.syscalls.basic import node_of, number
+from demi.linux.calls import NUMBERS, numbers_of
+
+_READS_LINK, _READS_LINK_AT = numbers_of("readlink", "readlinkat"), NUMBERS["readlinkat"]
 
 
-def read_client_link(thread: Thread, path_address: int, address: int, capacity: int) -> int | None:
-    """Return the result of `readlink`, or None for any other link.
+def read_client_link(thread: Thread, call: int) -> int | None:
+    """Return the result of `readlink`, or None for any other link or call.
 
     The client asks in every round, so this comes before the costly translation of paths.
     """
     node = node_of(thread)
-    if not node.runs_workload:
+    if not node.runs_workload or call not in _READS_LINK:
         return None
+    first = int(call == _READS_LINK_AT)
+    path_address, address, capacity = thread.tracee.arguments()[first : first + 3]
     try:
         path = thread.process.text(path_address)
         if path == SEED_LINK:

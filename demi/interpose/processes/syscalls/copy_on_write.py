@@ -26,7 +26,6 @@ from demi.interpose.processes.kernel.process import Thread
 from demi.interpose.processes.programs.launch import Command
 from demi.interpose.processes.syscalls import action_views, image_calls, image_exec, image_users
 from demi.interpose.processes.syscalls.basic import PASS, Handler, node_of, number
-from demi.interpose.processes.syscalls.client_links import read_client_link
 from demi.interpose.processes.syscalls.copied_files import (
     copy_descriptor,
     follow_copies,
@@ -90,10 +89,6 @@ def pass_uncounted(thread: Thread) -> int:
     is_simulated = name in _CHANGES_RIGHTS and number(arguments[0]) in thread.process.files
     if is_simulated and not node_of(thread).legacy.changes_rights_of_placeholders:
         return tracee.answer(0)
-    if name in _READS_LINK:
-        first = int(name == "readlinkat")
-        if (answer := read_client_link(thread, *arguments[first : first + 3])) is not None:
-            return tracee.answer(answer)
     handler: Handler = read_link if name in _READS_LINK else _pass
     result = _answer(thread, name, handler, arguments)
     assert result is not None

@@ -252,7 +252,7 @@ def ppoll(
 
 def _poll(thread: Thread, address: int, count: int, duration: int | None) -> int | None:
     """Fill in an array of `pollfd` and return the number of ready ones, or wait up to `duration`."""
-    asked = [*_POLL.iter_unpack(thread.process.read(address, 8 * count))]
+    asked = [*_POLL.iter_unpack(before := thread.process.read(address, 8 * count))]
     answers, ready = [], 0
     for fd, events, _ in asked:
         bits = 0 if fd < 0 else ready_for(thread, fd) & (events | ALWAYS | NVAL)
@@ -260,7 +260,8 @@ def _poll(thread: Thread, address: int, count: int, duration: int | None) -> int
             ready, thread.process.last_ready = ready + 1, fd
         answers.append(_POLL.pack(fd, events, bits))
     if ready or _has_timed_out(thread, duration):
-        thread.process.write(address, b"".join(answers))
+        if (after := b"".join(answers)) != before:
+            thread.process.write(address, after)
         return ready
     thread.wait_for(pollables_of(thread, [fd for fd, _, _ in asked]))
     return _begin_wait(thread, duration, "poll")
