@@ -1,4 +1,4 @@
-"""Do packets arrive after every set of failures? The table of the target `ddc` in docs/papers.md.
+"""Do packets arrive after every set of failures? The table of the target `ddc` in docs/project/papers.md.
 
     python benchmarks/connectivity.py [--packets 1]
 

@@ -1,4 +1,4 @@
-"""What it takes to break each mechanism of docs/papers.md: events and inputs of each bug's minimized run.
+"""What it takes to break each mechanism of docs/project/papers.md: the size of each bug's minimized run.
 
     python benchmarks/papers.py
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import logging
 import os
+import posixpath
 import re
 import subprocess
 import sys
@@ -35,7 +36,7 @@ TOP_LEVEL_PAGES = {
     "Contributing": "CONTRIBUTING.md",
 }
 RUNS_PAGE = "runs.md"
-LINK_OUT_OF_DOCS = re.compile(r"\]\(\.\./([^)#]+)(#[^)]*)?\)")
+UPWARD_LINK = re.compile(r"\]\((\.\./[^)#]+)(#[^)]*)?\)")
 API_SECTIONS = {
     "Properties": (
         "demi.core.invariant",
@@ -52,33 +53,32 @@ API_SECTIONS = {
 }
 """The sections of the API reference. A module goes to the first one with a matching prefix."""
 REDIRECTS = {
-    "benchmarks": ("measurements",),
-    "boxes-and-failures": ("19-boxes-and-resilience",),
-    "asyncio": ("08-asyncio",),
-    "clients-of-servers": ("scripts",),
-    "commands#exit-codes": ("output",),
-    "debugging": ("any-moment",),
-    "does-not-repeat": ("divergence",),
-    "every-order": ("05-explore",),
-    "faults-in-requests#a-job-that-is-enqueued-too-early": ("background-tasks",),
-    "first-bug": ("01-first-bug",),
-    "generated-requests": ("databases",),
-    "generated-requests#if-the-application-does-not-start": ("does-not-start",),
-    "generated-requests#run-workers": ("workers",),
-    "histories": ("09-histories",),
-    "how-it-works": ("03-how-it-works", "04-minimize", "minimize"),
-    "installation": ("platforms",),
-    "isolation#database-copies": ("database-copies",),
-    "judge-a-race": ("verdicts",),
-    "limits": ("13-limits", "faq"),
-    "nothing-found": ("choose",),
-    "openflow": ("06-sdn", "21-several-controllers", "several-controllers"),
-    "other-tools": ("comparison",),
-    "papers": ("22-research",),
-    "processes": ("14-processes",),
-    "protocols": ("tls",),
-    "python-api": ("reference",),
-    "read": (
+    "project/benchmarks": ("measurements",),
+    "project/boxes-and-failures": ("19-boxes-and-resilience",),
+    "targets/asyncio": ("08-asyncio",),
+    "races/clients-of-servers": ("scripts",),
+    "reference/commands#exit-codes": ("output",),
+    "findings/debugging": ("any-moment",),
+    "findings/does-not-repeat": ("divergence",),
+    "targets/every-order": ("05-explore",),
+    "races/faults-in-requests#a-job-that-is-enqueued-too-early": ("background-tasks",),
+    "start/first-bug": ("01-first-bug",),
+    "races/generated-requests": ("databases",),
+    "races/generated-requests#if-the-application-does-not-start": ("does-not-start",),
+    "targets/histories": ("09-histories",),
+    "concepts/how-it-works": ("03-how-it-works", "04-minimize", "minimize"),
+    "start/installation": ("platforms",),
+    "concepts/isolation#database-copies": ("database-copies",),
+    "races/judge-a-race": ("verdicts",),
+    "concepts/limits": ("13-limits", "faq"),
+    "findings/nothing-found": ("choose",),
+    "targets/openflow": ("06-sdn", "21-several-controllers", "several-controllers"),
+    "concepts/other-tools": ("comparison",),
+    "project/papers": ("22-research",),
+    "targets/processes": ("14-processes",),
+    "reference/protocols": ("tls",),
+    "reference/python-api": ("reference",),
+    "findings/read": (
         "10-read",
         "11-exports-and-reports",
         "20-browser",
@@ -86,15 +86,21 @@ REDIRECTS = {
         "exports-and-reports",
         "gallery",
     ),
-    "service-calls": ("17-microservices", "18-shop", "shop"),
-    "several-machines": ("cluster", "16-cluster"),
-    "targets": ("02-write-a-target",),
-    "tests-and-ci": ("12-in-ci", "15-findings", "findings"),
-    "threads": ("07-threads",),
+    "targets/service-calls": ("17-microservices", "18-shop", "shop"),
+    "targets/several-machines": ("cluster", "16-cluster"),
+    "targets/targets": ("02-write-a-target",),
+    "findings/tests-and-ci": ("12-in-ci", "15-findings", "findings"),
+    "targets/threads": ("07-threads",),
 }
-"""For each page or section, the names that it or its contents had before."""
+"""For each page or section, the names that it or its contents had before.
+
+A page is also found by its own name without the folder, which needs no entry.
+"""
 REDIRECT_PAGE = (
-    '<!doctype html><meta charset="utf-8"><meta http-equiv="refresh" content="0; url={0}">'
+    '<!doctype html><meta charset="utf-8">'
+    # The script keeps the section that the old address named, which a refresh would drop.
+    '<script>location.replace("{0}" + ("{0}".includes("#") ? "" : location.hash))</script>'
+    '<meta http-equiv="refresh" content="0; url={0}">'
     '<a href="{0}">{0}</a>\n'
 )
 SEARCH_SHIM_URL = "https://unpkg.com/iframe-worker/shim"
@@ -150,33 +156,34 @@ def on_files(files: Files, config: MkDocsConfig) -> Files:
         name: rebase_links((ROOT / name).read_text("utf-8")) for name in TOP_LEVEL_PAGES.values()
     }
     generated |= recorded_run_pages()
-    texts = [*(page.content_string for page in pages), *generated.values()]
-    linked = {target for text in texts for target, _ in LINK_OUT_OF_DOCS.findall(text)}
-    for name in sorted(linked - set(generated)):
+    texts = {page.src_uri: page.content_string for page in pages} | generated
+    linked = {
+        repository_file(page, link)
+        for page, text in texts.items()
+        for link, _ in UPWARD_LINK.findall(text)
+    }
+    for name in sorted(linked - {"", *generated}):
         generated[source_page_path(name)] = source_page(name)
-    existing = {page.src_uri for page in pages}
-    for address, old_names in REDIRECTS.items():
-        new, mark, anchor = address.partition("#")
-        if f"{new}.md" not in existing:
-            log.warning("a redirect leads to %s.md, which does not exist", new)
-        for old in old_names:
-            if f"{old}.md" not in existing:
-                generated[f"{old}.html"] = REDIRECT_PAGE.format(f"{new}.html{mark}{anchor}")
+    generated |= redirect_pages({page.src_uri.removesuffix(".md") for page in pages})
     for path, text in generated.items():
         files.append(File.generated(config, path, content=text))
     return files
 
 
-def on_page_markdown(markdown: str, **_: Any) -> str:
+def on_page_markdown(markdown: str, page: Page, **_: Any) -> str:
     """Expand the reference markers, and point links to repository files at their pages."""
 
     def link_to_page(match: re.Match[str]) -> str:
-        name = match[1].rstrip("/")
-        return f"]({name if name.endswith('.md') else source_page_path(name)}{match[2] or ''})"
+        name = repository_file(page.file.src_uri, match[1])
+        if not name:
+            return match[0]
+        target = name if name in TOP_LEVEL_PAGES.values() else source_page_path(name)
+        to_top = "../" * page.file.src_uri.count("/")
+        return f"]({to_top}{target}{match[2] or ''})"
 
     generators = {"commands": command_reference, "python-api": api_reference}
     markdown = re.sub(r"<!-- generated: (\S+) -->", lambda m: generators[m[1]](), markdown)
-    return LINK_OUT_OF_DOCS.sub(link_to_page, markdown)
+    return UPWARD_LINK.sub(link_to_page, markdown)
 
 
 def on_post_page(output: str, page: Page, **_: Any) -> str:
@@ -185,6 +192,25 @@ def on_post_page(output: str, page: Page, **_: Any) -> str:
 
 def on_post_template(output_content: str, **_: Any) -> str:
     return output_content.replace(SEARCH_SHIM_URL, "assets/iframe-worker.js")
+
+
+def redirect_pages(pages: set[str]) -> dict[str, str]:
+    """Return a redirect for each old address. `pages` are today's paths, without `.md`."""
+    moved = {old: address for address, old_names in REDIRECTS.items() for old in old_names}
+    moved |= {posixpath.basename(page): page for page in sorted(pages) if "/" in page}
+    redirects = {}
+    for old, address in moved.items():
+        page, mark, anchor = address.partition("#")
+        if page not in pages:
+            log.warning("a redirect leads to %s.md, which does not exist", page)
+        redirects[f"{old}.html"] = REDIRECT_PAGE.format(f"{page}.html{mark}{anchor}")
+    return redirects
+
+
+def repository_file(page: str, link: str) -> str:
+    """Return the file outside `docs/` that a link of the page leads to, or an empty string."""
+    target = posixpath.normpath(posixpath.join(posixpath.dirname(page), link))
+    return target.removeprefix("../") if target.startswith("../") else ""
 
 
 def rebase_links(text: str) -> str:

@@ -23,7 +23,7 @@ from demi.export.steps import Source
 from demi.trace.codec import load
 
 DOCS = ROOT / "docs"
-ARCHITECTURE = DOCS / "architecture.md"
+ARCHITECTURE = DOCS / "project" / "architecture.md"
 GALLERY = DOCS / "gallery"
 BEGIN, END = "<!-- layers: made by tests/test_pictures.py -->", "<!-- end of layers -->"
 AGAIN = "now: python tests/test_pictures.py"
@@ -88,8 +88,8 @@ def test_the_gallery_is_what_the_tools_draw(name: str) -> None:
 def test_each_picture_is_shown_somewhere() -> None:
     pages = {f"pages/{path.name}" for path in (GALLERY / "pages").iterdir()}
     assert {path.name for path in GALLERY.glob("*.*")} == set(PICTURES)
-    text = "".join(page.read_text("utf-8") for page in DOCS.glob("*.md"))
-    assert set(re.findall(r"\(gallery/([^)]+)\)", text)) == set(PICTURES) | pages
+    text = "".join(page.read_text("utf-8") for page in DOCS.rglob("*.md"))
+    assert set(re.findall(r"\(\.\./gallery/([^)]+)\)", text)) == set(PICTURES) | pages
 
 
 if __name__ == "__main__":

@@ -14,7 +14,7 @@ import demi
 from demi.servers import toml_targets
 
 ROOT = Path(__file__).parents[1]
-API = ROOT / "docs/python-api.md"
+API = ROOT / "docs/reference/python-api.md"
 TABLE = re.compile(r"(?<=<!-- names -->\n).*(?=<!-- end of names -->)", re.S)
 
 
@@ -25,7 +25,7 @@ def describe(module, name):
     arguments = ""
     if inspect.isfunction(value):
         arguments = ", ".join(f"`{one}`" for one in inspect.signature(value).parameters)
-    link = f"[`{name}`](../{module.replace('.', '/')}.py)"
+    link = f"[`{name}`](../../{module.replace('.', '/')}.py)"
     return f"| {link} | {summary.replace('|', '&#124;')} | {arguments} |\n"
 
 
@@ -49,7 +49,7 @@ def test_the_table_of_public_names_is_current():
 def test_every_key_of_a_toml_target_is_described():
     keys = {*toml_targets._TOP, *toml_targets._SERVER, *toml_targets._WORKLOAD}
     keys.update(*toml_targets._FIELDS.values(), (field.name for field in fields(demi.Action)))
-    page = (ROOT / "docs/toml-targets.md").read_text("utf-8")
+    page = (ROOT / "docs/reference/toml-targets.md").read_text("utf-8")
     assert keys - {*re.findall(r"`\[?(\w+)", page)} == set()
 
 

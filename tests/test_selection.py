@@ -172,7 +172,7 @@ LIMITS = "BASE = 1\nMOST = 2 * BASE\nOTHER = 3\ndef check(): return 4"
         ("tests/cli/test_cli.py", "", {"cli"}),
         ("tests/starter.py", "", {"cli"}),
         ("examples/lock.py", "", {"dpor", "docs"}),
-        ("docs/faults.md", "", {"docs"}),
+        ("docs/targets/faults.md", "", {"docs"}),
         (".ci/lock", "", set()),
         ("constraints.txt", "", {"cli", "dpor", "docs"}),
         ("LICENSE", "", set()),

@@ -100,7 +100,7 @@ def test_the_site_loads_nothing_and_has_every_public_name(site: Path) -> None:
     assert {
         path.name: found for path, text in pages.items() if (found := LOADED.findall(text))
     } == {}
-    reference = pages[site / "python-api.html"]
+    reference = pages[site / "reference" / "python-api.html"]
     heads = set(re.findall(r">\s*demi\.(\w+)\s*<", reference))
     missing = [name for name in demi.__all__[1:] if name not in heads]
     assert missing == []
@@ -110,14 +110,19 @@ def test_the_site_loads_nothing_and_has_every_public_name(site: Path) -> None:
 def test_the_reference_describes_every_command(site: Path) -> None:
     from demi.cli.app import COMMANDS
 
-    text = Article(site / "commands.html").text
+    text = Article(site / "reference" / "commands.html").text
     assert [name for name in COMMANDS if f"Usage: demi {name} " not in text] == []
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("old", "new"),
-    [("any-moment", "debugging"), ("measurements", "benchmarks"), ("reference", "python-api")],
+    [
+        ("any-moment", "findings/debugging"),
+        ("measurements", "project/benchmarks"),
+        ("reference", "reference/python-api"),
+        ("tutorial", "start/tutorial"),
+    ],
 )
 def test_an_old_address_redirects(site: Path, old: str, new: str) -> None:
     assert f"url={new}.html" in (site / f"{old}.html").read_text("utf-8")

@@ -41,7 +41,7 @@ WORKERS_MAX = 256  # more than any one machine helps; a typing error should not 
 
 @dataclass(frozen=True, slots=True)
 class Settings:
-    """The settings of a search. docs/configuration.md describes each.
+    """The settings of a search. docs/reference/configuration.md describes each.
 
     max_time: the limit in seconds of wall time, or 0 for none.
     strategy: how events are chosen, or "" for the target's own strategy.

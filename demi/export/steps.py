@@ -2,7 +2,7 @@
 
 A trace's strings come from the system under test, so they are sanitized once, here, and each format
 adds only its own quoting. The module also reads the races in a minimized trace's `explanation`,
-ignoring anything that does not have the shape given in docs/trace-format.md.
+ignoring anything that does not have the shape given in docs/reference/trace-format.md.
 """
 
 from __future__ import annotations

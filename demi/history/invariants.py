@@ -349,7 +349,7 @@ class Linearizable(_HistoryInvariant):
                     f"the journal of {node} has the operation {event.f!r}, which the model "
                     f"{self.model.name} does not know",
                     remedy=f"known: {known}; or check another model, or give a set-up input weight=0;"
-                    " see docs/histories.md",
+                    " see docs/targets/histories.md",
                 )
             slot = sweep.free_slot()
             begun = sweep.after_invoke(PendingOperation(slot, event.f, event.value))

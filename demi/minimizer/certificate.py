@@ -10,7 +10,7 @@ The explanation lists the races whose reversal avoids the violation, and for eac
 the causal chain that led to its last event. `passes/forward_search.py` finds those races.
 
 Both are stored in the trace, in the key `why` of each entry and the keys `minimality`, `bound` and
-`explanation` of the footer (docs/trace-format.md).
+`explanation` of the footer (docs/reference/trace-format.md).
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Read and write trace files: JSON Lines in the format of docs/trace-format.md.
+"""Read and write trace files: JSON Lines in the format of docs/reference/trace-format.md.
 
 A line is either complete or ignored, so a writer that is killed leaves a readable trace. Keys have
 a fixed order and nothing depends on the time, host or path, so equal runs produce equal bytes.

@@ -29,7 +29,7 @@ Stored = TypeVar("Stored")
 
 @dataclass(frozen=True, slots=True)
 class RunHeader:
-    """How a run was made. docs/trace-format.md specifies the fields.
+    """How a run was made. docs/reference/trace-format.md specifies the fields.
 
     Attributes:
         target: The name of the target.

@@ -187,7 +187,7 @@ def test_commits(demi: Demi) -> None:
 
 @pytest.mark.needs("install")
 def test_the_table_of_pysyncobj_in_the_documentation(demi: Demi) -> None:
-    text = (ROOT / "docs" / "tests-and-ci.md").read_text("utf-8")
+    text = (ROOT / "docs" / "findings" / "tests-and-ci.md").read_text("utf-8")
     rows = re.findall(r"^\| \[?#(\d+)\]?\S* \| .* \| (\S+) \| (\S+) \|$", text, re.M)
     assert [row[0] for row in rows] == ["84", "166"]
     for issue, last, first in rows:

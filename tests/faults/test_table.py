@@ -17,7 +17,7 @@ from demi.faults.recognize import kind_of
 from demi.interpose.processes.faults.apply import FUNCTIONS
 
 ROOT = Path(__file__).parents[2]
-MANUAL = ROOT / "docs" / "faults.md"
+MANUAL = ROOT / "docs" / "targets" / "faults.md"
 BEGIN, END = "<!-- faults: made by tests/faults/test_table.py -->", "<!-- end of faults -->"
 SHORT = {kinds.EVERYWHERE: "All", kinds.WITH_SOCKETS: "Sockets", kinds.ONLY_PROCESSES: "Processes"}
 

@@ -108,7 +108,7 @@ def test_places_of_the_users_program_get_most_runs(tmp_path: Path) -> None:
 
 
 def test_the_manual_has_the_table_of_tactics() -> None:
-    page = (Path(__file__).parents[2] / "docs/how-it-works.md").read_text("utf-8")
+    page = (Path(__file__).parents[2] / "docs/concepts/how-it-works.md").read_text("utf-8")
     rows = page.partition("| Tactic |")[2].partition("\n\n")[0].splitlines()[2:]
     assert rows == [f"| `{one.name}` | {one.dimension} | {one.doc} |" for one in TACTICS.values()]
 

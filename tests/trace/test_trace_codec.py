@@ -20,7 +20,7 @@ from demi.trace.codec import TraceWriter, digest, encode, entry_line, load, load
 from demi.trace.compare import first_difference
 from demi.trace.model import ENTRY_KEYS, FOOTER_KEYS, HEADER_KEYS, Entry, Footer, RunHeader, Trace
 
-FORMAT = Path(__file__).parents[2] / "docs" / "trace-format.md"
+FORMAT = Path(__file__).parents[2] / "docs" / "reference" / "trace-format.md"
 RESERVED = {"demi", "version", "verdict", *HEADER_KEYS, *ENTRY_KEYS, *FOOTER_KEYS}
 NODES = ("n1", "n2")
 

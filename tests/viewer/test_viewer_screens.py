@@ -77,7 +77,7 @@ def test_a_first_reader_sees_the_votes_counted_twice_and_the_two_leaders() -> No
         assert f"= {first}" in row
 
 
-CHAPTERS = {"docs/read.md": 1}  # document -> screens in it
+CHAPTERS = {"docs/findings/read.md": 1}  # document -> screens in it
 
 
 @pytest.mark.parametrize("name", CHAPTERS)

@@ -157,7 +157,7 @@ def _history_in_trace(text: str, file: Path) -> list[ClientEvent]:
         return []
     events = recorded_history(loads(text.encode(), str(file)))
     if not events:
-        remedy = "let the clients record their operations in a demi.Journal; see docs/histories.md"
+        remedy = "let the clients record their operations in a demi.Journal; see docs/targets/histories.md"
         raise TraceError("the trace has no history of its clients", remedy=remedy)
     return events
 

@@ -1,7 +1,7 @@
 """Seeded sequences of messages and packets get the same answers from Open vSwitch and the simulated switch.
 
 os-ken encodes and decodes all messages. The differences that remain on purpose are `IGNORED`, and those
-that docs/openflow.md lists, which the sequences avoid.
+that docs/targets/openflow.md lists, which the sequences avoid.
 """
 
 from __future__ import annotations
