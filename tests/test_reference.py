@@ -59,5 +59,12 @@ def test_the_index_of_the_examples_has_each():
     assert names == {*re.findall(r"\]\((\w[\w.]*)\)", index)}
 
 
+def test_the_index_of_the_benchmarks_has_each():
+    folder = ROOT / "benchmarks"
+    index = (folder / "README.md").read_text("utf-8")
+    names = {path.relative_to(folder).as_posix() for path in folder.glob("[a-z]*/[a-z]*")}
+    assert names == {*re.findall(r"\]\((\w+/[\w.]+)\)", index)}
+
+
 if __name__ == "__main__":
     API.write_text(with_current_names(API.read_text("utf-8")), "utf-8")

@@ -2,7 +2,7 @@
 
 Each method named in `HoldPlanner.plans` is a row of the table of tactics. `demi test` takes their plans in
 the order of `by_order` and `by_delay`, and `demi fuzz` deals them to some runs of processes. The tuning
-numbers are guesses that `benchmarks/flaky.py` has not contradicted.
+numbers are guesses that `benchmarks/libraries/flaky.py` has not contradicted.
 """
 
 from __future__ import annotations

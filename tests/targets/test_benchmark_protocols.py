@@ -1,4 +1,4 @@
-"""Each bug of benchmarks/protocols is reachable, and needs unusual timing or a fault.
+"""Each bug of benchmarks/models/protocols is reachable, and needs unusual timing or a fault.
 
 No test here searches: the models are held out from the tuning of strategies. In a schedule, `a>b`
 delivers everything in flight from a to b, `a!name` fires a timer, and `name(node;key=JSON)` is an input

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import csv
-import sys
 from collections import Counter
 from math import comb
-from pathlib import Path
 from typing import Any
 
+import papers
 import pytest
+from connectivity import cases, connected, outcomes
 from marks import one_in
 
 import demi
@@ -21,10 +21,6 @@ from demi.targets.networks.ftmb import ftmb
 from demi.targets.networks.maglev import populate
 from demi.targets.networks.packets import packets
 from demi.targets.networks.secret_routes import learned
-
-sys.path.append(str(Path(__file__).parent.parent.parent / "benchmarks"))
-import papers
-from connectivity import cases, connected, outcomes
 
 BUILDERS = papers.BUILDERS
 BUGS = {  # fingerprint, events of the minimized run, inputs among them
@@ -70,7 +66,7 @@ def test_each_named_bug_has_its_run() -> None:
 
 
 def test_the_document_has_these_numbers() -> None:
-    """`python benchmarks/papers.py` writes its table."""
+    """`python benchmarks/networks/papers.py` writes its table."""
     rows = [papers.row(*known, events, inputs) for known, (_, events, inputs) in BUGS.items()]
     with papers.TABLE.open(newline="") as file:
         assert [*csv.reader(file)] == [papers.HEAD, *rows]

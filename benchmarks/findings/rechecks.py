@@ -1,0 +1,27 @@
+"""Count the answers of `demi again` for ten findings on real systems, after edits, partial fixes and fixes.
+
+    python benchmarks/findings/rechecks.py RELEASES WORK [SUBJECT ...] --seed 62000
+
+`subjects.py` lists the findings and their edits, and `known_bugs.py` describes the steps and the releases.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from statistics import median
+
+from known_bugs import run_trials
+from subjects import RECHECKS
+
+
+def main() -> None:
+    rows = run_trials(RECHECKS, __doc__)
+    for step in "edits", "partial", "fixed":
+        if same := [row for row in rows if row.step == step]:
+            answers = Counter(row.result for row in same).most_common()
+            counts = ", ".join(f"{count} {answer}" for answer, count in answers)
+            print(f"{step}: {counts}; {median(row.seconds for row in same)} CPU s in the median")
+
+
+if __name__ == "__main__":
+    main()
