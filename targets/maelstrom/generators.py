@@ -9,7 +9,8 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Sequence
 
-from demi.authoring.workloads.client.generators import BurstKeys, read_keys
+from demi.authoring.workloads.client.generators import request_register, request_transaction
+from demi.authoring.workloads.client.keys import BurstKeys, RegisterKeys
 from demi.authoring.workloads.client.rounds import (
     Invocation,
     Knowledge,
@@ -18,7 +19,7 @@ from demi.authoring.workloads.client.rounds import (
     Steps,
     schedule_of,
 )
-from demi.core.client_lines import FAILS, server_of
+from demi.core.client_lines import FAILS, READ, WRITE, server_of
 
 BATCH_WRITES_PER_NODE = 3
 LOGS = "0", "1"
@@ -33,8 +34,11 @@ class Batches(Knowledge):
 
     def may_write(self, turn: Round) -> bool:
         """Count a write of the current batch, or return False while the nodes catch up with the last."""
+        if turn.request == READ:
+            return False
         nodes = schedule_of(turn).list_working()
-        if self._writes >= BATCH_WRITES_PER_NODE * len(nodes) and not turn.is_burst:
+        is_steady = not (turn.is_burst or turn.request)
+        if self._writes >= BATCH_WRITES_PER_NODE * len(nodes) and is_steady:
             if not self._caught_up.issuperset(nodes):
                 return False
             self._writes = 0
@@ -97,18 +101,25 @@ class AnyKeys(BurstKeys):
         self.do_work = True
 
 
+class AnyRegisters(RegisterKeys):
+    def __init__(self) -> None:
+        super().__init__()
+        self.do_work = True
+
+
 def generate_echoes(turn: Round) -> Steps:
     yield turn.call("echo", f"echo {turn.new_value()}")
 
 
 def generate_ids(turn: Round) -> Steps:
     # Requests at one moment expose identifiers that are made from the clock.
-    for _ in range(turn.randint(1, 3)):
+    for _ in range(1 if turn.request else turn.randint(1, 3)):
         yield turn.call("generate")
 
 
 def generate_broadcasts(turn: Round, write: str = "broadcast") -> Steps:
-    yield turn.call("read")
+    if turn.request != WRITE:
+        yield turn.call("read")
     if schedule_of(turn).recall(Elements).may_write(turn):
         yield turn.call(write, turn.new_value())
 
@@ -118,7 +129,8 @@ def generate_elements(turn: Round) -> Steps:
 
 
 def generate_increments(turn: Round, deltas: Sequence[int] = (1, 2, 3, 4)) -> Steps:
-    yield turn.call("read")
+    if turn.request != WRITE:
+        yield turn.call("read")
     if schedule_of(turn).recall(Sums).may_write(turn):
         yield turn.call("add", turn.choice(deltas))
 
@@ -129,8 +141,9 @@ def generate_deltas(turn: Round) -> Steps:
 
 def generate_kafka(turn: Round) -> Steps:
     offsets = schedule_of(turn).recall(Offsets)
-    yield turn.call("poll", {**offsets.next[turn.client]})
-    if ends := offsets.uncommitted[turn.client]:
+    if turn.request != WRITE:
+        yield turn.call("poll", {**offsets.next[turn.client]})
+    if not turn.request and (ends := offsets.uncommitted[turn.client]):
         committed = yield turn.call("commit_offsets", {**ends})
         listed = yield turn.call("list_committed_offsets")
         if committed.is_ok and listed.is_ok:
@@ -140,7 +153,10 @@ def generate_kafka(turn: Round) -> Steps:
 
 
 def generate_key_values(turn: Round) -> Steps:
-    keys = schedule_of(turn).recall(AnyKeys)
+    keys = schedule_of(turn).recall(AnyRegisters)
+    if turn.request:
+        yield request_register(turn, keys)
+        return
     key = keys.draw(turn, is_written=True)
     read = yield turn.call("read", key)
     if read.value is not None and turn.random() < 0.4:
@@ -148,13 +164,16 @@ def generate_key_values(turn: Round) -> Steps:
         old = turn.new_value() if turn.random() < 0.3 else read.value
         yield turn.call("cas", key, old, turn.new_value())
     else:
-        yield turn.call("write", key, turn.new_value())
+        yield turn.call("write", keys.choose_written(turn, key), turn.new_value())
     if read.is_ok:
-        yield from read_keys(turn, keys.list_due(turn))
+        yield from keys.reread(turn)
 
 
 def generate_register_transactions(turn: Round, write: str = "w") -> Steps:
     keys = schedule_of(turn).recall(AnyKeys)
+    if turn.request:
+        yield request_transaction(turn, keys, write)
+        return
     steps = [
         [write, keys.draw(turn, True), turn.new_value()]
         if turn.random() < 0.5

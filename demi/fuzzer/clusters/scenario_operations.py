@@ -5,7 +5,14 @@ from __future__ import annotations
 import json
 from typing import NamedTuple
 
-from demi.core.client_lines import BURST_CLIENTS, FIRST_GIVEN_VALUE, GENERATED, LISTED, SECOND
+from demi.core.client_lines import (
+    FIRST_GIVEN_VALUE,
+    FIRST_REQUEST_CLIENT,
+    GENERATED,
+    LISTED,
+    REQUEST_CLIENTS,
+    SECOND,
+)
 from demi.core.errors import TargetError, nearest
 from demi.core.operations import list_scalars
 from demi.core.target import SteadyClients
@@ -13,6 +20,9 @@ from demi.faults.load import ListedOperation, switch_load
 from demi.fuzzer.clusters.cluster_run import ClusterRun
 from demi.scheduler.plans.given_calls import RESPONSE_SECONDS, GivenCalls
 from demi.scheduler.plans.orders import Inject, Orders, Proceed
+
+MAX_CLIENTS = FIRST_REQUEST_CLIENT + REQUEST_CLIENTS
+"""An exported scenario can name every client that a search has used on a server."""
 
 
 class ClientStep(NamedTuple):
@@ -55,8 +65,8 @@ class ScenarioOperations:
             raise TargetError(
                 f"{server!r} has no client", remedy=nearest(server, clients.endpoints)
             )
-        if type(client) is not int or not 1 <= client <= BURST_CLIENTS + 2:
-            raise TargetError(f"client={client!r}", remedy=f"give 1 to {BURST_CLIENTS + 2}")
+        if type(client) is not int or not 1 <= client <= MAX_CLIENTS:
+            raise TargetError(f"client={client!r}", remedy=f"give 1 to {MAX_CLIENTS}")
         usage = f"{name} takes ({', '.join(kinds[name])}), as JSON"
         try:
             arguments = tuple(json.loads(json.dumps(arguments)))

@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 VERSION = "workload_version"
 """The setting by which traces of earlier releases keep their clients and checks."""
-NEWEST_VERSION = 5
+NEWEST_VERSION = 6
 
 
 class WorkloadLegacy(NamedTuple):
@@ -42,6 +42,10 @@ class WorkloadLegacy(NamedTuple):
     """No run waits for a lease, no request is a fault point, and a worker in Node gets no agent."""
     passes_without_evidence: bool
     """Nothing has to be read back, an outage hides a loss, and any new text restarts a deadline."""
+    overwrites_evidence: bool
+    """Registers get new keys only in bursts, after an unlogged trial, and any one server returns them."""
+    keeps_connections: bool
+    """The clients of a burst stay connected after it."""
 
 
 def legacy_of(version: int) -> WorkloadLegacy:
@@ -61,4 +65,6 @@ def legacy_of(version: int) -> WorkloadLegacy:
         ignores_overwrites=version < 5,
         ignores_workers=version < 5,
         passes_without_evidence=version < 5,
+        overwrites_evidence=version < 6,
+        keeps_connections=version < 6,
     )

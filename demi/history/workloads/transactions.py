@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
+from typing import Any
 
 from demi.core.client_lines import OK, UNKNOWN, format_ranges
 from demi.core.evidence import (
@@ -50,6 +51,7 @@ class TransactionChecker(Checker):
 
     operations = ("transact",)
     invariant = "Transactions"
+    tries_keys = True
 
     def __init__(self, servers: Sequence[str], promises: Promises) -> None:
         super().__init__(servers, promises)
@@ -69,16 +71,22 @@ class TransactionChecker(Checker):
                     self._lists[key].writes[value] = call
 
     def end(self, call: Call) -> Detail | None:
-        self._record(call, EVENT_TYPES[call.status], call.result)
+        steps = call.result and [self._without_trials(*step) for step in call.result]
+        self._record(call, EVENT_TYPES[call.status], steps)
         if call.status == UNKNOWN:
             return None
-        for f, key, values in call.result or ():
+        for f, key, values in steps or ():
             if f == "r":
                 self._lists[key].last_fault, self._lists[key].owed = self.last_fault, self.owed
                 self._lists[key].end(
                     replace(call, name="read", arguments=[key], result=format_ranges(values))
                 )
         return self._find_anomaly(call)
+
+    def _without_trials(self, f: str, key: str, value: Any) -> list[Any]:
+        if f == READ and self.trial_values:
+            return [f, key, [one for one in value if one not in self.trial_values]]
+        return [f, key, value]
 
     def _find_anomaly(self, last: Call) -> Detail | None:
         anomaly, transactions = self._monitor.find_anomaly(), self._monitor.history

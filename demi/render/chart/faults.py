@@ -9,7 +9,7 @@ from itertools import groupby
 from typing import NamedTuple
 
 from demi.core.client_lines import LEFT_OUT
-from demi.core.events import BACKGROUND, BURST, DEPARTURE, REST
+from demi.core.events import BACKGROUND, BURST, DEPARTURE, QUIET, REQUEST, REST
 from demi.core.locations import WORKLOAD_CLIENT
 from demi.faults import kinds
 from demi.faults.actions import ActionRun, ActionTracker
@@ -165,6 +165,16 @@ def list_inputs(trace: Trace) -> list[Input]:
 def _describe_input(entry: Entry) -> str:
     if entry.name.label == BURST:
         return "a burst of further clients begins"
+    if entry.name.label == REQUEST:
+        arguments = arguments_of(entry.external())
+        return f"a further client of {arguments.get('server')} begins one {arguments.get('kind')}"
+    if entry.name.label == QUIET:
+        seconds = arguments_of(entry.external()).get("seconds")
+        return (
+            f"the steady clients take a break of {seconds} s"
+            if seconds
+            else "the steady clients resume"
+        )
     if entry.name.label == BACKGROUND:
         name = arguments_of(entry.external()).get("name")
         return f"the clients begin the background operation {name}"

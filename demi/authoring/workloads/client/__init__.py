@@ -2,7 +2,8 @@
 
 `generators` choose operations, `schedule` decides when and logs them, and `threads` performs them through
 the user's `functions`. `bundle.py` in the parent package joins these modules into one program, so they
-import only each other, `core/client_lines.py`, `core/membership.py` and the standard library.
+import only each other, `core/client_lines.py`, `core/membership.py`, `history/workloads/legacy.py` and the
+standard library.
 
 Stored traces contain the client's timers and lines. A change to either needs a new version of the workloads.
 """

@@ -11,14 +11,13 @@ Writes are what makes a fault harmful, so the clients never rest during one, nor
 from __future__ import annotations
 
 import json
-import os
 import threading
 import time
 
-from demi.authoring.workloads.client.schedule import read_clock
+from demi.authoring.workloads.client.schedule import has_fault, read_clock
 from demi.authoring.workloads.client.side_clients import SideClient
 from demi.authoring.workloads.client.threads import Performer
-from demi.core.client_lines import BEGINS, COMPARISON, ENDS, FAULT_LINK, OK, OMITS, RESTED, STATE
+from demi.core.client_lines import BEGINS, COMPARISON, ENDS, OK, OMITS, RESTED, STATE
 
 STATE_CHARACTERS = 120
 """A longer state is logged with its beginning and a digest."""
@@ -28,13 +27,6 @@ FIRST_REST_SHARE, LATER_REST_SHARE = 1 / 3, 1 / 2
 """A rest ends when the states agree, and at the latest after this share of `recovery`."""
 REPLICA_START_SHARE = 1 / 3
 """A server that is no endpoint is a replica if it agrees with those within this share of `startup`."""
-
-
-def has_fault() -> bool:
-    try:
-        return bool(os.readlink(FAULT_LINK))
-    except OSError:
-        return False
 
 
 class StateComparison(SideClient):

@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from collections import defaultdict
 
-from demi.authoring.workloads.client.generators import KeysInTurn, read_keys
+from demi.authoring.workloads.client.keys import KeysInTurn, read_keys
 from demi.authoring.workloads.client.rounds import Invocation, Result, Round, Steps, schedule_of
 from demi.authoring.workloads.client.schedule import read_clock
-from demi.core.client_lines import server_of
+from demi.core.client_lines import WRITE, server_of
 
 MAX_UNSETTLED_READS = 24
 """A round reads up to so many keys that are new or differ between servers, beside those whose turn it is."""
@@ -31,6 +31,12 @@ class SeenValues(KeysInTurn):
         """For each key with an acknowledged write, when its latest write has ended or begun."""
         self._readers: dict[str, None] = {}
         self._replaced: set[int | None] = {None}
+        self._requested_number = 0
+
+    def name_requested_key(self) -> str:
+        """Return a key that no earlier request has got, even at the same moment."""
+        self._requested_number = max(self._requested_number, round(read_clock() * 100)) + 1
+        return f"k{self._requested_number}"
 
     def note(self, client: str, call: Invocation, result: Result) -> None:
         super().note(client, call, result)
@@ -80,6 +86,12 @@ def write_new_key(turn: Round, known: SeenValues) -> Steps:
 def generate_stale_keys(turn: Round) -> Steps:
     schedule = schedule_of(turn)
     known, members = schedule.recall(SeenValues), schedule.list_working()
+    if turn.request == WRITE:
+        yield turn.call("write", known.name_requested_key(), turn.new_value())
+        return
+    if turn.request:
+        yield turn.call("read", known.last_acknowledged)
+        return
     keys = known.sort_by_last_read(turn.server, [*known.written_at])
     settled = [key for key in keys if known.is_settled(key, turn.server, members)]
     unsettled = [key for key in keys if key not in settled]

@@ -15,7 +15,7 @@ from collections.abc import Sequence
 from math import ceil, sqrt
 from typing import NamedTuple
 
-from demi.core.client_lines import BURST_CLIENTS, FIRST_BURST_ADDRESS
+from demi.core.client_lines import BURST_CLIENTS, FIRST_BURST_ADDRESS, REQUEST_CLIENTS
 from demi.core.locations import WORKLOAD_CLIENT
 from demi.interpose.framing.base import FramedMessage, json_or_text
 
@@ -34,8 +34,8 @@ def host_of(address: str, names: Sequence[str]) -> str:
     if not _CLIENT.fullmatch(address):
         return ""
     number = int(address[1:])
-    is_for_bursts = 0 <= number - FIRST_BURST_ADDRESS < BURST_CLIENTS * clients
-    return WORKLOAD_CLIENT if number <= clients or is_for_bursts else ""
+    is_extra = 0 <= number - FIRST_BURST_ADDRESS < (BURST_CLIENTS + REQUEST_CLIENTS) * clients
+    return WORKLOAD_CLIENT if number <= clients or is_extra else ""
 
 
 class Addressed(NamedTuple):

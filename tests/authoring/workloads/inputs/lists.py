@@ -39,6 +39,8 @@ def transact(connection, verb, key, value):
 
 
 def handle(connection, verb, key=None, value=None):
+    if "shared-rows" in switches and key != "k1":
+        key = "k2"
     if verb == "put" and exists(key):
         with open("log", "a") as log:
             log.write(f"{key} {value}\n")

@@ -212,3 +212,32 @@ def test_a_mistake_in_a_generator_or_a_checker_gives_its_line(write, right, wron
     assert cluster.fuzz() == 2
     assert message in cluster.text
     assert f"target.py:{line}" in cluster.text
+
+
+REQUESTS = """
+@target.scenario
+def requests(run):
+    yield run.seconds(2)
+    yield demi.input("client", "demi_quiet", {"seconds": 20})
+    yield demi.input("client", "demi_request", {"server": "db", "kind": "write"})
+    yield run.seconds(1)
+    yield demi.crash("db")
+    yield run.repairs()
+"""
+
+
+@with_processes
+@pytest.mark.parametrize("has_defect", [True, False])
+def test_a_requested_write_is_read_back_after_a_break_that_outlasts_the_recovery(write, has_defect):
+    cluster = write(KEYS, "forgets-new-keys" * has_defect, ["crash"], after=REQUESTS)
+    assert cluster.fuzz("-n 1 --scenario requests") == has_defect
+    if has_defect:
+        assert cluster.demi("replay --target target.py") == 1
+
+
+@with_processes
+@pytest.mark.parametrize("arguments", ["transact=transact", KEYS], ids=["lists", "registers"])
+def test_a_store_whose_keys_share_a_place_still_passes(write, arguments):
+    cluster = write(arguments, "shared-rows")
+    assert cluster.fuzz("-n 2") == 0
+    assert NO_NEW_KEYS in cluster.text
