@@ -23,6 +23,7 @@ from demi.engine.loader import LoadedTarget
 from demi.engine.project import (
     Project,
     make_recorded_subject,
+    make_subject,
     parse_sets,
     setting_options,
     target_options,
@@ -30,9 +31,11 @@ from demi.engine.project import (
 from demi.engine.references import TraceReference, is_finding_number, resolve_finding
 from demi.engine.settings import Configuration, Settings
 from demi.engine.status import StatusFile
+from demi.interpose.notices import list_exposure
 from demi.interpose.python.process_setup import pin
 
 if TYPE_CHECKING:
+    from demi.core.target import Config
     from demi.scheduler.execute import Subject
     from demi.trace.model import RunHeader, Trace
 
@@ -204,9 +207,20 @@ class CommandSession:
         loaded = self.project.load_recorded(trace.header, self.stored_target(given))
         self.target = loaded.spec
         chosen = parse_sets(loaded.target, sets)
-        return loaded, make_recorded_subject(
+        subject = make_recorded_subject(
             loaded.target, trace, chosen, self.trace, is_lenient=is_lenient
         )
+        self.warn_of_exposure(subject)
+        return loaded, subject
+
+    def make_subject(self, loaded: LoadedTarget, config: Config) -> Subject:
+        subject = make_subject(loaded.target, config)
+        self.warn_of_exposure(subject)
+        return subject
+
+    def warn_of_exposure(self, subject: Subject) -> None:
+        """Say what is unprotected, before any program starts."""
+        self.show_notices(list_exposure(subject.world))
 
     def trace_arguments(self, loaded: LoadedTarget, trace: Trace) -> list[str]:
         """Return the arguments by which another command names this command's trace and target."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Sequence
+from typing import Protocol, runtime_checkable
 
 NOTICES_MAX = 20  # of one world: more would not be read
 
@@ -118,6 +119,18 @@ def add_notice(world: object, text: str) -> None:
     found = getattr(world, "notices", None)
     if isinstance(found, Notices):
         found.add(text)
+
+
+@runtime_checkable
+class HasExposure(Protocol):
+    """A world whose programs are not isolated from the real machine."""
+
+    def describe_exposure(self) -> str: ...
+
+
+def list_exposure(world: object) -> list[str]:
+    """Return what the user must be told before any program of a world starts."""
+    return [world.describe_exposure()] if isinstance(world, HasExposure) else []
 
 
 def take_notices(world: object) -> Sequence[str]:

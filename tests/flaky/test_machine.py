@@ -144,12 +144,12 @@ def test_a_hard_limit_is_named(project: Project) -> None:
     done = subprocess.run(
         [sys.executable, "-m", "demi", "test", "--", *PYTEST],
         cwd=project.folder,
-        preexec_fn=lambda: resource.setrlimit(resource.RLIMIT_CPU, (600, 600)),
+        preexec_fn=lambda: resource.setrlimit(resource.RLIMIT_NOFILE, (600, 600)),
         capture_output=True,
         text=True,
         check=False,
     )
-    assert (done.returncode, "`ulimit -t` is 600" in done.stderr) == (2, True)
+    assert (done.returncode, "`ulimit -n` is 600" in done.stderr) == (2, True)
 
 
 @pytest.mark.slow

@@ -12,7 +12,7 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from itertools import count
 from typing import IO, Any
 
@@ -33,16 +33,27 @@ class Keeper:
         self._tickets = count()
         self._ticket_by_pid: dict[int, int] = {}
 
-    def start(self, command: Sequence[str], **options: Any) -> subprocess.Popen[bytes]:
-        """Start a command in a session of its own, with these options of `Popen`. Raises OSError."""
+    def start(
+        self, command: Sequence[str], prepare: Callable[[], None] | None = None, **options: Any
+    ) -> subprocess.Popen[bytes]:
+        """Start a command in a session of its own, with these options of `Popen`. Raises OSError.
+
+        The child calls `prepare` before it executes the command.
+        """
         self._start_helper()
         ticket = next(self._tickets)
-        try:
+
+        def begin_child() -> None:
             # The child announces itself, because demi may be killed before `Popen` returns.
+            self._tell(f"{ticket} {os.getpid()}")
+            if prepare is not None:
+                prepare()
+
+        try:
             child = subprocess.Popen(
                 command,
                 start_new_session=True,
-                preexec_fn=lambda: self._tell(f"{ticket} {os.getpid()}"),  # noqa: PLW1509 - takes no lock
+                preexec_fn=begin_child,  # noqa: PLW1509 - takes no lock
                 **options,
             )
         except OSError:

@@ -30,6 +30,7 @@ from demi.interpose.black_box.process_tree import (
     sample_cpu_use,
     tree_of,
 )
+from demi.interpose.black_box.protection import restricting_files
 from demi.interpose.network.nodes import NodeSocket
 from demi.interpose.processes.kernel.clock import ProcessClock
 from demi.interpose.processes.kernel.node import ProcessNode
@@ -246,16 +247,19 @@ class BoxMachines:
 
     def start(self, host: Computer, command: Command, *, reads: bool) -> BoxProgram:
         """Start a program on a node, with a pipe as its input if `reads`. Raises TargetError."""
+        restriction = restricting_files(command.writable) if command.writable else nullcontext()
         try:
-            child = self.keeper.start(
-                command.argv,
-                cwd=command.folder,
-                env=command.environment,
-                stdin=subprocess.PIPE if reads else subprocess.DEVNULL,
-                stdout=subprocess.PIPE,
-                stderr=subprocess.PIPE,
-                bufsize=0,
-            )
+            with restriction as restrict:
+                child = self.keeper.start(
+                    command.argv,
+                    restrict,
+                    cwd=command.folder,
+                    env=command.environment,
+                    stdin=subprocess.PIPE if reads else subprocess.DEVNULL,
+                    stdout=subprocess.PIPE,
+                    stderr=subprocess.PIPE,
+                    bufsize=0,
+                )
         except OSError as error:
             raise TargetError(f"{command.argv[0]} cannot be started: {error.strerror}") from None
         program = BoxProgram(child, host.number(), self.keeper)

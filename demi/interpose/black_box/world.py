@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -14,6 +15,7 @@ from demi.core.world import Capabilities, Step
 from demi.faults.recognize import is_interrupt, kind_of
 from demi.interpose.black_box.addresses import AddressBlock
 from demi.interpose.black_box.machines import GO_ON, STOP, BoxMachines, BoxProgram
+from demi.interpose.black_box.protection import can_protect_files, describe_exposure
 from demi.interpose.processes.programs.program import command_of
 from demi.interpose.processes.programs.project_files import copy_files, list_class_path
 from demi.interpose.processes.world import ProcessWorld
@@ -75,9 +77,21 @@ class BlackBoxWorld(ProcessWorld):
         copy_files([*words, *list_class_path(words, self._beside)], folder, self._beside)
         environment = self._servers[node].environment
         command = command_of(words, folder, self.addresses(node), environment)
+        if self._protects_files(node):
+            (temporary := self._place.path / f"{host.name}.tmp").mkdir(exist_ok=True)
+            variables = {"TMPDIR": str(temporary), **command.environment}
+            command = replace(command, environment=variables, writable=str(self._place.path))
         if host.main is None and not isinstance(host.output, partial):
             host.output = partial(self._take_line, node, host.output)
         return self.kernel.start(host, command, reads=host.main is None)
+
+    def _protects_files(self, node: int) -> bool:
+        is_wanted = bool(self.replicas) or self._servers[node].private_files
+        return is_wanted and can_protect_files()
+
+    def describe_exposure(self) -> str:
+        """Return what its programs can reach on the real machine."""
+        return describe_exposure(all(map(self._protects_files, range(len(self.names)))))
 
     def _take_line(self, node: int, output: Callable[..., None], *line: object) -> None:
         known = len(self._log)

@@ -218,7 +218,7 @@ def test_a_departure_is_named_and_only_possible_unless_its_fault_is_declared(
     "call",
     [
         'shutil.rmtree("data", ignore_errors=True)',
-        'open("data/log", "w")',
+        'os.rename("data/log", "data/old")',
         'os.mkfifo("data/pipe")',
         'subprocess.run(["rm", "data/log"])',
     ],

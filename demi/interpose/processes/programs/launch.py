@@ -62,6 +62,7 @@ _PAGE_BYTES = 4096
 BUSY_SERVER_SECONDS = 30 * SLOWDOWN
 """So much more is granted to a packaged server that has nothing else to do."""
 _MOST_CPU_SECONDS = 1000 * BUSY_SECONDS
+RAISE_LIMIT = "raise or remove that limit where the shell or the container is started"
 _WHY = {
     errno.ENOENT: "its interpreter or loader is missing; check its first line, or run `ldd` on it",
     errno.ENOEXEC: "it is not an executable for this machine",
@@ -242,16 +243,28 @@ def hard_limit(kind: int) -> int | None:
     return None if most == resource.RLIM_INFINITY else most
 
 
+def _below(seconds: int, most: int) -> int:
+    """Return a soft limit of CPU time whose signal comes before the kill at the hard limit `most`."""
+    return max(1, min(seconds, most - 1))
+
+
+def allow_cpu_time(pid: int, seconds: int) -> None:
+    """Let a process get SIGXCPU when it has used so much CPU time in all."""
+    _, most = ptrace.limit(pid, resource.RLIMIT_CPU)
+    ptrace.limit(pid, resource.RLIMIT_CPU, (_below(seconds, most), most))
+
+
 def _startup_calls(command: Command, page: int, kept: _LaunchResources) -> list[tuple[int, ...]]:
     """Return the list of system calls that a new process makes, ending with `execve`."""
     put = kept.put
     memory = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") // 2
     memory = min(memory, hard_limit(resource.RLIMIT_DATA) or memory)
+    cpu_seconds = min(_MOST_CPU_SECONDS, hard_limit(resource.RLIMIT_CPU) or _MOST_CPU_SECONDS)
     limits = {
         resource.RLIMIT_NOFILE: (FIRST_FD, resource.getrlimit(resource.RLIMIT_NOFILE)[1]),
         resource.RLIMIT_CORE: (0, 0),
         resource.RLIMIT_DATA: (memory, memory),
-        resource.RLIMIT_CPU: (BUSY_SECONDS, _MOST_CPU_SECONDS),
+        resource.RLIMIT_CPU: (_below(BUSY_SECONDS, cpu_seconds), cpu_seconds),
     }
     if command.has_usual_stack:
         most = hard_limit(resource.RLIMIT_STACK) or (1 << 64) - 1
@@ -469,15 +482,11 @@ def missing() -> tuple[str, str]:
     scope = Path("/proc/sys/kernel/yama/ptrace_scope")
     if scope.is_file() and scope.read_text().strip() == "3":
         return "ptrace is switched off on this machine (kernel.yama.ptrace_scope is 3)", _ELSEWHERE
-    for kind, flag, needed in (
-        (resource.RLIMIT_CPU, "t", _MOST_CPU_SECONDS),
-        (resource.RLIMIT_NOFILE, "n", 2 * FIRST_FD),
-    ):
-        if (most := hard_limit(kind)) is not None and most < needed:
-            return (
-                f"the hard limit of `ulimit -{flag}` is {most}, but intercepted processes need {needed}",
-                "raise or remove that limit where the shell or the container is started",
-            )
+    if (most := hard_limit(resource.RLIMIT_NOFILE)) is not None and most < 2 * FIRST_FD:
+        return (
+            f"the hard limit of `ulimit -n` is {most}, but intercepted processes need {2 * FIRST_FD}",
+            RAISE_LIMIT,
+        )
     return _probe_tracing()
 
 
