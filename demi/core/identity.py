@@ -24,6 +24,7 @@ class Identity(NamedTuple):
         group: The name of the racing line, if the fingerprint names something else.
         tables: The racing tables whose rows differ, by which those releases told races apart.
         is_flaky: Whether a test passes under the default schedule, or None if that is not known.
+        former: The fingerprints that earlier releases gave it, which a baseline may have.
     """
 
     fingerprint: str
@@ -32,6 +33,7 @@ class Identity(NamedTuple):
     group: str = ""
     tables: tuple[str, ...] = ()
     is_flaky: bool | None = None
+    former: tuple[str, ...] = ()
 
     def covers(self, other: Identity) -> bool:
         """Return whether another finding is this one, and is neither more severe nor wrong in more places."""
@@ -56,7 +58,7 @@ class Identity(NamedTuple):
     def has_line_of(self, other: Identity) -> bool:
         """Return whether two findings have the same name. That of a race is its source line."""
         names = {self.fingerprint, self.group} - {""}
-        return other.fingerprint in names or other.group in names
+        return not names.isdisjoint((other.fingerprint, other.group, *other.former))
 
 
 def identify(violation: Violation) -> Identity:
@@ -65,7 +67,8 @@ def identify(violation: Violation) -> Identity:
     if behaviour is None:
         # The group of a flaky test names its held lines, which other tests may share.
         group = violation.group if violation.detail.rank else ""
-        return Identity(violation.fingerprint, violation.severity, group=group)
+        fingerprint, *former = violation.fingerprints
+        return Identity(fingerprint, violation.severity, group=group, former=tuple(former))
     return Identity(
         violation.fingerprint, violation.severity, behaviour, violation.group, behaviour.tables
     )
