@@ -12,7 +12,8 @@ from pathlib import Path
 from typing import NamedTuple
 
 from demi.authoring.scripts import READY, ReadyMadeServer
-from demi.core.errors import TargetError, nearest, user_line
+from demi.core.errors import TargetError, nearest, user_frame, user_line
+from demi.core.text_files import read_text
 from demi.interpose.processes.programs.program import Server
 from demi.servers.data_folders import Data
 from demi.servers.databases import DATABASES, MARIADB, MYSQL, POSTGRES
@@ -33,7 +34,8 @@ def server(
             `mongodb` or `kafka`.
         arguments: Further arguments of its command. For RabbitMQ, ZooKeeper and Kafka, lines of its
             configuration file.
-        schema: For an SQL server: the statements that create its initial tables and rows.
+        schema: For an SQL server: the statements that create its initial tables and rows, or the name of
+            a `.sql` file with them, relative to the target.
         user: For PostgreSQL: the name of the superuser, by default `postgres`. Any password is accepted.
         database: For an SQL server: the name of the database, by default the user's or `demi`.
     """
@@ -53,6 +55,8 @@ def server(
     if (schema or user or database) and not recipe.default_data.database:
         remedy = "leave out schema, user and database"
         raise TargetError(f"{name} is not an SQL server", where=user_line(), remedy=remedy)
+    frame = user_frame()
+    schema = read_schema(schema, Path(frame.f_code.co_filename).parent if frame else Path())
     usual = recipe.default_data
     data = Data(user or usual.user, database or (usual.user and user) or usual.database, schema)
     try:
@@ -70,6 +74,12 @@ def server(
     is_chosen = not set(arguments).isdisjoint(recipe.durable_arguments[:1])
     own["durable_arguments"] = () if is_chosen else recipe.durable_arguments
     return ReadyMadeServer(**{**own, "shows": {READY: recipe.ready}}, client_environment=variables)
+
+
+def read_schema(schema: str, folder: Path) -> str:
+    """Return the statements of a schema, which may be the name of a file. Raises TargetError."""
+    is_file_name = re.fullmatch(r"[^\n;]*\.(sql|ddl)", schema, re.IGNORECASE) and "--" not in schema
+    return read_text(folder / schema, TargetError) if is_file_name else schema
 
 
 class Recipe(NamedTuple):

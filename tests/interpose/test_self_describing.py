@@ -3,9 +3,11 @@
 import gzip
 import os
 import pickle
+import struct
 import tracemalloc
 import zlib
 from argparse import Namespace
+from collections import deque
 
 import msgspec
 import pytest
@@ -85,8 +87,20 @@ def test_no_field_is_guessed():
     assert decode(PROTOBUF, Descriptors([])) is None
     assert decode(PROTOBUF, Descriptors([proto_file(b"One", b"Other")])) is None
     assert decode(PROTOBUF + field(4, 1)) is None
-    assert decode(field(1, 6) + PROTOBUF[2:]) is None
     assert decode((2).to_bytes(8, "little") * 4) is None
+
+
+def test_different_messages_look_different():
+    assert decode(field(1, 6) + PROTOBUF[2:])[1]["type"] == 6
+    assert decode(pickle.dumps(deque([1])))[1]["items"] == [1]
+    assert decode(pickle.dumps({1: "a", "1": "b"}))[1] == {"1": "a", "'1'": "b"}
+    granted = member(b"granted", 2, 8)[2:] + field(9, 0)  # It belongs to the first oneof.
+    members = member(b"time", 1, 1) + field(2, granted) + member(b"share", 3, 2)
+    known = Descriptors([field(2, b"a") + field(4, field(1, b"Vote") + members)])
+    data = (
+        b"\x09" + struct.pack("<d", 1700000901.5) + field(2, 0) + b"\x1d" + struct.pack("<f", 0.1)
+    )
+    assert known.decode(data)[1] == {"time": "1700000901.5", "granted": False, "share": "0.1"}
 
 
 def test_a_message_that_would_expand_stays_as_it_is():

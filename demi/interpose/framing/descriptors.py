@@ -35,7 +35,7 @@ MAX_CANDIDATES = 16
 _GZIP = re.compile(rb"\x1f\x8b\x08\0\0\0\0\0")
 _END_OF_FILE_NAME = re.compile(rb"\.proto(?=[\x12\x1a\x22])")
 _DOUBLE, _FLOAT, _BOOL, _STRING, _MESSAGE, _BYTES, _ENUM = 1, 2, 8, 9, 11, 12, 14
-_SIGNED_BITS, _ZIGZAG = {3: 64, 5: 64, 15: 32, 16: 64}, (17, 18)
+_SIGNED_BITS, _ZIGZAG = {3: 64, 5: 64, _ENUM: 64, 15: 32, 16: 64}, (17, 18)
 _WIRE_TYPES = {
     **dict.fromkeys((_DOUBLE, 6, 16), FIXED_64),
     **dict.fromkeys((_FLOAT, 7, 15), FIXED_32),
@@ -50,6 +50,8 @@ class _Field(NamedTuple):
     kind: int
     type_name: str
     is_repeated: bool
+    is_in_oneof: bool
+    """Its presence then says something, even with the default value."""
 
     @property
     def wire(self) -> int:
@@ -92,7 +94,9 @@ class Descriptors:
             self._enums[name] = {one.get(2, 0): one[1].decode() for one in members}
             return
         self._messages[name] = {
-            one[3]: _Field(one[1].decode(), one[5], one.get(6, b"").decode(), one[4] == _REPEATED)
+            one[3]: _Field(
+                one[1].decode(), one[5], one.get(6, b"").decode(), one[4] == _REPEATED, 9 in one
+            )
             for one in members
         }
         for number, _, value in read_fields(data):
@@ -102,14 +106,22 @@ class Descriptors:
     def decode(self, data: bytes) -> tuple[str, dict[str, object]]:
         """Return the type and the fields of a message. Raises ValueError unless exactly one type fits."""
         keys = frozenset((number, wire) for number, wire, _ in read_fields(data))
-        candidates, fitting = self._list_candidates(keys), []
-        if len(candidates) <= MAX_CANDIDATES:
-            for name in candidates:
-                with suppress(ValueError, KeyError):
-                    fitting.append((name.rpartition(".")[2], self._read(name, data, 0)))
+        candidates = self._list_candidates(keys)
+        if len(candidates) > MAX_CANDIDATES:
+            raise ValueError("too many types fit")
+        # A newer peer may send an enum value that this program lacks, but a type that knows it fits better.
+        fitting = [*self._read_each(candidates, data, is_strict=True)]
+        fitting = fitting or [*self._read_each(candidates, data, is_strict=False)]
         if len(fitting) != 1:
             raise ValueError(f"{len(fitting)} types fit")
         return fitting[0]
+
+    def _read_each(
+        self, names: Iterable[str], data: bytes, *, is_strict: bool
+    ) -> Iterator[tuple[str, dict[str, object]]]:
+        for name in names:
+            with suppress(ValueError, KeyError):
+                yield name.rpartition(".")[2], self._read(name, data, 0, is_strict)
 
     def _list_types_with(self, keys: frozenset[tuple[int, int]]) -> list[str]:
         return [
@@ -118,7 +130,7 @@ class Descriptors:
             if all(number in fields and fields[number].accepts(wire) for number, wire in keys)
         ]
 
-    def _read(self, name: str, data: bytes, depth: int) -> dict[str, object]:
+    def _read(self, name: str, data: bytes, depth: int, is_strict: bool) -> dict[str, object]:
         """Return the fields that do not have their default, which some encoders write and others omit."""
         shown: dict[str, Any] = {}
         for number, wire, value in read_fields(data):
@@ -126,18 +138,20 @@ class Descriptors:
             if not field.accepts(wire) or depth > DEPTH_MAX:
                 raise ValueError(f"{field.name} has another type")
             for item in [value] if wire == field.wire else _unpack(value, field.wire):
-                converted = self._convert(field, item, depth)
+                converted = self._convert(field, item, depth, is_strict)
                 if field.is_repeated:
                     shown.setdefault(field.name, []).append(converted)
-                elif item and converted:
+                elif field.is_in_oneof or (item and converted):
                     shown[field.name] = converted
         return shown
 
-    def _convert(self, field: _Field, value: Any, depth: int) -> object:
+    def _convert(self, field: _Field, value: Any, depth: int, is_strict: bool) -> object:
         if field.kind == _MESSAGE:
-            return self._read(field.type_name, value, depth + 1)
+            return self._read(field.type_name, value, depth + 1, is_strict)
         if field.kind == _ENUM:
-            return self._enums[field.type_name][value]
+            names = self._enums[field.type_name]
+            if is_strict or value in names:
+                return names[value]
         if field.kind == _STRING:
             value.decode()  # Only UTF-8 fits.
         return value_of(value) if field.wire == DELIMITED else _convert_number(field.kind, value)
@@ -147,12 +161,23 @@ def _convert_number(kind: int, value: int) -> object:
     if kind == _BOOL:
         return {0: False, 1: True}[value]
     if kind in (_DOUBLE, _FLOAT):  # As text, since JSON has no infinity.
-        layout = "<d" if kind == _DOUBLE else "<f"
-        return f"{struct.unpack_from(layout, value.to_bytes(8, 'little'))[0]:g}"
+        return _format_float("<d" if kind == _DOUBLE else "<f", value.to_bytes(8, "little"))
     if kind in _ZIGZAG:
         return value >> 1 ^ -(value & 1)
     bits = _SIGNED_BITS.get(kind)
     return value - (1 << bits) if bits and value >> bits - 1 else value
+
+
+def _format_float(layout: str, data: bytes) -> str:
+    """Return the shortest text that tells a number from its neighbours."""
+    (number,) = struct.unpack_from(layout, data)
+    if layout == "<f":
+        for digits in range(6, 10):
+            with suppress(OverflowError):
+                if data.startswith(struct.pack(layout, rounded := float(f"{number:.{digits}g}"))):
+                    number = rounded
+                    break
+    return repr(number).removesuffix(".0")
 
 
 def _unpack(data: bytes, wire: int) -> Iterator[int]:

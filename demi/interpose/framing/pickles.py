@@ -63,6 +63,8 @@ def _build(opcode: str, argument: object, items: list[Any]) -> object:
             result: object = {}
         case "APPEND" | "APPENDS" | "ADDITEMS", [list(result), *added]:
             items[0].extend(added)
+        case "APPEND" | "APPENDS", [dict(result), *added]:  # An object such as a deque.
+            items[0].setdefault("items", []).extend(added)
         case "SETITEM" | "SETITEMS", [dict(result), *added]:
             items[0].update(zip(added[::2], added[1::2], strict=True))
         case "STACK_GLOBAL", [_, result]:
@@ -84,10 +86,11 @@ def _as_json(value: object, budget: Iterator[int], depth: int) -> object:
     if depth > MAX_DEPTH:
         raise ValueError("the pickle is nested too deeply")
     if isinstance(value, dict):
-        return {
-            str(_as_json(key, budget, depth + 1)): _as_json(item, budget, depth + 1)
-            for key, item in value.items()
-        }
+        keys = [str(_as_json(key, budget, depth + 1)) for key in value]
+        if len({*keys}) < len(keys):  # as with 1 and "1"
+            keys = [*map(repr, value)]
+        items = [_as_json(item, budget, depth + 1) for item in value.values()]
+        return dict(zip(keys, items, strict=True))
     if isinstance(value, list):
         return [_as_json(item, budget, depth + 1) for item in value]
     if isinstance(value, bytes | bytearray):

@@ -10,7 +10,12 @@ from demi.core.errors import TargetError
 from demi.core.locations import CodePoint, Landmark, LineQuery
 from demi.interpose.processes.coverage.compiled import CompiledTraps, MachineCode
 from demi.interpose.processes.coverage.traps import Stack
-from demi.interpose.processes.holds.program_lines import ProgramLines, demangle, is_users_program
+from demi.interpose.processes.holds.program_lines import (
+    CRATE_SOURCE,
+    ProgramLines,
+    demangle,
+    is_users_program,
+)
 from demi.interpose.processes.kernel.process import Process, Thread
 from demi.interpose.processes.languages.native_stack import (
     Module,
@@ -42,7 +47,7 @@ class NativeCode(MachineCode):
         self.is_unreadable = False
         if elf.has_debug_information() and not self.is_too_large:
             try:
-                table = ProgramLines(module.readable_path, os.getcwd())
+                table = ProgramLines(module.readable_path, os.getcwd(), with_crates=True)
                 self.table = table if table.sites else None
             except TargetError:
                 self.is_unreadable = True
@@ -59,6 +64,8 @@ class NativeCode(MachineCode):
     def _line_at(self, address: int) -> CodePoint | None:
         point = self.table.point_at(address) if self.table else None
         if not (self.table and point and self.table.is_own(point.path)):
+            return None
+        if CRATE_SOURCE.search(point.path) and _RUNTIME.match(point.function):
             return None
         return point._replace(landmark=self._landmarks.get(point.path))
 
