@@ -35,7 +35,6 @@ from demi.interpose.notices import list_exposure
 from demi.interpose.python.process_setup import pin
 
 if TYPE_CHECKING:
-    from demi.core.target import Config
     from demi.scheduler.execute import Subject
     from demi.trace.model import RunHeader, Trace
 
@@ -213,7 +212,7 @@ class CommandSession:
         self.warn_of_exposure(subject)
         return loaded, subject
 
-    def make_subject(self, loaded: LoadedTarget, config: Config) -> Subject:
+    def make_subject(self, loaded: LoadedTarget, config: dict[str, object]) -> Subject:
         subject = make_subject(loaded.target, config)
         self.warn_of_exposure(subject)
         return subject

@@ -9,6 +9,7 @@ from typing import cast
 
 from demi.core.events import Event, External, Kind
 from demi.core.exercise import FAULT, Exercise, What, add_counts
+from demi.core.service_lines import IGNORED_SIGNAL
 from demi.core.world import Step, SupportsFunctions, World, supports
 from demi.faults import kinds
 from demi.faults.in_force import ends
@@ -77,6 +78,10 @@ class FaultEffects:
             # A cut whose own step sends something has reset a connection, or has taken a port down.
             if is_stall or (new.directions and not step.sent):
                 self._in_force.append(new)
+            elif IGNORED_SIGNAL in step.log:  # To ignore a signal is a correct reaction.
+                self._record.reached.update(new.goals)
+                why = "the program has no handler for them; freeze stops a program"
+                self._record.left_out[f"the effect of signals on {new.nodes[0]}"] = why
             elif _HIT_NOTHING.isdisjoint(step.log):
                 self._count(new)
         if self._in_force:

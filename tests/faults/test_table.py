@@ -49,7 +49,7 @@ def test_no_further_fault_gets_a_label_that_an_input_could_have():
 
 def test_each_fault_of_a_process_has_its_function():
     at_node = {kind for kind in BY_NAME.values() if kind.label and kind.scope is Scope.NODE}
-    assert at_node - FUNCTIONS.keys() == {kinds.PAUSE, kinds.RESUME, kinds.TIME_PASSES}
+    assert at_node - FUNCTIONS.keys() == {kinds.PAUSE, kinds.RESUME}
 
 
 @pytest.mark.parametrize(

@@ -34,3 +34,17 @@ class SmallProject(Project):
 
     def explore(self, options: str = "") -> Answer:
         return self.demi(f"explore target.py -j 1 --no-minimize --seed 1 --max-time 0 {options}")
+
+
+class Jobs(SmallProject):
+    """The queue and the worker of `small/jobs.py`."""
+
+    def __init__(self, folder: Path, switches: str, options: str = "recovery=8") -> None:
+        run = "python3 -S jobs.py switches"
+        servers = repr({"db": f"{run} queue", "w1": f"{run} worker"})
+        common = "endpoints=['db'], exactly_once=True, faults={'crash': ['w1']}"
+        super().__init__(folder, servers, f"{common}, {options}")
+        self.switch_to(switches)
+
+    def switch_to(self, cell: str) -> None:
+        (self.folder / "switches").write_text("".join(f"{word}\n" for word in cell.split()))

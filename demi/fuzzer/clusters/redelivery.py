@@ -8,8 +8,9 @@ from __future__ import annotations
 from demi.core.client_lines import WORKS
 from demi.core.events import External
 from demi.core.target import SteadyClients
+from demi.fuzzer.clusters.waits import FINAL_SECONDS, LONGEST_SIMULATED_SECONDS, wait_for_lease
 from demi.scheduler.plans.executor import PlanExecutor
-from demi.scheduler.plans.orders import Inject, Orders, Proceed
+from demi.scheduler.plans.orders import Inject, Orders, Proceed, Recover
 
 WORK_SECONDS = 3.0
 """The clients work for so long after a rest, since a queue may look for expired leases only when used."""
@@ -19,7 +20,7 @@ def rest_clients(executor: PlanExecutor, clients: SteadyClients, seconds: float)
     """Let so many seconds pass without operations, and then a few with them."""
     for rest, _ in clients.rests:
         yield Inject(rest)
-    yield Proceed(seconds)
+    yield from wait_for_lease(executor, clients, seconds)
     for server, (_, resumption) in zip(clients.endpoints, clients.rests, strict=True):
         yield from resume_client(executor, server, resumption, clients.recovery_seconds)
     yield Proceed(WORK_SECONDS)
@@ -33,6 +34,21 @@ def resume_client(
 
     if (yield Inject(resumption)) and not has_resumed():
         yield Proceed(patience, has_resumed)
+
+
+def await_recovery(
+    executor: PlanExecutor, clients: SteadyClients | None, order: Recover
+) -> Orders[bool]:
+    """Carry out an order to recover. Under a limit of hours, a missing job may be waiting for its lease."""
+    if clients is None or clients.recovery_seconds <= LONGEST_SIMULATED_SECONDS:
+        return (yield order)
+    if (yield Recover(order.seconds, FINAL_SECONDS)) or executor.awaits_repair():
+        return executor.has_recovered()
+    # A standstill could make a busy worker miss a lease of its own, so the clients rest at first.
+    yield from rest_clients(executor, clients, clients.recovery_seconds)
+    if not (yield Recover(0.0, FINAL_SECONDS)):  # The rest has restarted the deadlines.
+        yield from wait_for_lease(executor, clients, clients.recovery_seconds, executor.is_healthy)
+    return (yield Recover(0.0, order.patience))
 
 
 def await_redelivery(

@@ -61,6 +61,15 @@ def is_fatal(masks: Masks, number: int) -> bool:
     return number not in _HARMLESS and not (masks.caught | masks.ignored) & bit(number)
 
 
+def is_ignored(process: Process, number: int) -> bool:
+    """Return whether a signal would neither end a process, nor reach any code of it."""
+    threads = [(one.masks(), one.awaited) for one in process.threads.values() if not one.gone]
+    return not any(
+        is_fatal(masks, number) or (masks.caught | masks.blocked | awaited) & bit(number)
+        for masks, awaited in threads
+    )
+
+
 def in_force(thread: Thread) -> Masks:
     """Return a thread's signal masks, adjusted for the mask that its blocked call applies."""
     masks = thread.masks()

@@ -24,6 +24,7 @@ from demi.machine.shared_volume import SharedVolume
 from demi.machine.synced import SyncedFiles
 
 _IN_MEMORY = "/dev/shm", "/run"
+_KEEPS_UNLINKS = "a removal reaches the disk before earlier unsynced writes, which POSIX allows"
 _LOSES_NAMES = (
     "the file system loses a new file whose folder was not synced, which POSIX allows but ext4, XFS and"
     " Btrfs do not do"
@@ -100,7 +101,9 @@ class NodeDisks(ProcessState):
     def _volumes(self) -> dict[str, SharedVolume]:
         return self._containers.volumes if self._containers else {}
 
-    def lose_power(self, host: ProcessNode, is_torn: bool, loses_names: bool) -> None:
+    def lose_power(
+        self, host: ProcessNode, is_torn: bool, loses_names: bool, keeps_unlinks: bool
+    ) -> None:
         """Stop a node without a word to its peers, and take from its disk what was not synced."""
         assert host.saves_syncs
         self._write_back(host)
@@ -118,6 +121,8 @@ class NodeDisks(ProcessState):
         forget_inodes()
         if loses_names and host.synced.drop_unsafe_names():
             self.assume(_LOSES_NAMES)
+        if keeps_unlinks and host.synced.drop_unlinked_names():
+            self.assume(_KEEPS_UNLINKS)
         draw = host.random.randrange if is_torn else None
         host.unsynced = host.synced.lose_power(draw)
         running = [one.name for one in self.kernel.hosts if one.main is not None]

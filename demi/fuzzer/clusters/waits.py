@@ -1,0 +1,80 @@
+"""Let a wait last for as long as it says.
+
+A world of processes has no further event when no program waits for a timer, or after minutes of silence.
+Its clock then stands, although a lease that nobody polls would end.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+from math import inf
+
+from demi.core.target import SteadyClients
+from demi.faults import kinds
+from demi.faults.load import set_alarm
+from demi.scheduler.plans.executor import PlanExecutor
+from demi.scheduler.plans.orders import Inject, Orders, Proceed
+
+LONGEST_SIMULATED_SECONDS = 900.0
+"""A longer lease mostly passes while all nodes stand still, since each poll would cost a step."""
+STANDSTILLS, AWAKE_SECONDS, FINAL_SECONDS = 8, 10.0, 60.0
+"""The nodes run for a while before each standstill, so that a sweep can take several rounds, and for longer
+after the last. All three are guesses."""
+_DELIVERY_SECONDS = 0.05
+_ROUNDING_SECONDS = 1e-5
+
+
+def wait(executor: PlanExecutor, clients: SteadyClients | None, order: Proceed) -> Orders[bool]:
+    """Carry out an order to proceed, also while the nodes are idle. Return whether its condition was met."""
+    end, woken_at = executor.seconds + order.seconds, -inf
+    if end == inf or order.is_limit or not _has_idle_clock(executor):
+        return (yield order)
+    while not (yield order):
+        if (left := end - executor.seconds) < _ROUNDING_SECONDS:
+            return False
+        if executor.seconds > woken_at:
+            woken_at = executor.seconds
+            yield from _wake(executor, clients, left)
+        elif not (yield from _stand_still(executor, left)):
+            return False
+        order = replace(order, seconds=end - executor.seconds)
+    return True
+
+
+def is_cut_short(executor: PlanExecutor, end: float) -> bool:
+    """Return whether a wait whose condition was not met has ended before its time."""
+    return _has_idle_clock(executor) and executor.seconds < end - _ROUNDING_SECONDS < inf
+
+
+def _has_idle_clock(executor: PlanExecutor) -> bool:
+    return executor.session.world.capabilities.how == "processes"
+
+
+def _wake(executor: PlanExecutor, clients: SteadyClients | None, seconds: float) -> Orders[None]:
+    """End the silence, as any input does. An alarm also gives the clock a timer, and is part of no plan."""
+    has_alarms = clients is not None and bool(clients.operations)
+    if not (has_alarms and (yield Inject(set_alarm(seconds)))):
+        yield from _stand_still(executor, 0.0)
+
+
+def _stand_still(executor: PlanExecutor, seconds: float) -> Orders[bool]:
+    for node in reversed(executor.session.world.names):
+        if (yield Inject(kinds.TIME_PASSES.at(node, args={"seconds": round(seconds, 6)}))):
+            return True
+    return False
+
+
+def wait_for_lease(
+    executor: PlanExecutor, clients: SteadyClients, seconds: float, until: Callable[[], bool] = bool
+) -> Orders[bool]:
+    """Do what `wait` does, for a time that may be hours."""
+    end = executor.seconds + seconds
+    if seconds > LONGEST_SIMULATED_SECONDS and _has_idle_clock(executor):
+        for left in range(STANDSTILLS, 0, -1):
+            if (yield from wait(executor, clients, Proceed(AWAKE_SECONDS, until))):
+                return True
+            yield Proceed(_DELIVERY_SECONDS, is_limit=True)  # No request must time out meanwhile.
+            if (idle := end - FINAL_SECONDS - executor.seconds) > 0:
+                yield from _stand_still(executor, idle / left)
+    return (yield from wait(executor, clients, Proceed(end - executor.seconds, until)))
