@@ -51,6 +51,8 @@ class AnomalyReport(NamedTuple):
     rows: tuple[Row, ...]
     values: Sequence[object]
     """The written values at issue."""
+    narrowest_class: str
+    """Unlike `name`, which fingerprints contain, this does not depend on the isolation level."""
 
 
 class _Dependency(NamedTuple):
@@ -93,8 +95,21 @@ def report_anomaly(anomaly: Anomaly, history: Sequence[Operation]) -> AnomalyRep
     rows = [(names[one], one.process, _format_steps(one, keys, values)) for one in transactions]
     title = ": ".join(_choose_title(anomaly.name, cycle))
     return AnomalyReport(
-        anomaly.name, title, transactions, (*rows, *reasons), [*dict.fromkeys(values)]
+        anomaly.name,
+        title,
+        transactions,
+        (*rows, *reasons),
+        [*dict.fromkeys(values)],
+        _narrow_class(anomaly),
     )
+
+
+def _narrow_class(anomaly: Anomaly) -> str:
+    """A serializable level forbids every cycle of the class G2, and so does not look for its subclass."""
+    kinds = [edge.kind for edge in anomaly.edges]
+    if any(kinds[at - 1] == kind == RW for at, kind in enumerate(kinds)):
+        return anomaly.name
+    return anomaly.name.replace("G2", "G-nonadjacent")
 
 
 def _list_dependencies(anomaly: Anomaly, history: Sequence[Operation]) -> Iterator[_Dependency]:

@@ -86,6 +86,19 @@ def test_a_cycle_of_transactions_is_named(demi: Demi) -> None:
     assert demi("check-history", name, "--level", "snapshot-isolation").code == 0
 
 
+@pytest.mark.parametrize("level", ["snapshot-isolation", "serializable", "strict-serializable"])
+def test_a_long_fork_has_one_name_at_every_level(demi: Demi, level: str) -> None:
+    steps = [[["append", key, 1]] for key in "xy"]
+    steps += [[["r", "x", x], ["r", "y", y]] for x, y in (([1], []), ([], [1]))]
+    events = [
+        {"process": process, "type": kind, "f": "txn", "value": value}
+        for kind in ("invoke", "ok")
+        for process, value in enumerate(steps)
+    ]
+    name = demi.write("fork.jsonl", "\n".join(map(json.dumps, events)))
+    assert "(G-nonadjacent)" in demi("check-history", name, "--level", level).out
+
+
 def test_registers_of_transactions_are_recognized(demi: Demi) -> None:
     lines = [
         "{:process 0 :type :invoke :f :txn :value [[:w 1 1] [:r 2 nil]]}",

@@ -78,6 +78,10 @@ HABITS = {
     "polls": "n2 polls five times a second",
     "lags": "n2 shows a write after 2.5 s",
     "batches": "n2 shows new writes every 5 s",
+    "throttles": "n2 shows at most five new writes a second",
+    "few_connections": "closes every connection beyond the fifth",
+    "sessions": "serves only a connection that has logged in",
+    "expires": "also ends that session after 7 s",
 }
 NEVER_DRAWN = {
     "spins": "after a fault, the servers exchange messages without a pause",
@@ -90,8 +94,10 @@ OPTIONS = {
     "background": 0.3,
     "exactly_once": 0.2,
     "period": 0.1,
+    "burst": 0.15,
+    "requests": 0.25,
 }
-"""The share of the drawn cells that have each. `project/target.py` has their values."""
+"""The share of the drawn cells that have each. `project/target.py` has their values, or their load."""
 BROKEN_RUNS = 4
 """A fault may find a queue empty, or a register may be overwritten, so one run need not lose anything."""
 

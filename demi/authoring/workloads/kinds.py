@@ -14,6 +14,7 @@ from demi.authoring.workloads.client.generators import (
 )
 from demi.authoring.workloads.client.stale_keys import generate_stale_keys
 from demi.authoring.workloads.workload import OperationKind, Workload
+from demi.core.client_lines import is_read_only
 from demi.history.workloads.checker import Checker, Promises
 from demi.history.workloads.functions import FunctionChecker
 from demi.history.workloads.keys import KeysChecker
@@ -21,6 +22,7 @@ from demi.history.workloads.locks import LockChecker
 from demi.history.workloads.queues import QueueChecker
 from demi.history.workloads.registers import RegisterChecker
 from demi.history.workloads.sets import LogChecker, SetChecker
+from demi.history.workloads.settling import SettlingChecker
 from demi.history.workloads.transactions import TransactionChecker
 
 OWN_KIND = "own"
@@ -52,10 +54,14 @@ SET_WITH_REMOVALS = Workload(
 )
 
 
+def rests_writers(workload: Workload) -> bool:
+    """Without an operation that only reads, `eventually` would see nothing during a rest."""
+    return workload.eventually is not None and any(map(is_read_only, workload.operations))
+
+
 def make_checker(workload: Workload, servers: Sequence[str], promises: Promises) -> Checker:
     """Return the checker for one run. The built-in ones are classes, which read each operation only once."""
     if isinstance(workload.check, type) and issubclass(workload.check, Checker):
         return workload.check(servers, promises)
-    return FunctionChecker(
-        servers, promises, [*workload.operations], workload.check, workload.eventually
-    )
+    make = SettlingChecker if rests_writers(workload) else FunctionChecker
+    return make(servers, promises, [*workload.operations], workload.check, workload.eventually)

@@ -455,7 +455,7 @@ def _anomaly_message(anomaly: Anomaly, history: list[Operation]) -> Message:
     report = report_anomaly(anomaly, history)
     places = ", ".join(str(transaction.at) for transaction in report.transactions)
     lines = [
-        Line("VIOLATED", f"{report.title} ({report.name})", "bad"),
+        Line("VIOLATED", f"{report.title} ({report.narrowest_class})", "bad"),
         *anomaly_lines(report.rows),
         Line("lines", places),
     ]
@@ -463,6 +463,7 @@ def _anomaly_message(anomaly: Anomaly, history: list[Operation]) -> Message:
         "title": report.title,
         "rows": [list(row) for row in report.rows],
         "name": anomaly.name,
+        "class": report.narrowest_class,
         "text": anomaly.text,
         "steps": list(anomaly.steps),
         "lines": [transaction.at for transaction in anomaly.transactions],

@@ -69,6 +69,9 @@ class ValueChecker(Checker):
                 return self.describe(value, read, text, "refused, then read", "has it")
         return None
 
+    def count_unread(self) -> int:
+        return len(self.find_missing(self.first_reads, self.position))
+
     def find_missing(self, present: Iterable[int], position: int) -> list[int]:
         """Return the values that were acknowledged before a position, and are not present."""
         due = {

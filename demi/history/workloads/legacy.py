@@ -44,8 +44,10 @@ class WorkloadLegacy(NamedTuple):
     """Nothing has to be read back, an outage hides a loss, and any new text restarts a deadline."""
     overwrites_evidence: bool
     """Registers get new keys only in bursts, after an unlogged trial, and any one server returns them."""
-    keeps_connections: bool
-    """The clients of a burst stay connected after it."""
+    counts_own_load: bool
+    """Extra clients stay connected, share processes with the others, and deadlines ignore their load."""
+    never_rests_writers: bool
+    """The function `eventually` decides while the clients write, and one right read satisfies it."""
 
 
 def legacy_of(version: int) -> WorkloadLegacy:
@@ -66,5 +68,6 @@ def legacy_of(version: int) -> WorkloadLegacy:
         ignores_workers=version < 5,
         passes_without_evidence=version < 5,
         overwrites_evidence=version < 6,
-        keeps_connections=version < 6,
+        counts_own_load=version < 6,
+        never_rests_writers=version < 6,
     )

@@ -21,6 +21,7 @@ class ReplicaStates:
     Attributes:
         agreed: How often the servers have agreed on each state.
         omitted: What each server that is no replica has returned or raised.
+        progress: How often some have caught up with the others, while no client has called any.
     """
 
     def __init__(self) -> None:
@@ -30,7 +31,9 @@ class ReplicaStates:
         self.omitted: dict[str, str] = {}
         self._difference: Detail | None = None
         """What the latest comparison has shown in which all servers have answered."""
-        self._comparisons = self._failed_rests = 0
+        self._comparisons = self._failed_rests = self.progress = 0
+        self._compared_at, self._moved = -1, [set[str](), set[str]()]
+        """The servers whose states have changed in the last two intervals in which clients worked."""
         self._began_at = self._agreed_at = self._rested_at = -1
 
     @property
@@ -49,12 +52,26 @@ class ReplicaStates:
             if word == BEGINS:
                 self._has_begun_since_fault, self._began_at = True, position
             elif word == ENDS:
-                self._note_states(json.loads(data))
+                self._note_progress(states := json.loads(data), position)
+                self._note_states(states)
             elif word == OMITS:
                 self.omitted.update(json.loads(data))
         if word == (RESTED if logs_rests else ENDS):
             self._rested_at = position
             self._failed_rests += self._difference is not None and not self._list_silent()
+
+    def _note_progress(self, states: Mapping[str, Sequence[str]], position: int) -> None:
+        changed = [one for one, state in states.items() if tuple(state) != self._states.get(one)]
+        have_answered = all(
+            status == OK for status, _ in (*states.values(), *self._states.values())
+        )
+        if position == self._compared_at and have_answered and changed:
+            # Those that stand still are up to date if the latest operations have changed their state.
+            if any(moved.difference(changed) for moved in self._moved):
+                self.progress += 1
+        elif position != self._compared_at:
+            self._moved = [self._moved[1], {*changed}]
+        self._compared_at = position
 
     def _note_states(self, states: Mapping[str, Sequence[str]]) -> None:
         self._states = {server: (status, text) for server, (status, text) in states.items()}

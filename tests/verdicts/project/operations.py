@@ -20,6 +20,11 @@ def ask(client, *request):
     return result
 
 
+def log_in(host):
+    ask(client := connect(host), "log in")
+    return client
+
+
 def add(client, value):
     ask(client, "add", "items", value)
 

@@ -43,7 +43,7 @@ class Store:
         self.log = [(0, [*eval(line)]) for line in lines]
         self.lists, self.applied, self.stored = {}, 0, len(lines)
         self.timers, self.forwarded, self.last_used = [], {}, {}
-        self.is_spinning = False
+        self.is_spinning, self.logins, self.shown_at = False, {}, 0
         self.port, self.listener = socket.socket(type=socket.SOCK_DGRAM), socket.socket()
         for one in self.port, self.listener:
             one.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
@@ -154,7 +154,8 @@ class Store:
         is_dropped = misses or ("goes_deaf" in ON and self.is_upset(3))
         delay = 2.5 if "lags" in ON else 5 - self.now % 5 if "batches" in ON else 0
         for changes in entries:
-            self.keep(self.drop(changes) if is_dropped else changes, self.now + delay)
+            self.shown_at = max(self.now + delay, self.shown_at + 0.2 if "throttles" in ON else 0)
+            self.keep(self.drop(changes) if is_dropped else changes, self.shown_at)
 
     # ---- the clients
 
@@ -213,9 +214,19 @@ class Store:
         self.commit(*changes)
         return reads
 
+    def has_session(self, client):
+        if "expires" in ON:
+            return self.now < self.logins.get(client, -7) + 7
+        return client in self.logins or "sessions" not in ON
+
     def serve(self, client, request):
         verb = request[0]
-        if refusal := self.find_refusal(verb):
+        if verb == "log in":
+            self.logins[client] = self.now
+            self.respond(client, ("ok", None))
+        elif verb != "ping" and not self.has_session(client):
+            self.respond(client, ("error", "no session"))
+        elif refusal := self.find_refusal(verb):
             self.respond(client, ("refused", refusal))
         elif NAME == "n1" or verb == "state" or (HAS_LOCAL_READS and verb in READS):
             self.respond(client, self.execute(*request))
@@ -236,6 +247,7 @@ class Store:
 
     def close(self, client):
         del self.last_used[client]
+        self.logins.pop(client, None)
         client.close()
 
     def receive(self, client):
@@ -257,7 +269,9 @@ class Store:
                 if one is self.port:
                     self.hear(*eval(one.recv(65536)))
                 elif one is self.listener:
-                    self.last_used[socket.socket(fileno=one._accept()[0])] = self.now
+                    self.last_used[client := socket.socket(fileno=one._accept()[0])] = self.now
+                    if "few_connections" in ON and len(self.last_used) > 5:
+                        self.close(client)
                 else:
                     self.receive(one)
             for timer in [timer for timer in self.timers if timer[0] <= self.now]:

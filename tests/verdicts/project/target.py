@@ -38,7 +38,7 @@ def make_server(name, peer):
 target = demi.replicated(
     "matrix",
     {"n1": make_server("n1", "n2"), "n2": make_server("n2", "n1")},
-    connect="operations.py:connect",
+    connect="operations.py:" + ("log_in" if ON & {"sessions", "expires"} else "connect"),
     faults=[FAULT],
     stale_reads=workload == "keys",
     **{name: f"operations.py:{function}" for name, function in OPERATIONS[workload].items()},
@@ -46,11 +46,22 @@ target = demi.replicated(
 )
 
 
+def request_operations(run):
+    """Do what a chain does, for longer than a recovery may take."""
+    yield demi.input("client", "demi_quiet", {"seconds": 30})
+    for server in ["n1", "n2"] * 6:
+        for kind in "write", "read":
+            yield demi.input("client", "demi_request", {"server": server, "kind": kind})
+        yield run.seconds(0.1)
+
+
 @target.scenario
 def trigger(run):
-    if ON & {"forgets_new_keys", "two_rows"}:
-        yield demi.input("client", "demi_burst", {"rounds": 24})
+    if ON & {"forgets_new_keys", "two_rows", "burst"}:
+        yield demi.input("client", "demi_burst", {"rounds": 150 if "throttles" in ON else 24})
     yield run.seconds(30 if "forgets_oldest" in ON else 12 if "undoes_overwrites" in ON else 4)
+    if "requests" in ON:
+        yield from request_operations(run)
     if "cut" in ON:
         yield run.isolate("n2")
         yield run.seconds(8)
@@ -63,4 +74,4 @@ def trigger(run):
     yield run.repairs()
     # No rule can see a defect that takes effect after the run has ended.
     if ON & {"forgets_later", "goes_deaf", "keeps_removed", "flickers", "lock"}:
-        yield run.seconds(11)
+        yield run.seconds(41 if "requests" in ON else 11)

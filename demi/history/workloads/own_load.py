@@ -1,0 +1,59 @@
+"""Follow the load that demi adds or takes away, so that it never counts against a server.
+
+No deadline runs during a burst, or while the steady clients are quiet. Each starts anew afterwards, and again
+whenever the servers have worked off more of what bursts and requests have left them.
+"""
+
+from __future__ import annotations
+
+from math import inf
+
+from demi.core.client_lines import BURST_BEGINNING, BURST_END, QUIET_BEGINNING, QUIET_END
+from demi.core.invariant import Detail
+
+
+class OwnLoad:
+    """The state of one run.
+
+    Attributes:
+        changes: How often a burst or a break has begun or ended.
+        has_added: Whether there has been a burst or a request, so that the servers may be behind.
+        progress: How often their backlog has shrunk since then.
+    """
+
+    def __init__(self) -> None:
+        self.changes = self.progress = 0
+        self.has_added = self._is_quiet = self._is_in_burst = False
+        self._least_unread, self._newest_missing = inf, -inf
+
+    @property
+    def is_steady(self) -> bool:
+        return not (self._is_quiet or self._is_in_burst)
+
+    def add_line(self, line: str) -> bool:
+        """Return whether a line of the client has changed the load."""
+        if line in (QUIET_BEGINNING, QUIET_END):
+            self._is_quiet = line == QUIET_BEGINNING
+        elif line == BURST_END or line.startswith(BURST_BEGINNING):
+            self._is_in_burst, self.has_added = line != BURST_END, True
+        else:
+            return False
+        self.changes += 1
+        self.forget_backlog()
+        return True
+
+    def forget_backlog(self) -> None:
+        self._least_unread, self._newest_missing = inf, -inf
+
+    def note_backlog(self, loss: Detail, unread: int) -> None:
+        """Note what is missing now, and how many acknowledged values no read has returned.
+
+        A backlog shrinks if that number reaches a new low, or if older values have appeared so that a newer
+        one is reported. Neither can go on for ever, so a true loss still meets its deadline.
+        """
+        values = loss.evidence.values[:1] if loss.evidence else ()
+        missing = max((one for one in values if isinstance(one, int)), default=-inf)
+        if unread < self._least_unread or missing > self._newest_missing:
+            self.progress += 1
+        self._least_unread = min(unread, self._least_unread)
+        self._newest_missing = max(missing, self._newest_missing)
