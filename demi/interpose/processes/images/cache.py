@@ -17,6 +17,7 @@ from pathlib import Path
 from demi.confinement.scratch import remove_tree
 from demi.core.errors import EnvironmentFailure, TargetError, UsageError
 from demi.core.phase import report_work
+from demi.core.user_cache import find_cache_folder
 from demi.interpose.processes.images.archives import Image, decompressed, reporting_damage
 from demi.interpose.processes.images.layers import Tree
 from demi.interpose.processes.images.root import DEVICES, MACHINE_FILES
@@ -28,8 +29,7 @@ _locks: dict[Path, int] = {}
 
 def unpacked(image: Image) -> str:
     """Return the folder with an image's files, which nobody may change. Raises DemiError."""
-    home = os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache")
-    cache = Path(home, "demi", "images").resolve()
+    cache = find_cache_folder("images")
     key = repr([_FORMAT, *(digest for _, digest in image.layers)])
     entry = cache / hashlib.sha256(key.encode()).hexdigest()[:32]
     try:

@@ -6,6 +6,7 @@ import struct
 from bisect import bisect_right
 from collections.abc import Iterator
 from functools import cached_property
+from hashlib import blake2b
 from mmap import ACCESS_READ, mmap
 from typing import NamedTuple
 from zlib import crc32
@@ -126,6 +127,10 @@ class ElfFile:
     def checksum(self) -> tuple[int, int]:
         """The size and CRC of the file, which recognize the copy that each run of a node may have."""
         return len(self._image), crc32(self._image)
+
+    def compute_digest(self) -> str:
+        """Return a hash of the file that tells it from all its other builds."""
+        return blake2b(self._image, digest_size=16).hexdigest()
 
     def function_at(self, offset: int) -> str:
         """Return the name of the last function that starts at or before a file offset, or ""."""
