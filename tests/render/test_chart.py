@@ -139,6 +139,42 @@ def test_the_first_wrong_result_of_each_workload(steps, violation, wrong):
     assert (chart.wrong.operation.step, chart.terms) == (wrong, [])
 
 
+RESTART = "ext:crash(n1)", "ext:restart(n1)"
+ADDED, EMPTY = ("n1 add(700001) ok", 'n1 read() ok: "700001"'), 'n%d read() ok: ""'
+
+
+@pytest.mark.parametrize(
+    ("steps", "violation", "wrong"),
+    [
+        ([*ADDED, EMPTY % 2, *RESTART, EMPTY % 1, EMPTY % 2], (LOST, "read, then lost/hang"), 6),
+        ([*ADDED, EMPTY % 2, EMPTY % 1, *RESTART, EMPTY % 1], (LOST, "read, then lost/hang"), 4),
+        (
+            [ADDED[0], EMPTY % 1, *RESTART, EMPTY % 1, *RESTART, EMPTY % 1],
+            (LOST, "never read/hang"),
+            5,
+        ),
+        (
+            ["n1 enqueue(700001) ok", "n2 dequeue() ok", *RESTART, "n1 dequeue() ok"],
+            (LOST, "never read/hang"),
+            5,
+        ),
+        (
+            [
+                'n1 read("a") ok: 1',
+                'n2 read("a") ok: 1',
+                'n2 read("a") ok: 2',
+                'n1 read("a") ok: 1',
+            ],
+            ("the servers disagree on a, which", "servers disagree/hang"),
+            4,
+        ),
+    ],
+    ids=["replica", "lost-before-the-fault", "first-fault", "queue", "agreed-at-first"],
+)
+def test_a_server_that_only_lags_has_no_wrong_result(steps, violation, wrong):
+    assert chart_of(run(steps, "nothing_lost", *violation)).wrong.operation.step == wrong
+
+
 @pytest.mark.parametrize(("term", "leaders"), [(2, ["n1", "n2"]), (3, ["n2"])])
 def test_two_servers_that_claim_one_term_both_lead(term, leaders):
     steps = ["n1> became leader at term 2", f"n2> became leader at term {term}", *["n3> tick"] * 2]

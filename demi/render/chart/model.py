@@ -20,7 +20,7 @@ from demi.faults.leader_terms import Term, find_terms
 from demi.faults.roles import IS_USED, SHOWS_ROLE
 from demi.history.reproducer import Reproducer, reproducer_of
 from demi.render.chart.faults import FaultPeriod, Input, find_faults, list_inputs
-from demi.render.chart.operations import WrongResult, find_wrong_result
+from demi.render.chart.operations import Disturbances, WrongResult, find_wrong_result
 from demi.render.chart.points import with_effects_of_points
 from demi.trace.calls import find_cited, find_evidence, read_operations
 from demi.trace.model import Trace
@@ -188,10 +188,14 @@ def _make_chart(trace: Trace) -> Chart | None:
     if not times[-1]:
         return None
     faults = with_effects_of_points(trace, find_faults(trace, servers))
-    last_fault_step = max((fault.repair_step or fault.step for fault in faults), default=0)
+    reproducer = reproducer_of(trace)
+    disturbances = Disturbances(
+        [fault.repair_step or fault.step for fault in faults],
+        reproducer.start.position if reproducer else 0,
+    )
     evidence = find_evidence(violation, operations)
     causes = find_cited(evidence.causes, operations) if evidence else []
-    wrong = evidence and find_wrong_result(violation, evidence, operations, last_fault_step)
+    wrong = evidence and find_wrong_result(violation, evidence, operations, disturbances)
     # Whoever has led before anything worked has led something else, such as the cluster's metadata.
     ready = next((one.step for one in operations if one.status == OK), 0)
     terms = [term for term in find_terms(trace.entries, trace.header.nodes) if term.end >= ready]
@@ -212,7 +216,7 @@ def _make_chart(trace: Trace) -> Chart | None:
         used,
         inputs,
         causes,
-        reproducer_of(trace),
+        reproducer,
     )
 
 
