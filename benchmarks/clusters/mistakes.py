@@ -1,0 +1,159 @@
+"""Search a small store for each of its textbook mistakes, beside a loop of faults on the real kernel.
+
+    python benchmarks/clusters/mistakes.py --seconds 60 --seed 7001
+    python benchmarks/clusters/mistakes.py --seconds 180 --target checked old_term_commit
+    python benchmarks/clusters/mistakes.py --native
+
+It needs Go. Each search is `demi fuzz` on one core, and ends at its first finding or after so many CPU
+seconds of all its processes. `POSSIBLE` counts only for a mistake that needs a power loss. The store without
+a mistake, `none`, must not be blamed.
+
+The native loop has the same clients and checks, and lasts for so many seconds of wall time. Every second or
+two it kills, stops or cuts off a server, which is the leader half of the time.
+"""
+
+from __future__ import annotations
+
+import argparse
+import os
+import random
+import re
+import shlex
+import shutil
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Iterator
+from pathlib import Path
+from typing import NamedTuple
+
+sys.path.append(str(Path(__file__).parents[1]))
+
+from measuring import cpu_seconds_of_tree
+
+STORES = Path(__file__).with_name("stores")
+NO_MISTAKE = "none"
+WITH_FIVE = {"match_kept"}
+"""Of three servers, the leader and the one that has acknowledged are a majority, which hides this one."""
+NEEDS_POWER_LOSS = {"no_sync"}
+POLL_SECONDS = 0.25
+_FINDING = re.compile(r"^(VIOLATED|POSSIBLE).*?^id +(\S+)", re.MULTILINE | re.DOTALL)
+_ENDINGS = {"crash": "restart", "pause": "resume", "drop": "heal"}
+
+
+class Result(NamedTuple):
+    is_found: bool
+    seconds: float
+    text: str
+
+
+def search(options: argparse.Namespace, folder: Path, mistake: str) -> Result:
+    output = folder / f"{mistake}.txt"
+    command = [*shlex.split(options.demi), "fuzz", f"target.py:{options.target}", "-j", "1"]
+    command += "--set", f"mistake={mistake}", "--seed", str(options.seed)
+    command += "--no-minimize", "--out", mistake
+    with output.open("w") as file:
+        demi = subprocess.Popen(command, cwd=folder, stdout=file, stderr=file)
+    seconds, counting, findings = 0.0, [], []
+    try:
+        while not counting and seconds < options.seconds and demi.poll() is None:
+            time.sleep(POLL_SECONDS)
+            seconds = max(seconds, cpu_seconds_of_tree(demi.pid))
+            findings = _FINDING.findall(output.read_text())
+            counting = [
+                one for one in findings if one[0] == "VIOLATED" or mistake in NEEDS_POWER_LOSS
+            ]
+        code = demi.poll()
+    finally:
+        demi.terminate()
+        demi.wait()
+    shown = ", ".join(map(" ".join, counting or findings))
+    return Result(bool(counting), seconds, shown or (f"exit {code}" if code else ""))
+
+
+def loop_natively(options: argparse.Namespace, folder: Path, mistake: str) -> Result:
+    exported = folder / f"{mistake}-native"
+    _export_loop(options, folder, mistake, exported)
+    began, command = time.monotonic(), [sys.executable, "run.py", "-n", "1"]
+    with subprocess.Popen(command, cwd=exported, stdout=subprocess.PIPE, text=True) as loop:
+        assert loop.stdout is not None
+        _, verdict, text = loop.stdout.readline().strip().split(": ", 2)
+        loop.terminate()  # Its control would follow.
+    is_found = verdict == "another failure"
+    return Result(is_found, time.monotonic() - began, text[:70] if is_found else verdict)
+
+
+def _export_loop(options: argparse.Namespace, folder: Path, mistake: str, exported: Path) -> None:
+    from demi.authoring.workloads.invariants import Consistency
+    from demi.core.target import configure
+    from demi.engine.loader import load_target
+    from demi.engine.native import list_agreements
+    from demi.engine.settings import read_configuration
+    from demi.export.native.folder import write_nodes, write_plan
+    from demi.scheduler.execute import Subject
+
+    # A copy of its own is loaded anew, with the present number of servers.
+    own = shutil.copyfile(folder / "target.py", folder / f"target_{mistake}.py")
+    target = load_target(f"{own}:{options.target}", read_configuration(folder)).target
+    exported.mkdir()
+    with Subject(target, configure(target, "", {"mistake": mistake})) as subject:
+        world, servers = subject.world, target.profile(subject.config).steady_clients.servers
+        subject.session(options.seed)
+        (check,) = (one for one in subject.invariants if isinstance(one, Consistency))
+        nodes = write_nodes(exported, world.servers, world.beside, world.addresses(0))
+        finding = {"invariant": "", "key": "", "crash": None, "text": "", "recovery": 40.0}
+        finding |= {"seconds": options.seconds, "agreements": list_agreements(subject)}
+        faults = [*_draw_faults(servers, options.seconds, random.Random(options.seed))]
+        write_plan(exported, nodes, faults, check.make_ledger().promises, finding)
+
+
+def _draw_faults(servers: list[str], seconds: float, draws: random.Random) -> Iterator[object]:
+    from demi.export.native.faults import TimedFault
+
+    now, leader = 3.0, servers[0]
+    while now < seconds:
+        word = draws.choice([*_ENDINGS])
+        victim = leader if draws.random() < 0.5 else draws.choice(servers[1:])
+        links = [(victim, other) for other in servers if other != victim]
+        places = links if word == "drop" else [(victim,)]
+        # The first fault has the server that is then the busiest take the leader's part.
+        yield TimedFault(now, word, places[0], busiest=leader)
+        yield from (TimedFault(now, word, nodes) for nodes in places[1:])
+        now += draws.uniform(0.1, 2.0)
+        yield from (TimedFault(now, _ENDINGS[word], nodes) for nodes in places)
+        now += draws.uniform(0.1, 1.0)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("mistakes", nargs="*", help="by default all, and none")
+    parser.add_argument("--store", default="raft", choices=sorted(os.listdir(STORES)))
+    parser.add_argument("--target", default="target", choices=["target", "checked"])
+    parser.add_argument("--seconds", type=float, default=60)
+    parser.add_argument("--seed", type=int, default=7001)
+    parser.add_argument("--native", action="store_true", help="run the loop instead of demi")
+    parser.add_argument("--demi", default=f"{sys.executable} -P -m demi", help="another release")
+    parser.add_argument("--out", type=Path, help="a new folder that keeps the findings")
+    options = parser.parse_args()
+    with tempfile.TemporaryDirectory() as scratch:
+        folder = (options.out or Path(scratch, "store")).resolve()
+        shutil.copytree(STORES / options.store, folder)
+        subprocess.run(["go", "build", "-o", "server"], cwd=folder, check=True)
+        listed = subprocess.check_output([folder / "server", "-mistake", "list"], text=True)
+        mistakes = options.mistakes or [*re.findall(r"(?m)^\S+", listed), NO_MISTAKE]
+        found = []
+        for mistake in mistakes:
+            os.environ["SERVERS"] = "5" if mistake in WITH_FIVE else "3"
+            result = (loop_natively if options.native else search)(options, folder, mistake)
+            verdict = "found" if result.is_found else "not found"
+            print(f"{mistake:22}{result.seconds:5.0f} s  {verdict:10}{result.text}", flush=True)
+            found += [mistake] if result.is_found else []
+    print(
+        f"{len({*found} - {NO_MISTAKE})} of {len({*mistakes} - {NO_MISTAKE})} mistakes were found"
+    )
+    sys.exit("the correct store was blamed" if NO_MISTAKE in found else 0)
+
+
+if __name__ == "__main__":
+    main()
