@@ -9,8 +9,9 @@ from itertools import groupby
 from demi.console.writer import Line
 from demi.core.exercise import Exercise
 from demi.core.formatting import count, plural
+from demi.fuzzer.tactics import CHAIN
 
-_EVIDENCE = "judged", "unjudged", "faults", "actions", "points", "control"
+_EVIDENCE = "judged", "unjudged", "faults", "elections", "actions", "points", "control"
 _VERDICT = "result", "remedy"
 _MAX_ROWS = {
     **dict.fromkeys(("runs", "states", "logged", "tried", "tactics", "bounds"), 0),
@@ -22,7 +23,7 @@ MAX_SEEDS_NAMED = 8
 
 def arrange(lines: Sequence[Line], record: Exercise, *, has_passed: bool) -> list[Line]:
     """Return the lines of a summary in their order, with those about the judged runs."""
-    lines = [*_describe_judged(record), *lines]
+    lines = [*_describe_judged(record), *_describe_elections(record), *lines]
     arranged: list[Line] = []
     rows = sorted(_with_heads(lines), key=lambda row: _rank(row[0]))
     for head, group in groupby(rows, key=lambda row: row[0]):
@@ -43,6 +44,13 @@ def _rank(head: str) -> int:
     if head in _EVIDENCE:
         return _EVIDENCE.index(head) - len(_EVIDENCE)
     return int(head in _VERDICT)
+
+
+def _describe_elections(record: Exercise) -> Iterator[Line]:
+    """Only a cluster that has had chains is known to elect. In any other, routine work may look like that."""
+    if record.elections and CHAIN.name in record.tactics:
+        seen, interrupted = record.elections["seen"], record.elections["interrupted"]
+        yield Line("elections", f"{count(seen)}, of which a fault interrupted {count(interrupted)}")
 
 
 def _describe_judged(record: Exercise) -> Iterator[Line]:

@@ -62,6 +62,14 @@ Minimize = Callable[[Path, "Trace", bool], MinimizedViolation]
 """Processes a saved trace. The last argument says whether to run the minimizer on it."""
 
 
+def _as_recorded(found: FoundRun, trace: Trace) -> FoundRun:
+    """Return a run with the violation of its trace, if a retry has made that one certain."""
+    seen = trace.violation
+    if seen is None or seen.severity is found.violation.severity:
+        return found
+    return replace(found, violation=seen, steps=len(trace))
+
+
 class FindingCollector:
     """Records, saves and minimizes the violations of one search, and sorts out those that count."""
 
@@ -162,9 +170,11 @@ class FindingCollector:
                 self.skipped += 1
                 continue
             try:
-                saved.append(
-                    (found, *(self._saved_early.pop(found.number, ()) or self._record(found)))
+                is_saved = found.number in self._saved_early
+                path, trace = (
+                    self._saved_early.pop(found.number) if is_saved else self._record(found)
                 )
+                saved.append((_as_recorded(found, trace), path, trace))
             except DemiError as error:
                 if self._is_odd(error):
                     self._odd_runs.append(RefusedRuns(error, 1, found.number))
@@ -328,6 +338,8 @@ class FindingCollector:
             if trace is None:
                 self._listener(Notice(STILL_RECORDING, is_warning=True))
                 trace = record(subject, plan, found)
+        if certain := self._retry_with_crashes(trace):
+            trace, has_draft = certain, True
         if has_draft:
             self._confirm(trace, is_minimized)
         try:
@@ -335,6 +347,17 @@ class FindingCollector:
         except KeyboardInterrupt:  # Saving twice does no harm.
             self.interrupted = True
             return self._save(trace), trace
+
+    def _retry_with_crashes(self, trace: Trace) -> Trace | None:
+        if self._job.plan.strategy != EPISODES or self.interrupted:
+            return None
+        from demi.engine.plain_crashes import retry_with_crashes
+
+        try:
+            return retry_with_crashes(self._job.subject, trace)
+        except KeyboardInterrupt:
+            self.interrupted = True
+            return None
 
     def _confirm(self, draft: Trace, is_minimized: bool) -> None:
         """Replay a new trace from a cold start, unless the user interrupts. Raise DivergenceError."""

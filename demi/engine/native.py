@@ -8,7 +8,9 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import cast
 
+from demi.authoring.agreement import Agreement
 from demi.authoring.workloads.invariants import Consistency
+from demi.core.checks import limit_of
 from demi.core.errors import DivergenceError, UsageError
 from demi.core.invariant import CRASH, FAILOVER, Violation
 from demi.core.world import now_of
@@ -73,19 +75,17 @@ def export_native(
     folders = _require_own_disks(world)
     ledger, violation = check.make_ledger(), mask_trace(trace).violation
     assert isinstance(ledger, Checker) and violation is not None
-    limits = (
-        getattr(one, "limit_seconds", 0.0) for one in subject.invariants if one.name in _RECOVERIES
-    )
     finding = {
         "invariant": violation.invariant,
         "key": _key_in_ledger(violation),
         "crash": describe_crash(violation.detail.text) if violation.invariant == CRASH else None,
         "text": violation.detail.text,
         "seconds": round(max(times, default=0.0), 3),
-        "recovery": max(limits),
+        "recovery": limit_of(subject.invariants, *_RECOVERIES),
         "folders": folders,
         "claim": find_claim(mask_trace(trace)),
         "point": describe_point(trace),
+        "agreements": list_agreements(subject),
     }
     faults = timetable(mask_trace(trace), times)
     try:
@@ -103,6 +103,10 @@ def export_native(
         remedy = "name another folder with -o"
         raise UsageError(f"cannot write it: {error}", where=str(folder), remedy=remedy) from None
     return [one for one in faults if one.do not in (*WAITS, *OF_CLIENTS)]
+
+
+def list_agreements(subject: Subject) -> dict[str, str]:
+    return {one.name: one.pattern for one in subject.invariants if isinstance(one, Agreement)}
 
 
 def _require_own_disks(world: ProcessWorld) -> list[str]:
@@ -141,7 +145,8 @@ def _require_workload(subject: Subject, trace: Trace) -> Consistency:
     if trace.violation.detail.key.startswith(ENDLESS_LOOP):
         remedy = "share the output of demi report, which has the loop's stack"
         raise UsageError("only the simulation recognizes an endless loop", remedy=remedy)
-    is_known = trace.violation.invariant in (check.name, CRASH, FAILOVER, *_RECOVERIES)
+    known = check.name, CRASH, FAILOVER, *_RECOVERIES, *list_agreements(subject)
+    is_known = trace.violation.invariant in known
     if not (is_known or trace.violation.detail.key == NEVER_READY):
         raise UsageError(
             f"the invariant {trace.violation.invariant} needs demi, so it cannot be checked natively",

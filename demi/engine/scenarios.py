@@ -7,6 +7,7 @@ import inspect
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -15,7 +16,7 @@ from demi.core.exercise import Exercise
 from demi.core.formatting import plural
 from demi.core.invariant import same_bug
 from demi.core.target import Config, Scenario, Target, configure, restrict_invariants
-from demi.engine.cluster_recheck import ATTEMPTS_PER_PASS, CALIBRATION_RUNS, Calibration
+from demi.engine.cluster_recheck import ATTEMPTS_PER_PASS, Calibration, count_failures
 from demi.engine.confined import confined_call
 from demi.engine.drivers import is_cluster
 from demi.engine.project import Project, make_subject
@@ -66,18 +67,18 @@ def calibrate_scenario(
     """Run an exported scenario with the seeds 1, 2 and so on, until some runs have shown its violation."""
     names: dict[str, Any] = {}
     exec(f"import demi\n{source}", names)  # All that a trace has put into it is quoted.
-    scenario, result = Scenario(SCENARIO, names[SCENARIO]), Calibration()
+    scenario = Scenario(SCENARIO, names[SCENARIO])
     today = replace(target, machine=0, shared_start=None)
-    with (
-        contextlib.suppress(DemiError),
-        make_subject(today, configure(today, "", settings)) as subject,
-    ):
-        while result.runs < CALIBRATION_RUNS and not result.can_fail:
-            result = replace(result, runs=result.runs + 1)
-            seen = run_scenario(subject, scenario, result.runs).violation
-            if seen is not None and same_bug(fingerprint, seen.fingerprint):
-                result = replace(result, failed=(*result.failed, result.runs))
-    return result
+
+    def fails(subject: Subject, seed: int) -> bool:
+        seen = run_scenario(subject, scenario, seed).violation
+        return seen is not None and same_bug(fingerprint, seen.fingerprint)
+
+    try:
+        with make_subject(today, configure(today, "", settings)) as subject:
+            return count_failures(partial(fails, subject))
+    except DemiError:
+        return Calibration()
 
 
 @confined_call

@@ -9,40 +9,15 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field, replace
 from math import inf
-from typing import NamedTuple
 
+from demi.core.cues import After, AtEvent, Cue
 from demi.core.events import External
 from demi.faults.in_force import ends
 from demi.faults.kinds import FaultKind
 from demi.faults.recognize import kind_of
 from demi.faults.roles import Roles
 
-
-class After(NamedTuple):
-    """A moment of a run: its virtual time, and the number of events since the clock last advanced."""
-
-    seconds: float
-    events: int = 0
-
-
 NEVER = After(inf)
-
-
-class AtEvent(NamedTuple):
-    """The trigger of an injection that follows a log line or a message.
-
-    Attributes:
-        kind: The text of the line or the label of the message, without the words that have digits.
-        link: The sender and the receiver of the message. A line has none, and may come from any server.
-        delay: The time from the event to the injection.
-    """
-
-    kind: str
-    link: tuple[str, ...] = ()
-    delay: After = After(0.0)
-
-    def __str__(self) -> str:
-        return f"the {'message' if self.link else 'log line'} {' '.join(self.kind.split())[:60]!r}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,6 +27,7 @@ class Injection:
     Attributes:
         moment: When it came in its run. Without its trigger, it comes by this time.
         leader: The server that led then, if that was known.
+        trigger: If it has no cue, the event for which it is guessed to wait.
         last_line: The rare log line that has preceded it, even if that is not its trigger.
     """
 
@@ -68,6 +44,14 @@ class Injection:
     @property
     def seconds(self) -> float:
         return self.moment.seconds
+
+    @property
+    def cue(self) -> Cue | None:
+        return self.external.cue
+
+    def shares_cue(self, other: Injection | None) -> bool:
+        """Return whether two injections have come together, after the same event."""
+        return bool(self.cue and other and other.cue and self.cue.step == other.cue.step)
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,7 +11,7 @@ from collections.abc import Container, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, Protocol
 
-from demi.core.events import INTERRUPT, REST, External, Kind
+from demi.core.events import INTERRUPT, QUIET, REST, External, Kind
 from demi.core.target import Choice
 from demi.core.world import SECONDS
 from demi.faults import kinds
@@ -86,7 +86,12 @@ def resolve_name(external: External, runtime: Runtime, inputs: Container[str]) -
 
 def is_request(external: External) -> bool:
     """Return whether an event gives the program work."""
-    return kind_of(external) is None and external.label != REST
+    return kind_of(external) is None and external.label not in (REST, QUIET)
+
+
+def needs_message(external: External) -> bool:
+    """Return whether a fault is possible only while a message is in flight on its link."""
+    return external.kind in (Kind.DROP, Kind.DUPLICATE)
 
 
 def is_fault(external: External) -> bool:

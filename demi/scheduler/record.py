@@ -40,7 +40,8 @@ from demi.history.report_rows import RACE
 from demi.interpose.payload import to_json
 from demi.trace.locations import LOCATIONS, SourceFiles
 from demi.trace.masking import redact_entry
-from demi.trace.model import ALSO, DRAWN, IS_INPUT, TIME, UNSYNCED, Entry
+from demi.trace.model import ALSO, CUE, DRAWN, IS_INPUT, TIME, UNSYNCED, Entry
+from demi.trace.stored_cues import cue_to_json
 
 Taken = Event | External
 """One element of a schedule: an internal event, or an external one to offer and execute."""
@@ -327,6 +328,8 @@ class Recorder:
             return extra
         if external.drawn is not None:
             extra[DRAWN] = _draws_to_json(external.drawn)
+        if external.cue is not None:
+            extra[CUE] = cue_to_json(external.cue)
         if external.is_input is not None and has_label_of_fault(external):
             extra[IS_INPUT] = external.is_input
         if supports(self._world, SupportsLostWrites):

@@ -31,6 +31,7 @@ from demi.core.invariant import violation_to_json
 from demi.trace.foreign import HEAD_BYTES, refusal
 from demi.trace.locations import LOCATIONS
 from demi.trace.model import (
+    CUE,
     DECIDES,
     DECIDING,
     DECODED,
@@ -75,7 +76,7 @@ _encode = _encoder.encode
 _extra = attrgetter("extra")
 _COMMENTARY = frozenset(
     {DECIDES, DECIDING, IS_INPUT, LOCATIONS, REACTION, SENDER, THREADS, TIME, TOPOLOGY, UNSYNCED}
-    | {DECODED, UNDELIVERED}
+    | {CUE, DECODED, UNDELIVERED}
 )
 
 

@@ -21,6 +21,7 @@ from demi.core.events import (
     valid_recorded_name,
 )
 from demi.core.invariant import Verdict, Violation, violation_from_json
+from demi.trace.stored_cues import cue_from_json
 
 VERSION = 1
 
@@ -176,6 +177,9 @@ REACTION = "reaction"
 IS_INPUT = "is_input"
 """The entry key that tells an input from a fault, if the target has an input with the label of one."""
 
+CUE = "cue"
+"""The entry key for the event that an injection has waited for; see `core/cues.py`."""
+
 DRAWN = "drawn"
 """The entry key for the random choices behind a generated input."""
 
@@ -269,6 +273,8 @@ class Entry(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
         drawn = self.extra.get(DRAWN)
         behind = Drawn(drawn["choice"], drawn["number"], tuple(drawn["draws"])) if drawn else None
         external = parse_external(self.id, self.msg, self.group, behind)
+        if CUE in self.extra:
+            external = replace(external, cue=cue_from_json(self.extra[CUE]))
         is_input = self.extra.get(IS_INPUT)
         return replace(external, is_input=is_input) if isinstance(is_input, bool) else external
 

@@ -5,7 +5,7 @@ from collections import Counter
 import pytest
 
 import demi
-from demi.faults.plan import After, AtEvent
+from demi.core.cues import After, AtEvent
 from demi.faults.plan_recorder import find_leaders, read_plan
 from demi.faults.roles import Message, Roles
 from demi.scheduler.plans.orders import AwaitEvent, Proceed

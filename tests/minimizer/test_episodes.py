@@ -7,13 +7,14 @@ from pathlib import Path
 import pytest
 
 import demi
+from demi.core.cues import After
 from demi.core.events import Kind
 from demi.core.log_lines import without_prefix
 from demi.core.target import configure_recorded
 from demi.engine.api import _load_trace_and_target
 from demi.export.registry import FORMATS
 from demi.export.steps import Source
-from demi.faults.plan import After, Injection
+from demi.faults.plan import Injection
 from demi.fuzzer.clusters import plain_scripts
 from demi.minimizer import driver, replayers
 from demi.minimizer.driver import minimize

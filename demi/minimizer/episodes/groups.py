@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from typing import TypeVar
 
@@ -24,6 +24,22 @@ def groups_of(events: Sequence[_Event]) -> list[tuple[_Event, ...]]:
         group = event.external.group if event.external is not None else ""
         groups.setdefault(group or event.name, []).append(event)
     return [tuple(group) for group in groups.values()]
+
+
+def list_halves(split: Callable[[], list[Group]]) -> Iterator[tuple[list[Group], list[Group]]]:
+    """Yield halves of some parts, then quarters and so on, late ones first. Each comes with the other parts.
+
+    `split` returns the present parts, which become fewer whenever the caller has removed some.
+    """
+    length = len(split())
+    while length > 1:
+        length = (length + 1) // 2
+        end = len(split())
+        while end > 0 and len(parts := split()) > length:
+            end = min(end, len(parts))
+            start = max(0, end - length)
+            yield parts[start:end], [*parts[:start], *parts[end:]]
+            end = start
 
 
 def pair_faults(events: Sequence[Injection]) -> list[Group]:

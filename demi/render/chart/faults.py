@@ -34,6 +34,11 @@ _NOUNS = {
     kinds.DUPLICATE: "duplicated message",
     kinds.PREEMPTION: "preemption",
 }
+_ISOLATIONS = {
+    kinds.CUT: "{node} is isolated",
+    kinds.SILENT_CUT: "{node} is silently isolated",
+    kinds.CUT_ONE_WAY: "the messages from {node} to the others are held back",
+}
 _NUMBERS = "no", "one", "two", "three", "four", "five", "six", "seven", "eight", "nine"
 
 
@@ -120,15 +125,18 @@ def _join_isolations(
         cuts = [faults[index] for index in indexes]
         common = set(servers).intersection(*(cut.nodes for cut in cuts))
         repairs = [cut.repair_step for cut in cuts]
+        if kind is kinds.CUT_ONE_WAY:  # Only the links that lead away from the server count.
+            common.intersection_update(*(cut.nodes[:1] for cut in cuts))
         is_isolation = (
-            kind in (kinds.CUT, kinds.SILENT_CUT)
+            kind in _ISOLATIONS
             and len(common) == 1
+            and (len(cuts) > 1 or kind is not kinds.CUT_ONE_WAY)
             and {node for cut in cuts for node in cut.nodes} == set(servers)
             and _count_steps(trace, min(repairs), max(repairs)) < len(cuts)
         )
         if is_isolation:
             (node,) = common
-            sentence = f"{node} is {'isolated' if kind is kinds.CUT else 'silently isolated'}"
+            sentence = _ISOLATIONS[kind].format(node=node)
             cuts = [
                 FaultPeriod(
                     kind,

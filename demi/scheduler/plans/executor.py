@@ -9,13 +9,12 @@ from dataclasses import replace
 from functools import partial
 
 from demi.core.branching import leave_shared_path, mark_branch_point
+from demi.core.cues import After, AtStep
 from demi.core.events import FIRST_EXTERNAL, Event, External, Kind, Program
 from demi.core.locations import WORKLOAD_CLIENT
-from demi.core.log_lines import classify_line, has_line
 from demi.core.world import Step, World, due_of, now_of
 from demi.faults.actions import ActionTracker
-from demi.faults.plan import After, AtEvent
-from demi.faults.plan_recorder import PlanRecorder, awaits_repair, classify_message
+from demi.faults.plan_recorder import PlanRecorder, awaits_repair
 from demi.faults.points import is_under_way
 from demi.faults.recognize import is_repair
 from demi.faults.roles import Message
@@ -33,9 +32,11 @@ from demi.scheduler.plans.orders import (
     Recover,
     TakeSteps,
     Until,
+    await_cue,
 )
-from demi.scheduler.plans.roles import Cluster, Renaming, find_renamings, rename_nodes
+from demi.scheduler.plans.roles import Cluster, RoleMap, find_renamings, rename_nodes
 from demi.scheduler.plans.step_runner import StepRunner, StepsTaken
+from demi.scheduler.plans.triggers import TriggerWatch
 from demi.scheduler.script import NEVER, Script
 from demi.scheduler.session import Session
 from demi.scheduler.shutdown import awaits_shutdown
@@ -54,6 +55,7 @@ class PlanExecutor:
 
     Attributes:
         recorder: Has the present moment, the leader and the plan so far.
+        triggers: Recognizes the events that injections wait for, and records them as cues.
         last_step: The step that has just been executed.
         injected_steps: Those of the inputs and faults, since somebody has last emptied this list.
         last_message: What that step has delivered, if anything.
@@ -94,8 +96,8 @@ class PlanExecutor:
         ]
         self._order = OrdinaryOrder(world, boot)
         self._counts = Counter(name.rpartition("#")[0] for name in cluster.fixed)
-        self._names: Renaming = {}
-        self._names_by_group: dict[str, Renaming] = {}
+        self.triggers = TriggerWatch(session, self.recorder)
+        self._roles = RoleMap(cluster, world.names)
         self._shift, self._branched_at = 0.0, -BRANCH_POINT_STEPS
         self._events: Iterator[Event] = iter(())
 
@@ -139,6 +141,7 @@ class PlanExecutor:
             elif last.log:
                 self._note_role(last.event[1])
             recorder.end_step(world.names[last.event[1]], last.log, now_of(world), is_healthy)
+            self.triggers.note_step(last, self.last_message)
             if is_healthy:
                 self.last_healthy = self.seconds
             if (fault_step := self.session.log.entry.last_fault_step) != self._fault_step:
@@ -195,6 +198,7 @@ class PlanExecutor:
             case AwaitEvent():
                 return (yield from self._await_event(order))
             case Recover(seconds, patience):
+                self.triggers.forget()
                 yield from self._advance(After(self.seconds + seconds))
                 if not (self.is_healthy() or self.awaits_repair()):
                     yield from self._advance(After(self.seconds + patience), self.is_healthy)
@@ -234,74 +238,74 @@ class PlanExecutor:
         external = order.external
         is_fixed = order.is_recorded and external.id in self._cluster.fixed
         if not is_fixed:
-            external = (
-                rename_nodes(external, self._find_names(order)) if order.is_recorded else external
-            )
+            external = self._rename(order) if order.is_recorded else external
             external = replace(external, nth=self._counts[external.stem] + 1)
         while self._must_wait(external) and (event := self._next_in_order()):
             yield event
         if not (is_fixed or self.upgrades.allows(external)):
             return False
-        if (event := self.session.offered(external)) is None:
-            return False
+        end, sender = After(self.seconds + order.patience), external.nodes[:1]
+
+        def has_sent() -> bool:
+            step = self.last_step
+            return bool(step.sent) and self._world.names[step.event[1]] in sender
+
+        while (event := self.session.offered(self.triggers.with_cue(external))) is None:
+            if not (order.patience and (yield from self._advance(end, has_sent))):
+                return False
         if not is_fixed:
             self._counts[external.stem] += 1
         yield event
         return True
 
-    def _find_names(self, order: Inject) -> Renaming:
-        """Return who has the roles of an injection. A repair goes to the nodes that got its fault."""
+    def _rename(self, order: Inject) -> External:
+        """Return a recorded injection for the servers that have its roles now."""
         external = order.external
-        if external.group in self._names_by_group:
-            return self._names_by_group[external.group]
-        if order.leader and not is_repair(external):
-            self._follow_leader(order)
-        if changes_command(external):
-            self._follow_upgrades(rename_nodes(external, self._names))
-        if external.group:
-            self._names_by_group[external.group] = self._names
-        return self._names
+        if not self._roles.knows_group(external.group):
+            if order.leader and not is_repair(external):
+                self._follow_leader(order)
+            if changes_command(external):
+                self._follow_upgrades(rename_nodes(external, self._roles.names))
+        return self._roles.rename(external)
 
     def _follow_leader(self, order: Inject) -> None:
         """Give the role of the leader to the server that has become it during the episode."""
-        assumed = self._names.get(order.leader, order.leader)
+        cue = order.external.cue
+        if cue is not None and isinstance(cue.after, AtStep):
+            return  # The step has given the roles, and the last leader may be long deposed.
         actual = self.recorder.tracker.leader_name
         faulty = {node for fault in self.session.log.faults() for node in fault.nodes}
         # The victims of faults keep their roles, or a second fault could meet the first.
-        if assumed == actual or not faulty.isdisjoint((assumed, actual)):
+        if not faulty.isdisjoint((self._roles[order.leader], actual)):
             return
-        if self._cluster.can_swap(assumed, actual):
-            self._swap_roles(assumed, actual)
-        elif order.leader in order.external.nodes:
+        if not self._roles.give(order.leader, actual) and order.leader in order.external.nodes:
             self.missed_leader.append(order.external)
 
     def _follow_upgrades(self, upgrade: External) -> None:
         """Give the role of a server whose turn it is not to a replica whose turn it is."""
         node = upgrade.nodes[0]
         replicas = [name for name in self._world.names if self._cluster.can_swap(name, node)]
-        self._swap_roles(node, self.upgrades.choose_server(upgrade, replicas))
-
-    def _swap_roles(self, first: str, second: str) -> None:
-        swap = {first: second, second: first}
-        names = {name: self._names.get(name, name) for name in self._world.names}
-        self._names = {name: swap.get(node, node) for name, node in names.items()}
+        self._roles.swap(node, self.upgrades.choose_server(upgrade, replicas))
 
     def _await_event(self, order: AwaitEvent) -> _Events:
-        delay, end = order.trigger.delay, After(self.seconds + order.patience)
-        was_triggered = yield from self._advance(end, partial(self._is_triggered, order.trigger))
-        if was_triggered and delay.seconds:
-            yield from self._advance(After(self.seconds + delay.seconds - 1e-9))
+        for earlier in order.cue.earlier if order.cue else ():
+            yield from self._await_event(await_cue(earlier, order.seconds))
+        trigger = order.trigger
+        end = After(self.seconds + self.triggers.extend_patience(trigger, order.patience))
+        self.triggers.begin_wait()
+        has_come = partial(self.triggers.has_come, trigger, self._roles)
+        was_triggered = yield from self._advance(end, has_come)
+        if order.cue is not None and was_triggered:
+            seen = self.triggers.mark(trigger)
+            self._roles.follow_cue(order.cue, seen.actor, seen.source)
+        elif order.cue is not None:
+            self.triggers.mark_absent()
+        if was_triggered and trigger.delay.seconds:
+            yield from self._advance(After(self.seconds + trigger.delay.seconds - 1e-9))
         elif was_triggered:
-            yield from self._execute(TakeSteps(delay.events))
+            yield from self._execute(TakeSteps(trigger.delay.events))
         self._shift = self.seconds - order.seconds
         return was_triggered
-
-    def _is_triggered(self, trigger: AtEvent) -> bool:
-        if not trigger.link:
-            return has_line(map(classify_line, self.last_step.log), trigger.kind)
-        sender, receiver = (self._names.get(node, node) for node in trigger.link)
-        message = self.last_message
-        return message is not None and classify_message(message) == (sender, receiver, trigger.kind)
 
     def _assign_roles(self, order: AssignRoles) -> Iterator[Event]:
         episode, tracker = order.episode, self.recorder.tracker
@@ -312,10 +316,9 @@ class PlanExecutor:
             yield from self._advance(end, lambda: tracker.leader is not None)
         self._shift = self.seconds - episode.start
         fitting = find_renamings(
-            self._cluster.replicas, episode.roles, tracker.roles(), self._names
+            self._cluster.replicas, episode.roles, tracker.roles(), self._roles.names
         )
-        self._names = fitting[order.attempt % len(fitting)]
-        self._names_by_group.clear()
+        self._roles.assign(fitting[order.attempt % len(fitting)])
 
     def _follow_items(self, order: FollowItems) -> Iterator[Event]:
         session = self.session

@@ -7,9 +7,10 @@ from dataclasses import dataclass
 from math import inf
 from typing import TypeVar
 
+from demi.core.cues import After, Cue, Trigger
 from demi.core.events import External, Item
 from demi.core.target import Target
-from demi.faults.plan import After, AtEvent, Episode, Injection
+from demi.faults.plan import Episode, Injection
 from demi.history.reproducer import Reproducer
 
 
@@ -20,11 +21,13 @@ class Inject:
     Attributes:
         is_recorded: It comes from a plan, and so goes to the nodes that have its roles in this run.
         leader: The name under which the plan knows the server that leads at this moment, if it matters.
+        patience: For how many seconds the fault of a message waits until its sender has sent one.
     """
 
     external: External
     is_recorded: bool = False
     leader: str = ""
+    patience: float = 0.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,12 +63,14 @@ class TakeSteps:
 class AwaitEvent:
     """Go on until a trigger's event and its delay. It fails if the event does not come within `patience`.
 
-    The moment at which it ends then stands for the recorded time `seconds`.
+    The moment at which it ends then stands for the recorded time `seconds`. If the trigger is that of a
+    `cue`, the servers of the event get the roles of the cue, and the next injections record theirs.
     """
 
-    trigger: AtEvent
+    trigger: Trigger
     patience: float
     seconds: float
+    cue: Cue | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -127,6 +132,12 @@ Order = (
 _Result = TypeVar("_Result")
 Orders = Generator[Order, bool, _Result]
 """A generator that reacts to its run. It is sent whether each order has succeeded."""
+
+
+def await_cue(cue: Cue, seconds: float, factor: float = 1.0) -> AwaitEvent:
+    """Return the wait for the cue of an injection at a recorded time, with its delay times a factor."""
+    delay = cue.after.delay._replace(seconds=cue.after.delay.seconds * factor)
+    return AwaitEvent(cue.after._replace(delay=delay), cue.patience, seconds, cue)
 
 
 def exactly(injections: Iterable[Injection]) -> list[Order]:

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import combinations, permutations, product
 from math import factorial, prod
 
+from demi.core.cues import Cue
 from demi.core.events import External, Kind, number
 from demi.core.target import Profile, offer
 from demi.faults.load import read_listed
@@ -40,6 +41,50 @@ class Cluster:
 
     def can_swap(self, first: str, second: str) -> bool:
         return any(first in nodes and second in nodes for nodes in self.replicas)
+
+
+class RoleMap:
+    """Gives the servers that a recorded run names to those that have their roles in this run."""
+
+    def __init__(self, cluster: Cluster, nodes: Sequence[str]) -> None:
+        self._cluster, self._nodes = cluster, nodes
+        self.names: Renaming = {}
+        self._by_group: dict[str, Renaming] = {}
+
+    def __getitem__(self, recorded: str) -> str:
+        return self.names.get(recorded, recorded)
+
+    def assign(self, names: Renaming) -> None:
+        """Begin anew, also for the groups."""
+        self.names = names
+        self._by_group.clear()
+
+    def swap(self, first: str, second: str) -> None:
+        """Let two servers of this run exchange their roles."""
+        swap = {first: second, second: first}
+        self.names = {name: swap.get(self[name], self[name]) for name in self._nodes}
+
+    def give(self, recorded: str, actual: str, keeping: Collection[str] = ()) -> bool:
+        """Give a role to a replica of its server, unless one of the two is `keeping` its own."""
+        assumed = self[recorded]
+        if assumed in keeping or actual in keeping or not self._cluster.can_swap(assumed, actual):
+            return assumed == actual
+        self.swap(assumed, actual)
+        return True
+
+    def follow_cue(self, cue: Cue, actor: str, source: str) -> None:
+        """Give the roles of a cue to the servers of the event that has come in this run."""
+        self.give(cue.actor, actor)
+        self.give(cue.source, source, keeping=[actor])
+
+    def knows_group(self, group: str) -> bool:
+        return group in self._by_group
+
+    def rename(self, external: External) -> External:
+        """Return an injection for this run. A repair goes to the nodes that got its fault."""
+        if not external.group:
+            return rename_nodes(external, self.names)
+        return rename_nodes(external, self._by_group.setdefault(external.group, self.names))
 
 
 def describe_cluster(profile: Profile, names: Sequence[str]) -> Cluster:
@@ -119,6 +164,8 @@ def string_arguments(external: External) -> list[str]:
 
 def rename_nodes(external: External, names: Mapping[str, str]) -> External:
     """Return an input or fault with other nodes, also where its arguments name one."""
+    if external.cue is not None:
+        external = replace(external, cue=external.cue.renamed(names))
     if operation := read_listed(external):
         return replace(external, args=operation.renamed(names).to_input().args, drawn=None)
     nodes = tuple(names.get(node, node) for node in external.nodes)

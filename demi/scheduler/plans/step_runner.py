@@ -12,6 +12,7 @@ from typing import Protocol
 
 from demi.core import world
 from demi.core.client_lines import LISTED, OK, PROBES
+from demi.core.cues import AtStep, Cue
 from demi.core.events import External
 from demi.core.log_lines import classify_line, has_line
 from demi.core.operations import Call
@@ -30,7 +31,8 @@ from demi.history.reproducer import (
 )
 from demi.scheduler.plans.given_calls import RESPONSE_SECONDS, GivenCall, GivenCalls
 from demi.scheduler.plans.orders import Branch, Inject, Orders, Proceed
-from demi.scheduler.plans.roles import Cluster, rename_nodes
+from demi.scheduler.plans.roles import Cluster, RoleMap
+from demi.scheduler.plans.triggers import TriggerWatch
 from demi.scheduler.session import Session
 
 LEAST_ALARM_SECONDS = 1e-4
@@ -41,6 +43,7 @@ class RunInProgress(Protocol):
 
     session: Session
     recorder: PlanRecorder
+    triggers: TriggerWatch
     last_step: world.Step
     last_message: Message | None
 
@@ -55,11 +58,13 @@ class StepsTaken:
     Attributes:
         positions: For the index of each step that has happened, the number of the run's steps before it.
         lost_election: The group of the first fault after which a server with another past was elected.
+        missed: The events of cues that have not come.
         has_other_course: The generator might never have chosen these operations, so a failure means nothing.
     """
 
     positions: dict[int, int] = field(default_factory=dict)
     lost_election: str = ""
+    missed: list[str] = field(default_factory=list)
     has_other_course: bool = False
 
 
@@ -67,17 +72,18 @@ class StepRunner:
     """Follows a reproducer in a cluster that is ready."""
 
     def __init__(self, executor: RunInProgress, cluster: Cluster, reproducer: Reproducer) -> None:
-        self._executor, self._cluster, self._reproducer = executor, cluster, reproducer
+        self._executor, self._reproducer = executor, reproducer
         self._tracker = executor.recorder.tracker
         self.taken = StepsTaken()
-        self._names = {name: name for name in executor.session.world.names}
-        self._names_by_group: dict[str, dict[str, str]] = {}
+        self._roles = RoleMap(cluster, executor.session.world.names)
+        self._has_roles_from_steps = False
         self._shift = executor.seconds - reproducer.start.seconds
         self._clients = GivenCalls(executor.session)
         self._calls: dict[Call, GivenCall] = {}
         """What has become of each recorded call."""
         self._leader, self._hit = self._tracker.elected, set[str]()
         self._repaired: set[str] = set()
+        self._first_group = next((step.group for step in reproducer.injections), "")
         self._elections: list[tuple[float, str]] = []
         self._lines: list[tuple[float, str]] = []
         self._events: list[tuple[float, Message | None]] = []
@@ -129,10 +135,11 @@ class StepRunner:
     def _perform(self, step: Step) -> Orders[bool]:
         leader = self._tracker.leader
         # Without steady writes, only a log line can show that the leader has changed.
-        if leader and (leader.is_claimed or not self._has_had_fault()):
+        is_certain = leader and (leader.is_claimed or not self._has_had_fault())
+        if leader and is_certain and not self._has_roles_from_steps:
             self._swap(step.leader, leader.node)
         if isinstance(step, OperationStep):
-            operation = step.operation.renamed(self._names)
+            operation = step.operation.renamed(self._roles.names)
             if (given := self._clients.give(operation)) is None:
                 return False
             self._calls[step.call] = given
@@ -141,14 +148,13 @@ class StepRunner:
         self._lines.clear()
         if is_fault(step.external):
             self._elections.clear()
-        names = self._names_by_group.setdefault(step.group, self._names)
         if step.backlog is not None:
-            links = ((self._names[sender], self._names[node]) for sender, node in step.backlog)
+            links = ((self._roles[sender], self._roles[node]) for sender, node in step.backlog)
             yield from self._inject(order_backlog(links))
         if is_repair(step.external) and step.group not in self._repaired:
             self._repaired.add(step.group)
             self._hit |= self._find_victims()
-        return (yield from self._inject(rename_nodes(step.external, names)))
+        return (yield from self._inject(self._roles.rename(step.external)))
 
     def _has_had_fault(self) -> bool:
         return bool(self._hit or self._find_victims())
@@ -164,10 +170,7 @@ class StepRunner:
         return has_happened
 
     def _swap(self, recorded: str, actual: str) -> None:
-        assumed, victims = self._names.get(recorded, ""), self._find_victims()
-        if self._cluster.can_swap(assumed, actual) and victims.isdisjoint((assumed, actual)):
-            swap = {assumed: actual, actual: assumed}
-            self._names = {name: swap.get(node, node) for name, node in self._names.items()}
+        self._roles.give(recorded, actual, keeping=self._find_victims())
 
     # ---- waiting
 
@@ -181,7 +184,7 @@ class StepRunner:
         """Go on until a step is due."""
         if isinstance(step, InjectionStep) and step.follows is not None:
             sender, node, label = step.follows
-            wanted = Message(self._names.get(sender, ""), self._names[node], label)
+            wanted = Message(self._roles[sender], self._roles[node], label)
             since, count = step.seconds + self._shift - INSTANT_SECONDS, step.count
 
             def has_come() -> bool:
@@ -199,13 +202,46 @@ class StepRunner:
         if (late := -self._seconds_until(step)) > INSTANT_SECONDS:
             self._shift += late
 
+    def _await_cue(self, step: WaitStep, cue: Cue) -> Orders[None]:
+        if cue.pause:
+            yield from self._sleep(self._seconds_until(step) - cue.waited)
+        for earlier in cue.earlier:
+            yield from self._await_trigger(earlier, earlier.patience)
+            yield from self._sleep(earlier.after.delay.seconds)
+        yield from self._await_trigger(cue, step.patience)
+        self._shift = self._executor.seconds - step.seconds
+
+    def _await_trigger(self, cue: Cue, seconds: float) -> Orders[None]:
+        triggers = self._executor.triggers
+        triggers.begin_wait()
+        steps_before = self._executor.session.steps
+
+        def has_come() -> bool:
+            is_new = self._executor.session.steps > steps_before
+            return is_new and triggers.has_come(cue.after, self._roles)
+
+        patience = triggers.extend_patience(cue.after, seconds)
+        if (yield from self._proceed(patience, has_come)):
+            seen = triggers.mark(cue.after)
+            rivals = {self._roles[cue.actor], seen.actor}
+            if len(rivals) > 1 and rivals & (self._hit | self._find_victims()):
+                self.taken.lost_election = self.taken.lost_election or self._first_group
+            self._roles.follow_cue(cue, seen.actor, seen.source)
+            self._has_roles_from_steps |= isinstance(cue.after, AtStep)
+        else:
+            triggers.mark_absent()
+            self.taken.missed.append(str(cue.after))
+
     def _wait(self, step: WaitStep) -> Orders[None]:
+        if step.cue is not None:
+            yield from self._await_cue(step, step.cue)
+            return
         patience = max(0.0, self._seconds_until(step)) + step.patience
         if (event := step.event) is None:
             if (yield from self._sleep(patience, lambda: bool(self._elections))):
                 seconds, winner = self._elections.pop(0)
                 self._shift = seconds - step.seconds
-                rivals = {winner, self._names[step.leader]}
+                rivals = {winner, self._roles[step.leader]}
                 if len(rivals) > 1 and rivals & self._hit:
                     self.taken.lost_election = self.taken.lost_election or step.group
                 self._swap(step.leader, winner)

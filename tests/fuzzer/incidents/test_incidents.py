@@ -59,8 +59,8 @@ def test_an_incident_is_found_minimized_exported_and_kept_as_a_test(cluster):
     assert [one.kind for one in externals if one.label != REST] == [demi.Kind.CRASH] * 2
     assert cluster.demi("export 1 --to scenario") == 0
     exported = cluster.last("export")["text"]
-    assert 'run.line("a backup is evicted"' in exported and "demi.crash(follower2)" in exported
-    assert "yield demi.crash(follower1)" in (cluster.folder / "check_it.py").read_text()
+    assert 'run.line("a backup is evicted"' in exported and "demi.crash(source1)" in exported
+    assert "yield demi.crash(server1)" in (cluster.folder / "check_it.py").read_text()
     cluster.write_target("lonely last_leads chatty")
     assert cluster.pytest("check_it.py") == 1 and "no backup is left" in cluster.text
     cluster.plant("")

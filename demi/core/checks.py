@@ -1,0 +1,48 @@
+"""Define what the search and the minimizer may ask of a cluster's invariants, beyond their verdict."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import Protocol, runtime_checkable
+
+from demi.core.exercise import Exercise
+from demi.core.invariant import Invariant, View
+
+
+@runtime_checkable
+class HasGoals(Protocol):
+    """An invariant that has tested nothing unless some run reaches its goals."""
+
+    def note_goals(self, view: View, record: Exercise) -> None: ...
+
+
+@runtime_checkable
+class WorkloadCheck(HasGoals, Protocol):
+    """The invariant that judges the operations of a workload's clients."""
+
+    def is_starting(self, view: View) -> bool:
+        """Return whether the servers have not yet been ready."""
+
+    def sees_loss(self, view: View) -> bool | None:
+        """Return whether a loss was seen, or None if no read has succeeded since the data was erased."""
+
+    def count_values(self, view: View, *, since_fault: bool = False) -> tuple[int, int]:
+        """Return how many values were acknowledged, and how many of those were read."""
+
+    def remarks(self, view: View) -> Sequence[str]:
+        """Return what the check has taken for granted in this run."""
+
+
+def has_goals(invariants: Iterable[Invariant]) -> bool:
+    # A model makes thousands of runs in a second, and `isinstance` with a protocol is slow.
+    return any(hasattr(check, "note_goals") for check in invariants)
+
+
+def list_workload_checks(invariants: Iterable[Invariant]) -> list[WorkloadCheck]:
+    return [check for check in invariants if isinstance(check, WorkloadCheck)]
+
+
+def limit_of(invariants: Iterable[Invariant], *names: str) -> float:
+    """Return the seconds after which the slowest obligation with one of some names, or with any, fails."""
+    chosen = (check for check in invariants if not names or check.name in names)
+    return max((getattr(check, "limit_seconds", 0.0) for check in chosen), default=0.0)

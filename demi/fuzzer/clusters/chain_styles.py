@@ -1,0 +1,110 @@
+"""The probabilities by which a chain chooses its moves.
+
+A chain follows one style for a few moves, and then draws another. Each style finds mistakes that the others
+seldom find, since the moves that one mistake needs in a row spoil those of another. The numbers were chosen
+on the store of `benchmarks/clusters/mistakes.py`, and rounded towards variety.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from enum import Enum, auto
+from typing import NamedTuple
+
+from demi.core.cues import StepKind
+from demi.faults.load import READ, WRITE
+
+
+class Isolation(Enum):
+    """How a server is kept from the others."""
+
+    SILENT = auto()
+    """Its messages and theirs wait, and arrive when the cut heals, often after an election."""
+    ONE_WAY = auto()
+    """Only its own messages wait."""
+    RESET = auto()
+    """The messages in flight are lost."""
+    PAUSE = auto()
+    """It also misses its timers, and so still believes that it leads when it resumes."""
+    STOP = auto()
+    """It is down. This is only for targets that declare none of the others."""
+
+
+class Victim(Enum):
+    """What a move cuts off. The *proposer* leads an exchange of messages, and its *partner* responds."""
+
+    PROPOSER = auto()
+    PARTNER = auto()
+    OTHER = auto()
+    ONE_LINK = auto()
+    RANDOM_LINKS = auto()
+
+
+class Style(NamedTuple):
+    """The chance of a move after each kind of step, and the weights of what that move does."""
+
+    chances: Mapping[StepKind, float]
+    isolations: Mapping[Isolation, float]
+    restarts: Mapping[Victim | None, float]
+    write_chance: float
+    """The server that is cut off gets a write, which it cannot commit."""
+
+
+def _chances(*chances: float) -> dict[StepKind, float]:
+    """The order is: campaigns, votes, takes over, proposes, acknowledges, confirms, sends a heartbeat."""
+    return dict(zip(StepKind, chances, strict=True))
+
+
+def _isolations(
+    silent: float, one_way: float, reset: float, pause: float
+) -> dict[Isolation, float]:
+    return dict(zip(Isolation, (silent, one_way, reset, pause), strict=False))
+
+
+AFTER_WRITES = Style(
+    _chances(0.01, 0.01, 0.02, 0.06, 0.05, 0.7, 0.1),
+    _isolations(silent=1, one_way=1, reset=3, pause=5),
+    {None: 2, Victim.PROPOSER: 0.5, Victim.PARTNER: 7.5},
+    write_chance=0.8,
+)
+"""Each leader commits one write, and the only other server that has it restarts."""
+AT_VOTES = Style(
+    _chances(0.02, 0.4, 0.03, 0.06, 0.1, 0.5, 0.4),
+    _isolations(silent=8, one_way=1, reset=1, pause=1),
+    {None: 8, Victim.PROPOSER: 1, Victim.PARTNER: 1},
+    write_chance=0.3,
+)
+"""Votes and acknowledgements are held back, and arrive in a later term."""
+AT_TAKEOVERS = Style(
+    _chances(0.06, 0.04, 0.65, 0.04, 0.2, 0.7, 0.15),
+    _isolations(silent=2, one_way=4, reset=2, pause=2),
+    {None: 4, Victim.PROPOSER: 3, Victim.PARTNER: 3},
+    write_chance=0.5,
+)
+"""A new leader is cut off before the others hear of it, so that the logs come to differ."""
+STYLES = AFTER_WRITES, AT_VOTES, AT_TAKEOVERS
+STYLE_CHANGE_CHANCE = 0.15
+
+VICTIMS = {
+    Victim.PROPOSER: 88,
+    Victim.PARTNER: 3,
+    Victim.OTHER: 3,
+    Victim.ONE_LINK: 3,
+    Victim.RANDOM_LINKS: 3,
+}
+RANDOM_LINK_CHANCE = 0.4
+READ_CHANCE_AT_MOVE = 0.12
+
+OPERATIONS: Mapping[StepKind, Mapping[str, float]] = {
+    StepKind.TAKES_OVER: {"": 4, WRITE: 4, READ: 2},
+    StepKind.CONFIRMS: {"": 3.5, WRITE: 5.5, READ: 1},
+    StepKind.HEARTBEAT: {"": 2.5, WRITE: 4, READ: 3.5},
+}
+"""What the server gets that has taken such a step, if no move follows."""
+OPERATIONS_WHEN_CUT_OFF: Mapping[str, float] = {"": 8, WRITE: 1, READ: 1}
+"""What the server that is cut off gets at the same moments. It may still believe that it leads."""
+
+SLOW_DISK_CHANCE = 0.12
+"""A move also makes the next sync of a server hang, and stops that server inside it."""
+ACTION_CHANCE = 0.1
+"""A move also begins an administrative action. This and the last chance are guesses."""

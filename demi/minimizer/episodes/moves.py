@@ -1,0 +1,145 @@
+"""Cut the injections of a chain into moves, and make the scripts that repeat some of them.
+
+A *move* here is all that has come after one cue: repairs, faults and requests for operations. A script waits
+for each cue and follows its roles, so the moves close up when one is left out.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+
+from demi.core.cues import AtStep
+from demi.core.events import QUIET
+from demi.faults.arguments import arguments_of
+from demi.faults.load import quiet_clients
+from demi.faults.plan import Episode, Injection
+from demi.faults.recognize import is_fault
+from demi.faults.roles import Roles
+from demi.minimizer.episodes.groups import groups_of
+from demi.scheduler.plans.orders import (
+    AssignRoles,
+    Branch,
+    Inject,
+    Order,
+    Proceed,
+    Until,
+    await_cue,
+    exactly,
+)
+from demi.scheduler.plans.variations import TOGETHER_SECONDS
+
+TAIL_GROWTH = 1.3
+"""Each tail has so many times the moves of the one before it, and at least one more."""
+
+Move = Sequence[Injection]
+
+
+def follows_steps(injections: Sequence[Injection]) -> bool:
+    """Return whether some injections are those of a chain."""
+    return any(one.cue and isinstance(one.cue.after, AtStep) for one in injections)
+
+
+def list_tail_lengths(moves: int) -> Iterator[int]:
+    length = 1
+    while (length := max(length + 1, round(TAIL_GROWTH * length))) < moves:
+        yield length
+
+
+class Moves:
+    """The moves of a run that has ended at a virtual time, without the inputs that keep its clients quiet."""
+
+    def __init__(self, injections: Sequence[Injection], end: float) -> None:
+        self._injections = injections
+        self._quiet = [one for one in injections if one.external.label == QUIET]
+        self.injections = [one for one in injections if one.external.label != QUIET]
+        self.moves: list[list[Injection]] = []
+        for one in self.injections:
+            if self.moves and _is_together(self.moves[-1][-1], one):
+                self.moves[-1].append(one)
+            else:
+                self.moves.append([one])
+        resumed = [one.seconds for one in self._quiet if not _quiet_seconds(one)]
+        self.was_cut_short = not resumed
+        self._closing_seconds = max(0.0, min([*resumed, end]) - self.injections[-1].seconds)
+
+    def select(self, first: int, end: int) -> list[Injection]:
+        """Return the faults and requests that begin in a range of moves, with their repairs."""
+        begun = {one.name for move in self.moves[first:end] for one in move}
+        kept = {
+            one.name
+            for group in groups_of(self.injections)
+            if group[0].name in begun
+            for one in group
+        }
+        return [one for one in self.injections if one.name in kept]
+
+    def write_in_place(self, kept: Sequence[Injection]) -> list[Order]:
+        """Return the script that repeats the run up to the first injection that is not `kept`."""
+        names = {one.name for one in kept}
+        gone = next(one for one in self.injections if one.name not in names)
+        before = self._injections[: self._injections.index(gone)]
+        later = [one for one in kept if one not in before]
+        is_shortened = not kept or kept[-1] is not self.injections[-1]
+        script = [*exactly(before), Until(gone.moment), Branch(), *self._follow(later, gone)]
+        return [*script, *self._close(0.0 if is_shortened else self._closing_seconds)]
+
+    def write_on_healthy(self, kept: Sequence[Injection], attempt: int) -> list[Order]:
+        """Return the script that begins some moves when the run's first has begun.
+
+        No step of a healthy cluster would set the first one off, so it comes at once and aims at the leader.
+        """
+        first = kept[0]
+        roles = Episode((), first.seconds, first.seconds, Roles(_find_subject(kept), Counter()))
+        own = [replace(one, external=replace(one.external, cue=None)) for one in kept]
+        count = next(
+            (at for at in range(1, len(kept)) if not _is_together(first, kept[at])), len(kept)
+        )
+        quiet = [Inject(one.external, is_recorded=True) for one in self._quiet[:1]]
+        return [
+            Until(self._injections[0].moment),
+            Branch(),
+            *quiet,
+            AssignRoles(roles, attempt),
+            *(Inject(one.external, is_recorded=True) for one in own[:count]),
+            *self._follow(kept[count:], first),
+            *self._close(self._closing_seconds),
+        ]
+
+    def _follow(self, injections: Sequence[Injection], previous: Injection) -> Iterator[Order]:
+        """`previous` stands for the injections that have come together with it."""
+        for one in injections:
+            if one.cue is not None and not one.shares_cue(previous):
+                yield await_cue(one.cue, one.seconds)
+            elif not _is_together(previous, one):
+                yield Proceed(self._count_seconds_before(one))
+            yield Inject(one.external, is_recorded=True)
+            previous = one
+
+    def _count_seconds_before(self, injection: Injection) -> float:
+        """Return for how long nothing was injected before a move without a cue."""
+        index = next(at for at, move in enumerate(self.moves) if injection in move)
+        return injection.seconds - self.moves[index - 1][-1].seconds if index else 0.0
+
+    def _close(self, seconds: float) -> list[Order]:
+        return [Proceed(seconds), *([Inject(quiet_clients(0))] if self._quiet else [])]
+
+
+def _quiet_seconds(quiet: Injection) -> object:
+    return arguments_of(quiet.external).get("seconds")
+
+
+def _is_together(earlier: Injection, later: Injection) -> bool:
+    if earlier.cue is None and later.cue is None:
+        return later.seconds - earlier.seconds < TOGETHER_SECONDS
+    return later.shares_cue(earlier)
+
+
+def _find_subject(injections: Sequence[Injection]) -> str:
+    """Return the server that the first of some moves cuts off, or else calls."""
+    move = [one.external for one in injections if _is_together(injections[0], one)]
+    faults = [external for external in move if is_fault(external)]
+    hits = Counter(node for one in faults if one.group == faults[0].group for node in one.nodes)
+    called = (str(arguments_of(one).get("server", one.nodes[0])) for one in move)
+    return max(hits, key=hits.__getitem__) if hits else next(called)
