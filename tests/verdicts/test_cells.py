@@ -45,6 +45,11 @@ def check(project, answer):
         "queue send_signal slow recovery",
         "set freeze goes_deaf recovery",
         "register freeze closes_idle recovery",
+        "register restart burst throttles state recovery",
+        "set restart forgets burst throttles recovery",
+        "log cut few_connections read_only recovery background burst",
+        "log cut misses expires recovery requests",
+        "queue restart sessions requests recovery",
         pytest.param("keys restart forgets_oldest refuses recovery", marks=pytest.mark.soak),
     ],
 )

@@ -40,7 +40,11 @@ class OperationOutcomes:
             self._calls.read_output()
         for name, attempts in self._attempts.items():
             ended = [(one, one.given.call) for one in attempts if one.given.call]
-            if not ended or any(call.status == OK for _, call in ended):
+            if not ended or ended[-1][1].status == OK:
+                continue
+            if any(call.status == OK for _, call in ended):
+                text = f"{ended[-1][0].place}: in a run, the scenario's last {name} did not succeed"
+                add_notice(self._session.world, text)
                 continue
             for attempt, call in ended:
                 if not (attempt.is_during_fault or call.is_declined):

@@ -64,6 +64,8 @@ def trigger(run):
         yield from request_operations(run)
     if "cut" in ON:
         yield run.isolate("n2")
+        if "requests" in ON:
+            yield from request_operations(run)
         yield run.seconds(8)
     elif FAULT in ("move", "freeze"):
         yield getattr(demi, FAULT)("n2")

@@ -1,4 +1,4 @@
-"""Close the connections of an extra client whose operation has timed out.
+"""Close the connections of a client whose operation has timed out.
 
 Its thread waits for a response that may never come, and nobody else can reach its connection. A server that
 takes few connections would then lock the steady clients out. Python's audit events name each socket.

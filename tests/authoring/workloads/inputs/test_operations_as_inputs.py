@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 from small_cluster import SmallCluster
+from starter import run_python
 
 from demi.authoring.workloads.bundle import read_sources
 from demi.authoring.workloads.client.generators import generate_set
@@ -233,6 +234,18 @@ def test_a_requested_write_is_read_back_after_a_break_that_outlasts_the_recovery
     assert cluster.fuzz("-n 1 --scenario requests") == has_defect
     if has_defect:
         assert cluster.demi("replay --target target.py") == 1
+
+
+@with_processes
+@pytest.mark.needs("namespaces")
+def test_a_native_export_makes_the_requested_write(write):
+    cluster = write(KEYS, "forgets-new-keys", ["crash"], after=REQUESTS.replace(": 20", ": 2"))
+    assert cluster.fuzz("-n 1 --no-minimize --scenario requests") == 1
+    assert cluster.demi("export 1 --target target.py --to native -o native") == 0
+    done = run_python(["native/run.py", "-n", "1"], cluster.folder)
+    assert done.returncode == 1, done
+    logs = (file.read_text(errors="replace") for file in cluster.folder.glob("native/**/*.log"))
+    assert any("db+8 write(" in log for log in logs)
 
 
 @with_processes

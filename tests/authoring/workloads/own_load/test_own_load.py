@@ -90,6 +90,7 @@ def test_a_search_without_faults_outlasts_the_backlog_of_all_its_bursts(tmp_path
         pytest.param("few", SET, "requests", id="requests"),
         pytest.param("few silent", SET, "burst", id="unanswered"),
         pytest.param("few", f"{PROGRAM}['add', 'read']", "burst", id="program"),
+        pytest.param("few", f"{PROGRAM}['add', 'read']", "requests", id="requests of a program"),
         pytest.param("limits", REGISTERS, "requests", id="rate"),
     ],
 )
