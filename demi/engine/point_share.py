@@ -44,7 +44,8 @@ def make_share(job: HuntJob) -> Share | None:
     survey = Survey(list_declared(plan.profile, world.names))
     clients = plan.profile.steady_clients
     if not (
-        any(map(survey.may_kill, clients.servers)) or any(map(survey.declared.get, clients.workers))
+        any(map(survey.may_kill, clients.servers))
+        or any(map(survey.declared.get, clients.possible_workers))
     ):
         return None
     relay = TaskRelay(perform_between_runs)

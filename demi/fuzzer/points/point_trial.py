@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from enum import Enum
 
-from demi.faults.points import KILL, AtRequest, FaultPoint
+from demi.faults.points import KILL, PAUSE, AtRequest, FaultPoint
 
 NEIGHBOURS = 3
 """A finding shows so many calls before its own, and after it."""
@@ -26,6 +26,7 @@ class PointTrial:
         covers: The index of its point, and of those at which the same effect leaves the same disk.
         checkpoint_step: Where it leaves a checkpoint for the trials near it, if there are any.
         loses_power: Its error is followed by a power loss instead of a kill.
+        handler: The function of a worker that it interrupts, if that is known.
     """
 
     node: str
@@ -36,6 +37,7 @@ class PointTrial:
     checkpoint_step: int | None = None
     group: Group = field(default=Group.DISK, repr=False)
     loses_power: bool = field(default=False, repr=False)
+    handler: str = field(default="", repr=False)
 
     @property
     def is_kill(self) -> bool:
@@ -44,6 +46,12 @@ class PointTrial:
     @property
     def is_request(self) -> bool:
         return isinstance(self.point, AtRequest)
+
+    @property
+    def is_pause_for_lease(self) -> bool:
+        """Whether it is a pause that lasts for a lease, unlike the brief one of a producer."""
+        point = self.point
+        return isinstance(point, AtRequest) and point.effect == PAUSE and not point.seconds
 
     def list_goals(self) -> set[tuple[int, object]]:
         """Return the points that it tries, each with the kind of fault. All errors are one kind."""

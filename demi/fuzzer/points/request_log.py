@@ -45,12 +45,19 @@ class RequestVisit:
     sends_value: bool
     gets_value: bool = False
 
+    @property
+    def place(self) -> tuple[str, ...]:
+        return self.names[0].partition(" ")[0], *self.callers.stack
+
 
 class RequestLog:
     def __init__(self, world: ProcessWorld, clients: SteadyClients) -> None:
         self._world, self._reader = world, RequestReader()
         self._programs = dict(zip(clients.servers, clients.programs, strict=False))
         self.visits: list[RequestVisit] = []
+        self.replicas: set[str] = set()
+        """The servers whose requests were left out, since they go to the same program."""
+        self._marked = clients.marked_workers
         self._step, self._counts = 0, Counter[tuple[str, str]]()
         self._values = deque[list[bytes]](maxlen=RECENT_VALUES)
         self._distances: dict[str, int] = {}
@@ -73,13 +80,22 @@ class RequestLog:
             if visit := self._awaited.get(world.links.lane_of(event)):
                 visit.gets_value = True
 
+    def _may_be_replica(self, node: str) -> bool:
+        """One program may have several roles, but a replica listens for its peers."""
+        world = self._world
+        is_listening = bool(world.kernel.by_address[node].machine.listening)
+        return world.legacy.surveys_less or (is_listening and node not in self._marked)
+
     def note_send(self, thread: Thread, socket: NodeSocket) -> RequestVisit | None:
         """Return the visit that a write adds, unless it is no request or goes to a replica."""
         if not (requests := self._reader.read(socket).requests):
             return None
         node, server = self._world.names[socket.out.src], self._world.names[socket.out.dst]
         self._counts.update((node, name) for name in requests)
-        if self._programs.get(server) in (None, self._programs[node]):
+        if server not in self._programs:
+            return None
+        if self._programs[server] == self._programs.get(node) and self._may_be_replica(node):
+            self.replicas.add(node)
             return None
         if (process := thread.process) not in self._callers:
             self._callers[process] = RequestCallers(process)

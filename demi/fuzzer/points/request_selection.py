@@ -4,10 +4,13 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from itertools import pairwise
 from statistics import median_low
 
 from demi.faults import kinds
 from demi.faults.points import KILL, KILL_AFTER, LOST_RESPONSE, PAUSE, AtRequest
+from demi.fuzzer.points.handlers import name_handler
 from demi.fuzzer.points.point_trial import NEIGHBOURS, Group, PointTrial
 from demi.fuzzer.points.request_log import RequestVisit
 from demi.fuzzer.points.survey import MAX_PATTERNS, STEADY_WORK, Survey
@@ -21,16 +24,12 @@ _LOSES_RESPONSES = {kinds.CUT.name, kinds.FAIL_AFTER.name, kinds.RESET_MIDWAY.na
 
 def group_requests(visits: Sequence[RequestVisit]) -> list[list[RequestVisit]]:
     """Return the visits of each point. A point is a stack with a name, unless that stack generates names."""
-
-    def place_of(visit: RequestVisit) -> tuple[str, ...]:
-        return visit.names[0].partition(" ")[0], *visit.callers.stack
-
     names = defaultdict[tuple[str, ...], set[str]](set)
     for visit in visits:
-        names[place_of(visit)].add(visit.names[0])
+        names[visit.place].add(visit.names[0])
     points = defaultdict[object, list[RequestVisit]](list)
     for visit in visits:
-        place = place_of(visit)
+        place = visit.place
         name = visit.names[0] if len(names[place]) <= MAX_PATTERNS else ""
         points[place, name, visit.sends_value].append(visit)
     return [*points.values()]
@@ -46,9 +45,38 @@ def list_request_trials(survey: Survey, first_index: int) -> list[PointTrial]:
         group = Group.JOB if is_near or not jobs or any(map(_has_value, visits)) else Group.POLLING
         for effect, visit in _choose_visits(survey, visits):
             point = _make_point(survey.requests, visit, effect)
-            stack = visit.callers.stack
-            trials.append(PointTrial(visit.node, visit.step, point, (index,), stack, group=group))
+            trial = PointTrial(visit.node, visit.step, point, (index,), visit.callers.stack)
+            handler = _find_handler(survey.requests, visit, effect)
+            trials.append(replace(trial, group=group, handler=handler))
+            if effect == PAUSE and visit.node in survey.brief_pauses:
+                brief = replace(point, seconds=survey.brief_pauses[visit.node])
+                trials.append(replace(trials[-1], point=brief))
+    trials += _list_client_pauses(survey, first_index + len(points))
     return sorted(trials, key=lambda trial: trial.point.effect not in (KILL, KILL_AFTER))
+
+
+def _list_client_pauses(survey: Survey, first_index: int) -> Iterator[PointTrial]:
+    """Yield a brief pause before each further request with which one operation sends its value.
+
+    A producer may well be slow, so this needs no declared fault.
+    """
+    visits = survey.client_requests
+    further = [
+        visit
+        for previous, visit in pairwise(visits)
+        if previous.sends_value and visit.sends_value and previous.place != visit.place
+    ]
+    for index, alike in enumerate(group_requests(further), first_index):
+        visit = alike[:2][-1]  # The first may set things up.
+        point = replace(_make_point(visits, visit, PAUSE), seconds=survey.brief_pauses[visit.node])
+        stack = visit.callers.stack
+        yield PointTrial(visit.node, visit.step, point, (index,), stack, group=Group.JOB)
+
+
+def _find_handler(visits: Sequence[RequestVisit], visit: RequestVisit, effect: str) -> str:
+    own = [one for one in visits if one.node == visit.node]
+    is_sent = effect in (KILL_AFTER, LOST_RESPONSE)
+    return name_handler(own, own.index(visit) - (0 if is_sent else 1))
 
 
 def _has_value(visit: RequestVisit) -> bool:

@@ -17,7 +17,9 @@ from demi.interpose.processes.languages.coroutines import read_tasks
 from demi.interpose.processes.languages.node_sites import AGENT_FILE, NodeSites, read_sites
 from demi.interpose.processes.languages.stacks import is_standard_library, runtime_of
 
-_INSTALLED = re.compile(r"(^|/)((site|dist)-packages|node_modules|vendor)/|@v\d|/processes/agent/")
+_INSTALLED = re.compile(
+    r"(^|/)((site|dist)-packages|node_modules|vendor)/|@v\d|/processes/agent/|(^|/)demi_workload\.py$"
+)
 _CLASS_NAME = re.compile(r"([a-z]\w*(?:\.[a-z]\w*)?)(?:\.[a-z]\w*)*\.[A-Z]\w*")
 """Its group is the beginning of the package, which stands for the organization."""
 

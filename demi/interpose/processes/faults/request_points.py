@@ -99,9 +99,11 @@ class RequestPoint(NodePoint):
             self._hold(socket.out)
             self._world.paused.add(self._node.index)
             # The alarms of a paused node do not ring.
-            self._call_on(
-                self._world.kernel.by_address[WORKLOAD_CLIENT], point.seconds, self._resume
+            kernel, is_client = self._world.kernel, self._node.name == WORKLOAD_CLIENT
+            awake = (
+                kernel.hosts[socket.out.dst] if is_client else kernel.by_address[WORKLOAD_CLIENT]
             )
+            self._call_on(awake, point.seconds, self._resume)
 
     def _note_arrival(self, thread: Thread) -> None:
         node, reader = self._node, RequestCallers(thread.process, with_lines=True)
