@@ -15,6 +15,7 @@ from demi.console.points import (
     cause_message,
     describe_cause,
     describe_progress,
+    is_accepted,
 )
 from demi.console.session import CommandSession
 from demi.console.violation import (
@@ -186,8 +187,10 @@ class _Keeper:
                 own = replace(settings, minimize=False) if is_stopped else settings
                 found.append((cause, entered.process(own, reporter)))
         failures = []
-        for position, (cause, finding) in enumerate(sorted(found, key=lambda one: one[1].is_known)):
-            fails = finding.violation.severity.fails(settings.strict) and not finding.is_known
+        found.sort(key=lambda one: is_accepted(*one))
+        for position, (cause, finding) in enumerate(found):
+            is_failure = finding.violation.severity.fails(settings.strict)
+            fails = is_failure and not is_accepted(cause, finding)
             commands = next_commands(self.loaded, self.subject, finding)
             writer = DetailWriter(session.writer) if position else session.writer
             if position:

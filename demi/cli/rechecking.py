@@ -151,6 +151,7 @@ class Rechecker(NamedTuple):
                 hit_step_limit=False,
                 timed_out=result.has_timed_out,
                 outcome=result.verdict,
+                failure=result.name,
                 complete=result.is_complete,
                 suggests_fix=result.suggests_fix,
                 counts=counts,

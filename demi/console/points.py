@@ -38,13 +38,26 @@ def describe_cause(cause: Cause) -> str:
     return cause.violation.fingerprint + (f": {cause.task.trial}" if cause.needs_point else "")
 
 
+def is_accepted(cause: Cause, finding: MinimizedViolation) -> bool:
+    """Return whether a finding is in the baseline, or is marked as known.
+
+    A failure without a point is filed by its symptom alone, which is too little to pass over it.
+    """
+    is_marked = finding.match is not None and finding.match.finding.known
+    return finding.is_known or (is_marked and cause.needs_point)
+
+
 def brief_message(cause: Cause, finding: MinimizedViolation) -> Message:
     """Return the one line of a finding that is not the worst. It has no data."""
     trial, violation = cause.task.trial, finding.violation
     name = f"finding {finding.match.finding.id}" if finding.match else str(finding.path)
     where = f" if {trial.point.describe(trial.node)}" if trial and cause.needs_point else ""
     label = (
-        "known" if finding.is_known else "VIOLATED" if violation.severity.fails() else "POSSIBLE"
+        "known"
+        if is_accepted(cause, finding)
+        else "VIOLATED"
+        if violation.severity.fails()
+        else "POSSIBLE"
     )
     return Message(
         "point", {}, (Line(label, f"{name}: {violation.invariant}{where}", "warn", wrap=False),)

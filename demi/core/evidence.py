@@ -7,6 +7,8 @@ from typing import Any, NamedTuple
 
 from demi.core.operations import Call
 
+LAST_CALL = "last"
+"""The label of the only row in the violation of a user's own checker."""
 WRONG_RESULT = "wrong result"
 """One call has returned what no correct system could."""
 ISOLATION = "isolation"

@@ -84,7 +84,7 @@ class FindingCollector:
         """Collect the violations of `job`, using the callbacks `save` to write a trace and `minimize` to
         reduce it.
         """
-        self._job = job
+        self.job = job
         self._minimize = minimize
         self._save = save
         self._listener = listener
@@ -108,9 +108,9 @@ class FindingCollector:
     def receive(self, runs: Sequence[FoundRun]) -> Generator[HuntEvent]:
         """Deal with violating runs while the search goes on."""
         for found in runs:
-            if self._job.plan.streams_failures:
+            if self.job.plan.streams_failures:
                 yield from self._handle([found], [])
-            elif self._job.plan.fails(found.violation) and not self._already_minimal:
+            elif self.job.plan.fails(found.violation) and not self._already_minimal:
                 with suppress(DemiError):  # `collect` meets it again, and reports it.
                     self._saved_early[found.number] = self._record(found)
 
@@ -133,19 +133,19 @@ class FindingCollector:
             self._listener(Notice(text, "unconfirmed", is_warning=True, data={"seed": found.seed}))
         with suppress(KeyboardInterrupt, DemiError):
             for found in runs:
-                path = str(save(draft_found(self._job.subject, self._job.plan, found)))
+                path = str(save(draft_found(self.job.subject, self.job.plan, found)))
                 self._listener(Notice(path, "saved", is_warning=True, data={"saved": path}))
 
     def collect(self, result: HuntResult) -> Generator[HuntEvent, None, HuntResult]:
         """Process the new violations of a result, and return it with only those that count."""
         self.interrupted |= result.interrupted
         self.errors += [result.error] if result.error else []
-        yield from self._emit(SearchStopped(self._job, result))
-        if self._job.plan.streams_failures:
+        yield from self._emit(SearchStopped(self.job, result))
+        if self.job.plan.streams_failures:
             yield from self.receive(result.unsettled)
             return self._update(result, result.advisories)
         new = result.found[len(self.counted) :]
-        if any(self._job.plan.fails(found.violation) for found in new):
+        if any(self.job.plan.fails(found.violation) for found in new):
             # The failure comes last, on the screen and as the finding that `demi view` opens.
             result = yield from self.process_postponed(result, minimize=False)
         advisories = list(result.advisories)
@@ -158,7 +158,7 @@ class FindingCollector:
         began = time.monotonic()
         for found in sorted(new, key=lambda found: worst_first(found.violation)):
             is_passed_over = self._is_passed_over(found)
-            if not self._job.plan.fails(found.violation):
+            if not self.job.plan.fails(found.violation):
                 is_repeat = found.violation.fingerprint in self.reported
                 self.reported.add(found.violation.fingerprint)
                 if is_repeat or is_passed_over:
@@ -181,13 +181,13 @@ class FindingCollector:
                     self.skipped += 1
                     text = f"seed {found.seed} is passed over: {error.what}"
                     self._listener(Notice(text, "odd", is_warning=True, data={"seed": found.seed}))
-                elif self._job.plan.fails(found.violation):
+                elif self.job.plan.fails(found.violation):
                     self.errors.append(error)
-                    yield from self._emit(FindingNotSaved(self._job, found, error))
+                    yield from self._emit(FindingNotSaved(self.job, found, error))
                 else:  # what is merely possible must not turn a passing search into an error
                     advisories.append(Advisory(found))
                     self.skipped += 1
-                    yield from self._emit(AdvisoryReported(self._job, Advisory(found), None))
+                    yield from self._emit(AdvisoryReported(self.job, Advisory(found), None))
         for found, path, trace in saved:
             if self._postpone(found, path, trace):
                 advisories.append(Advisory(found))
@@ -210,11 +210,11 @@ class FindingCollector:
     def _is_odd(self, error: DemiError) -> bool:
         """Return whether a search for new findings goes on after a failure that it cannot repeat."""
         is_of_run = isinstance(error, DivergenceError | TargetError | ContractError)
-        return is_of_run and self._triage is not None and self._job.new_only
+        return is_of_run and self._triage is not None and self.job.new_only
 
     def _postpone(self, found: FoundRun, path: Path, trace: Trace) -> bool:
         """Postpone a possible violation that is costly to minimize, and return whether this is one."""
-        job, violation = self._job, found.violation
+        job, violation = self.job, found.violation
         is_costly = (
             job.minimize and job.plan.strategy == EPISODES and len(trace) >= POSTPONED_EVENTS
         )
@@ -266,19 +266,19 @@ class FindingCollector:
             )
             return Notice(text, "unsorted", is_warning=True, data={"id": match.finding.id})
         if match is not None:
-            if triage.is_known(match) if triage else self._job.new_only and not match.is_new:
+            if triage.is_known(match) if triage else self.job.new_only and not match.is_new:
                 self.known.append(match)
                 self.skipped += 1
                 return KnownFindingSkipped(finding, match)
             if triage is not None:
                 triage.note_reported(match)
-        if not self._job.plan.fails(finding.violation):
+        if not self.job.plan.fails(finding.violation):
             self.advisories.append(finding)
             self.skipped += 1
-            return AdvisoryReported(self._job, Advisory(found), finding)
+            return AdvisoryReported(self.job, Advisory(found), finding)
         self.counted.append(found)
         self.findings.append(finding)
-        return FindingReported(self._job, finding)
+        return FindingReported(self.job, finding)
 
     def report_advisories(self, result: HuntResult) -> Generator[HuntEvent]:
         """Report the advisories that were not shown during the search. Accepted ones never are."""
@@ -304,7 +304,7 @@ class FindingCollector:
                 else:
                     finding = self._process(path, trace, minimize=worth_it)
                     self.advisories.append(finding)
-            yield from self._emit(AdvisoryReported(self._job, advisory, finding))
+            yield from self._emit(AdvisoryReported(self.job, advisory, finding))
 
     def _record(self, found: FoundRun, *, minimize: bool = True) -> tuple[Path, Trace]:
         """Record, confirm and save a violating run. Ctrl-C gives up only the confirmation."""
@@ -315,11 +315,11 @@ class FindingCollector:
             records_in_workers,
         )
 
-        subject, plan, trace = self._job.subject, self._job.plan, found.draft
+        subject, plan, trace = self.job.subject, self.job.plan, found.draft
         has_draft = records_in_workers(subject) and not (
             found.trace or ends_process(found.violation)
         )
-        is_minimized = minimize and self._job.minimize and not self._already_minimal
+        is_minimized = minimize and self.job.minimize and not self._already_minimal
         record = partial(draft_found, is_minimized=is_minimized) if has_draft else record_found
         try:
             if found.trace is None:
@@ -349,12 +349,12 @@ class FindingCollector:
             return self._save(trace), trace
 
     def _retry_with_crashes(self, trace: Trace) -> Trace | None:
-        if self._job.plan.strategy != EPISODES or self.interrupted:
+        if self.job.plan.strategy != EPISODES or self.interrupted:
             return None
         from demi.engine.plain_crashes import retry_with_crashes
 
         try:
-            return retry_with_crashes(self._job.subject, trace)
+            return retry_with_crashes(self.job.subject, trace)
         except KeyboardInterrupt:
             self.interrupted = True
             return None
@@ -370,7 +370,7 @@ class FindingCollector:
         try:
             if not self.interrupted:
                 report(0)
-                confirm_draft(self._job.subject, draft, report, is_minimized=is_minimized)
+                confirm_draft(self.job.subject, draft, report, is_minimized=is_minimized)
                 return
         except KeyboardInterrupt:
             self.interrupted = True
@@ -378,10 +378,10 @@ class FindingCollector:
 
     def _process(self, path: Path, trace: Trace, *, minimize: bool) -> MinimizedViolation:
         """Process a saved violation, minimizing it if that is wanted and still possible."""
-        wanted = minimize and self._job.minimize and not (self.interrupted or self._already_minimal)
+        wanted = minimize and self.job.minimize and not (self.interrupted or self._already_minimal)
         finding = self._minimize(path, trace, wanted)
         self.interrupted |= finding.interrupted
-        if finding.error is not None and self._job.plan.streams_failures:
+        if finding.error is not None and self.job.plan.streams_failures:
             self._listener(Notice(f"{path} was not minimized: {finding.error}", is_warning=True))
             return replace(finding, error=None)
         return finding

@@ -202,6 +202,8 @@ def _compare_with_known(
     codes = [one.code for one in known]
     try:
         with with_config(prepared.subject, trace.header.config) as subject:
+            if triage.may_be_in_another_handler(subject, trace):
+                return finding, ()
             lines = watch_trace(subject, trace) if known else None
             if lines is None:
                 return finding, ()

@@ -5,9 +5,14 @@ An edit that raises a threshold or a delay makes every run pass, and has fixed n
 
 from __future__ import annotations
 
+import glob
 import re
-from collections.abc import Iterable, Sequence
+import zlib
+from collections.abc import Collection, Iterable, Sequence
+from contextlib import suppress
+from itertools import islice
 from pathlib import Path
+from typing import NamedTuple
 
 from demi.core.branching import starting_cold
 from demi.faults.points import read_fact
@@ -16,11 +21,14 @@ from demi.interpose.processes.used_files import list_used_files
 from demi.interpose.processes.world import processes
 from demi.scheduler.execute import Subject
 from demi.scheduler.sources import recorded_versions
-from demi.trace.model import Trace
+from demi.trace.model import Trace, stored_in_footer, with_footer_key
 
+CALLER_LINES = "caller_lines"
+"""The footer key by which a later check tells whether the lines of a fault point have been edited."""
 _COMPILED_SOURCES = ".go", ".rs", ".c", ".cc", ".cpp", ".cxx", ".h", ".hpp"
 _FRAME = re.compile(r"(.+?)(?:\+\d+)? \((\S+?)(?::\d+)?\)|((\S+)\+0x\w+)")
 """A function and its source file or binary, or else an address in a binary without symbols."""
+_LINE = re.compile(r"(.+) \((\S+):(\d+)\)")
 
 
 def _read_frames(stack: Iterable[str]) -> list[tuple[str, str]]:
@@ -42,18 +50,79 @@ def can_still_log(subject: Subject, line: str) -> bool:
     return any(phrase in path.read_bytes() for path in _list_program_files(subject))
 
 
-def find_idle_caller(subject: Subject, trace: Trace, stacks: Iterable[Sequence[str]]) -> str:
-    """Return a caller of a trace's fault point that still exists but is in none of the `stacks`, or ""."""
+class _CallerLine(NamedTuple):
+    """A line of a fault point's stack. Its text may hold a secret, so a trace has only a checksum."""
+
+    function: str
+    file: str
+    checksum: int
+    copies: int
+    """How many lines of the file had that text."""
+
+
+def _list_callers(trace: Trace) -> list[str]:
+    """Return the inner frames of a trace's fault point. A fix that adds calls pushes the others out."""
     advice = trace.violation.detail.advice if trace.violation else ""
     callers = dict(filter(None, map(read_fact, advice.splitlines()))).get("callers", "")
-    active = {name for name, _ in _read_frames({frame for stack in stacks for frame in stack})}
-    # A fix that adds calls pushes the outer frames out of the stacks.
-    recorded = _read_frames(callers.split(" < ")[: MAX_FRAMES // 2])
-    idle = [(name, file) for name, file in recorded if name not in active]
+    return callers.split(" < ")[: MAX_FRAMES // 2]
+
+
+def _read_checksums(subject: Subject, names: Collection[str]) -> dict[str, list[int]]:
+    """Return a checksum for each line of those source files whose names are unambiguous."""
+    world = processes(subject.world)
+    if world is None or not names:
+        return {}
+    used, checksums = _list_program_files(subject), {}
+    for name in names:
+        paths = [path for path in used if path.name == name]
+        if not paths and name.endswith(_COMPILED_SOURCES):
+            paths = [*islice(world.beside.rglob(glob.escape(name)), 2)]
+        if len(paths) == 1:
+            with suppress(OSError):
+                lines = paths[0].read_bytes().split(b"\n")
+                checksums[name] = [zlib.crc32(line.strip()) for line in lines]
+    return checksums
+
+
+def with_caller_lines(subject: Subject, trace: Trace) -> Trace:
+    """Return a new finding with what `find_idle_caller` needs to know about today's source."""
+    frames = [*filter(None, map(_LINE.fullmatch, _list_callers(trace)))]
+    checksums, lines = _read_checksums(subject, {frame[2] for frame in frames}), []
+    for function, file, number in (frame.groups() for frame in frames):
+        if 0 < int(number) <= len(own := checksums.get(file, [])):
+            checksum = own[int(number) - 1]
+            lines.append(_CallerLine(function, file, checksum, own.count(checksum)))
+    return with_footer_key(trace, CALLER_LINES, lines) if lines else trace
+
+
+def _find_idle_line(subject: Subject, trace: Trace, frames: Collection[str]) -> str:
+    """Return the outermost line of a fault point that has neither been edited nor run, or ""."""
+    recorded = stored_in_footer(trace.footer, CALLER_LINES, list[_CallerLine]) or []
+    active = {(one[2], int(one[3])) for one in map(_LINE.fullmatch, frames) if one}
+    # The stacks of C and Rust have no lines in a survey.
+    checksums = _read_checksums(
+        subject, {file for file, _ in active} & {one.file for one in recorded}
+    )
+    for line in reversed(recorded):
+        own = checksums.get(line.file, [])
+        numbers = [number for number, one in enumerate(own, 1) if one == line.checksum]
+        if own and len(numbers) < line.copies:
+            return ""  # It was edited, and may no longer need the lines that it called.
+        if numbers and active.isdisjoint((line.file, number) for number in numbers):
+            return f"{line.function} ({line.file}:{numbers[0]})"
+    return ""
+
+
+def find_idle_caller(subject: Subject, trace: Trace, stacks: Iterable[Sequence[str]]) -> str:
+    """Return a caller of a trace's fault point that still exists but is in none of the `stacks`, or ""."""
+    frames = {frame for stack in stacks for frame in stack}
+    active = {name for name, _ in _read_frames(frames)}
+    idle = [(name, file) for name, file in _read_frames(_list_callers(trace)) if name not in active]
     if not idle:
-        return ""
+        return _find_idle_line(subject, trace, frames)
     name, file = idle[-1]  # The others may be helpers that the fix no longer needs.
-    return name if _still_exists(subject, trace, name, file) else ""
+    is_idle = _still_exists(subject, trace, name, file)
+    return name if is_idle else _find_idle_line(subject, trace, frames)
 
 
 def _still_exists(subject: Subject, trace: Trace, name: str, file: str) -> bool:

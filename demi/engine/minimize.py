@@ -350,6 +350,7 @@ def minimize_trace(
                 MinimizeProgress("variations", len(trace), len(report.trace), report.replays)
             ),
         )
+        report = _with_identity(subject, trace, report)
     if file is None:
         return Minimization(report, Path(), rate)
     if subject.world.capabilities.exact and not report.interrupted:
@@ -381,6 +382,26 @@ def _with_default_settings(
         return time.monotonic() < end
 
     return reset_varied_settings(subject, trace, keep_going)
+
+
+def _with_identity(subject: Subject, original: Trace, report: Report) -> Report:
+    """Add what tells a cluster's finding from others with its symptom, and an edit from a fix."""
+    from demi.engine.idle_code import with_caller_lines
+    from demi.faults.points import find_point
+    from demi.fuzzer.points.handlers import find_handlers
+    from demi.scheduler.execute import with_config
+    from demi.trace.failure_name import handlers_of, with_handlers
+
+    trace = report.trace
+    try:
+        with with_config(subject, trace.header.config) as own:
+            if find_point(trace.entries):
+                trace = with_caller_lines(own, with_handlers(trace, handlers_of(original)))
+            else:
+                trace = with_handlers(trace, find_handlers(own, trace))
+    except KeyboardInterrupt:
+        return replace(report, interrupted=True)
+    return replace(report, trace=trace)
 
 
 def _with_calibration(

@@ -229,7 +229,7 @@ class PointExploration:
     def has_idle_workers(self) -> bool:
         """Return whether a target without points owes that to workers which do nothing."""
         clients = self.clients
-        if not (clients.workers and clients.awaits_redelivery):
+        if not (clients.marked_workers and clients.awaits_redelivery):
             return False
         return self.weigh_evidence().control == NEEDS_NO_WORKER
 
@@ -268,7 +268,7 @@ class PointExploration:
         left = Counter(
             one.group for search in self.searches for one in search.trials[len(search.results) :]
         )
-        if self.clients.workers:
+        if self.clients.possible_workers:
             spots += (f"{plural(left[one], 'trial')} {one.value}" for one in Group if left[one])
         if any(survey.requests for survey in self.surveys):
             spots.append("requests that the workload does not cause, and several faults in one job")
@@ -285,6 +285,17 @@ class PointExploration:
             yield f"{', '.join(spared)}, which the target does not let crash"
         if survey.requests and (undeclared := list_undeclared(survey)):
             yield f"{' and '.join(undeclared.values())}, since faults= lacks {' and '.join(undeclared)}"
+        if survey.unwatched:
+            yield (
+                f"the requests of {', '.join(survey.unwatched)}; mark a worker with"
+                " demi.Server(..., worker=True)"
+            )
+        if survey.client_requests:
+            yield "kills and lost responses between the requests of one client operation"
+        else:
+            yield "faults between the requests of one client operation"
+        if survey.not_upgraded:
+            yield f'the upgrade of {", ".join(survey.not_upgraded)}, which needs faults=["upgrade", ...]'
         if survey.mapped_files:
             yield f"stores through mmap, which are no calls: {list_some(sorted(survey.mapped_files))}"
         if growing := survey.list_growing_files():
@@ -300,6 +311,8 @@ def _is_same_cause(first: Cause, second: Cause) -> bool:
     """Return whether the causes of two variants are one. Their steps and points cannot be compared."""
     if first.violation.fingerprint != second.violation.fingerprint:
         return False
+    if first.handlers and second.handlers:
+        return first.handlers == second.handlers
     places: list[set[object]] = [
         {(one.point.call, one.point.effect, one.stack) for one in cause.trials}
         if cause.needs_point

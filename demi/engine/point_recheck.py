@@ -15,12 +15,15 @@ from dataclasses import dataclass, replace
 from demi.core.errors import DemiError
 from demi.core.formatting import plural
 from demi.core.invariant import worst_first
+from demi.core.locations import WORKLOAD_CLIENT
 from demi.engine.cluster_recheck import Calibration, ClusterRecheck, Progress, recheck_cluster
 from demi.engine.idle_code import find_idle_caller
 from demi.engine.points import PointSearch, Pool, start_workers
 from demi.engine.recheck_progress import SavedProgress
 from demi.engine.recheck_request import RecheckRequest
+from demi.faults import kinds
 from demi.faults.points import KILL, AtDiskCall, AtRequest, FaultPoint, find_point
+from demi.faults.recognize import kind_of_entry
 from demi.fuzzer.clusters.control import weigh_chosen_runs
 from demi.fuzzer.points.causes import Cause, is_same_error
 from demi.fuzzer.points.point_trial import Group, PointTrial
@@ -28,6 +31,7 @@ from demi.fuzzer.points.survey import Survey
 from demi.fuzzer.points.trial import PointResult, read_error, record_trial
 from demi.linux.disk_calls import pattern_of
 from demi.scheduler.execute import Subject
+from demi.trace.failure_name import handlers_of, name_failure, sentence_of
 from demi.trace.model import Trace
 
 LATER_CHANGES = *range(1, 9), 12, 16, 24, 32, 64
@@ -70,13 +74,14 @@ def recheck_faults(
     if (point := find_point(trace.entries)) is None:
         return recheck_cluster(recorded, trace, request, progress, records_pass=records_pass)
     search = PointSearch(trace.header.seed)
+    node = next(one.name.node for one in trace if kind_of_entry(one) in kinds.POINTS)
     result = PointRecheck(Calibration(), is_sample=request.variations > 0)
     with Subject(
         replace(recorded.target, machine=0, shared_start=None), recorded.config
     ) as subject:
         saved = SavedProgress(subject, trace, request, PointResult)
         with start_workers(subject, max(1, request.workers)) as pool:
-            for _ in _search_around(search, pool, point, result, saved.earlier):
+            for _ in _search_around(search, pool, point, node, result, saved.earlier):
                 if any(_is_recorded_cause(trace, cause) for cause in search.causes):
                     break
                 has_time = progress(len(search.results), len(search.trials))
@@ -99,11 +104,12 @@ def _find_gap(subject: Subject, search: PointSearch, trace: Trace) -> str:
     """Return why trials that have all been made do not show that a finding is gone, or ""."""
     assert search.survey is not None
     stacks = [visit.stack for visit in search.survey.visits]
-    stacks += (visit.callers.stack for visit in search.survey.requests)
+    requests = *search.survey.requests, *search.survey.client_requests
+    stacks += (visit.callers.stack for visit in requests)
     deed = "sent no request" if search.trials[0].is_request else "changed no file"
     if idle := find_idle_caller(subject, trace, stacks):
         return (
-            f"{idle}, in which the finding has its fault point, is still in the program but has {deed}"
+            f"{idle}, where the finding has its fault point, is still in the program but has {deed}"
             " in these runs; lower the threshold at which it runs, or delete it if it is unused"
         )
     gap = weigh_chosen_runs(subject, search.seed, search.list_records()).inconclusive
@@ -118,6 +124,7 @@ def _search_around(
     search: PointSearch,
     pool: Pool,
     point: FaultPoint,
+    node: str,
     result: PointRecheck,
     earlier: Sequence[PointResult],
 ) -> Iterator[None]:
@@ -133,19 +140,23 @@ def _search_around(
         result.obstacle = f"the finding needs {point.phase}, but {reason}"
         return
     if isinstance(point, AtRequest):
-        _select_requests(search, point, result)
+        _select_requests(search, point, node, result)
     else:
         _select_disk_calls(search, survey, point, result)
     search.adopt(earlier)
     yield from search.make_trials(pool)
 
 
-def _select_requests(search: PointSearch, point: AtRequest, result: PointRecheck) -> None:
+def _select_requests(
+    search: PointSearch, point: AtRequest, node: str, result: PointRecheck
+) -> None:
     calls = point.call, *point.before[-1:], *point.after[:1]
     search.select(
         lambda one: one.is_request and (one.group is Group.JOB or one.point.call in calls)
     )
-    if all(trial.point.effect != point.effect for trial in search.trials):
+    # The client's own pause needs no fault, and has no place once its operation is a single request.
+    is_of_client = node == WORKLOAD_CLIENT and bool(search.trials)
+    if not is_of_client and all(trial.point.effect != point.effect for trial in search.trials):
         result.obstacle = (
             f"the target no longer has the fault by which {point.describe('a worker')}"
         )
@@ -203,6 +214,10 @@ def _is_recorded_cause(trace: Trace, cause: Cause) -> bool:
         return True
     if cause.violation.fingerprint != recorded.fingerprint or _is_milder(trace, cause):
         return False
+    if sentence_of(cause.violation) != sentence_of(recorded):
+        return False
+    if cause.handlers and handlers_of(trace) not in ((), cause.handlers):
+        return False
     return is_same_error(cause.result.error, read_error(recorded, trace.entries[-1].log))
 
 
@@ -215,13 +230,16 @@ def _record_evidence(
     for flaw, count in search.count_flaws().most_common(1):
         result.obstacle = f"{count} of {result.runs} trials do not count: {flaw}"
 
+    def name_of(cause: Cause) -> str:
+        return name_failure(cause.violation, cause.handlers)
+
     def rank(cause: Cause) -> tuple[bool, bool]:
-        return not _is_recorded_cause(trace, cause), cause.violation.fingerprint in known
+        return not _is_recorded_cause(trace, cause), name_of(cause) in known
 
     for cause in sorted(search.causes, key=rank):
         violation, is_same = cause.violation, _is_recorded_cause(trace, cause)
         if is_same or not _is_milder(trace, cause):
-            result.violation, result.is_still = violation, is_same
+            result.violation, result.name, result.is_still = violation, name_of(cause), is_same
             result.where = (
                 f"a run in which {cause.task.trial}"
                 if cause.needs_point

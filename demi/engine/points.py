@@ -15,6 +15,7 @@ import msgspec
 from demi.core.errors import DemiError, DivergenceError, TargetError, UsageError
 from demi.core.exercise import Exercise
 from demi.core.real_time import SLOWDOWN
+from demi.engine.idle_code import with_caller_lines
 from demi.fuzzer.points.causes import Cause
 from demi.fuzzer.points.point_trial import PointTrial
 from demi.fuzzer.points.selection import list_trials
@@ -29,6 +30,7 @@ from demi.fuzzer.points.trial import (
 )
 from demi.scheduler.execute import Subject, usual_causes
 from demi.scheduler.workers import Killed, TaskEngine, Workers
+from demi.trace.failure_name import with_handlers
 from demi.trace.model import Trace
 
 TICK_SECONDS = 0.2
@@ -204,4 +206,4 @@ def record_cause(subject: Subject, cause: Cause, *, locate: bool = False) -> Tra
             where=str(cause.task.trial or "the survey"),
             remedy=usual_causes(subject.world),
         )
-    return trace
+    return with_caller_lines(subject, with_handlers(trace, cause.handlers))

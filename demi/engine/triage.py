@@ -22,6 +22,8 @@ from demi.core.run_code import FindingCode, RunCode, has_new_lines
 from demi.engine.events import FindingMatch
 from demi.engine.hunt_store import HuntStore
 from demi.engine.prepare import PreparedHunt
+from demi.trace.codec import load
+from demi.trace.failure_name import handlers_of
 
 if TYPE_CHECKING:
     from demi.fuzzer.clusters.trials import Variation
@@ -106,6 +108,22 @@ class Triage:
         if len(known) == 1:
             self._store.add_sighting(known[0], found.seed, found.violation)
         return bool(known)
+
+    def may_be_in_another_handler(self, subject: Subject, trace: Trace) -> bool:
+        """Return whether a run interrupts a worker where no known finding of its symptom does.
+
+        Its lines cannot show that, since a worker runs the same ones wherever it has died.
+        """
+        assert trace.violation is not None
+        known = set[str]()
+        for finding in self.list_known(trace.violation):
+            with suppress(DemiError):
+                known.update(handlers_of(load(finding.trace)))
+        if not known:
+            return False
+        from demi.fuzzer.points.handlers import find_handlers  # It needs Linux.
+
+        return not {*(handlers_of(trace) or find_handlers(subject, trace))} <= known
 
     def list_known_code(self, violation: Violation) -> list[KnownCode]:
         """Return the lines of the known findings that have a violation's symptom."""

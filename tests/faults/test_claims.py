@@ -18,6 +18,7 @@ from demi.faults.roles import RoleTracker, is_leading_role
             "n3",
         ),
         (["n3 promoted to primary"], "n3"),
+        (["n3 LEADING", "n1 Notification: my state:LOOKING; n.sid:3, n.state:LEADING"], "n3"),
     ],
 )
 def test_only_a_line_about_its_own_server_is_a_claim(lines, leader):

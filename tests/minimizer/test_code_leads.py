@@ -227,6 +227,14 @@ def test_the_library_of_a_distributions_rust_is_not_the_programs_code(folder, is
     assert bool(ProgramLines("a.out", ".").sites) == is_own
 
 
+@pytest.mark.parametrize("with_crates", [False, True])
+def test_a_crate_counts_for_coverage_but_gets_no_holds(with_crates):
+    require_program("cc")
+    mapping = f"-fdebug-prefix-map={Path.cwd()}=/home/me/.cargo/registry/src/store"
+    subprocess.run(["cc", "-w", "-g", mapping, "store.c"], check=True)
+    assert bool(ProgramLines("a.out", ".", with_crates=with_crates).sites) == with_crates
+
+
 def test_a_report_says_which_run_its_steps_belong_to():
     build("c")
     report = " ".join(run_demi("fuzz", "lease.py", "--seed=1", "-n4", "-j1").split())

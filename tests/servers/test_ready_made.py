@@ -10,6 +10,7 @@ import demi
 from demi.authoring.scripts import ClientScript, ReadyMadeServer
 from demi.core.errors import TargetError
 from demi.core.target import EPISODES
+from demi.servers.ready_made import read_schema
 from demi.servers.toml_targets import read_target
 
 CLIENT = """
@@ -145,3 +146,10 @@ def test_only_replicas_are_searched_in_episodes(commands: list[str], is_cluster:
     nodes = {f"n{index + 1}": command for index, command in enumerate(commands)}
     target = demi.processes("t", nodes, faults=["cut"]).target
     assert (target.profile({}).strategy == EPISODES) == is_cluster
+
+
+def test_a_schema_may_be_the_name_of_a_file(tmp_path):
+    (tmp_path / "schema.sql").write_text(statement := "CREATE TABLE t (v int)")
+    assert read_schema("schema.sql", tmp_path) == read_schema(statement, tmp_path) == statement
+    with pytest.raises(TargetError, match=r"other\.sql"):
+        read_schema("other.sql", tmp_path)

@@ -144,3 +144,24 @@ def test_an_unlink_can_outlive_earlier_data(tmp_path, is_correct):
     answer = project.fuzz("-n 4 --strict")
     assert answer.code == int(not is_correct), answer
     assert is_correct or answer.lines["violation"]["severity"] == "possible"
+
+
+def test_a_lease_of_hours_blames_nobody_without_a_stated_limit(tmp_path):
+    answer = Jobs(tmp_path, "14400", "period=2").explore("--max-executions 1")
+    assert answer.code == 0, answer
+
+
+def test_a_search_whose_only_fault_needs_an_assumption_is_inconclusive(tmp_path):
+    project = SmallProject(tmp_path, options="faults=['send_signal'], recovery=6, steps=100")
+    answer = project.fuzz("-n 2")
+    assert (
+        answer.code == 5 and "no run has passed" in answer.lines["summary"]["inconclusive"]["why"]
+    )
+
+
+def test_a_search_goes_on_without_an_assumption_that_ends_every_run(tmp_path):
+    project = SmallProject(tmp_path, options="faults={'send_signal': 50, 'crash': 1}, steps=200")
+    answers = (project.fuzz(f"-n 1 --seed {seed}") for seed in range(2, 12))
+    answer = next(one for one in answers if "crash" in str(one.lines["summary"]["advisories"]))
+    summary = answer.lines["summary"]
+    assert (answer.code, summary["runs"], summary["activity"]["judged"]["runs"]) == (0, 2, 1)

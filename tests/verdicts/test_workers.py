@@ -98,7 +98,9 @@ def test_a_job_is_followed_and_only_its_whole_fix_is_gone(tmp_path):
     assert project.demi("export 1 --to native -o native").code == 2
     project.switch_to("crash pause checks_first")
     assert project.demi("again 1 -j 1").code == 1
-    project.switch_to("crash pause")
+    project.switch_to("crash pause repeats")
+    worker, branch = tmp_path / "worker.py", '"repeats" in switches:\n        link.ask(f"charge'
+    worker.write_text(worker.read_text().replace(branch, f"{branch}_once"))
     assert project.demi("again 1 -j 1").code == 0
     with warnings.catch_warnings(action="error"):  # A regression test does the same.
         assert demi.recheck(saved, "target.py", folder=tmp_path, variations=12).passes

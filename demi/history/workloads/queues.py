@@ -97,6 +97,11 @@ class QueueChecker(ValueChecker):
         doubt = "missing", f"{len(missing)} values", f"failed dequeues may have taken any {taken}"
         return replace(loss, rows=(*loss.rows, doubt)) if taken else loss
 
+    def find_excused_loss(self) -> str:
+        missing = self._list_missing(self._due) if self._unknown_dequeues else []
+        text = "was never dequeued, but a failed dequeue may have taken it"
+        return f"{missing[-1]} {text}" if missing else ""
+
     @property
     def standstill_shown_at(self) -> int:
         return self._repeated_at  # As long as its values are new, the clients are merely behind.
