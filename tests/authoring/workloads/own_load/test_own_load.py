@@ -122,6 +122,12 @@ def test_a_generator_that_never_reads_during_a_rest_gets_advice(tmp_path):
     assert cluster.last("violation")["advice"] == BLIND_REST_ADVICE
 
 
+def test_a_refusal_that_is_a_right_answer_gets_advice(tmp_path):
+    cluster = write_project(tmp_path, "sells", f"{SET}, workload=own.plain")
+    assert cluster.fuzz("-n 1 --no-minimize --no-coverage --scenario burst") == 1
+    assert "let add return it" in cluster.last("violation")["advice"]
+
+
 OLD_FINDINGS = {
     "overwrites_evidence": ("forgets", REGISTERS),
     "counts_own_load": ("few", SET),
