@@ -2,9 +2,11 @@
 
     python benchmarks/clusters/mistakes.py --seconds 60 --seed 7001
     python benchmarks/clusters/mistakes.py --seconds 180 --target checked old_term_commit
-    python benchmarks/clusters/mistakes.py --native
+    python benchmarks/clusters/mistakes.py --store paxos --native
 
-It needs Go. Each search is `demi fuzz` on one core, and ends at its first finding or after so many CPU
+It needs Go. The search was tuned on `raft`, and `paxos` was written afterwards.
+
+Each search is `demi fuzz` on one core, and ends at its first finding or after so many CPU
 seconds of all its processes. `POSSIBLE` counts only for a mistake that needs a power loss. The store without
 a mistake, `none`, must not be blamed.
 
@@ -128,7 +130,7 @@ def _draw_faults(servers: list[str], seconds: float, draws: random.Random) -> It
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("mistakes", nargs="*", help="by default all, and none")
-    parser.add_argument("--store", default="raft", choices=sorted(os.listdir(STORES)))
+    parser.add_argument("--store", default="raft", choices=["raft", "paxos"])
     parser.add_argument("--target", default="target", choices=["target", "checked"])
     parser.add_argument("--seconds", type=float, default=60)
     parser.add_argument("--seed", type=int, default=7001)
@@ -139,6 +141,7 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as scratch:
         folder = (options.out or Path(scratch, "store")).resolve()
         shutil.copytree(STORES / options.store, folder)
+        shutil.copytree(STORES / "common", folder, dirs_exist_ok=True)
         subprocess.run(["go", "build", "-o", "server"], cwd=folder, check=True)
         listed = subprocess.check_output([folder / "server", "-mistake", "list"], text=True)
         mistakes = options.mistakes or [*re.findall(r"(?m)^\S+", listed), NO_MISTAKE]

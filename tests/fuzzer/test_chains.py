@@ -11,12 +11,13 @@ from demi.core.cues import AtStep
 from demi.fuzzer.clusters.chains import count_earlier_chains
 from demi.trace.codec import load
 
-STORE = Path(__file__).parents[2] / "benchmarks/clusters/stores/raft"
+STORES = Path(__file__).parents[2] / "benchmarks/clusters/stores"
 
 
 @pytest.fixture(scope="module")
 def built(tmp_path_factory):
-    folder = shutil.copytree(STORE, tmp_path_factory.mktemp("store") / "raft")
+    folder = shutil.copytree(STORES / "raft", tmp_path_factory.mktemp("store") / "raft")
+    shutil.copytree(STORES / "common", folder, dirs_exist_ok=True)
     subprocess.run(["go", "build", "-o", "server"], cwd=folder, check=True)
     return folder
 
