@@ -93,3 +93,11 @@ def test_a_new_kind_of_failure_is_kept(recheck, crash):
 def test_the_fix_is_gone(recheck, request, finding):
     result = recheck(request.getfixturevalue(finding), FIX)
     assert result.verdict == GONE, result.describe()
+
+
+def test_a_finding_is_not_gone_if_its_trigger_never_comes(recheck, tmp_path_factory, monkeypatch):
+    (trace,) = find(tmp_path_factory, "fuzz cued.toml --scenario in_compaction -n 1")
+    monkeypatch.setattr(cluster_recheck, "PASSES", 2)  # The first variation goes by time.
+    assert recheck(trace, FIX).verdict == GONE
+    result = recheck(trace, ("compacting the journal", "writing a draft"))
+    assert result.verdict == UNCLEAR and "'compacting the journal', which no" in result.obstacle

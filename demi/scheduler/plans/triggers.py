@@ -45,6 +45,7 @@ class TriggerWatch:
     Attributes:
         server_step: The kind of the last step, if it has one and its server can reach another.
         last_cue: That of the latest wait, if its event has come.
+        met_events: The events of all waits that have come.
     """
 
     def __init__(self, session: Session, recorder: PlanRecorder) -> None:
@@ -58,6 +59,7 @@ class TriggerWatch:
         self._message: Message | None = None
         self._injected_at = self._began = recorder.moment.seconds
         self.last_cue: Cue | None = None
+        self.met_events: dict[str, None] = {}
         self.elections = ElectionCount()
         self._fired: _Fired | None = None
         self._earlier: tuple[Cue, ...] = ()
@@ -144,6 +146,7 @@ class TriggerWatch:
     def mark(self, trigger: Trigger) -> Cue:
         """Note that the last step has ended the wait, and return the cue for the next injections."""
         assert self._step is not None
+        self.met_events[str(trigger)] = None
         actor = self._world.names[self._step.event[1]]
         source = self._message.sender if self._message else ""
         if isinstance(trigger, AtStep) and self.server_step is not None:
