@@ -123,6 +123,12 @@ def test_a_loss_is_not_named_after_the_value_that_a_failed_dequeue_has_probably_
     assert loss.rows[-1] == ("missing", "2 values", "failed dequeues may have taken any 1")
 
 
+def test_a_value_that_a_failed_dequeue_may_have_taken_is_named_for_the_native_export():
+    taken, empty = ["a enqueue(1) ok", "a dequeue() unknown: timeout"], ["a dequeue() ok: null"] * 2
+    assert current("queue", *taken, *empty).find_excused_loss().startswith("1 was never")
+    assert not current("queue", *taken, "a dequeue() ok: 1", *empty).find_excused_loss()
+
+
 def test_every_server_must_serve_an_operation_that_began_after_the_last_fault():
     served = ["a add(1) ok", read("a", "1"), "b add(2) ok", read("b", "1-2")]
     assert ledger("set", *served).find_outage() is None
