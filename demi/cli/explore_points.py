@@ -181,9 +181,11 @@ class _Keeper:
     def report(self, settings: Settings) -> list[Cause]:
         """Print the worst finding in full, and a line for each other. Return those that fail the command."""
         session, found = self.session, list[tuple[Cause, MinimizedViolation]]()
+        # Which of several findings comes first is known only once all are matched with the stored ones.
+        reporter = MinimizeReporter(session, prints_story=len(self._entered) == 1)
         for cause, entered in sorted(self._entered, key=lambda one: worst_first(one[0].violation)):
             is_stopped = any(finding.interrupted for _, finding in found)
-            with MinimizeReporter(session) as reporter:
+            with reporter:
                 own = replace(settings, minimize=False) if is_stopped else settings
                 found.append((cause, entered.process(own, reporter)))
         failures = []
@@ -195,7 +197,9 @@ class _Keeper:
             writer = DetailWriter(session.writer) if position else session.writer
             if position:
                 session.writer.emit(brief_message(cause, finding))
-            write_finding(writer, self.subject, finding, commands, fails=fails)
+            write_finding(
+                writer, self.subject, finding, commands, fails=fails, printed=reporter.printed
+            )
             writer.emit(cause_message(cause, commands))
             failures += [cause] if fails else []
         for _, finding in found:

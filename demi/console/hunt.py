@@ -21,11 +21,11 @@ from demi.console.progress import FIRST_SECONDS, ProgressLine, describe_search
 from demi.console.session import CommandSession
 from demi.console.violation import (
     MinimizeReporter,
-    changed_cause_message,
     finding_message,
     next_commands,
     raise_minimizer_error,
     write_advisory,
+    write_caution,
     write_finding,
 )
 from demi.console.writer import Line, Message
@@ -101,6 +101,7 @@ class HuntReporter:
         self._close_other_displays(event)
         self._minimizing(event)  # which also prints notices
         session, loaded, subject = self._session, self._prepared.loaded, self._prepared.subject
+        printed = self._minimizing.printed
         match event:
             case HuntStarted():
                 self._show_start(event.prepared)
@@ -122,10 +123,12 @@ class HuntReporter:
                 self._show_unsaved(event)
             case FindingReported():
                 commands = next_commands(loaded, subject, event.finding)
-                write_finding(session.writer, subject, event.finding, commands)
+                write_finding(session.writer, subject, event.finding, commands, printed=printed)
                 raise_minimizer_error(session, loaded, event.finding)
             case AdvisoryReported():
-                write_advisory(session.writer, loaded, subject, event.advisory, event.finding)
+                write_advisory(
+                    session.writer, loaded, subject, event.advisory, event.finding, printed
+                )
             case KnownFindingSkipped():
                 self._show_known(event)
 
@@ -137,8 +140,7 @@ class HuntReporter:
 
     def _show_known(self, event: KnownFindingSkipped) -> None:
         self._session.writer.detail(finding_message(event.match))
-        if event.finding.may_be_another_bug:
-            self._session.writer.emit(changed_cause_message(event.finding))
+        write_caution(self._session.writer, event.finding)
 
     def _show_start(self, prepared: PreparedHunt) -> None:
         """Announce the search with its target, strategy and seed."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
+from typing import NamedTuple
 
 from demi.console.writer import WIDTH, Line, layout
 from demi.core.formatting import plural
@@ -13,7 +14,7 @@ from demi.render.cells import ansi
 from demi.render.chart.drawing import ChartDrawing
 from demi.render.chart.jobs import JOB_ROWS, follow_job
 from demi.render.chart.model import Chart
-from demi.render.chart.story import format_story, format_with_chart
+from demi.render.chart.story import Rank, format_story, format_with_chart, tell_story
 from demi.render.headline import describe_lead
 from demi.render.network import describe_inputs, topology_of
 from demi.render.network_picture import describe_way, to_plain
@@ -23,8 +24,25 @@ from demi.trace.model import Trace
 SCREEN_ROWS = 23
 """The last row of a small terminal has the prompt."""
 MIN_EXPLAINING_ROWS = 4
+CLUE_CHARACTERS = 130
 REPRODUCER_ROWS = 2
 """The start, and a wait or the confirmation."""
+LATE_ROWS = 8
+"""A story that is printed early leaves these to the lead, `needs`, `id`, the finding and `next`."""
+
+
+class PrintedStory(NamedTuple):
+    """The beginning of a report, which has been printed before the rest was known."""
+
+    heading: Line
+    chart: Chart
+
+    def begins(self, heading: Line, trace: Trace) -> bool:
+        """Return whether the report of a trace would begin with it."""
+        printed = self.chart.trace
+        if heading != self.heading or trace.violation != printed.violation:
+            return False
+        return [entry.id for entry in trace] == [entry.id for entry in printed]
 
 
 def count_rows(lines: Iterable[Line]) -> int:
@@ -43,18 +61,39 @@ def _is_ascii_only() -> bool:
 
 def chart_lines(chart: Chart, rows: int) -> list[Line]:
     """Return the chart of a cluster, its story, and its lead if it has one, in about so many rows."""
-    deciding, plain = find_sites_and_step(chart.trace).deciding, _is_ascii_only()
-    lead = []
+    lead = _lead_lines(chart)
+    return [*story_lines(chart, rows - count_rows(lead)), *lead]
+
+
+def late_lines(chart: Chart, printed: PrintedStory) -> list[Line]:
+    """Return the clues and the lead that the experiments have added since a story was printed."""
+    known = {(event.step, event.rank) for event in tell_story(printed.chart)}
+    clues = [
+        Line("clue", f"at {chart.times[event.step]:.1f} s, {event.text.strip()}"[:CLUE_CHARACTERS])
+        for event in tell_story(chart)
+        if event.rank in (Rank.MESSAGE, Rank.CLUE) and (event.step, event.rank) not in known
+    ]
+    return [*clues, *_lead_lines(chart)]
+
+
+def _lead_lines(chart: Chart) -> list[Line]:
+    deciding, lead = find_sites_and_step(chart.trace).deciding, []
     if deciding is not None and (text := describe_lead(chart, deciding)):
         lead.append(Line(deciding.label, text))
         if deciding.line is not None and deciding.line.text:
             lead.append(Line("", f"  {deciding.line.code[: WIDTH - 12]}", wrap=False))
+    return lead
+
+
+def story_lines(chart: Chart, rows: int) -> list[Line]:
+    """Return the chart of a cluster and its story, in about so many rows."""
+    plain = _is_ascii_only()
     drawn = ChartDrawing(chart, WIDTH - 1, plain).list_rows()
     job_rows = JOB_ROWS + (REPRODUCER_ROWS if chart.reproducer else 0)
     least = job_rows if any(follow_job(chart)) else MIN_EXPLAINING_ROWS
-    room = max(least, rows - len(drawn) - count_rows(lead))
+    room = max(least, rows - len(drawn))
     drawn = format_with_chart(chart, drawn, format_story(chart, WIDTH, room, plain))
-    return [*(Line("", row.text, room=0, wrap=False, painted=ansi(row)) for row in drawn), *lead]
+    return [Line("", row.text, room=0, wrap=False, painted=ansi(row)) for row in drawn]
 
 
 def context_lines(trace: Trace) -> list[Line]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Sequence
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 from demi.console.messages import (
@@ -14,18 +15,27 @@ from demi.console.messages import (
     from_notice,
     minimizer_pass_message,
     notice,
+    story_message,
     violation_message,
 )
 from demi.console.session import CommandSession
 from demi.console.writer import Line, Message, Writer
 from demi.core.formatting import count, plural
 from demi.engine.drivers import driver_for
-from demi.engine.events import FindingMatch, HuntEvent, MinimizedViolation, MinimizeProgress, Notice
+from demi.engine.events import (
+    FindingMatch,
+    HuntEvent,
+    MinimizedViolation,
+    MinimizeProgress,
+    Notice,
+    StoryConfirmed,
+)
 from demi.engine.loader import LoadedTarget
 from demi.engine.project import target_options
 from demi.fuzzer.run import ends_process
 
 if TYPE_CHECKING:
+    from demi.console.report import PrintedStory
     from demi.engine.ledger import Ledger
     from demi.engine.settings import Settings
     from demi.fuzzer.results import Advisory
@@ -55,13 +65,20 @@ def finding_message(match: FindingMatch) -> Message:
     return Message("finding", data, (line,))
 
 
-def changed_cause_message(finding: MinimizedViolation) -> Message:
-    """Warn that a minimized run may fail for another reason than its original."""
+def changed_cause_message(original: Path, number: int | None) -> Message:
+    """Warn that a minimized run may fail for another reason than its original, which may be a finding."""
     text = (
         "the minimized run executes code that the original does not, so it may fail for another"
-        f" reason; the original is kept as {finding.original_path}"
+        f" reason; the original is kept as {f'finding {number}' if number else original}"
     )
-    return notice("caution", text, "warn", saved=str(finding.original_path))
+    return notice("caution", text, "warn", saved=str(original), id=number)
+
+
+def write_caution(writer: Writer, finding: MinimizedViolation) -> None:
+    """Print `changed_cause_message`, if it applies."""
+    if finding.may_be_another_bug:
+        number = finding.original_match.finding.id if finding.original_match else None
+        writer.emit(changed_cause_message(finding.original_path, number))
 
 
 def baseline_lines(ledger: Ledger, added: int | None) -> list[Line]:
@@ -119,6 +136,7 @@ def write_finding(
     *,
     fails: bool = True,
     show_commands: bool = False,
+    printed: PrintedStory | None = None,
 ) -> None:
     """Print the full report of a violation, including the result of its minimization.
 
@@ -129,6 +147,7 @@ def write_finding(
         commands: The commands that examine it, which the JSON output always has.
         fails: Whether it fails the command. If not, its JSON type is `advisory`.
         show_commands: Print the commands now, because no summary will.
+        printed: The story that a `MinimizeReporter` has printed already.
     """
     original, report = finding.original, finding.report
     for index, finished_stage in enumerate(report.stages if report else ()):
@@ -150,8 +169,7 @@ def write_finding(
     if varied:
         text = " ".join(f"{key}={value}" for key, value in varied.items())
         writer.emit(notice("with", f"{text}, chosen from vary for this run", settings=varied))
-    if finding.may_be_another_bug:
-        writer.emit(changed_cause_message(finding))
+    write_caution(writer, finding)
     writer.emit(
         violation_message(
             original,
@@ -168,6 +186,7 @@ def write_finding(
             fails=fails,
             is_known=finding.is_known,
             has_number=bool(finding.match and finding.match.holds_trace and finding.report),
+            printed=printed,
         )
     )
 
@@ -178,6 +197,7 @@ def write_advisory(
     subject: Subject,
     advisory: Advisory,
     finding: MinimizedViolation | None,
+    printed: PrintedStory | None = None,
 ) -> None:
     """Print a possible violation or a note, with its traces if it was recorded."""
     if finding is None:
@@ -186,13 +206,19 @@ def write_advisory(
         )
     else:
         commands = next_commands(loaded, subject, finding)
-        write_finding(writer, subject, finding, commands, fails=False)
+        write_finding(writer, subject, finding, commands, fails=False, printed=printed)
 
 
 class MinimizeReporter:
-    """A listener that shows the minimizer's progress and notices. Use it as a context manager."""
+    """A listener that shows the minimizer's progress, notices and story. Use it as a context manager.
 
-    def __init__(self, session: CommandSession) -> None:
+    Attributes:
+        printed: The latest story that it has printed, with which the full report then need not begin.
+    """
+
+    def __init__(self, session: CommandSession, *, prints_story: bool = True) -> None:
+        self.printed: PrintedStory | None = None
+        self._prints_story = prints_story
         self._session = session
         self._progress = session.progress()
         self._is_showing = False
@@ -222,6 +248,13 @@ class MinimizeReporter:
         self.close()
         if isinstance(event, Notice):
             write_notice(self._session, event)
+        elif isinstance(event, StoryConfirmed) and self._prints_story:
+            self._write_story(event.trace)
+
+    def _write_story(self, trace: Trace) -> None:
+        if (story := story_message(trace)) is not None:
+            message, self.printed = story
+            self._session.writer.emit(message)
 
 
 def write_notice(session: CommandSession, event: Notice) -> None:
@@ -265,6 +298,14 @@ def keep_and_show(
         finding = entered.process(settings, reporter)
     fails = finding.violation.severity.fails(settings.strict) and not finding.is_known
     commands = next_commands(loaded, subject, finding)
-    write_finding(session.writer, subject, finding, commands, fails=fails, show_commands=True)
+    write_finding(
+        session.writer,
+        subject,
+        finding,
+        commands,
+        fails=fails,
+        show_commands=True,
+        printed=reporter.printed,
+    )
     raise_minimizer_error(session, loaded, finding)
     return fails

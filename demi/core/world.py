@@ -105,6 +105,8 @@ class Step(msgspec.Struct, eq=False):
     """Those of `armed` that resume a thread which the step has preempted."""
     remarks: Sequence[str] = ()
     """The lines of `log` that demi has added, and that no program has printed."""
+    cut_off: Sequence[tuple[int, int, Any]] = ()
+    """The sender, receiver and packet of each datagram that it sent over a cut link. None is an event."""
 
 
 class World(Protocol):

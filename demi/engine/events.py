@@ -84,6 +84,8 @@ class MinimizedViolation:
     """Whether it has a known symptom, and minimizing has ended before it could be told from that finding."""
     may_be_another_bug: bool = False
     """Whether the minimized run executes code that the original does not."""
+    original_match: FindingMatch | None = None
+    """In that case, the finding that the original has become."""
 
     @property
     def violation(self) -> Violation:
@@ -147,6 +149,13 @@ class MinimizeProgress:
 
 
 @dataclass(frozen=True, slots=True)
+class StoryConfirmed:
+    """The events of a cluster's minimized run are final. Its lead and its variations take further time."""
+
+    trace: Trace
+
+
+@dataclass(frozen=True, slots=True)
 class ViolationSeen:
     """A run has shown a violation, which is about to be recorded and confirmed."""
 
@@ -199,7 +208,7 @@ class AdvisoryReported:
 HuntEvent: TypeAlias = (
     "Notice | HuntStarted | SearchStarted | HuntProgress | SearchStopped | OldFailuresRetried"
     " | MinimizeProgress | FindingNotSaved | FindingReported | KnownFindingSkipped"
-    " | AdvisoryReported | ViolationSeen | ConfirmProgress"
+    " | AdvisoryReported | ViolationSeen | ConfirmProgress | StoryConfirmed"
 )
 Listener: TypeAlias = Callable[[HuntEvent], None]
 

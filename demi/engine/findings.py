@@ -19,7 +19,14 @@ from demi.core.locations import RAISED
 from demi.core.run_code import FindingCode, RunCode
 from demi.core.target import EPISODES
 from demi.engine.drivers import driver_for
-from demi.engine.events import FindingMatch, Listener, MinimizedViolation, Notice, ignore_event
+from demi.engine.events import (
+    FindingMatch,
+    Listener,
+    MinimizedViolation,
+    Notice,
+    StoryConfirmed,
+    ignore_event,
+)
 from demi.engine.hunt_store import HuntStore
 from demi.engine.loader import LoadedTarget
 from demi.engine.prepare import PreparedHunt, worker_count
@@ -155,21 +162,24 @@ def process_violation(
         seconds = min(seconds, left)
         minimize = left > 0 and not finding.interrupted
     if minimize and not is_deadly and (prepared.subject.world.capabilities.exact or not in_memory):
-        finding = _minimize(prepared, listener, finding, seconds, other_bugs)
-        is_final = finding.report is not None and not finding.interrupted
+        is_new = not (may_be_known or store.ledger.is_known(identify(violation)))
+        own_listener = listener if is_new else _without_story(listener)
+        finding = _minimize(prepared, own_listener, finding, seconds, other_bugs)
+        report = finding.report
+        is_final = report is not None and (report.is_reduced or not finding.interrupted)
     else:
         is_final = minimize or already_minimal
     # A seed is stored in order to be retried first, which is pointless if its run cannot fail.
     retry = not already_minimal and finding.violation.severity.fails()
-    is_minimal = is_final and _has_minimal_faults(finding)
-    code = None
+    is_minimal = is_final and not finding.interrupted and _has_minimal_faults(finding)
+    code = original_code = None
     if (
         is_minimal
         and trace.header.strategy == EPISODES
         and not in_memory
         and time.monotonic() < deadline
     ):
-        finding, code = _compare_lines(prepared.subject, store, finding)
+        finding, code, original_code = _compare_lines(prepared.subject, store, finding)
     if may_be_known and not is_minimal and finding.violation.severity.fails():
         return replace(finding, match=store.leave_provisional(seed), is_unsorted=True)
     match = store.record(finding.trace, seed if retry else None, is_final, code)
@@ -177,7 +187,8 @@ def process_violation(
     store.ledger.enter(identity)
     finding = replace(finding, match=match, is_known=store.ledger.is_known(identity))
     _keep_original(store, finding)
-    if in_memory or is_deadly or finding.error is not None:
+    finding = _store_original_apart(store, finding, original_code)
+    if in_memory or is_deadly or finding.error is not None or finding.interrupted:
         return finding
     try:
         return replace(
@@ -224,6 +235,11 @@ def _compare_with_known(
     return finding, [own for code in codes for own in code.minimized]
 
 
+def _without_story(listener: Listener) -> Listener:
+    """Return the listener for a violation that may turn out to be known, and then gets no such report."""
+    return lambda event: None if isinstance(event, StoryConfirmed) else listener(event)
+
+
 def _has_minimal_faults(finding: MinimizedViolation) -> bool:
     if finding.report is None:
         return False
@@ -232,25 +248,48 @@ def _has_minimal_faults(finding: MinimizedViolation) -> bool:
     return is_tested or not finding.report.exhausted
 
 
+def watch_both(
+    subject: Subject, original: Trace, minimized: Trace
+) -> tuple[RunCode, RunCode] | None:
+    """Return the lines of a cluster's run and of its minimized form, or None if they cannot be seen."""
+    with with_config(subject, original.header.config) as own:
+        after = watch_trace(own, minimized)
+        before = after and watch_trace(own, original)
+    return None if before is None or after is None else (before, after)
+
+
 def _compare_lines(
     subject: Subject, store: HuntStore, finding: MinimizedViolation
-) -> tuple[MinimizedViolation, FindingCode | None]:
-    """Note whether minimizing may have changed the cause, and return the lines of both runs."""
+) -> tuple[MinimizedViolation, FindingCode | None, FindingCode | None]:
+    """Note whether minimizing may have changed the cause, and return the lines to store with the finding.
+
+    If it may have, the last result has those of the original, which becomes a finding of its own.
+    """
     from demi.engine.brief_faults import compare_brief_runs
 
     try:
-        with with_config(subject, finding.original.header.config) as own:
-            minimized = watch_trace(own, finding.trace)
-            original = minimized and watch_trace(own, finding.original)
-        if minimized is None or original is None:
-            return finding, None
-        code = FindingCode((minimized,), original.reaction)
+        if (both := watch_both(subject, finding.original, finding.trace)) is None:
+            return finding, None, None
+        original, minimized = both
+        code, apart = FindingCode((minimized,), original.reaction), None
         if not original.covers(minimized):  # Then its lines say nothing about this bug.
-            finding, code = replace(finding, may_be_another_bug=True), FindingCode((minimized,))
+            finding = replace(finding, may_be_another_bug=True)
+            code, apart = FindingCode((minimized,)), FindingCode((original,))
         known = store.list_findings(finding.violation)
-        return finding, compare_brief_runs(subject, finding.trace, code, known)
+        return finding, compare_brief_runs(subject, finding.trace, code, known), apart
     except KeyboardInterrupt:
-        return replace(finding, interrupted=True), None
+        return replace(finding, interrupted=True), None, None
+
+
+def _store_original_apart(
+    store: HuntStore, finding: MinimizedViolation, code: FindingCode | None
+) -> MinimizedViolation:
+    """Make an original with its own lines a finding. That of a fault point is defined by its point."""
+    if code is None or find_point(finding.original.entries):
+        return finding
+    match = store.record(finding.original, None, is_reduced=False, code=code)
+    is_apart = match and finding.match and match.finding.id != finding.match.finding.id
+    return replace(finding, original_match=match) if is_apart else finding
 
 
 def _as_recorded(finding: MinimizedViolation, match: FindingMatch) -> MinimizedViolation:

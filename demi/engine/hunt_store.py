@@ -215,7 +215,7 @@ class HuntStore:
         def read(store: Store) -> list[Finding]:
             hunt_id, target = self._ensure_hunt(store), self._purpose.target
             return findings_of_symptom(
-                store, hunt_id, target, violation.fingerprint, self._programs
+                store, hunt_id, target, violation.fingerprints, self._programs
             )
 
         found = [finding for finding in self._use(read) or () if not finding.seemed_fixed]

@@ -13,8 +13,8 @@ import re
 import signal
 import threading
 import time
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace
 from math import inf
 from pathlib import Path
@@ -28,12 +28,13 @@ from demi.core.identity import TESTS_PREFIX
 from demi.core.invariant import same_bug
 from demi.core.target import HANG_LIMIT
 from demi.engine.drivers import is_cluster
-from demi.engine.events import Listener, MinimizeProgress, Notice, ignore_event
+from demi.engine.events import Listener, MinimizeProgress, Notice, StoryConfirmed, ignore_event
 from demi.engine.loader import LoadedTarget
 from demi.trace.codec import load, save, sibling_path, stem
 
 if TYPE_CHECKING:
     from demi.core.run_code import RunCode
+    from demi.engine.calibration import Calibrator
     from demi.minimizer.driver import Report
     from demi.minimizer.model import Budget, OracleLevel
     from demi.minimizer.oracles import Around, Rate
@@ -303,11 +304,17 @@ def minimize_trace(
         if file is not None:
             file.save_improvement(link(result))
 
-    with (
-        _running_candidates(subject, trace, may_recall=not repeats),
+    def tell_story(story: Report) -> None:
+        listener(StoryConfirmed(link(story.trace)))
+        if calibrator is not None and workers > 1:
+            calibrator.begin_in_worker(story)
+
+    with ExitStack() as resources:
+        calibrator = _open_calibrator(subject, end, resources) if file else None
+        candidates = resources.enter_context(ExitStack())
+        candidates.enter_context(_running_candidates(subject, trace, may_recall=not repeats))
         # A library call, which has no file, must not send signals to its caller's process.
-        deadline(budget.seconds if file else 0.0) as limit,
-    ):
+        limit = candidates.enter_context(deadline(budget.seconds if file else 0.0))
 
         def progress(stage: str, size: int, replays: int) -> None:
             """Report the minimizer's progress, and let verification execute its runs without a limit."""
@@ -338,27 +345,29 @@ def minimize_trace(
                 records_others=records_others,
                 tests_all_steps=tests_all_steps,
                 other_bugs=other_bugs,
+                on_story=tell_story if calibrator else None,
             )
-    if limit.has_passed and report.interrupted:  # by the timer, not by the user
-        report = replace(report, interrupted=False, exhausted=True)
-    if file and is_cluster(subject) and subject.world.capabilities.exact and not report.interrupted:
-        report = _with_calibration(
-            subject,
-            report,
-            end,
-            lambda: listener(
-                MinimizeProgress("variations", len(trace), len(report.trace), report.replays)
-            ),
-        )
-        report = _with_identity(subject, trace, report)
-    if file is None:
-        return Minimization(report, Path(), rate)
-    if subject.world.capabilities.exact and not report.interrupted:
-        from demi.debugger.changes import with_changing_lines, with_step_lines
-
-        located = with_step_lines(subject, with_changing_lines(subject, report.trace))
-        report = replace(report, trace=located)
+        candidates.close()
+        if limit.has_passed and report.interrupted:  # by the timer, not by the user
+            report = replace(report, interrupted=False, exhausted=True)
+        if file is None:
+            return Minimization(report, Path(), rate)
+        if subject.world.capabilities.exact and not report.interrupted:
+            report = replace(report, trace=link(report.trace))
+            report = _complete(subject, trace, report, calibrator, listener)
     report = replace(report, trace=link(with_deciding_step(report.trace)))
+    return Minimization(report, _write_result(file, report, listener), rate)
+
+
+def _open_calibrator(subject: Subject, end: float, resources: ExitStack) -> Calibrator | None:
+    if not (is_cluster(subject) and subject.world.capabilities.exact):
+        return None
+    from demi.engine.calibration import Calibrator
+
+    return resources.enter_context(Calibrator(subject, end))
+
+
+def _write_result(file: ResultFile, report: Report, listener: Listener) -> Path:
     written = file.finish(report.trace, not (report.interrupted or report.exhausted))
     if written != file.path and file.previous is not None:
         text = (
@@ -366,7 +375,33 @@ def minimize_trace(
             f" {plural(len(file.previous), 'event')}, and was not changed"
         )
         listener(Notice(text, "kept", data={"kept": str(file.path)}))
-    return Minimization(report, written, rate)
+    return written
+
+
+def _complete(
+    subject: Subject,
+    original: Trace,
+    report: Report,
+    calibrator: Calibrator | None,
+    listener: Listener,
+) -> Report:
+    """Add a cluster's variations, and the lines of the steps. Ctrl-C gives up only what is still missing."""
+    from demi.debugger.changes import with_changing_lines, with_step_lines
+
+    progress = MinimizeProgress("variations", len(original), len(report.trace), report.replays)
+    try:
+        if calibrator is not None:
+            if not report.is_reduced:  # A run that needs an order of messages has no lead to await.
+                report = replace(report, is_reduced=True)
+                listener(StoryConfirmed(report.trace))
+            report = replace(report, trace=calibrator.finish(report, lambda: listener(progress)))
+            report = _with_identity(subject, original, report)
+        if report.interrupted:
+            return report
+        located = with_step_lines(subject, with_changing_lines(subject, report.trace))
+    except KeyboardInterrupt:
+        return replace(report, interrupted=True)
+    return replace(report, trace=located)
 
 
 def _with_default_settings(
@@ -402,30 +437,6 @@ def _with_identity(subject: Subject, original: Trace, report: Report) -> Report:
     except KeyboardInterrupt:
         return replace(report, interrupted=True)
     return replace(report, trace=trace)
-
-
-def _with_calibration(
-    subject: Subject, report: Report, end: float, show_progress: Callable[[], None]
-) -> Report:
-    """Find out whether variations of a cluster's faults can fail, in the time that is left."""
-    from demi.engine.cluster_recheck import calibrate
-
-    def keep_going() -> bool:
-        show_progress()
-        return time.monotonic() < end
-
-    try:
-        return replace(
-            report,
-            trace=calibrate(
-                subject,
-                report.trace,
-                keep_going,
-                waits_in_full=report.has_slow_recovery or report.exhausted,
-            ),
-        )
-    except KeyboardInterrupt:
-        return replace(report, interrupted=True)
 
 
 def save_other_violations(report: Report, path: Path) -> dict[str, Path]:

@@ -80,6 +80,7 @@ class Report:
         unread: How many events of the original were dropped because its violation came earlier than
             recorded.
         has_slow_recovery: A candidate has shown the damage for a while, and then recovered.
+        is_reduced: The trace has been passed to `on_story`, so an interruption has cost it no reduction.
     """
 
     trace: Trace
@@ -95,6 +96,7 @@ class Report:
     accepted: dict[str, int] = field(default_factory=dict)
     unread: int = 0
     has_slow_recovery: bool = False
+    is_reduced: bool = False
 
 
 Keep = Callable[[Trace], None]
@@ -128,6 +130,7 @@ def minimize(
     records_others: bool = True,
     tests_all_steps: bool = True,
     other_bugs: Sequence[RunCode] = (),
+    on_story: Callable[[Report], None] | None = None,
 ) -> Report:
     """Reduce a failing trace to a minimal one with the same violation.
 
@@ -142,16 +145,13 @@ def minimize(
         records_others: Return the other violations that candidates have shown, which costs a run each.
         tests_all_steps: Test the steps between a cluster's faults, by freezing its nodes.
         other_bugs: The lines of bugs with the same symptom, into which the run must not be reduced.
+        on_story: Receives a cluster's result as soon as its events are final, before the search for leads.
 
     Raises:
         UsageError: If the trace has no violation.
         DivergenceError: If the trace does not replay.
     """
-    if trace.violation is None:
-        raise UsageError(
-            "the trace shows no violation, so there is nothing to minimize",
-            remedy="record one with: demi fuzz " + trace.header.target,
-        )
+    _require_violation(trace)
     name = subject.target.pipeline_of(subject.config) if pipeline == DEFAULT else pipeline
     chosen = name if isinstance(name, Pipeline) else find_pipeline(name)
     first, budget = _begin(subject, trace, budget or Budget())
@@ -165,9 +165,28 @@ def minimize(
     interrupted = exhausted = False
     whys: Sequence[RemovalResult | None] = ()
     findings = StepResults()
+    story: Trace | None = None
+
+    def summarize(result: Trace, verified: int, others: dict[str, Trace]) -> Report:
+        return Report(
+            result,
+            tuple(stages),
+            problem.replays,
+            problem.elapsed(),
+            verified,
+            interrupted,
+            exhausted,
+            problem.reached,
+            others,
+            (problem.refusals, problem.refusal),
+            problem.accepted,
+            _count_events_early(trace, first),
+            problem.has_slow_recovery,
+            is_reduced=story is not None,
+        )
+
     try:
-        if profile_of(problem).strategy == EPISODES:
-            problem.limit_spending(SHRINKING_SHARE)
+        problem.limit_spending(SHRINKING_SHARE if profile_of(problem).strategy == EPISODES else 1.0)
         try:
             whys = _shrink_and_certify(engine, chosen, stages)
         except BudgetSpent:
@@ -175,47 +194,63 @@ def minimize(
         problem.limit_spending(1.0)
         confirm_best(problem)
         if is_scripted(problem):
-            tester = StepTester(problem, findings, recorder.keep_certified(whys, findings))
+            plain, certified = recorder.keep_certified(whys, findings)
             if progress:
                 progress(TESTING_STEPS, len(problem.best.plan), problem.replays)
-            run_timed_pass(
-                engine, TESTING_STEPS, partial(_test_steps, tester, tests_all_steps), stages
-            )
+            if on_story is not None:
+                on_story(summarize(story := certified, 0, {}))
+            test = partial(_test_steps, StepTester(problem, findings, plain), tests_all_steps)
+            run_timed_pass(engine, TESTING_STEPS, test, stages)
     except BudgetSpent:
         exhausted = True
     except KeyboardInterrupt:
         interrupted = True
     finally:
         engine.close()
-    if progress:
-        progress(VERIFYING, len(problem.best.plan), problem.replays)
+    try:
+        if progress:
+            progress(VERIFYING, len(problem.best.plan), problem.replays)
+        minimal, verified = _finish(problem, recorder, findings, whys, interrupted)
+        problem.subject = problem.home
+        others = _record_others(problem, trace) if records_others else {}
+    except KeyboardInterrupt:
+        if story is None:
+            raise
+        return replace(summarize(story, 0, {}), interrupted=True)
+    return summarize(minimal, verified, others)
+
+
+def _require_violation(trace: Trace) -> None:
+    if trace.violation is None:
+        raise UsageError(
+            "the trace shows no violation, so there is nothing to minimize",
+            remedy="record one with: demi fuzz " + trace.header.target,
+        )
+
+
+def _record_others(problem: Problem, original: Trace) -> dict[str, Trace]:
+    met = sorted(problem.others.items())
+    return {name: _record_result(problem, run, original) for name, run in met}
+
+
+def _finish(
+    problem: Problem,
+    recorder: RecordedRun,
+    findings: StepResults,
+    whys: Sequence[RemovalResult | None],
+    is_interrupted: bool,
+) -> tuple[Trace, int]:
+    """Return the trace of the best run, and how often it has been replayed strictly."""
     confirm_best(problem)
-    is_once_enough = interrupted or len(problem.best.plan) > NO_LUCK_EVENTS  # Ctrl-C waits for it
+    is_once_enough = (
+        is_interrupted or len(problem.best.plan) > NO_LUCK_EVENTS
+    )  # Ctrl-C waits for it
     verified = 1 if is_once_enough or findings.verified else VERIFICATIONS
     recorded = recorder.best(findings.verified)
     if is_scripted(problem):
         recorded = with_sequence(recorded, select_sequence(recorded, findings))
-    minimal = _verify(
-        problem, recorded, whys, range(0 if findings.verified is None else 1, verified)
-    )
-    problem.subject = problem.home
-    met = sorted(problem.others.items()) if records_others else ()
-    others = {name: _record_result(problem, run, trace) for name, run in met}
-    return Report(
-        minimal,
-        tuple(stages),
-        problem.replays,
-        problem.elapsed(),
-        verified,
-        interrupted,
-        exhausted,
-        problem.reached,
-        others,
-        (problem.refusals, problem.refusal),
-        problem.accepted,
-        _count_events_early(trace, first),
-        problem.has_slow_recovery,
-    )
+    attempts = range(0 if findings.verified is None else 1, verified)
+    return _verify(problem, recorded, whys, attempts), verified
 
 
 def estimate_final_seconds(world: World) -> float:
@@ -278,18 +313,25 @@ class RecordedRun:
             seconds = self._problem.elapsed() - began
             self._next_due = began + seconds / RECORDING_SHARE
 
-    def keep_certified(self, whys: Sequence[RemovalResult | None], findings: StepResults) -> Trace:
-        """Return the best run without locations, and pass it to `keep` with its faults as its sequence."""
+    def keep_certified(
+        self, whys: Sequence[RemovalResult | None], findings: StepResults
+    ) -> tuple[Trace, Trace]:
+        """Return the best run without locations, and the same as `keep` gets it: with its faults as its
+        sequence, and without secrets.
+        """
         findings.evidence = {
             at: "untested" if why.result == NOT_JUDGED else "needed"
             for at, why in enumerate(whys)
             if why is not None
         }
-        trace = _record_result(self._problem, self._problem.best, self._original, locate=False)
+        trace = _record_result(
+            self._problem, self._problem.best, self._original, locate=False, with_messages=True
+        )
+        kept = add_certificate(with_sequence(trace, select_sequence(trace, findings)), whys)
+        kept = redact_trace(redactor_of(self._problem.subject.world), kept)
         if self._keep is not None:
-            kept = add_certificate(with_sequence(trace, select_sequence(trace, findings)), whys)
-            self._keep(redact_trace(redactor_of(self._problem.subject.world), kept))
-        return trace
+            self._keep(kept)
+        return trace, kept
 
     def best(self, recorded: Trace | None) -> Trace:
         """Return the trace of the best run, which may have been `recorded` already."""
@@ -410,14 +452,25 @@ def _verify(
 
 
 def _record_result(
-    problem: Problem, run: ShorterRun, original: Trace, locate: bool = True
+    problem: Problem,
+    run: ShorterRun,
+    original: Trace,
+    locate: bool = True,
+    with_messages: bool = False,
 ) -> Trace:
     """Return the trace of a minimized run, linked to the original."""
     if not locate and _is_recorded(problem, run, original):
         trace = replace(original, header=replace(original.header, strategy=MINIMIZED))
     else:
         choices = [want.choice for want in run.plan]
-        trace = record(problem.subject, choices, problem.seed, strategy=MINIMIZED, locate=locate)
+        trace = record(
+            problem.subject,
+            choices,
+            problem.seed,
+            strategy=MINIMIZED,
+            locate=locate,
+            with_messages=with_messages,
+        )
     return _as_result(problem, run, trace, original)
 
 

@@ -14,7 +14,7 @@ from demi.faults.kinds import Role
 from demi.faults.recognize import kind_of_entry
 from demi.faults.sentences import describe
 from demi.render.chart.model import Chart, chart_of
-from demi.render.chart.story import tell_story
+from demi.render.chart.story import Rank, tell_story
 from demi.render.client_story import describe_fault, describe_message
 from demi.render.payloads import summarize_binary
 from demi.render.sites import bare_place, location_of
@@ -126,7 +126,9 @@ def describe_story_rows(chart: Chart, with_times: bool = True) -> dict[int, list
     trace, sequence = chart.trace, sequence_of(chart.trace)
     described = describe_rows(trace, sequence, with_times) if sequence else {}
     rows = {row.step: row for row in sequence.rows} if sequence else {}
-    for step, events in groupby(tell_story(chart), lambda event: event.step):
+    # The lanes draw messages as arrows.
+    story = (event for event in tell_story(chart) if event.rank is not Rank.MESSAGE)
+    for step, events in groupby(story, lambda event: event.step):
         ranked = sorted(events, key=lambda event: event.rank)
         first, *others = [line.strip() for event in ranked for line in (event.text, *event.more)]
         row = rows.get(step)

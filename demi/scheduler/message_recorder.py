@@ -9,19 +9,21 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
-from demi.core.events import Event, Kind
+from demi.core.events import Event, Kind, delivery_id
 from demi.core.locations import SupportsMessageDetails
 from demi.core.secrets import Redactor
 from demi.core.world import Step
 from demi.interpose.framing.self_describing import decode_message
 from demi.trace.locations import LOCATIONS, SourceFiles
-from demi.trace.message_details import with_undelivered
+from demi.trace.message_details import CUT_OFF, with_undelivered
 from demi.trace.message_names import with_message_names
 from demi.trace.model import DECODED, Entry
 from demi.trace.oversize import shorten_entry
 
 MAX_KEPT_BYTES = 32 << 20
 """While so much has been sent and has not arrived, the content of further messages is not kept."""
+FIRST_CUT_OFF = 100_000_001
+"""Datagrams over a cut link are numbered apart, so that the ids of the events stay the same."""
 
 
 class _Sent(NamedTuple):
@@ -36,10 +38,12 @@ class MessageRecorder:
     """Keeps each message of one run until it arrives. Only those that never do are converted here."""
 
     def __init__(
-        self, world: SupportsMessageDetails, nodes: Sequence[str], redactor: Redactor
+        self, world: SupportsMessageDetails, nodes: Sequence[str], redactor: Redactor, locate: bool
     ) -> None:
+        self._locate = locate
         self._world, self._nodes, self._redactor = world, nodes, redactor
         self._pending: dict[Event, _Sent] = {}
+        self._cut_off: list[tuple[int, str, Any]] = []
         self._position = self._kept_bytes = 0
         self._get_descriptors = cache(world.read_descriptors)
 
@@ -52,6 +56,12 @@ class MessageRecorder:
                     if (packet := self._world.packet(event)).data:
                         self._pending[event] = _Sent(self._position, place, packet)
                         self._kept_bytes += len(packet.data)
+        for sender, receiver, packet in step.cut_off:
+            if packet.data and self._kept_bytes < MAX_KEPT_BYTES:
+                link = self._nodes[sender], self._nodes[receiver]
+                name = delivery_id(*link, packet.label, FIRST_CUT_OFF + len(self._cut_off))
+                self._cut_off.append((self._position, name, packet))
+                self._kept_bytes += len(packet.data)
         self._position += 1
 
     def complete(self, entries: Sequence[Entry]) -> tuple[Entry, ...]:
@@ -61,13 +71,16 @@ class MessageRecorder:
         return with_undelivered(named[: len(entries)], map(shorten_entry, named[len(entries) :]))
 
     def _list_undelivered(self, entries: Sequence[Entry]) -> Iterator[Entry]:
-        senders = self._world.locate_undelivered() if self._pending else {}
+        senders = self._world.locate_undelivered() if self._pending and self._locate else {}
         sources = SourceFiles()
         for event, (position, place, packet) in self._pending.items():
             cause, extra = entries[position], {}
             if event in senders and (locations := sources.encode([senders[event]], self._nodes)):
                 extra[LOCATIONS] = self._redactor.data(locations)
             yield Entry(cause.out[place], cause.id, self._world.payload_of(packet), extra=extra)
+        for position, name, packet in self._cut_off:
+            content = self._world.payload_of(packet)
+            yield Entry(name, entries[position].id, content, extra={CUT_OFF: True})
 
     def _decode(self, entry: Entry) -> Entry:
         if entry.msg is None or entry.name.kind != Kind.DELIVER:

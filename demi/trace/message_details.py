@@ -13,6 +13,9 @@ from demi.core.events import Kind, parse_id
 from demi.core.quoting import decode_length_prefixed
 from demi.trace.model import DECODED, UNDELIVERED, Entry
 
+CUT_OFF = "cut_off"
+"""This key marks an undelivered datagram that was sent over a cut link, and so never was in flight."""
+
 
 def read_decoded(entry: Entry) -> tuple[str, object] | None:
     """Return the name and the content of a binary message, if the recorder could decode it."""

@@ -89,7 +89,13 @@ def demo(
     from demi.console.hunt import HuntReporter
     from demi.console.hunt_summary import summarize
     from demi.console.messages import notice, summary
-    from demi.engine.events import FindingReported, HuntEvent, HuntStarted, SearchStopped
+    from demi.engine.events import (
+        FindingReported,
+        HuntEvent,
+        HuntStarted,
+        SearchStopped,
+        StoryConfirmed,
+    )
     from demi.engine.hunt import run_hunt, verdict_of
 
     session: CommandSession = context.obj
@@ -123,7 +129,7 @@ def demo(
 
     def listen(event: HuntEvent) -> None:
         """Report as `demi fuzz` does, except for the violation, which is shown with its picture."""
-        if not isinstance(event, HuntStarted | FindingReported):
+        if not isinstance(event, HuntStarted | FindingReported | StoryConfirmed):
             reporter(event)
         if isinstance(event, SearchStopped) and event.result.found:
             found = event.result.found[0]

@@ -48,6 +48,8 @@ class WorkloadLegacy(NamedTuple):
     """Extra clients stay connected, share processes with the others, and deadlines ignore their load."""
     never_rests_writers: bool
     """The function `eventually` decides while the clients write, and one right read satisfies it."""
+    merges_complaints: bool
+    """All sentences of a user's checker have one fingerprint."""
 
 
 def legacy_of(version: int) -> WorkloadLegacy:
@@ -70,4 +72,5 @@ def legacy_of(version: int) -> WorkloadLegacy:
         overwrites_evidence=version < 6,
         counts_own_load=version < 6,
         never_rests_writers=version < 6,
+        merges_complaints=version < 6,
     )

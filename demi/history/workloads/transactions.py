@@ -43,7 +43,7 @@ def describe_anomaly(
     if legacy.has_unnamed_anomalies:
         text, key, involved = anomaly.sentence, anomaly.name, anomaly.transactions
     servers = tuple(dict.fromkeys(calls[one.call].server for one in involved))
-    former_key = "" if key == anomaly.name else anomaly.name
+    former_key = None if key == anomaly.name else anomaly.name
     return Detail(servers, text, key, rows=report.rows, evidence=evidence, former_key=former_key)
 
 

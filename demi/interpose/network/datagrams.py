@@ -74,11 +74,11 @@ class DatagramSocket(UdpSocket):
         net = wires.net
         if self.outgoing is not None:
             self.outgoing.append((lane.dst, 0, data))
-        if (net.cut or net.held) and wires.loses(lane):
-            return size  # on the way, as datagrams are
         label, read = _UNNAMED if wires.nameless else wires.name_datagram(data, args[0][1])
         packet = WirePacket(DATAGRAM, label, data, "", "", read, args)
-        if near:
+        if (net.cut or net.held) and wires.loses(lane):
+            net.note_cut_off(lane, packet)  # The sender does not learn of it.
+        elif near:
             wires.on_datagram(self.host, packet)
         else:
             net.push(lane, packet)

@@ -14,8 +14,8 @@ from demi.core.formatting import count
 from demi.core.message_content import find_type_field
 from demi.faults.recognize import kind_of_entry
 from demi.faults.sentences import describe
+from demi.render.chart.listed_steps import name_values
 from demi.render.chart.model import Chart
-from demi.render.chart.story import name_values
 from demi.render.log_messages import message_of
 from demi.render.messages.content import MAX_FIELDS, format_opaque, format_value, mask_numbers
 from demi.render.messages.peers import PeerMessage, list_peer_messages
@@ -62,7 +62,7 @@ def describe_messages(chart: Chart, told: Set[int] = frozenset()) -> MessageRows
     messages, cited = list_peer_messages(chart, find_last_step(chart)), list_values_at_issue(chart)
     exchanges = rank_exchanges(chart, messages, cited)
     chosen = [exchange for exchange in exchanges[:MAX_EXCHANGES] if exchange.costs]
-    writer = _LineWriter(chart, messages, cited, told)
+    writer = LineWriter(chart, messages, cited, told)
     lines: dict[int, list[MessageLine]] = {}
     for exchange in chosen:
         for step, line in writer.write(exchange):
@@ -71,9 +71,13 @@ def describe_messages(chart: Chart, told: Set[int] = frozenset()) -> MessageRows
     return MessageRows(lines, share if lines else "")
 
 
-class _LineWriter:
+class LineWriter:
     def __init__(
-        self, chart: Chart, messages: Sequence[PeerMessage], cited: Set[str], told: Set[int]
+        self,
+        chart: Chart,
+        messages: Sequence[PeerMessage],
+        cited: Set[str],
+        told: Set[int] = frozenset(),
     ) -> None:
         self._chart, self._cited, self._told = chart, cited, told
         self._logged: set[Hashable] = set()
@@ -99,7 +103,7 @@ class _LineWriter:
             for message in sorted(messages, key=lambda message: exchange.costs.get(message, inf)):
                 # The reply to a hidden request of a batch would seem to answer the one that is shown.
                 if message.sent_step in drawn or exchange.costs.get(message) == exchange.cost:
-                    groups[message.sender, self._describe(message)].append(message)
+                    groups[message.sender, self.describe(message)].append(message)
             families: set[str] = set()
             for number, ((sender, text), group) in enumerate(groups.items()):
                 best = group[0]
@@ -138,7 +142,8 @@ class _LineWriter:
                 self._logged.add(news)
                 yield first.step, MessageLine(f"  {first.receiver} logs: {said}", first.receiver)
 
-    def _describe(self, message: PeerMessage) -> str:
+    def describe(self, message: PeerMessage) -> str:
+        """Return the name of a message, and its telling content."""
         name = _shorten_name(message)
         if message.opaque:
             return f"{name} {format_opaque(*message.opaque)}"
@@ -166,6 +171,8 @@ class _LineWriter:
 
     def _describe_loss(self, message: PeerMessage) -> str:
         times, entries = self._chart.times, self._chart.trace.entries
+        if message.is_cut_off:
+            return "lost in the cut"
         if not message.lost_step:
             is_recent = not message.arrival_step and times[-1] - times[message.step] < LATE_SECONDS
             return (

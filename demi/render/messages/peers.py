@@ -26,7 +26,7 @@ from demi.render.messages.content import (
     mask_numbers,
 )
 from demi.render.sites import location_of
-from demi.trace.message_details import content_of, list_undelivered
+from demi.trace.message_details import CUT_OFF, content_of, list_undelivered
 from demi.trace.message_names import message_name
 from demi.trace.model import SENDER, Entry
 
@@ -63,6 +63,10 @@ class PeerMessage:
     @property
     def is_received(self) -> bool:
         return bool(self.arrival_step) and not self.entry.fell
+
+    @property
+    def is_cut_off(self) -> bool:
+        return CUT_OFF in self.entry.extra
 
     @cached_property
     def name(self) -> str:
@@ -112,14 +116,15 @@ class PeerMessage:
 
 def list_peer_messages(chart: Chart, end: int) -> list[PeerMessage]:
     """Return the messages with content, in their order. Those just before the step `end` are kept first."""
-    messages = [*_find_messages(chart)]
+    messages = [*find_messages(chart)]
     surplus = max(0, sum(message.step <= end for message in messages) - MAX_MESSAGES)
     messages = [*islice(messages, surplus, surplus + MAX_MESSAGES)]
     _assign_shapes(messages)
     return messages
 
 
-def _find_messages(chart: Chart) -> Iterator[PeerMessage]:
+def find_messages(chart: Chart) -> Iterator[PeerMessage]:
+    """Yield all messages with content, without their shapes."""
     entries, servers = chart.trace.entries, {*chart.servers}
     steps = {entry.id: step for step, entry in enumerate(entries, 1)}
     losses = {lost: step for step, entry in enumerate(entries, 1) for lost in entry.lost}

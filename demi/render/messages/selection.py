@@ -17,8 +17,8 @@ from dataclasses import dataclass, field
 from math import inf
 
 from demi.core.log_lines import distinctive_values
+from demi.render.chart.listed_steps import name_values
 from demi.render.chart.model import Chart
-from demi.render.chart.story import name_values
 from demi.render.messages.peers import PeerMessage
 from demi.render.value_story import cited_values
 

@@ -11,7 +11,8 @@ from dataclasses import dataclass, field
 from typing import Protocol
 
 from demi.core import world
-from demi.core.client_lines import LISTED, OK, PROBES
+from demi.core.checks import list_workload_checks
+from demi.core.client_lines import LISTED, OK, PROBES, READS, REREADS
 from demi.core.cues import AtStep, Cue
 from demi.core.events import External
 from demi.core.log_lines import classify_line, has_line
@@ -36,6 +37,8 @@ from demi.scheduler.plans.triggers import TriggerWatch
 from demi.scheduler.session import Session
 
 LEAST_ALARM_SECONDS = 1e-4
+LASTING_SECONDS, INTACT_SECONDS, MAX_REREADING_SECONDS = 2.0, 3.0, 60.0
+"""Reads alone go on until they have shown a loss, or all data, for so long. The numbers are guesses."""
 
 
 class RunInProgress(Protocol):
@@ -60,12 +63,14 @@ class StepsTaken:
         lost_election: The group of the first fault after which a server with another past was elected.
         missed: The events of cues that have not come.
         has_other_course: The generator might never have chosen these operations, so a failure means nothing.
+        has_read_no_loss: Reads alone have shown no loss, so any later one is due to the confirmation.
     """
 
     positions: dict[int, int] = field(default_factory=dict)
     lost_election: str = ""
     missed: list[str] = field(default_factory=list)
     has_other_course: bool = False
+    has_read_no_loss: bool = False
 
 
 class StepRunner:
@@ -93,6 +98,8 @@ class StepRunner:
         reproducer = self._reproducer
         self._swap(reproducer.start.leader, self._tracker.leader_name)
         yield from self._inject(switch_load(LISTED))
+        if reproducer.keeps_reading:
+            yield from self._inject(switch_load(READS))
         if reproducer.overtaking is not None:
             yield from self._inject(let_overtake(reproducer.overtaking))
         for index, step in enumerate(reproducer.steps):
@@ -113,7 +120,31 @@ class StepRunner:
         yield from self._proceed(RESPONSE_SECONDS, lambda: all(map(self._has_ended, self._calls)))
         self.taken.has_other_course = keeps_rounds and self._has_other_course()
         if reproducer.has_confirmation:
+            if reproducer.rereads:
+                self.taken.has_read_no_loss = not (yield from self._reread())
             yield from self._inject(switch_load(PROBES))
+
+    def _reread(self) -> Orders[bool]:
+        """Let the clients only read, and return whether that shows a lasting loss."""
+        session = self._executor.session
+        checks = list_workload_checks(session.invariants)
+
+        def is_lost() -> bool:
+            return any(check.sees_loss(session.view) for check in checks)
+
+        def has_result() -> bool:
+            return is_lost() or all(check.has_read_everything(session.view) for check in checks)
+
+        yield from self._inject(switch_load(REREADS))
+        end = self._executor.seconds + MAX_REREADING_SECONDS
+        while (left := end - self._executor.seconds) > 0:
+            if not (yield from self._proceed(left, has_result)):
+                break
+            if not (yield from self._proceed(INTACT_SECONDS, is_lost)):
+                break
+            if not (yield from self._proceed(LASTING_SECONDS, lambda: not is_lost())):
+                return True
+        return False
 
     def _has_other_course(self) -> bool:
         """Return whether a result differs after which the generator might have chosen other operations."""

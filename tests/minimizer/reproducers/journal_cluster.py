@@ -27,14 +27,14 @@ RESTART, WORK = '[demi.crash("n1"), demi.restart("n1")]', "run.seconds(8)"
 PAUSE = 'demi.pause("n1")', "run.seconds(15)", 'demi.resume("n1")'
 
 
-def search(folder, defect, *steps, recovery=4, options="", code=1):
+def search(folder, defect, *steps, recovery=4, options="", code=1, workload=""):
     cluster = SmallCluster(folder)
     shutil.copy(Path(__file__).with_name("journal_server.py"), folder / "store.py")
     (folder / "defect").write_text(defect)
     body = "".join(f"    yield {step}\n" for step in steps)
-    (folder / "target.py").write_text(
-        TARGET.format(f"recovery={recovery}," if recovery else "") + body
-    )
+    arguments = f"recovery={recovery}," if recovery else ""
+    source = TARGET.format(arguments + (" workload=workload," if workload else ""))
+    (folder / "target.py").write_text(source.replace("target = ", f"{workload}target = ") + body)
     command = f"fuzz target.py --scenario incident -n 1 --seed 1 -j 1 --no-coverage {options}"
     assert cluster.demi(command) == code
     return cluster

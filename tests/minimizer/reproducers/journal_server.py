@@ -11,6 +11,12 @@ with open("starts", "a") as starts:
 journal = open("journal", "a+", buffering=1)  # noqa: SIM115
 journal.seek(0)
 stored, added = journal.read().split(), []
+if "forgets" in DEFECT and restarts:
+    del stored[0]
+if "repeats" in DEFECT:
+    stored += stored[-1:]
+if "short" in DEFECT and restarts and len(stored) < 12:
+    print("the journal is short, so it needs no index")
 link = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
 link.bind(("", 7000))
 last_request = longest_rest = 0.0
@@ -19,12 +25,16 @@ while True:
     age = time.monotonic() - began
     longest_rest, last_request = max(longest_rest, age - last_request), age
     for value in request.decode().split()[1:]:
+        if DEFECT == "truncates at first" and not added:
+            journal.truncate(0)
+            stored.clear()
         added.append(value)
         if not (DEFECT == "journals only at first" and restarts):
             print(value, file=journal)
     hides_first = {
         "expires": age > 20,
         "expires unless used": longest_rest > 10,
+        "expires, and unless used": age > 20 or longest_rest > 10,
         "expires in a long pause": longest_rest > 20,
         "loads slowly": bool(restarts) and age < 25,
         "overflows": len(added) > 24,

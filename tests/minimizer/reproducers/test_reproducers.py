@@ -84,7 +84,7 @@ def test_no_fault_stays_to_pass_time(tmp_path):
 
 def test_resting_clients_do_not_replace_the_fault(tmp_path):
     trace = load_result(search(tmp_path, "expires unless used", "run.seconds(3)", *PAUSE))
-    assert describe_needs(trace).startswith("one pause; the operations are not minimized: idle")
+    assert describe_needs(trace).startswith("one pause; ") and reproducer_of(trace).keeps_reading
 
 
 def test_a_load_that_is_needed_is_not_called_minimal(tmp_path):
