@@ -78,10 +78,13 @@ def loop_natively(options: argparse.Namespace, folder: Path, mistake: str) -> Re
     exported = folder / f"{mistake}-native"
     _export_loop(options, folder, mistake, exported)
     began, command = time.monotonic(), [sys.executable, "run.py", "-n", "1"]
-    with subprocess.Popen(command, cwd=exported, stdout=subprocess.PIPE, text=True) as loop:
-        assert loop.stdout is not None
-        _, verdict, text = loop.stdout.readline().strip().split(": ", 2)
+    pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT, "text": True}
+    with subprocess.Popen(command, cwd=exported, **pipes) as loop:
+        line = loop.stdout.readline().strip()
         loop.terminate()  # Its control would follow.
+    if not line.startswith("attempt"):
+        sys.exit(line)
+    _, verdict, text = line.split(": ", 2)
     is_found = verdict == "another failure"
     return Result(is_found, time.monotonic() - began, text[:70] if is_found else verdict)
 
