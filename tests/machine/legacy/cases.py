@@ -1,6 +1,6 @@
-"""A small system for each switch of versions 6 and 7, whose run shows the old behaviour.
+"""A small system for each switch of versions 6 to 8, whose run shows the old behaviour.
 
-`PYTHON cases.py SWITCH` records its trace, where PYTHON has release 0.6.0 or 0.7.0. Some cases
+`PYTHON cases.py SWITCH` records its trace, where PYTHON has release 0.6.0, 0.7.0 or 0.8.0. Some cases
 write their files into the current folder.
 """
 
@@ -52,6 +52,12 @@ def compose(services, volumes=None, **ours):
     sections = {"services": services, "x-demi": ours} | ({"volumes": volumes} if volumes else {})
     Path("compose.yaml").write_text(json.dumps(sections))
     return "compose.yaml"
+
+
+def crash_loop():
+    failing = demi.Server("sh -c 'echo up; exit 1'", restart="always", shows={"line": "(.+)"})
+    servers = {"a": "sleep 1000", "b": failing}
+    return demi.replicated("loop", servers, add="true", read="true", endpoints=["a"])
 
 
 def redis_beside_a_program():
@@ -203,6 +209,10 @@ CASES = {
     "volatile_without_script": redis_beside_a_program,
     "overlooks_class_paths": class_path,
     "crude_disk_points": vector_write_on_full_disk,
+    "hides_ignored_signals": lambda: shell(
+        "trap '' HUP; for _ in 1 2 3 4 5; do sleep 1; done", demi.send_signal("a", "HUP")
+    ),
+    "hides_crash_loops": crash_loop,
 }
 
 

@@ -102,7 +102,7 @@ class NodeDisks(ProcessState):
         return self._containers.volumes if self._containers else {}
 
     def lose_power(
-        self, host: ProcessNode, is_torn: bool, loses_names: bool, keeps_unlinks: bool
+        self, host: ProcessNode, is_torn: bool, loses_names: bool, keeps_unlinks: bool = False
     ) -> None:
         """Stop a node without a word to its peers, and take from its disk what was not synced."""
         assert host.saves_syncs
