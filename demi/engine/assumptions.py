@@ -52,6 +52,14 @@ class AssumptionWatch:
     def __init__(self, listener: Listener) -> None:
         self._listener, self.has_paused = listener, False
 
+    def choose_first_pause(self, job: HuntJob, earlier_runs: int) -> int:
+        """Return after how many runs a search must pause that no violation does, or else all its runs."""
+        profile = job.plan.profile
+        is_watched = job.plan.each and profile.steady_clients and not profile.avoids_assumptions
+        if is_watched and earlier_runs < RUNS_WITH_ASSUMPTIONS < job.runs:
+            self.has_paused = _without_assumptions(profile, job.subject.world.names) is not None
+        return RUNS_WITH_ASSUMPTIONS if self.has_paused else job.runs
+
     def limit(self, job: HuntJob, result: HuntResult) -> HuntJob:
         """Return the search up to its next pause."""
         self.has_paused = _find_other_profile(job, result) is not None

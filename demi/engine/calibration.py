@@ -8,8 +8,9 @@ from contextlib import ExitStack
 from typing import Any, Self
 
 from demi.engine.cluster_recheck import calibrate
+from demi.faults.points import find_point
 from demi.minimizer.driver import Report
-from demi.scheduler.execute import Subject
+from demi.scheduler.execute import Subject, with_config
 from demi.scheduler.workers import Killed, Workers
 from demi.trace.model import VARIATIONS, Trace, with_footer_key
 
@@ -41,7 +42,16 @@ class Calibrator:
         self._pool.submit(None)
 
     def finish(self, report: Report, show_progress: Callable[[], None]) -> Trace:
-        """Return the trace of a report with the counts, from the worker if there is one."""
+        """Return the trace of a report with the counts, and with the line that a recheck must reach."""
+        from demi.engine.idle_code import with_last_new_line  # It needs Linux.
+
+        trace = self._count(report, show_progress)
+        if find_point(trace.entries):
+            return trace
+        with with_config(self._subject, trace.header.config) as own:
+            return with_last_new_line(own, trace)
+
+    def _count(self, report: Report, show_progress: Callable[[], None]) -> Trace:
         while self._pool is not None and self._pool.tasks:
             show_progress()
             for _, counts in self._pool.answers(TICK_SECONDS):

@@ -8,23 +8,26 @@ from __future__ import annotations
 import glob
 import re
 import zlib
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from contextlib import suppress
 from itertools import islice
 from pathlib import Path
 from typing import NamedTuple
 
 from demi.core.branching import starting_cold
+from demi.core.locations import CodePoint
 from demi.faults.points import read_fact
 from demi.interpose.processes.faults.callers import MAX_FRAMES
 from demi.interpose.processes.used_files import list_used_files
 from demi.interpose.processes.world import processes
 from demi.scheduler.execute import Subject
+from demi.scheduler.new_lines import find_last_new_line, watch_lines
+from demi.scheduler.outcome import Observer
 from demi.scheduler.sources import recorded_versions
 from demi.trace.model import Trace, stored_in_footer, with_footer_key
 
 CALLER_LINES = "caller_lines"
-"""The footer key by which a later check tells whether the lines of a fault point have been edited."""
+"""The footer key by which a later check tells whether the lines that led to a fault have been edited."""
 _COMPILED_SOURCES = ".go", ".rs", ".c", ".cc", ".cpp", ".cxx", ".h", ".hpp"
 _FRAME = re.compile(r"(.+?)(?:\+\d+)? \((\S+?)(?::\d+)?\)|((\S+)\+0x\w+)")
 """A function and its source file or binary, or else an address in a binary without symbols."""
@@ -86,7 +89,43 @@ def _read_checksums(subject: Subject, names: Collection[str]) -> dict[str, list[
 
 def with_caller_lines(subject: Subject, trace: Trace) -> Trace:
     """Return a new finding with what `find_idle_caller` needs to know about today's source."""
-    frames = [*filter(None, map(_LINE.fullmatch, _list_callers(trace)))]
+    return _with_lines(subject, trace, _list_callers(trace))
+
+
+def with_last_new_line(subject: Subject, trace: Trace) -> Trace:
+    """Return a finding without a fault point, with what `find_idle_line` needs. This makes one run."""
+    line = find_last_new_line(subject, trace)
+    return _with_lines(subject, trace, [_format_line(line)]) if line else trace
+
+
+def _format_line(line: CodePoint) -> str:
+    return f"{line.function} ({Path(line.path).name}:{line.line})"
+
+
+def _read_recorded_lines(trace: Trace) -> list[_CallerLine]:
+    return stored_in_footer(trace.footer, CALLER_LINES, list[_CallerLine]) or []
+
+
+def find_idle_line(
+    subject: Subject, trace: Trace, runs: Iterable[Callable[[Observer], object]]
+) -> str:
+    """Return the line that `with_last_new_line` has noted, if it is unedited and no run reaches it."""
+    if not (recorded := _read_recorded_lines(trace)):
+        return ""
+    file, frames = recorded[0].file, set[str]()
+    # A line that no file has stands for a run that has executed nothing yet.
+    idle = _find_idle_line(subject, trace, [f"- ({file}:0)"])
+    for run in runs if idle else ():
+        if (lines := watch_lines(subject, file, run)) is None:
+            return ""
+        frames.update(map(_format_line, lines))
+        if lines and not _find_idle_line(subject, trace, frames):
+            return ""
+    return idle
+
+
+def _with_lines(subject: Subject, trace: Trace, stack: Iterable[str]) -> Trace:
+    frames = [*filter(None, map(_LINE.fullmatch, stack))]
     checksums, lines = _read_checksums(subject, {frame[2] for frame in frames}), []
     for function, file, number in (frame.groups() for frame in frames):
         if 0 < int(number) <= len(own := checksums.get(file, [])):
@@ -97,7 +136,7 @@ def with_caller_lines(subject: Subject, trace: Trace) -> Trace:
 
 def _find_idle_line(subject: Subject, trace: Trace, frames: Collection[str]) -> str:
     """Return the outermost line of a fault point that has neither been edited nor run, or ""."""
-    recorded = stored_in_footer(trace.footer, CALLER_LINES, list[_CallerLine]) or []
+    recorded = _read_recorded_lines(trace)
     active = {(one[2], int(one[3])) for one in map(_LINE.fullmatch, frames) if one}
     # The stacks of C and Rust have no lines in a survey.
     checksums = _read_checksums(

@@ -18,7 +18,7 @@ SWITCHES = [name for name, value in asdict(rules.rules_of(6)).items() if value i
 HOLDS = "holds_keep_wait_reasons"
 SIGNALS = "hides_ignored_signals"
 SURVEYS = "surveys_less"
-"""It decides which fault points a saved exploration has, and no trace depends on it."""
+"""It decides which fault points a saved exploration has, and `tests/verdicts/test_guesses.py` tests it."""
 
 
 def test_every_switch_is_off_in_a_new_run():

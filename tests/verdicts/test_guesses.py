@@ -2,6 +2,7 @@
 
 import pytest
 
+from tests.starter import run_python
 from tests.verdicts.small_project import Jobs, SmallProject
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("ptrace")]
@@ -124,3 +125,25 @@ def test_a_producer_gets_a_brief_pause(tmp_path, producer, is_correct):
     answer = project.explore("--max-executions 6")
     assert answer.code == int(not is_correct), answer
     assert is_correct or "submit (orders.py" in answer.lines["violation"]["advice"]
+
+
+SURVEY = """
+from dataclasses import replace
+from demi.core.target import as_target, configure_recorded
+from demi.fuzzer.points.survey import make_survey
+from demi.scheduler.execute import Subject
+import target
+
+built = replace(as_target(target.target), machine={machine})
+with Subject(built, configure_recorded(built, {{"workload_version": 6}})) as subject:
+    print("an upgrade" in make_survey(subject, 1).phases)
+"""
+
+
+@pytest.mark.parametrize(("machine", "has_upgrade"), [(8, False), (9, True)])
+def test_the_survey_of_an_older_machine_has_no_upgrade(tmp_path, machine, has_upgrade):
+    """A saved exploration numbers its fault points by such a survey."""
+    options = "faults=['crash', 'upgrade'], period=2, recovery=7"
+    SmallProject(tmp_path, UPGRADES.format("same"), options)
+    done = run_python(["-c", SURVEY.format(machine=machine)], tmp_path)
+    assert done.stdout.strip() == str(has_upgrade), done.stderr

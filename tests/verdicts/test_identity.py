@@ -135,3 +135,44 @@ def test_an_edit_beside_a_higher_threshold_is_no_fix(tmp_path, old, new):
         project.edit("server.py", ": add,", ": append,")
     project.edit("server.py", "LIMIT = 5", "LIMIT = 1000")
     assert check_again(project)["verdict"] == "unclear"
+
+
+ARCHIVES_SLOWLY = """
+    import time
+    from base import load, serve, store
+
+    LIMIT = 5
+
+    def archive():
+        if len(recent := load("log")) >= LIMIT:
+            store("log", [], "w")
+            time.sleep(2)
+            store("archive", recent)
+
+    def read():
+        return {*load("archive"), *load("log")}
+
+    serve({"add": lambda value: store("log", [value]), "read": read}, archive)
+"""
+CRASH = """
+    from demi.engine import cluster_recheck
+    cluster_recheck.PASSES, cluster_recheck.FRESH_RUNS, cluster_recheck.WATCHED_VARIATIONS = 5, 1, 1
+
+    @target.scenario
+    def crash(run):
+        yield run.seconds(4)
+        yield [demi.crash("n1"), demi.restart("n1")]
+"""
+
+
+def test_a_finding_without_a_fault_point_needs_its_line_too(tmp_path):
+    options = "faults=['crash'], recovery=7, steps=100"
+    project = SmallProject(tmp_path, SERVER, options, CRASH, server=ARCHIVES_SLOWLY)
+    assert project.fuzz("-n 4 --scenario crash").code == 1
+    assert project.demi("minimize 1").code == 0
+    project.edit("server.py", "LIMIT = 5", "LIMIT = 1000")
+    result = check_again(project)
+    assert result["verdict"] == "unclear" and "archive (server.py:" in result["reason"], result
+    project.edit("server.py", "LIMIT = 1000", "LIMIT = 5")
+    project.edit("server.py", EMPTY, f"{ARCHIVE}; {EMPTY}")
+    assert check_again(project)["verdict"] == "gone"

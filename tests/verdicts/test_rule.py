@@ -146,3 +146,14 @@ def test_equal_runs_count_once_and_one_unjudged_run_outweighs_them():
     assert record.inconclusive is None
     record.add(Exercise(unjudged={UnjudgedRun(7, "why", "remedy")}))
     assert Exercise.from_saved(record.to_saved()) == record and record.inconclusive.seed == 7
+
+
+@pytest.mark.parametrize("writer", SERVERS)
+def test_the_loss_of_a_queue_cites_the_server_that_acknowledged_the_value(writer):
+    run = Run(QueueChecker)
+    run.call(f"{writer} enqueue(100)")
+    run.fault()
+    for server in SERVERS * 2:
+        run.call(f"{server} dequeue()")
+    loss = run.ledger.find_loss()
+    assert (loss.nodes, loss.evidence.wrong.client) == ((writer,), writer)

@@ -32,6 +32,9 @@ RESTART = """
         pytest.param("sys.exit('standby.pid exists')", True, id="stale file"),
         pytest.param("os.remove('standby.pid'); sys.exit(1)", False, id="fails once"),
         pytest.param("time.sleep(8); sys.exit(1)", True, id="fails late"),
+        pytest.param("sys.exit(0)", True, id="exits with 0"),
+        pytest.param("time.sleep(4); sys.exit(0)", False, id="does a job"),
+        pytest.param("import wire; wire.read(wire.connect('db')); sys.exit(0)", False, id="polls"),
     ],
 )
 def test_a_server_without_a_client_must_start_again(tmp_path, second_start, is_broken):

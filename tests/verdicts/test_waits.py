@@ -165,3 +165,20 @@ def test_a_search_goes_on_without_an_assumption_that_ends_every_run(tmp_path):
     answer = next(one for one in answers if "crash" in str(one.lines["summary"]["advisories"]))
     summary = answer.lines["summary"]
     assert (answer.code, summary["runs"], summary["activity"]["judged"]["runs"]) == (0, 2, 1)
+
+
+@pytest.mark.parametrize(
+    ("option", "program"),
+    [
+        ("--each --no-minimize", "durable.py"),
+        ("--each --no-minimize", "durable.py forgets"),
+        ("--nightly --max-time 1h", "durable.py"),
+    ],
+)
+def test_so_does_a_search_that_no_violation_pauses(tmp_path, option, program):
+    options = "faults={'send_signal': 5000, 'crash': 1}, steps=100, recovery=6"
+    rest = "from demi.engine import assumptions\nassumptions.RUNS_WITH_ASSUMPTIONS = 2"
+    project = SmallProject(tmp_path, f'{{"n1": "python3 -S {program}"}}', options, rest)
+    answer = project.demi(f"fuzz target.py -j 1 --no-coverage --seed 0 -n 4 {option}")
+    assert answer.code == int("forgets" in program), answer
+    assert answer.lines["summary"]["advisories"]

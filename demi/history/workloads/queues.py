@@ -32,6 +32,7 @@ class QueueChecker(ValueChecker):
         self._idle_dequeues = 0
         """How many of the failed dequeues have evidently taken nothing."""
         self._emptied: Call | None = None
+        self._emptied_on: dict[str, Call] = {}
 
     def end(self, call: Call) -> Detail | None:
         if call.name != "dequeue":
@@ -51,6 +52,7 @@ class QueueChecker(ValueChecker):
 
     def _note_empty(self, call: Call) -> None:
         self._emptied, self._due = call, self.owed.find_due(call, call.began)
+        self._emptied_on[call.server] = call
         # If failed dequeues come to explain the values that were missing, later ones get a new deadline.
         missing, all_missing = (len(self._list_missing(due)) for due in (self._due, call.began))
         if 0 < missing <= len(self._unknown_dequeues) < all_missing and self._is_owed(missing):
@@ -93,9 +95,19 @@ class QueueChecker(ValueChecker):
         # Most queues hand out their oldest value, so that is the likeliest to have been taken.
         taken = 0 if self.legacy.blames_oldest_value else unknown
         text = f"{missing[taken]} was acknowledged but never dequeued, and the queue is empty"
-        loss = self.describe(missing[taken], self._emptied, text, NEVER_READ, "is empty", MISSING)
+        empty = self._find_own_empty_dequeue(missing[taken]) or self._emptied
+        loss = self.describe(missing[taken], empty, text, NEVER_READ, "is empty", MISSING)
         doubt = "missing", f"{len(missing)} values", f"failed dequeues may have taken any {taken}"
         return replace(loss, rows=(*loss.rows, doubt)) if taken else loss
+
+    def _find_own_empty_dequeue(self, value: int) -> Call | None:
+        """Return a dequeue that has missed a value on the server that acknowledged it."""
+        write = self.writes[value]
+        own = self._emptied_on.get(write.server)
+        return own if own and own.began > max(write.ended, self.last_fault) else None
+
+    def shows(self, call: Call, loss: Detail) -> bool:
+        return call is self._emptied
 
     def find_excused_loss(self) -> str:
         missing = self._list_missing(self._due) if self._unknown_dequeues else []

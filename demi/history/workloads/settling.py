@@ -7,7 +7,6 @@ So after a wrong read the writers rest, and many reads in a row have to be right
 from __future__ import annotations
 
 from collections import defaultdict
-from dataclasses import replace
 from typing import Any
 
 from demi.core.client_lines import OK, WRITERS_RESTED, is_read_only
@@ -18,10 +17,6 @@ from demi.history.workloads.relapses import SETTLING_READS
 
 ROUNDS_AFTER_REST = 4
 """After a rest in vain, the clients make about so many rounds, in case only a write helps. A guess."""
-BLIND_REST_ADVICE = (
-    "This may be a mere lag, since the generator made no read while the writers rested. Let it go on to a"
-    " read when a write fails."
-)
 
 
 class Settling:
@@ -37,13 +32,9 @@ class Settling:
         self._needed_reads = SETTLING_READS * server_count
         self._calls_after_rest = ROUNDS_AFTER_REST * operation_count * server_count
         self.wrong: Detail | None = None
-        self._clients_in_flight = 2 * server_count
-        """So many rounds may have begun before a rest."""
-        self.right_reads = self.changes_at_rest = self._reads_since_write = 0
+        self.right_reads = self.changes_at_rest = 0
         self._results = defaultdict[str, set[str]](set)
         """What each read has returned since the last write."""
-        self.has_rested_blindly = False
-        """Whether the generator has made no read during a rest."""
         self._calls_left: int | None = None
         self._was_right_at_rest = self._needs_writes = self.has_had_chance = False
 
@@ -54,7 +45,6 @@ class Settling:
     def note_write(self, verdict: Detail | None) -> None:
         self._was_right_at_rest = False
         self._results.clear()
-        self._reads_since_write = 0
         self._note_call(verdict)
 
     def note_read(self, read: Call, verdict: Detail | None) -> None:
@@ -62,7 +52,6 @@ class Settling:
         if results and read.response not in results:
             self.changes_at_rest += 1
         results.add(read.response)
-        self._reads_since_write += 1
         if verdict is None:
             self.right_reads, self._was_right_at_rest = self.right_reads + 1, True
         else:
@@ -72,7 +61,6 @@ class Settling:
     def note_vain_rest(self) -> None:
         """If no read was right during the rest, nothing flickers, and one right verdict is enough."""
         self._calls_left, self._needs_writes = self._calls_after_rest, not self._was_right_at_rest
-        self.has_rested_blindly = self._reads_since_write <= self._clients_in_flight
 
     def _note_call(self, verdict: Detail | None) -> None:
         if self._calls_left:
@@ -117,12 +105,7 @@ class SettlingChecker(FunctionChecker):
         return anomaly
 
     def find_loss(self) -> Detail | None:
-        loss = super().find_loss() or self.settling.wrong
-        return (
-            replace(loss, advice=BLIND_REST_ADVICE)
-            if loss and self.settling.has_rested_blindly
-            else loss
-        )
+        return super().find_loss() or self.settling.wrong
 
     def shows(self, call: Call, loss: Detail) -> bool:
         is_decided = self.settling.has_had_chance or self.legacy.never_rests_writers

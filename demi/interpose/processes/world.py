@@ -735,6 +735,8 @@ class ProcessWorld(ProcessInspection):
             self.kernel.clock.reach(int(self._exchanges.arrivals[event] * 1e9))
         self.kernel.clock.now += _DELIVERY
         self.tcp_timers.arrivals[lane] = self.kernel.clock.now
+        if packet.data and host.main is not None:
+            host.last_message_at = host.time.now
         if self.capabilities.exact:
             host.begin_loop_turn()  # The turn that reads this message is the first.
         host.serving = ""

@@ -46,6 +46,24 @@ def get(client, key):
     return next(iter(ask(client, "get", key)), None)
 
 
+class Foreign:
+    """Like a library in C, it has a socket that the module `socket` does not know."""
+
+    def __init__(self, host):
+        self.socket = socket._socket.socket()
+        self.socket.connect((host, 7000))
+        self.sendall = self.socket.sendall
+
+    def fileno(self):
+        return self.socket.fileno()
+
+    def makefile(self):
+        return open(self.fileno(), closefd=False)
+
+    def close(self):
+        self.socket.close()
+
+
 if __name__ == "__main__":
     client = None
     for request in map(json.loads, sys.stdin):

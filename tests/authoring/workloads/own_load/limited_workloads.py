@@ -14,6 +14,11 @@ def insist(turn):
     yield turn.call("read")
 
 
+def give_up(turn):
+    if (yield turn.call("add", turn.new_value())).is_ok:
+        yield turn.call("read")
+
+
 def stage_and_commit(turn):
     if (yield turn.call("stage", turn.new_value())).is_ok:
         yield turn.pause(0.3)
@@ -53,6 +58,7 @@ KINDS = {"add": ["value"], "read": []}
 plain = demi.Workload(KINDS, add_and_read, anything)
 values = demi.Workload(KINDS, add_and_read, anything, eventually=has_all)
 insisting = demi.Workload(KINDS, insist, anything, eventually=has_all)
+giving_up = demi.Workload(KINDS, give_up, anything, eventually=has_all)
 counter = demi.Workload(KINDS, add_and_read, anything, eventually=counts_all)
 staging = demi.Workload(
     {"stage": ["value"], "commit": [], "read": []}, stage_and_commit, commits_own

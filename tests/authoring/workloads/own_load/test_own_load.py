@@ -6,8 +6,6 @@ from pathlib import Path
 import pytest
 from small_cluster import SmallCluster
 
-from demi.history.workloads.settling import BLIND_REST_ADVICE
-
 pytestmark = [pytest.mark.slow, pytest.mark.needs("ptrace")]
 
 HERE = Path(__file__).parent
@@ -89,6 +87,7 @@ def test_a_search_without_faults_outlasts_the_backlog_of_all_its_bursts(tmp_path
         pytest.param("few", SET, "burst", id="burst"),
         pytest.param("few", SET, "requests", id="requests"),
         pytest.param("few silent", SET, "burst", id="unanswered"),
+        pytest.param("few silent", SET.replace("=connect", "=Foreign"), "burst", id="library in C"),
         pytest.param("few", f"{PROGRAM}['add', 'read']", "burst", id="program"),
         pytest.param("few", f"{PROGRAM}['add', 'read']", "requests", id="requests of a program"),
         pytest.param("limits", REGISTERS, "requests", id="rate"),
@@ -116,10 +115,11 @@ def test_the_writers_rest_before_eventually_decides(tmp_path, switches, workload
     assert search(tmp_path, switches, f"{SET}, workload=own.{workload}", "calm") == found
 
 
-def test_a_generator_that_never_reads_during_a_rest_gets_advice(tmp_path):
-    cluster = write_project(tmp_path, "lags", f"{SET}, workload=own.insisting")
-    assert cluster.fuzz("-n 1 --no-minimize --no-coverage --scenario calm") == 1
-    assert cluster.last("violation")["advice"] == BLIND_REST_ADVICE
+@pytest.mark.parametrize("defect", ["", "loses"])
+@pytest.mark.parametrize("workload", ["insisting", "giving_up"])
+def test_reads_go_on_while_a_generator_waits_for_its_write(tmp_path, workload, defect):
+    found = search(tmp_path, f"lags {defect}", f"{SET}, workload=own.{workload}", "calm")
+    assert found == ("nothing_lost" if defect else "")
 
 
 def test_a_refusal_that_is_a_right_answer_gets_advice(tmp_path):
