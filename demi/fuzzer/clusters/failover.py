@@ -122,13 +122,13 @@ class _Trial(Episodes):
         """Return the seconds until another server leads, or 0 if none does or none has to.
 
         Routine work can look like a takeover. So one counts only once its server says that it leads, or the
-        others serve a write.
+        others serve a write. If no step looks like one, the time of that write counts.
         """
         run, tracker = self._run, self.executor.recorder.tracker
         began, has_leader = self.executor.seconds, bool(tracker.leader_name)
-        took_over = 0.0
+        took_over, served, patience = 0.0, 0.0, MAX_SECONDS
         yield from request(run, next(one for one in servers if one != leader), WRITE)
-        while self.executor.seconds < began + MAX_SECONDS and (yield ONE_STEP):
+        while self.executor.seconds < began + patience and (yield ONE_STEP):
             seconds, step = self.executor.seconds - began, self.executor.triggers.server_step
             has_taken_over = step and step.kind is StepKind.TAKES_OVER and step.actor != leader
             if has_taken_over:
@@ -140,6 +140,8 @@ class _Trial(Episodes):
                     return took_over
                 if not has_leader:
                     return 0.0 if seconds < LEAST_SECONDS else seconds
+                if seconds >= LEAST_SECONDS and not served:
+                    served, patience = seconds, min(patience, 2 * seconds)
             if step and has_taken_over:
                 yield from request(run, step.actor, WRITE)
-        return 0.0
+        return served

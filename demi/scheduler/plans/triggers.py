@@ -93,13 +93,15 @@ class TriggerWatch:
     def _classify(self, step: Step, message: Message | None, output: Output) -> ServerStep | None:
         world, servers = self._world, self.classifier.servers
         server = world.names[step.event[1]]
-        if server not in servers or not (step.sent or step.log):
+        if server not in servers or not (step.sent or step.cut_off or step.log):
             return None
         is_transport = message and (message.label in _WITHOUT_DATA or message.label == CONNECT)
         if is_transport and not output.is_claim:
             return None
         sent = (one for one in step.sent if one not in step.lost)
         receivers = {world.names[one[1]] for one in sent if world.label(one) not in _WITHOUT_DATA}
+        # A datagram to a server that is cut off is dropped at once, but is still part of a broadcast.
+        receivers.update(world.names[receiver] for _, receiver, _ in step.cut_off)
         cause, now = message.sender if message else "", self._recorder.moment.seconds
         found = self.classifier.classify(server, cause, receivers, now, output)
         faults = self._session.log.entry.faults
