@@ -162,6 +162,9 @@ class SupportsLostWrites(Protocol):
     def lost_writes(self, external: External) -> Sequence[str]:
         """Return what the external event that has just happened has taken from its node's disk."""
 
+    def has_unsynced_writes(self, node: str) -> bool:
+        """Return whether a power loss could take anything from a node's disk now."""
+
 
 @runtime_checkable
 class SupportsMessageDetails(Protocol):

@@ -8,17 +8,28 @@ import pytest
 from small_cluster import ENVIRONMENT, SmallCluster
 
 from demi.core.cues import AtStep
+from demi.core.invariant import Severity
+from demi.core.target import configure
+from demi.engine.loader import load_target
+from demi.engine.settings import read_configuration
 from demi.fuzzer.clusters.chains import count_earlier_chains
+from demi.fuzzer.plan import make_plan
+from demi.fuzzer.run import one_run
+from demi.scheduler.execute import Subject
 from demi.trace.codec import load
 
 STORES = Path(__file__).parents[2] / "benchmarks/clusters/stores"
+
+
+def build(folder):
+    subprocess.run(["go", "build", "-o", "server"], cwd=folder, check=True)
 
 
 @pytest.fixture(scope="module")
 def built(tmp_path_factory):
     folder = shutil.copytree(STORES / "raft", tmp_path_factory.mktemp("store") / "raft")
     shutil.copytree(STORES / "common", folder, dirs_exist_ok=True)
-    subprocess.run(["go", "build", "-o", "server"], cwd=folder, check=True)
+    build(folder)
     return folder
 
 
@@ -52,6 +63,48 @@ def test_a_chain_finds_a_voter_that_compares_only_lengths(store):
     cues = [one.external().cue for one in load(path) if one.is_external]
     assert any(cue and isinstance(cue.after, AtStep) and cue.actor for cue in cues)
     assert store.demi("replay 1") == 1
+
+
+@pytest.mark.slow
+@pytest.mark.needs("ptrace", "go")
+@pytest.mark.parametrize(
+    ("mistake", "severity"), [("no_noop", Severity.FAILURE), ("no_sync", Severity.POSSIBLE)]
+)
+def test_only_unsynced_data_brings_an_assumed_power_loss(store, monkeypatch, mistake, severity):
+    """The fourth chain is the first with power losses."""
+    monkeypatch.setenv("DEMI_TACTICS", "chain")
+    path = f"{store.folder / 'target.py'}:checked"
+    target = load_target(path, read_configuration(store.folder)).target
+    with Subject(target, configure(target, "", {"mistake": mistake})) as subject:
+        plan = make_plan(target, subject.config, (), "", 3, 0, seed=3)
+        assert one_run(subject, plan, 0).violation.severity is severity
+
+
+@pytest.mark.slow
+@pytest.mark.needs("ptrace", "go")
+def test_servers_that_back_off_after_each_election_get_their_time(store):
+    source, usual = store.folder / "raft.go", "3*n.heartbeat + n.host.Random(3*n.heartbeat)"
+    longer = f"({usual}) << least(n.term/2, 4)"
+    assert usual in source.read_text()
+    source.write_text(source.read_text().replace(usual, longer))
+    build(store.folder)
+    target = store.folder / "target.py"
+    target.write_text(
+        target.read_text().replace("settings=settings", "settings=settings, recovery=5")
+    )
+    assert store.fuzz("-n 1", "target.py:checked") == 0
+    activity = store.last("summary")["activity"]
+    assert activity["elections"]["seen"] >= 5 and not activity["unjudged"]
+
+
+@pytest.mark.slow
+@pytest.mark.needs("ptrace", "go")
+def test_chains_tell_a_silent_maelstrom_node_from_one_with_a_mistake(store):
+    shutil.copy(Path(__file__).with_name("maelstrom_host.go"), store.folder / "main.go")
+    build(store.folder)
+    assert store.fuzz("-n 1 --command './server none'", "maelstrom") == 0
+    assert store.last("summary")["activity"]["elections"]["interrupted"] >= 5
+    assert store.fuzz("-n 8 --no-minimize --command './server longest_log'", "maelstrom") == 1
 
 
 @pytest.mark.slow

@@ -62,24 +62,24 @@ def _isolations(
 
 
 AFTER_WRITES = Style(
-    _chances(0.01, 0.01, 0.02, 0.06, 0.05, 0.7, 0.1),
-    _isolations(silent=1, one_way=1, reset=3, pause=5),
-    {None: 2, Victim.PROPOSER: 0.5, Victim.PARTNER: 7.5},
-    write_chance=0.8,
+    _chances(0.01, 0.01, 0.01, 0.03, 0.06, 0.8, 0.04),
+    _isolations(silent=1, one_way=1.5, reset=6, pause=2),
+    {None: 3, Victim.PROPOSER: 0.3, Victim.PARTNER: 6.7},
+    write_chance=0.85,
 )
 """Each leader commits one write, and the only other server that has it restarts."""
 AT_VOTES = Style(
-    _chances(0.02, 0.4, 0.03, 0.06, 0.1, 0.5, 0.4),
-    _isolations(silent=8, one_way=1, reset=1, pause=1),
-    {None: 8, Victim.PROPOSER: 1, Victim.PARTNER: 1},
-    write_chance=0.3,
+    _chances(0.02, 0.7, 0.01, 0.08, 0.05, 0.7, 0.75),
+    _isolations(silent=20, one_way=1, reset=1, pause=1),
+    {None: 18, Victim.PROPOSER: 1, Victim.PARTNER: 1},
+    write_chance=0.25,
 )
 """Votes and acknowledgements are held back, and arrive in a later term."""
 AT_TAKEOVERS = Style(
-    _chances(0.06, 0.04, 0.65, 0.04, 0.2, 0.7, 0.15),
-    _isolations(silent=2, one_way=4, reset=2, pause=2),
-    {None: 4, Victim.PROPOSER: 3, Victim.PARTNER: 3},
-    write_chance=0.5,
+    _chances(0.03, 0.02, 0.4, 0.03, 0.16, 0.9, 0.4),
+    _isolations(silent=3.5, one_way=3, reset=1, pause=2.5),
+    {None: 3, Victim.PROPOSER: 4, Victim.PARTNER: 3},
+    write_chance=0.45,
 )
 """A new leader is cut off before the others hear of it, so that the logs come to differ."""
 STYLES = AFTER_WRITES, AT_VOTES, AT_TAKEOVERS
@@ -87,21 +87,27 @@ STYLE_CHANGE_CHANCE = 0.15
 
 VICTIMS = {
     Victim.PROPOSER: 88,
-    Victim.PARTNER: 3,
-    Victim.OTHER: 3,
-    Victim.ONE_LINK: 3,
-    Victim.RANDOM_LINKS: 3,
+    Victim.PARTNER: 6,
+    Victim.OTHER: 2,
+    Victim.ONE_LINK: 2,
+    Victim.RANDOM_LINKS: 2,
 }
 RANDOM_LINK_CHANCE = 0.4
-READ_CHANCE_AT_MOVE = 0.12
+READ_CHANCE_AT_MOVE = 0.05
 
 OPERATIONS: Mapping[StepKind, Mapping[str, float]] = {
-    StepKind.TAKES_OVER: {"": 4, WRITE: 4, READ: 2},
-    StepKind.CONFIRMS: {"": 3.5, WRITE: 5.5, READ: 1},
-    StepKind.HEARTBEAT: {"": 2.5, WRITE: 4, READ: 3.5},
+    StepKind.TAKES_OVER: {"": 5.5, WRITE: 3, READ: 1.5},
+    StepKind.CONFIRMS: {"": 2, WRITE: 7.5, READ: 0.5},
+    StepKind.HEARTBEAT: {"": 2, WRITE: 4.5, READ: 3.5},
 }
 """What the server gets that has taken such a step, if no move follows."""
-OPERATIONS_WHEN_CUT_OFF: Mapping[str, float] = {"": 8, WRITE: 1, READ: 1}
+FORWARDED_WRITE_CHANCE = 0.25
+"""Such a write goes to another server instead, which may pass it on, and repeat it after an election."""
+OPERATIONS_WHEN_CUT_OFF: Mapping[StepKind, Mapping[str, float]] = {
+    StepKind.TAKES_OVER: {"": 8.5, WRITE: 0.8, READ: 0.7},
+    StepKind.CONFIRMS: {"": 8.5, WRITE: 0.8, READ: 0.7},
+    StepKind.HEARTBEAT: {"": 6, WRITE: 1, READ: 3},
+}
 """What the server that is cut off gets at the same moments. It may still believe that it leads."""
 
 SLOW_DISK_CHANCE = 0.12

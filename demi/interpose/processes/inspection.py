@@ -235,6 +235,9 @@ class ProcessInspection(ProcessLifecycle):
             self.kernel.hosts[self.names.index(external.nodes[0])].unsynced if is_power_loss else ()
         )
 
+    def has_unsynced_writes(self, node: str) -> bool:
+        return self.kernel.hosts[self.names.index(node)].synced.has_unsynced_writes()
+
     def _script_sites(self, node: int) -> NodeSites | None:
         """Return the notes of a node's program, if that is a Node script which is running."""
         main = self.kernel.hosts[node].main

@@ -1,0 +1,41 @@
+"""A failure that follows an assumed power loss is certain if plain crashes cause it too."""
+
+import pytest
+from small_cluster import SmallCluster
+
+from demi.core.invariant import Severity
+from demi.core.target import configure
+from demi.engine.loader import load_target
+from demi.engine.plain_crashes import retry_with_crashes
+from demi.engine.settings import read_configuration
+from demi.faults.arguments import is_assumed
+from demi.fuzzer.plan import make_plan
+from demi.fuzzer.record import record_found
+from demi.fuzzer.results import FoundRun
+from demi.fuzzer.run import hunt
+from demi.scheduler.execute import Subject
+
+
+def record_possible_failure(subject):
+    plan = make_plan(subject.target, subject.config, (), "", 3, 0, seed=0)
+    for number, outcome in hunt(subject, plan, iter(range(40))):
+        if (seen := outcome.violation) and seen.severity is Severity.POSSIBLE:
+            return record_found(subject, plan, FoundRun(number, number, seen, outcome.steps))
+    raise AssertionError("no run has failed after an assumed power loss")
+
+
+@pytest.mark.slow
+@pytest.mark.needs("ptrace")
+@pytest.mark.parametrize(("defect", "is_certain"), [("volatile", True), ("", False)])
+def test_a_store_that_does_not_read_its_journal_needs_no_power_loss(tmp_path, defect, is_certain):
+    """Neither store syncs its journal."""
+    SmallCluster(tmp_path).write_target(defect)
+    path = tmp_path / "target.py"
+    path.write_text(path.read_text().replace("faults=['crash'], ", ""))
+    target = load_target(str(path), read_configuration(tmp_path)).target
+    with Subject(target, configure(target)) as subject:
+        retried = retry_with_crashes(subject, record_possible_failure(subject))
+    assert (retried is not None) == is_certain
+    if retried is not None:
+        assert retried.violation.severity is Severity.FAILURE
+        assert not any(is_assumed(one.external()) for one in retried if one.is_external)
