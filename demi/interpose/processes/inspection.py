@@ -236,7 +236,7 @@ class ProcessInspection(ProcessLifecycle):
         )
 
     def has_unsynced_writes(self, node: str) -> bool:
-        return self.kernel.hosts[self.names.index(node)].synced.has_unsynced_writes()
+        return bool(self.kernel.hosts[self.names.index(node)].synced.has_unsynced_writes())
 
     def _script_sites(self, node: int) -> NodeSites | None:
         """Return the notes of a node's program, if that is a Node script which is running."""
