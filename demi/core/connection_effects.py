@@ -1,4 +1,4 @@
-"""List the eight things that a connection can do to a client.
+"""List the nine things that a connection can do to a client.
 
 A client sees only bytes, the end of a stream, or silence. So the list is closed, and a search can say which
 of its combinations with the client's requests it has not tried.
@@ -25,6 +25,7 @@ class Effect(StrEnum):
     RESET = "reset"
     PIECES = "pieces"
     RESTART = "restart"
+    TRUNCATE = "truncate"
 
     @property
     def stops_server(self) -> bool:
@@ -45,4 +46,5 @@ _PHRASES = {
     Effect.RESET: "resets the connection",
     Effect.PIECES: "responds in pieces",
     Effect.RESTART: "restarts",
+    Effect.TRUNCATE: "closes the connection in the middle of a response",
 }

@@ -29,10 +29,10 @@ RECOVERY_MOMENTS = 8
 BROKEN = Effect.RESET, Effect.RESTART, Effect.OUTAGE
 """The effects after which a client has to recover, and which differ in what it finds then."""
 _IMPOSSIBLE = {
-    Phase.CONNECTING: (Effect.PIECES, Effect.HALF_OPEN),
+    Phase.CONNECTING: (Effect.PIECES, Effect.HALF_OPEN, Effect.TRUNCATE),
     Phase.RESPONSE: (),
-    Phase.WAITING: (Effect.PIECES,),
-    Phase.IDLE: (Effect.PIECES, Effect.LATE),
+    Phase.WAITING: (Effect.PIECES, Effect.TRUNCATE),
+    Phase.IDLE: (Effect.PIECES, Effect.LATE, Effect.TRUNCATE),
 }
 _LASTING = Effect.LATE, Effect.SILENCE, Effect.OUTAGE
 _Item = TypeVar("_Item")

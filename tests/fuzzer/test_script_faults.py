@@ -39,6 +39,33 @@ def test_a_hang_on_a_half_open_connection_is_possible(monkeypatch):
     assert (effects_of(found), found.violation.detail.condition) == (["half_open"], NO_TIMEOUT)
 
 
+KEEPS_REST = """
+import socket, sys, time
+link, unread, done = None, b"", 0
+while done < 2:
+    try:
+        link = link or socket.create_connection(("localhost", 6379), 2)
+        link.sendall(b"PING\\r\\n")
+        while b"\\n" not in unread:
+            if not (data := link.recv(99)):
+                raise ConnectionError
+            unread += data
+        reply, _, unread = unread.partition(b"\\n")
+        assert reply == b"+PONG\\r", reply
+        done += 1
+    except OSError:
+        link, unread = None, unread if KEEPS else b""
+    time.sleep(1)
+"""
+
+
+@pytest.mark.parametrize("keeps_rest", [True, False])
+def test_a_response_can_end_in_its_middle(tmp_path, monkeypatch, keeps_rest):
+    (tmp_path / "client.py").write_text(KEEPS_REST.replace("KEEPS", str(keeps_rest)))
+    found = search(tmp_path / "client.py", ["cut"], monkeypatch)
+    assert [*map(effects_of, found)] == [["truncate"]] * keeps_rest
+
+
 BUYER = """
 import socket, sys, time
 time.sleep(float(sys.argv[2]))

@@ -157,3 +157,20 @@ def test_the_loss_of_a_queue_cites_the_server_that_acknowledged_the_value(writer
         run.call(f"{server} dequeue()")
     loss = run.ledger.find_loss()
     assert (loss.nodes, loss.evidence.wrong.client) == ((writer,), writer)
+
+
+@pytest.mark.parametrize(
+    ("flickers", "key"), [(False, "client stale"), (True, "keeps disappearing")]
+)
+def test_a_value_that_only_one_client_lacks_is_no_flicker_of_its_server(flickers, key):
+    run = Run(servers=["n1"])
+    run.call("n1 add(1)")
+    run.call("n1 read()", 'ok: "1"')
+    run.fault()
+    for run.now in range(3 * LIMIT):
+        run.call(f"n1 add({run.now + 2})")
+        has_all = flickers and run.now % 2
+        run.call("n1 read()", f'ok: "{1 if has_all else 2}-{run.now + 2}"')
+        for other in ["n1+", "n1+0"] * (run.now % 3 == 0):
+            run.call(f"{other} read()", f'ok: "1-{run.now + 2}"')
+    assert run.overdue[0] == f"nothing_lost/{key}"

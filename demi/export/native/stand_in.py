@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from demi.authoring.workloads.client.functions import Inert
+from demi.authoring.workloads.client.marks import reconnects
 from demi.authoring.workloads.workload import Workload
 
-__all__ = ["Action", "Refused", "Workload"]
+__all__ = ["Action", "Refused", "Workload", "reconnects"]
 
 
 class Refused(Exception):

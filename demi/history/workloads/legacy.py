@@ -50,6 +50,8 @@ class WorkloadLegacy(NamedTuple):
     """The function `eventually` decides while the clients write, and one right read satisfies it."""
     merges_complaints: bool
     """All sentences of a user's checker have one fingerprint."""
+    trusts_clients: bool
+    """No fresh client comes, none is renewed, and a program has no contender and may never end."""
 
 
 def legacy_of(version: int) -> WorkloadLegacy:
@@ -73,4 +75,5 @@ def legacy_of(version: int) -> WorkloadLegacy:
         counts_own_load=version < 6,
         never_rests_writers=version < 6,
         merges_complaints=version < 6,
+        trusts_clients=version < 6,
     )

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
-from demi.core.client_lines import OK, UNKNOWN
+from demi.core.client_lines import OK, UNKNOWN, is_fresh
 from demi.core.evidence import (
     MISSING,
     OUTAGE,
@@ -33,15 +33,20 @@ class QueueChecker(ValueChecker):
         """How many of the failed dequeues have evidently taken nothing."""
         self._emptied: Call | None = None
         self._emptied_on: dict[str, Call] = {}
+        self._taken_by_fresh: set[int] = set()
+        """These count as missing until another client dequeues anything, and so shows that it can."""
 
     def end(self, call: Call) -> Detail | None:
         if call.name != "dequeue":
             return None
         if call.status == UNKNOWN:
             self._unknown_dequeues.append(call)
-        if call.status == OK and call.result is None:
+        if is_fresh(call.client):
+            self._taken_by_fresh.update(() if call.result is None else [call.result])
+        elif call.status == OK and call.result is None:
             self._note_empty(call)
         elif call.status == OK:
+            self._taken_by_fresh.clear()
             if self._dequeued_at.get(call.result, 0) > self.last_fault:
                 self._repeated_at = call.began
             self._dequeued_at[call.result] = call.began
@@ -64,7 +69,11 @@ class QueueChecker(ValueChecker):
             self._idle_dequeues = max(self._idle_dequeues, over - all_missing)
 
     def _list_missing(self, position: int) -> list[int]:
-        return self.find_missing(self.first_reads, position)
+        return self.find_missing(self.first_reads.keys() - self._taken_by_fresh, position)
+
+    def has_missing(self, fresh: Call, loss: Detail) -> bool:
+        assert loss.evidence is not None
+        return fresh.result is not None and loss.evidence.values[0] in self._taken_by_fresh
 
     def _is_owed(self, missing: int) -> bool:
         """Return whether so many missing values keep a run from passing.

@@ -19,7 +19,7 @@ from demi.core.operations import Call
 from demi.history.workloads.checker import Promises, ValueChecker
 from demi.history.workloads.relapses import RelapseWatch
 
-REMOVED_THEN_READ = "removed, then read"
+REMOVED_THEN_READ, KEEPS_DISAPPEARING = "removed, then read", "keeps disappearing"
 
 
 class _Read(NamedTuple):
@@ -44,8 +44,8 @@ class SetChecker(ValueChecker):
         self._relapses = defaultdict[str, RelapseWatch](RelapseWatch)
         self._wrong_reads: dict[str, Call] = {}
 
-    def note_fault(self) -> None:
-        super().note_fault()
+    def forget_service(self) -> None:
+        super().forget_service()
         self._relapses.clear()
 
     def begin(self, call: Call) -> None:
@@ -122,11 +122,23 @@ class SetChecker(ValueChecker):
                     value,
                     self._wrong_reads[server],
                     text,
-                    "keeps disappearing",
+                    KEEPS_DISAPPEARING,
                     f"lacks {value}",
                     MISSING,
                 )
         return None
+
+    def has_missing(self, fresh: Call, loss: Detail) -> bool:
+        assert loss.evidence is not None
+        symptom, wrong, values = loss.evidence.symptom, loss.evidence.wrong, loss.evidence.values
+        if symptom != MISSING or values[0] not in from_ranges(fresh.result):
+            return False
+        # A value also keeps disappearing if one of a server's two clients has it, and the other never.
+        return loss.key != KEEPS_DISAPPEARING or not any(
+            wrong and one.client == wrong.client and values[0] in from_ranges(one.result)
+            for one in self.calls
+            if one.began > self.last_fault and (one.name, one.status) == ("read", OK)
+        )
 
     def forget_reads(self, call: Call) -> None:
         if call.name == "read":

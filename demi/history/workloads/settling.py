@@ -86,8 +86,8 @@ class SettlingChecker(FunctionChecker):
             self.settling.note_vain_rest()
         super().add_line(line)
 
-    def note_fault(self) -> None:
-        super().note_fault()
+    def forget_service(self) -> None:
+        super().forget_service()
         self._start_anew()
 
     def note_load_change(self) -> None:

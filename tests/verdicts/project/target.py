@@ -35,13 +35,47 @@ def make_server(name, peer):
     return demi.Server(command, upgrade=f"{command} new" if FAULT == "upgrade" else "")
 
 
+def generate(turn):
+    yield turn.call("read")
+    yield turn.call("add", turn.new_value())
+
+
+def was_written(operations):
+    written = {one.argument for one in operations if one.f == "add" and one.status != "fail"}
+    last = operations[-1]
+    return "a value was never written" if {*(last.result or ())} - written else None
+
+
+def has_everything(operations):
+    done = [one for one in operations if one.status == "ok"]
+    for read in [one for one in done if one.f == "read"][-1:]:
+        for add in done:
+            if add.f == "add" and add.back < read.call and add.argument not in read.result:
+                return f"{add.argument} is missing", [add, read]
+    return None
+
+
+FUNCTIONS = {"connect": "log_in" if ON & {"sessions", "expires"} else "connect"}
+FUNCTIONS |= OPERATIONS[workload]
+CLIENT = {name: f"operations.py:{function}" for name, function in FUNCTIONS.items()}
+if "program" in ON:
+    names = [f"{name}={function}" for name, function in FUNCTIONS.items()]
+    CLIENT = {"client": ["python3", "-S", "program.py", "operations.py", *names]}
+    CLIENT["operations"] = [*OPERATIONS[workload]]
+    if "state" in ON:
+        CLIENT["client"].append("state=state")
+        CLIENT["operations"].append("state")
+        del OPTIONS["state"]
+if "own" in ON:
+    kinds = {"add": ["value"], "read": []}
+    CLIENT["workload"] = demi.Workload(kinds, generate, was_written, eventually=has_everything)
+
 target = demi.replicated(
     "matrix",
     {"n1": make_server("n1", "n2"), "n2": make_server("n2", "n1")},
-    connect="operations.py:" + ("log_in" if ON & {"sessions", "expires"} else "connect"),
     faults=[FAULT],
     stale_reads=workload == "keys",
-    **{name: f"operations.py:{function}" for name, function in OPERATIONS[workload].items()},
+    **CLIENT,
     **{name: value for name, value in OPTIONS.items() if name in ON},
 )
 

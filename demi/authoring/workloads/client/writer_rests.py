@@ -32,6 +32,7 @@ class WriterRests(Extension):
         self._rest_until: float | None = None
         self._changes = 0
         self.schedule.on_line, self.schedule.holds_writes = self._add_line, self._holds_writes
+        self.schedule.has_wrong_read = lambda: self._checker.settling.wrong is not None
 
     def _add_line(self, line: str) -> None:
         with contextlib.suppress(Exception):  # demi reports the error of a checker itself.

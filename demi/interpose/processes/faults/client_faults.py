@@ -36,7 +36,12 @@ DEFECTS = re.compile(
 )
 """The errors by which a language says that a program is wrong. Any other may be its way of giving up."""
 MAX_PIECES = 32
-_LAST_WORDS = {Effect.CLOSE: FIN, Effect.RESET: RESET}
+_LAST_WORDS = {Effect.CLOSE: FIN, Effect.TRUNCATE: FIN, Effect.RESET: RESET}
+
+
+def _cut_out(whole: WirePacket, start: int, end: int) -> WirePacket:
+    label, data = f"part of {whole.label}", whole.data[start:end]
+    return WirePacket(DATA, label, data, record_type=whole.record_type)
 
 
 class FaultArguments(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
@@ -132,9 +137,12 @@ class ClientFaults:
         elif effect is not Effect.SILENCE:
             # If the server has closed the connection already, its crash does not close it again.
             kept = (ACCEPTED, FIN, RESET) if effect.stops_server else (ACCEPTED,)
+            responses = [one for one in map(links.peek, links.on(lane)) if one.op == DATA]
             for event in links.on(lane):
                 if links.peek(event).op not in kept:
                     links.drop(event)
+            if effect is Effect.TRUNCATE and responses and len(responses[0].data) > 1:
+                links.push(lane, _cut_out(responses[0], 0, len(responses[0].data) // 2))
             if effect is Effect.HALF_OPEN:
                 self.has_forgotten = True
                 self._world.tcp_timers.forget(lane.begin)
@@ -154,8 +162,7 @@ class ClientFaults:
         ends = sorted({size, *(random.randint(1, size - 1) for _ in range(MAX_PIECES))})
         links.clear(lane)
         for start, end in zip([0, *ends], ends, strict=False):
-            label, data = f"part of {whole.label}", whole.data[start:end]
-            links.push(lane, WirePacket(DATA, label, data, record_type=whole.record_type))
+            links.push(lane, _cut_out(whole, start, end))
         for packet in later:
             links.push(lane, packet)
 

@@ -9,7 +9,7 @@ from small_cluster import SmallCluster
 import demi
 from demi.interpose.processes.programs.project_files import list_class_path
 
-TARGET = """faults = ["pause"]
+TARGET = """faults = FAULTS
 servers.db.command = "sleep 1000000"
 [workload]
 client = "sh client.sh"
@@ -27,9 +27,9 @@ ones = demi.Workload({"read": []}, generate, only_ones)
 """
 
 
-def write_client(folder, sixth):
+def write_client(folder, sixth, faults="[]"):
     """The client answers five operations, and then runs a command."""
-    (folder / "target.toml").write_text(TARGET)
+    (folder / "target.toml").write_text(TARGET.replace("FAULTS", faults))
     (folder / "own.py").write_text(WORKLOAD)
     loop = """for turn in 1 2 3 4 5; do read line; echo '{"ok": 1}'; done"""
     (folder / "client.sh").write_text(
@@ -59,11 +59,14 @@ def run_natively(cluster, target):
         ("echo connected", "printed 'connected', and not"),
         ("echo '[1]'", "printed '[1]', and not"),
         ("""echo '{"ok": 1}'; sleep 0.1; echo '{"ok": 2}'""", "after its last answer"),
+        ("""echo '{"ok": false, "error": "refused"}'""", 'any "ok" means success'),
+        ("head -c 17M /dev/zero", "more than 16 MiB"),
     ],
-    ids=["exits", "hangs", "talks", "other JSON", "answers twice"],
+    ids=["exits", "hangs", "talks", "other JSON", "answers twice", "contradicts", "floods"],
 )
 def test_a_client_that_breaks_the_protocol_is_named(tmp_path, sixth, message):
-    cluster = write_client(tmp_path, sixth)
+    # After a fault, an exit is a finding. Without any, a burst leaves no time for a second answer.
+    cluster = write_client(tmp_path, sixth, '["pause"]' if "last answer" in message else "[]")
     assert cluster.fuzz(target="target.toml") == 2
     assert "the client sh client.sh" in cluster.text
     assert message in cluster.text
