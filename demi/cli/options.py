@@ -114,6 +114,12 @@ FullScreen = Annotated[
 ]
 
 
+def is_given(context: typer.Context, option: str) -> bool:
+    """Return whether the user has given an option, even with its default value."""
+    source = context.get_parameter_source(option)
+    return source is not None and source.name != "DEFAULT"
+
+
 def is_trace_argument(argument: object) -> bool:
     """Tell whether an argument is a trace, in a command whose trace may be left out before others."""
     text = str(argument)

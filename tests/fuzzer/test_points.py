@@ -88,6 +88,24 @@ def store(tmp_path, monkeypatch):
     return Store(monkeypatch)
 
 
+@pytest.mark.slow
+@pytest.mark.needs("ptrace")
+@pytest.mark.parametrize(("options", "workers"), [("", 3), ("-j 1", 1), ("-j 2", 2)])
+def test_the_trials_use_all_cores_unless_the_option_is_given(store, monkeypatch, options, workers):
+    counts = []
+
+    def start_workers(_, count):
+        counts.append(count)
+        raise KeyboardInterrupt
+
+    monkeypatch.setattr("psutil.cpu_count", lambda logical: 3)
+    monkeypatch.setattr("os.sched_getaffinity", lambda _: {0, 1, 2})
+    monkeypatch.setattr("demi.cli.explore_points.start_workers", start_workers)
+    store.plant("")
+    store.explore(options)
+    assert counts == [workers]
+
+
 @runs_servers
 def test_the_correct_twin_passes_every_trial_across_a_resume(store):
     store.plant("mapped")
