@@ -18,7 +18,7 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace
 from math import inf
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from demi.core.atomic_write import remove
 from demi.core.branching import keep_few_checkpoints, recall_runs
@@ -448,9 +448,15 @@ def save_other_violations(report: Report, path: Path) -> dict[str, Path]:
     return written
 
 
-def regression_test_source(
+class RegressionTest(NamedTuple):
+    source: str
+    obstacle: str = ""
+    """Why the test of a cluster embeds the trace, and has no scenario."""
+
+
+def write_regression_test(
     loaded: LoadedTarget, trace: Trace, folder: Path, subject: Subject | None = None
-) -> str:
+) -> RegressionTest:
     """Return a pytest module in `folder` for a minimized trace."""
     from demi.export.regression import Import, regression_test
     from demi.scheduler.execute import with_config
@@ -458,22 +464,27 @@ def regression_test_source(
     # The trace of a test command needs its name spelled out, since a trace alone may start no command.
     is_implied = loaded.spec == trace.header.target and not loaded.spec.startswith(TESTS_PREFIX)
     project = os.path.relpath(Path.cwd(), folder.resolve())
+    obstacle = ""
     if subject and is_cluster(subject):
         with with_config(subject, trace.header.config) as own:  # Minimizing may change settings.
-            if test := _write_scenario_test(loaded, own, trace, project):
-                return test
-    return regression_test(trace, Import("" if is_implied else loaded.spec, folder=project))
+            source, obstacle = _write_scenario_test(loaded, own, trace, project)
+        if source:
+            return RegressionTest(source)
+    where = Import("" if is_implied else loaded.spec, folder=project)
+    return RegressionTest(regression_test(trace, where), obstacle)
 
 
-def _write_scenario_test(loaded: LoadedTarget, subject: Subject, trace: Trace, project: str) -> str:
-    """Return the test of a cluster's scenario, or "" if that does not fail while the bug is there."""
+def _write_scenario_test(
+    loaded: LoadedTarget, subject: Subject, trace: Trace, project: str
+) -> RegressionTest:
+    """Return the test of a cluster's scenario, or only the obstacle to that."""
     from demi.engine.recheck_request import TEST_VARIATIONS
     from demi.engine.scenarios import calibrate_scenario, export_patient_scenario, export_scenario
     from demi.export.regression import Import, scenario_test
     from demi.faults.points import find_point
 
     if find_point(trace.entries):
-        return ""
+        return RegressionTest("", "a scenario cannot have a fault point")
     assert trace.violation is not None
     defaults, scenario = loaded.target.defaults, export_scenario(subject, trace)
     settings = {
@@ -482,15 +493,18 @@ def _write_scenario_test(loaded: LoadedTarget, subject: Subject, trace: Trace, p
         if name == HANG_LIMIT or value != defaults.get(name, value)
     }
     found = calibrate_scenario(loaded.target, settings, scenario, trace.violation.fingerprint)
+    if not found.runs:
+        return RegressionTest("", "its steps could not be run as a scenario")
     if not found.can_fail:
-        return ""
+        runs = plural(found.runs, "run")
+        return RegressionTest("", f"its steps, as a scenario, did not fail in {runs}")
     variations = max(TEST_VARIATIONS, 2 * found.runs)
     arguments = {"settings": settings, "only": trace.header.judged, "variations": variations}
     evidence = (
         f"While the bug was there, {len(found.failed)} of the first {found.runs} variations failed."
     )
     where, patient = Import(loaded.spec, folder=project), export_patient_scenario(subject, trace)
-    return scenario_test(trace, where, scenario, arguments, evidence, patient)
+    return RegressionTest(scenario_test(trace, where, scenario, arguments, evidence, patient))
 
 
 def minimized_path(path: Path) -> Path:

@@ -90,8 +90,9 @@ def _sanitize(text: str) -> str:
 
 _FILE = '''"""{title}
 
-The {count} events below are a minimal causal sequence. This test replays them, and then searches their inputs
-anew. It passes once neither fails. It was made by `demi minimize --emit-test`, and needs demi.
+The {count} events below are the smallest failing run that was found. This test replays them, and then
+searches their inputs anew. It passes once neither fails. It was made by `demi minimize --emit-test`, and
+needs demi.
 """
 
 # fmt: off

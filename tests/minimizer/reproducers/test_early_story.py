@@ -1,10 +1,15 @@
 """The story is printed before the search for its lead, and what ends that search costs it nothing."""
 
+import json
+
 import pytest
 from small_cluster import ENVIRONMENT
 from starter import run_demi
 
+from demi.cli.main import perform
 from demi.console.messages import describe_reduction
+from demi.engine import scenarios
+from demi.engine.cluster_recheck import Calibration
 from demi.engine.events import MinimizeProgress, StoryConfirmed
 from demi.engine.minimize import minimize_trace
 from demi.engine.project import Project
@@ -84,3 +89,15 @@ def test_the_report_has_each_row_once(found):
     for text in "VIOLATED", "n1 crashes", "needs ", "demi view":
         assert sum(text in row for row in report) == 1
     assert len(report) < 24
+
+
+def test_a_regression_test_says_when_it_embeds_the_trace(found, monkeypatch, capsys):
+    monkeypatch.chdir(found.folder)
+    monkeypatch.setattr(scenarios, "calibrate_scenario", lambda *_: Calibration(runs=8))
+    words = "--json minimize 1 -j 1 --max-replays 1 -o small.jsonl --emit-test check_it.py"
+    assert perform(words.split()) == 0
+    messages = map(json.loads, capsys.readouterr().out.splitlines())
+    (note,) = (one for one in messages if one.get("embeds_trace"))
+    assert "did not fail in 8 runs" in note["text"]
+    source = (found.folder / "check_it.py").read_text()
+    assert "TRACE = [" in source and "minimal" not in source.partition("TRACE = [")[0]
