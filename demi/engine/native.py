@@ -6,7 +6,7 @@ import shutil
 import tempfile
 from collections.abc import Callable
 from pathlib import Path
-from typing import cast
+from typing import NamedTuple, cast
 
 from demi.authoring.agreement import Agreement
 from demi.authoring.workloads.invariants import Consistency
@@ -19,6 +19,7 @@ from demi.export.native.faults import (
     TimedFault,
     describe_point,
     find_claim,
+    list_missed_moments,
     require_native_faults,
     timetable,
 )
@@ -37,10 +38,16 @@ from demi.trace.model import Trace
 _RECOVERIES = "nothing_lost", "available", REPLICAS_AGREE
 
 
+class NativeExport(NamedTuple):
+    faults: list[TimedFault]
+    missed_moments: list[str]
+    """A sentence for each trigger that an attempt cannot follow."""
+
+
 def export_native(
     subject: Subject, trace: Trace, folder: Path, on_step: Callable[[int], object] = int
-) -> list[TimedFault]:
-    """Write a new folder that repeats a finding on the real kernel, and return its faults.
+) -> NativeExport:
+    """Write a new folder that repeats a finding on the real kernel.
 
     The trace is replayed once, for the time of each step. Raises UsageError if it cannot be exported.
     """
@@ -75,6 +82,7 @@ def export_native(
     folders = _require_own_disks(world)
     ledger, violation = check.make_ledger(), mask_trace(trace).violation
     assert isinstance(ledger, Checker) and violation is not None
+    missed = list_missed_moments(mask_trace(trace))
     finding = {
         "invariant": violation.invariant,
         "key": _key_in_ledger(violation),
@@ -86,6 +94,7 @@ def export_native(
         "claim": find_claim(mask_trace(trace)),
         "point": describe_point(trace),
         "agreements": list_agreements(subject),
+        "missed_moments": missed,
     }
     faults = timetable(mask_trace(trace), times)
     try:
@@ -102,7 +111,7 @@ def export_native(
     except (OSError, shutil.Error) as error:
         remedy = "name another folder with -o"
         raise UsageError(f"cannot write it: {error}", where=str(folder), remedy=remedy) from None
-    return [one for one in faults if one.do not in (*WAITS, *OF_CLIENTS)]
+    return NativeExport([one for one in faults if one.do not in (*WAITS, *OF_CLIENTS)], missed)
 
 
 def list_agreements(subject: Subject) -> dict[str, str]:

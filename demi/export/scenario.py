@@ -203,6 +203,7 @@ class _StepWriter(_EventWriter):
             yield from self._rest_clients()
         if start.leader:
             yield from self._bind_leader(start.leader)
+        yield from self._write_delays()
         for index, (earlier, step) in enumerate(pairwise([start, *steps])):
             gap, later = step.seconds - earlier.seconds, steps[index + 1 :]
             if isinstance(step, WaitStep) and step.cue is not None:
@@ -230,6 +231,12 @@ class _StepWriter(_EventWriter):
         yield "# These steps suffice, but the bug returns more often beside the steady clients."
         yield f"if run.choice(range({LISTED_INTERVAL})) == 0:"
         yield "    yield run.rest_clients()"
+
+    def _write_delays(self) -> Iterator[str]:
+        for *link, label in self._reproducer.late:
+            for node in filter(None, link):
+                yield from self._bind(node)
+            yield f"yield run.delay({_quote(label)}, {', '.join(map(self._write_value, link))})"
 
     def _write_gap(self, seconds: float) -> Iterator[str]:
         if self._reproducer.operations:

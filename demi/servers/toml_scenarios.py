@@ -11,7 +11,7 @@ from demi.core.errors import TargetError, nearest
 from demi.core.events import External
 from demi.faults.arguments import declared_name
 
-ROLES = "leader", "follower", "any"
+ROLES = "leader", "follower", "any", "actor", "source"
 _Constructors = Mapping[str, Callable[..., External]]
 _FAULTS: _Constructors = {
     function.__name__: function
@@ -35,6 +35,8 @@ _OPTIONS: Mapping[str, Sequence[str]] = {
     "action": ("on",),
     "operation": ("on", "arguments", "client", "wait"),
     "election": _LIMITS,
+    "step": ("nth", *_LIMITS),
+    "delay": ("sender", "receiver"),
     "line": ("node", *_LIMITS),
     "message": ("sender", "receiver", *_LIMITS),
 }
@@ -99,7 +101,9 @@ class _StepReader:
             return run.action(value, self._resolve(options.get("on", "")))
         if verb in ("operation", "election"):
             return self._read_client_step(verb, value, options)
-        if verb in ("line", "message"):
+        if verb == "step":
+            return run.step(value, **options)
+        if verb in ("line", "message", "delay"):
             named = {
                 key: one if key in _LIMITS else self._resolve(one) for key, one in options.items()
             }
@@ -146,7 +150,7 @@ class _StepReader:
     def _list_repairs(self, verb: str, names: list[Any]) -> list[External]:
         nodes = [*self._run.servers]
         if names != ["all"]:
-            nodes = [node for name in names for node in self._victims.get(str(name), [name])]
+            nodes = [node for name in names for node in self._list_victims(name)]
         owed = self._run.repairs(*nodes) if nodes else []
         repairs = [one for one in owed if verb in ("repair", declared_name(one))]
         if not repairs:
@@ -156,6 +160,9 @@ class _StepReader:
             )
         return repairs
 
+    def _list_victims(self, name: Any) -> list[Any]:
+        return [name] if name in self._run.servers else self._victims.get(str(name), [name])
+
     def _resolve(self, name: object) -> str:
         """Return the server with a name or a role. A role prefers one that has not had a fault."""
         run = self._run
@@ -163,8 +170,8 @@ class _StepReader:
             raise TargetError(f"{name!r} is not a server", remedy=f"give a name, or one of {ROLES}")
         if name in run.servers or name not in ROLES:
             return name
-        if name == "leader":
-            return str(run.leader())
+        if name in ("leader", "actor", "source"):
+            return str(getattr(run, name)())
         fitting: list[str] = run.followers() if name == "follower" else run.shuffled(run.servers)
         if not fitting:
             raise TargetError("a single server has no follower", remedy="name the server")

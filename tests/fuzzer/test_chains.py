@@ -2,6 +2,7 @@
 
 import shutil
 import subprocess
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -15,6 +16,8 @@ from demi.engine.settings import read_configuration
 from demi.fuzzer.clusters.chains import count_earlier_chains
 from demi.fuzzer.plan import make_plan
 from demi.fuzzer.run import one_run
+from demi.render.chart.model import chart_of
+from demi.render.chart.story import tell_story
 from demi.scheduler.execute import Subject
 from demi.trace.codec import load
 
@@ -105,6 +108,20 @@ def test_chains_tell_a_silent_maelstrom_node_from_one_with_a_mistake(store):
     assert store.fuzz("-n 1 --command './server none'", "maelstrom") == 0
     assert store.last("summary")["activity"]["elections"]["interrupted"] >= 5
     assert store.fuzz("-n 8 --no-minimize --command './server longest_log'", "maelstrom") == 1
+
+
+@pytest.mark.slow
+@pytest.mark.needs("ptrace", "go")
+def test_a_chain_is_minimized_to_a_few_moves_and_told_in_roles(store):
+    assert store.fuzz("-n 8 --no-coverage --set mistake=longest_log", "target.py:checked") == 1
+    chart = chart_of(load(store.folder / store.last("violation")["minimized"]["saved"]))
+    assert len(chart.faults) <= 6 and chart.reproducer.follows_steps
+    # Without a list of operations, the steps for which the faults have waited are told as well.
+    for told in chart, replace(chart, reproducer=None):
+        rows = [event.text for event in tell_story(told)]
+        cues = (one.external().cue for one in chart.trace if one.is_external)
+        for cue in (one for one in cues if one and isinstance(one.after, AtStep)):
+            assert any(f"{cue.actor} {cue.after.kind}" in row for row in rows)
 
 
 @pytest.mark.slow

@@ -144,13 +144,14 @@ def _write(session: CommandSession, to: str, text: str, out: str, trace: Path) -
 def _export_native(session: CommandSession, path: Path | None, out: str, target: str) -> int:
     """Write the folder of `--to native`, and say how to use it."""
     from demi.engine.native import export_native
+    from demi.export.native.folder import MISSES_MOMENTS
 
     if out == "-":
         raise UsageError("the format native is a folder", remedy="name a new one, as in -o native")
     trace = session.read(path)
     _, subject = session.load_recorded_target(trace, target)
     with subject, session.progress() as progress:
-        faults = export_native(
+        faults, missed = export_native(
             subject,
             trace,
             Path(out),
@@ -160,11 +161,12 @@ def _export_native(session: CommandSession, path: Path | None, out: str, target:
     lines = (
         Line("saved", f"{out}, with {len(faults)} faults and repairs", wrap=False),
         Line("note", "A failure there confirms the finding, but a pass refutes nothing."),
+        *([Line("caution", MISSES_MOMENTS)] if missed else []),
+        *(Line("", sentence, hang=2) for sentence in missed),
         Line("next", command, wrap=False),
     )
-    session.writer.emit(
-        Message("export", {"format": NATIVE, "saved": out, "next": [command]}, lines)
-    )
+    data = {"format": NATIVE, "saved": out, "missed_moments": missed, "next": [command]}
+    session.writer.emit(Message("export", data, lines))
     return int(ExitCode.OK)
 
 

@@ -28,6 +28,7 @@ from demi.interpose.processes.programs.project_files import (
 from demi.interpose.processes.programs.stop_settings import read_grace_seconds, read_stop_signal
 
 SHARED_DISK = ".shared"
+MISSES_MOMENTS = "A native run may miss the moment that the failure needs:"
 _SOURCES = Path(run.__file__).parents[3]
 _SCRIPT = '''#!/usr/bin/env python3
 """Repeat the finding in this folder on the real kernel; see README.md."""
@@ -154,6 +155,8 @@ def write_plan(
     if point := finding.get("point"):
         rows += "", f"The point is {point['effect']} at: {point['call']}"
         rows.append(f"It follows: {'; '.join(point['before']) or 'no other call'}")
+    if missed := finding.get("missed_moments"):
+        rows += "", MISSES_MOMENTS, *missed
     readme = _README.format(
         finding=_as_block([f"{finding['invariant']}: {finding['text']}"]),
         faults=_as_block(rows or ["(It needs no fault.)"]),

@@ -16,7 +16,8 @@ from demi.core.client_lines import (
 from demi.core.errors import TargetError, nearest
 from demi.core.operations import list_scalars
 from demi.core.target import SteadyClients
-from demi.faults.load import ListedOperation, switch_load
+from demi.faults.load import ListedOperation, delay_messages, switch_load
+from demi.faults.roles import Message
 from demi.fuzzer.clusters.cluster_run import ClusterRun
 from demi.scheduler.plans.given_calls import RESPONSE_SECONDS, GivenCalls
 from demi.scheduler.plans.orders import Inject, Orders, Proceed
@@ -26,10 +27,11 @@ MAX_CLIENTS = FIRST_REQUEST_CLIENT + REQUEST_CLIENTS
 
 
 class ClientStep(NamedTuple):
-    """An operation or, without one, the step after which the steady clients rest."""
+    """An operation, a kind of message to delay, or else the step after which the steady clients rest."""
 
     operation: ListedOperation | None = None
     waits: bool = True
+    delayed: Message | None = None
 
 
 class ScenarioOperations:
@@ -40,6 +42,7 @@ class ScenarioOperations:
         self._next_value = FIRST_GIVEN_VALUE
         self._unwritten: list[int] = []
         self._is_resting = False
+        self._delayed: list[Message] = []
 
     def require_clients(self) -> SteadyClients:
         clients = self._run.profile.steady_clients
@@ -89,6 +92,10 @@ class ScenarioOperations:
 
     def take(self, step: ClientStep) -> Orders[str]:
         """Carry out a step, and return why that has failed, if it has."""
+        if step.delayed is not None:
+            self._delayed.append(step.delayed)
+            yield Inject(delay_messages(self._delayed))
+            return ""
         if (operation := step.operation) is None:
             self._is_resting = True
             yield Inject(switch_load(LISTED))
@@ -106,7 +113,10 @@ class ScenarioOperations:
         return f"the client {operation.client} did not get to {operation.name}"
 
     def end_rest(self) -> Orders[None]:
-        """Let the steady clients return, since only they can show a recovery."""
+        """End the delays, and let the steady clients return, since only they can show a recovery."""
+        if self._delayed:
+            self._delayed.clear()
+            yield Inject(delay_messages(()))
         if self._is_resting:
             self._is_resting = False
             yield Inject(switch_load(GENERATED))

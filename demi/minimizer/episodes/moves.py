@@ -32,6 +32,8 @@ from demi.scheduler.plans.variations import TOGETHER_SECONDS
 
 TAIL_GROWTH = 1.3
 """Each tail has so many times the moves of the one before it, and at least one more."""
+REACTION_QUANTILE, LEAST_REACTION_SECONDS = 0.8, 1.0
+"""Both were chosen on the findings of `benchmarks/clusters/mistakes.py`."""
 
 Move = Sequence[Injection]
 
@@ -39,6 +41,12 @@ Move = Sequence[Injection]
 def follows_steps(injections: Sequence[Injection]) -> bool:
     """Return whether some injections are those of a chain."""
     return any(one.cue and isinstance(one.cue.after, AtStep) for one in injections)
+
+
+def estimate_reaction_seconds(injections: Sequence[Injection]) -> float:
+    """Return how long the servers take to react to a move. The longer waits of a chain are elections."""
+    waits = sorted({one.cue.step: one.cue.waited for one in injections if one.cue}.values())
+    return max(LEAST_REACTION_SECONDS, waits[int(REACTION_QUANTILE * len(waits))])
 
 
 def list_tail_lengths(moves: int) -> Iterator[int]:

@@ -60,7 +60,11 @@ from demi.minimizer.episodes.candidate import (
     repeat_without,
 )
 from demi.minimizer.episodes.groups import groups_of
-from demi.minimizer.episodes.operations import confirm_or_repeat, minimize_operations
+from demi.minimizer.episodes.operations import (
+    confirm_or_repeat,
+    minimize_operations,
+    minimize_reordered,
+)
 from demi.minimizer.episodes.rebuild import (
     is_listed,
     is_scripted,
@@ -556,6 +560,7 @@ DEVIATIONS = Pipeline(
     once={
         "deviations": read_deviations,
         "episodes": rebuild_episodes,
+        "late-messages": minimize_reordered,
         "faults": _unless_scripted(remove_faults_first),
         "turns": remove_deviations,
         "halve": _unless_scripted(halve_waits),
@@ -593,7 +598,7 @@ EITHER = Pipeline(
         **{
             name: _if_plain(work, False)
             for name, work in DEVIATIONS.once.items()
-            if name not in ("faults", "operations", "confirm")
+            if name not in ("late-messages", "faults", "operations", "confirm")
         },
         "system": _if_plain(leave_out, True),
         "simpler": _if_plain(simplify, True),

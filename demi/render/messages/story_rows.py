@@ -1,4 +1,4 @@
-"""Choose the messages between servers that belong in a story: those that a fault follows or loses."""
+"""Choose the messages that belong in a story: those that a fault follows or loses, and late ones."""
 
 from __future__ import annotations
 
@@ -8,14 +8,17 @@ from itertools import islice
 
 from demi.core.events import REST
 from demi.faults.plan_recorder import RARE_COUNT
+from demi.history.late_messages import LateMessage, find_late_messages
 from demi.history.reproducer import INSTANT_SECONDS
 from demi.render.chart.listed_steps import Sentence
 from demi.render.chart.model import Chart
 from demi.render.messages.lines import LineWriter
 from demi.render.messages.peers import PeerMessage, find_messages
 from demi.render.messages.selection import list_values_at_issue
+from demi.trace.message_details import list_undelivered
+from demi.trace.model import Entry
 
-MAX_LOST_ROWS = 3
+MAX_LOST_ROWS = MAX_LATE_ROWS = 3
 
 
 def describe_fault_messages(chart: Chart) -> Iterator[Sentence]:
@@ -37,6 +40,47 @@ def describe_fault_messages(chart: Chart) -> Iterator[Sentence]:
     for message in islice(_list_lost(chart, messages, cited), MAX_LOST_ROWS):
         text = f"lost from {message.sender} to {message.receiver}: {writer.describe(message)}"
         yield Sentence(message.lost_step or message.step, text)
+
+
+def has_chosen_order(chart: Chart) -> bool:
+    """Return whether a run departs from the default order only where it was made to, and not at random."""
+    if chart.reproducer is not None:
+        return chart.reproducer.overtaking is None
+    return any(not Entry(one).is_external for one in chart.trace.chosen or ())
+
+
+def describe_late_messages(chart: Chart) -> Iterator[Sentence]:
+    """Yield where a message is first overtaken and where it arrives, for one message on each link.
+
+    Of a random order, only those are told that carry a value at issue.
+    """
+    start = chart.reproducer.start.position if chart.reproducer else 0
+    if not (late := find_late_messages(chart.trace, start, chart.failing_step)):
+        return
+    cited, is_chosen = list_values_at_issue(chart), has_chosen_order(chart)
+    pairs = [(one, _read_late(chart, one)) for one in late]
+    pairs.sort(key=lambda pair: (not pair[1].find_values(cited), pair[1].entry.msg is None))
+    by_link: dict[tuple[str, str], tuple[LateMessage, PeerMessage]] = {}
+    for one, message in pairs:
+        if is_chosen or message.find_values(cited):
+            by_link.setdefault((message.sender, message.receiver), (one, message))
+    writer = LineWriter(chart, [*find_messages(chart)], cited)
+    for one, message in islice(by_link.values(), MAX_LATE_ROWS):
+        content = message.name if message.entry.msg is None else writer.describe(message)
+        link = f"from {message.sender} to {message.receiver}"
+        yield Sentence(one.overtaken_step, f"late {link}: {content}")
+        if 0 < one.arrival_step < chart.failing_step:
+            yield Sentence(one.arrival_step, f"the late message {link} arrives")
+
+
+def _read_late(chart: Chart, late: LateMessage) -> PeerMessage:
+    entries = chart.trace.entries
+    if late.arrival_step:
+        entry = entries[late.arrival_step - 1]
+    else:  # Only some traces keep the content of a message that never arrives.
+        kept = (one for one in list_undelivered(entries[late.sent_step - 1]) if one.id == late.id)
+        entry = next(kept, Entry(late.id))
+    return PeerMessage(entry, entry.name.peer, entry.name.node, late.sent_step, late.arrival_step)
 
 
 def _find_previous_step(chart: Chart, step: int) -> int:

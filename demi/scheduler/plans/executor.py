@@ -120,6 +120,13 @@ class PlanExecutor:
         """Return whether all faults are repaired and all obligations met. This alone defines a recovery."""
         return self.is_healthy() and not self.awaits_repair()
 
+    def has_delayed(self, kind: Message) -> bool:
+        return kind in self._order.met_delays
+
+    def is_delayed_message_next(self) -> bool:
+        event = self._next_in_order()
+        return event is not None and self._order.is_delayed(event)
+
     def follow(self, orders: Orders[None]) -> None:
         """Make these the orders of the run."""
         self._events = self._execute_all(orders)

@@ -6,7 +6,7 @@ to its event, and an election gives the recorded winner's steps to the actual on
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Protocol
 
@@ -17,7 +17,14 @@ from demi.core.cues import AtStep, Cue
 from demi.core.events import External
 from demi.core.log_lines import classify_line, has_line
 from demi.core.operations import Call
-from demi.faults.load import let_overtake, order_backlog, set_alarm, switch_load
+from demi.faults.load import (
+    delay_messages,
+    describe_delayed,
+    let_overtake,
+    order_backlog,
+    set_alarm,
+    switch_load,
+)
 from demi.faults.plan_recorder import PlanRecorder
 from demi.faults.recognize import is_fault, is_repair
 from demi.faults.roles import Message
@@ -52,6 +59,10 @@ class RunInProgress(Protocol):
 
     @property
     def seconds(self) -> float: ...
+
+    def has_delayed(self, kind: Message) -> bool: ...
+
+    def is_delayed_message_next(self) -> bool: ...
 
 
 @dataclass(slots=True)
@@ -88,6 +99,7 @@ class StepRunner:
         """What has become of each recorded call."""
         self._leader, self._hit = self._tracker.elected, set[str]()
         self._repaired: set[str] = set()
+        self._delayed: list[Message] = []
         self._first_group = next((step.group for step in reproducer.injections), "")
         self._elections: list[tuple[float, str]] = []
         self._lines: list[tuple[float, str]] = []
@@ -102,6 +114,7 @@ class StepRunner:
             yield from self._inject(switch_load(READS))
         if reproducer.overtaking is not None:
             yield from self._inject(let_overtake(reproducer.overtaking))
+        yield from self._delay(reproducer.late)
         for index, step in enumerate(reproducer.steps):
             if isinstance(step, WaitStep):
                 yield from self._wait(step)
@@ -118,6 +131,8 @@ class StepRunner:
             self._events.clear()
         yield from self._reach(reproducer.end)
         yield from self._proceed(RESPONSE_SECONDS, lambda: all(map(self._has_ended, self._calls)))
+        self._note_delays()
+        yield from self._delay(())
         self.taken.has_other_course = keeps_rounds and self._has_other_course()
         if reproducer.has_confirmation:
             if reproducer.rereads:
@@ -169,6 +184,7 @@ class StepRunner:
         is_certain = leader and (leader.is_claimed or not self._has_had_fault())
         if leader and is_certain and not self._has_roles_from_steps:
             self._swap(step.leader, leader.node)
+        yield from self._delay(self._reproducer.late)
         if isinstance(step, OperationStep):
             operation = step.operation.renamed(self._roles.names)
             if (given := self._clients.give(operation)) is None:
@@ -186,6 +202,22 @@ class StepRunner:
             self._repaired.add(step.group)
             self._hit |= self._find_victims()
         return (yield from self._inject(self._roles.rename(step.external)))
+
+    def _delay(self, kinds: Sequence[Message]) -> Orders[None]:
+        """Delay some kinds of messages between the servers that have their roles now."""
+        roles = self._roles
+        renamed = [Message(roles[one.sender], roles[one.receiver], one.label) for one in kinds]
+        if renamed != self._delayed:
+            self._delayed = renamed
+            yield from self._inject(delay_messages(renamed))
+
+    def _note_delays(self) -> None:
+        """A message that is never sent counts like a trigger that never comes."""
+        for kind in self._delayed:
+            if self._executor.has_delayed(kind):
+                self._executor.triggers.met_events[describe_delayed(kind)] = None
+            else:
+                self.taken.missed.append(describe_delayed(kind))
 
     def _has_had_fault(self) -> bool:
         return bool(self._hit or self._find_victims())
@@ -225,6 +257,11 @@ class StepRunner:
 
             yield from self._sleep(
                 max(0.0, self._seconds_until(step)) + INSTANT_SECONDS / 2, has_come
+            )
+        elif self._delayed and self._seconds_until(step) < INSTANT_SECONDS:
+            # No time can pass before a delayed message has arrived.
+            yield from self._sleep(
+                self._seconds_until(step), self._executor.is_delayed_message_next
             )
         else:
             yield from self._sleep(self._seconds_until(step))

@@ -22,10 +22,12 @@ from heapq import heapify, heappop, heappush
 
 from demi.core.client_lines import BURST_BEGINNING, BURST_END
 from demi.core.events import BURST, FIRST_EXTERNAL, REST, Event, External, Kind
+from demi.core.log_lines import kind_of_line
 from demi.core.target import Profile
 from demi.core.world import Step, World, due_of, now_of
-from demi.faults.load import read_backlog_order
+from demi.faults.load import read_backlog_order, read_delayed
 from demi.faults.recognize import RELEASING_KINDS, kind_of
+from demi.faults.roles import Message
 from demi.machine.lanes import LANE_BITS
 from demi.scheduler.lenient import Lenient
 from demi.scheduler.record import Namer, Taken
@@ -39,7 +41,7 @@ SHUFFLING_MACHINE = 7
 """In traces of earlier machines a backlog arrives oldest first, which must not count as a deviation."""
 MAX_OVERTAKERS = 256
 """In a burst of clients, most messages are overtaken by a few others, and some by up to so many. A guess."""
-_NEVER = 1 << 62
+_LATE, _NEVER = 1 << 40, 1 << 62
 _TIMER = int(Kind.TIMER)
 Due = tuple[bool, float, int]
 
@@ -47,7 +49,7 @@ Due = tuple[bool, float, int]
 class OrdinaryOrder:
     """Computes the default schedule, in which events happen oldest first. It must be given every step."""
 
-    __slots__ = ("_age", "_backlog_order", "_count", "_delays", "_world")
+    __slots__ = ("_age", "_backlog_order", "_count", "_delayed", "_delays", "_world", "met_delays")
 
     def __init__(self, world: World, boot: Step) -> None:
         self._world = world
@@ -55,6 +57,9 @@ class OrdinaryOrder:
         self._age: dict[Event, int] = {}
         self._delays: Draws | None = None
         self._backlog_order: list[tuple[str, ...]] | None = None
+        self._delayed: Sequence[Message] = ()
+        self.met_delays: set[Message] = set()
+        """The kinds to delay of which a message has been sent."""
         self.note(boot)
 
     def note(self, step: Step) -> None:
@@ -69,13 +74,35 @@ class OrdinaryOrder:
             self._age[event] = self._count
             if self._delays is not None and event[0] == Kind.DELIVER:
                 self._age[event] += int(MAX_OVERTAKERS ** (self._delays.unit() ** 2)) - 1
+            if self._delayed and event[0] == Kind.DELIVER and event not in step.lost:
+                self._age[event] += _LATE * self._rank_delay(event)
         if step.event[0] >= FIRST_EXTERNAL:
             self._note_external(step)
+
+    def _rank_delay(self, message: Event) -> int:
+        """Return the position of a message's kind among the delayed ones, from 1, or else 0."""
+        _, receiver, sender, _ = message
+        names = self._world.names
+        for rank, kind in enumerate(self._delayed, 1):
+            is_on_link = kind.sender in ("", names[sender]) and kind.receiver in (
+                "",
+                names[receiver],
+            )
+            if is_on_link and kind_of_line(self._world.label(message)).startswith(kind.label):
+                self.met_delays.add(kind)
+                return rank
+        return 0
+
+    def is_delayed(self, event: Event) -> bool:
+        return _LATE <= self.age(event) < _NEVER
 
     def _note_external(self, step: Step) -> None:
         order, self._backlog_order = self._backlog_order, None
         if step.event[0] == Kind.INJECT and self._world.label(step.event) == REST:
-            self._backlog_order = read_backlog_order(self._world.external(step.event))
+            external = self._world.external(step.event)
+            self._backlog_order = read_backlog_order(external)
+            if (delayed := read_delayed(external)) is not None:
+                self._delayed = delayed
         elif not self._ends_a_wait(step.event):
             return
         elif order is None:

@@ -1,6 +1,7 @@
 """Scenarios that users write, in Python and in TOML, and those that demi exports."""
 
 from collections import Counter
+from pathlib import Path
 
 import pytest
 from small_cluster import SERVERS, SmallCluster
@@ -57,6 +58,7 @@ def test_an_incident_is_found_minimized_exported_and_kept_as_a_test(cluster):
     assert cluster.demi("minimize 1 -j 1 -o small.jsonl --emit-test check_it.py") == 0
     externals = [one.name for one in load(cluster.folder / "small.jsonl") if one.is_external]
     assert [one.kind for one in externals if one.label != REST] == [demi.Kind.CRASH] * 2
+    assert not any(one.get("embeds_trace") for one in cluster.messages)
     assert cluster.demi("export 1 --to scenario") == 0
     exported = cluster.last("export")["text"]
     assert 'run.line("a backup is evicted"' in exported and "demi.crash(source1)" in exported
@@ -141,7 +143,46 @@ def test_toml_has_the_same_steps_and_options(cluster, defects, code):
     assert ("no backup is left" in cluster.text) == bool(defects)
 
 
-@pytest.mark.parametrize("step", [{"crush": "n1"}, {"crash": "n1", "seconds": 3}, {}])
+@pytest.mark.slow
+@on_processes
+def test_a_toml_scenario_waits_for_a_step_and_aims_at_its_roles(cluster):
+    servers = "".join(f'servers.{name}.command = "{line}"\n' for name, line in SERVERS.items())
+    (cluster.folder / "target.toml").write_text(
+        f"""{servers}faults = []
+        [workload]
+        add = "operations.py:add"
+        read = "operations.py:read"
+        period = 2
+        [scenarios]
+        incident = [
+            {{step = "acknowledges", nth = 2, within = 20}}, {{crash = ["actor", "source"]}},
+            {{restart = "actor"}}, {{restart = "source"}},
+        ]"""
+    )
+    cluster.plant("volatile")
+    assert cluster.fuzz(target="target.toml") == 1
+    trace = load(cluster.folder / cluster.last("violation")["saved"])
+    crashes = [one.external() for one in trace if one.name.kind == demi.Kind.CRASH]
+    cue = crashes[0].cue
+    assert (cue.after.kind, cue.after.nth, cue.source) == ("acknowledges", 2, "n1")
+    assert [one.nodes for one in crashes] == [(cue.actor,), (cue.source,)]
+    assert cluster.demi("export 1 --to native -o native") == 0
+    (sentence,) = cluster.last("export")["missed_moments"]
+    assert "cannot wait for the step in which a server acknowledges" in sentence
+
+
+@pytest.mark.slow
+@on_processes
+@pytest.mark.parametrize(("defects", "code"), [("lonely", 1), ("", 0)])
+def test_a_scenario_that_an_earlier_release_has_exported_runs_unchanged(cluster, defects, code):
+    exported = Path(__file__).with_name("exported_by_0.8.0.txt").read_text()
+    cluster.write_target(defects, f"{exported}\ntarget.scenario(scenario)\n")
+    assert cluster.fuzz("--scenario scenario -n 1 --no-minimize --no-coverage") == code
+
+
+@pytest.mark.parametrize(
+    "step", [{"step": "votes", "on": "n1"}, {"crush": "n1"}, {"crash": "n1", "seconds": 3}, {}]
+)
 def test_a_toml_step_of_the_wrong_shape_is_named(step):
     with pytest.raises(demi.TargetError) as raised:
         read_scenario([{"seconds": 1}, step], "a.toml:7")

@@ -73,6 +73,7 @@ def test_the_native_plan_has_the_operations(lost_write):
         "rest_clients crash restart operation operation crash restart resume_clients"
     )
     assert json.loads(steps[3]["action"]) == ["", "add", [600001]]
+    assert cluster.last("export")["missed_moments"] == []
 
 
 def test_no_fault_stays_to_pass_time(tmp_path):
