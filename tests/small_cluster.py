@@ -8,6 +8,7 @@ import sys
 import textwrap
 from pathlib import Path
 
+from printed_steps import check_printed_steps
 from starter import run_demi
 
 SOURCES = Path(__file__).parent / "fuzzer" / "incidents" / "project"
@@ -57,6 +58,7 @@ class SmallCluster:
         assert "internal error" not in self.text, self.text
         self.messages = [json.loads(row) for row in done.stdout.splitlines()]
         print(line, self.text[-3000:])  # for the report of a failing test
+        check_printed_steps(self.messages, self.folder, ENVIRONMENT, run_demi)
         return done.returncode
 
     def fuzz(self, options="-n 1 --no-minimize", target="target.py"):

@@ -23,6 +23,7 @@ from itertools import count, islice
 from pathlib import Path
 from typing import NamedTuple
 
+from tests.printed_steps import check_printed_steps
 from tests.starter import run_demi
 
 SETS = "set", "removal", "log"
@@ -164,6 +165,7 @@ class Project:
     def demi(self, line: str) -> Answer:
         done = run_demi(["--json", "-q", *line.split()], self.folder, os.environ)
         lines = [json.loads(one) for one in done.stdout.splitlines()]
+        check_printed_steps(lines, self.folder, os.environ, run_demi)
         return Answer(done.returncode, {one["type"]: one for one in lines})
 
     def fuzz(self, options: str = "") -> Answer:
