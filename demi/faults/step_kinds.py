@@ -12,6 +12,9 @@ A step *broadcasts* if it sends to another server than the one whose message has
 | Acknowledges | A server sends its first response to a takeover or a proposal. |
 | Confirms | A message makes a server respond to a client, or log something after its own proposal. |
 
+Where servers do not log who leads, a campaign or a takeover must go to two servers or more, and come from one
+that hears from no leader. The rest is routine work, such as asking the others in turn who leads.
+
 The names are those of consensus protocols, but a step gets one by its shape alone. A wrong one costs a search
 only its aim, and never decides a verdict.
 """
@@ -95,6 +98,8 @@ class StepClassifier:
         self.servers = frozenset(servers)
         self._latest = defaultdict[str, _Broadcast](_Broadcast)
         self._sources: dict[str, str] = {}
+        self._led_at: dict[str, float] = {}
+        """When each server has last heard from one that behaves like a leader."""
         self._beats = defaultdict[str, deque[float]](lambda: deque(maxlen=KEPT_HEARTBEATS))
         self._heartbeat_seconds = DEFAULT_HEARTBEAT_SECONDS
         self._has_had_fault = self.knows_heartbeat = False
@@ -109,6 +114,7 @@ class StepClassifier:
 
     def note_stop(self, server: str) -> None:
         self._latest.pop(server, None)
+        self._led_at.pop(server, None)
 
     def classify(
         self, server: str, cause: str, receivers: Collection[str], now: float, output: Output
@@ -116,11 +122,20 @@ class StepClassifier:
         """Return the kind of a step. `cause` is the sender of its message, and is empty for a timer."""
         if cause in self.servers:
             self._sources[server] = cause
+            if self._is_leading(cause, now):
+                self._led_at[server] = now
         peers = self.servers.intersection(receivers) - {server}
         if output.is_claim:
             kind: StepKind | None = StepKind.TAKES_OVER
         elif peers - {cause}:
             kind = self._classify_broadcast(server, cause, now, output.has_earlier_claim)
+            is_election = kind in (StepKind.CAMPAIGNS, StepKind.TAKES_OVER)
+            if (
+                is_election
+                and not output.has_earlier_claim
+                and self._is_routine(server, peers, now)
+            ):
+                return None
         else:
             kind = None
         if kind is not None:
@@ -130,6 +145,14 @@ class StepClassifier:
         elif cause in self.servers:
             kind = self._classify_response(server, cause, now, bool(peers), output.has_lines)
         return None if kind is None else ServerStep(kind, server, self._sources.get(server, ""))
+
+    def _is_routine(self, server: str, peers: Collection[str], now: float) -> bool:
+        return len(peers) < 2 or now - self._led_at.get(server, -inf) < self.silence_seconds
+
+    def _is_leading(self, server: str, now: float) -> bool:
+        latest = self._latest[server]
+        is_recent = now - latest.seconds < self.silence_seconds
+        return is_recent and latest.kind in (StepKind.HEARTBEAT, StepKind.PROPOSES)
 
     def _classify_broadcast(
         self, server: str, cause: str, now: float, logs_claims: bool
@@ -179,28 +202,35 @@ class StepClassifier:
 class ElectionCount:
     """Counts the takeovers after the first fault, and those that a further fault has interrupted.
 
+    A server counts as elected twice in a row only if a fault came in between.
     An election lasts from the campaign until its winner confirms an operation or sends a heartbeat.
     """
 
     def __init__(self) -> None:
         self.seen = self.interrupted = 0
         self._has_had_fault = self._is_campaigning = self._is_disturbed = False
-        self._winner = ""
+        self._winner = self._undisturbed_winner = ""
 
     def note_step(self, step: ServerStep) -> None:
         if step.kind is StepKind.CAMPAIGNS:
             self._is_campaigning, self._is_disturbed = True, False
         elif step.kind is StepKind.TAKES_OVER and self._has_had_fault:
-            self.seen += 1
-            self._winner = step.actor
-            if self._is_disturbed:
-                self.note_fault()
+            if step.actor != self._undisturbed_winner:
+                self._note_winner(step.actor)
             self._is_campaigning = self._is_disturbed = False
         elif step.kind in (StepKind.CONFIRMS, StepKind.HEARTBEAT) and step.actor == self._winner:
             self._winner = ""
 
+    def _note_winner(self, server: str) -> None:
+        self.seen += 1
+        self._winner = server
+        if self._is_disturbed:
+            self.note_fault()
+        self._undisturbed_winner = server
+
     def note_fault(self) -> None:
         self._has_had_fault, self._is_disturbed = True, self._is_campaigning
+        self._undisturbed_winner = ""
         if self._winner:
             self._winner = ""
             self.interrupted += 1

@@ -42,6 +42,23 @@ def test_routine_work_has_no_kind(classify):
     assert classify(4.5, "n2", "client", "n1") is None  # It passes a request on.
 
 
+def test_a_server_that_polls_the_others_campaigns_only_once_the_leader_is_silent(classify):
+    classify(4, "n2", "n1", "n1")
+    assert classify(4.5, "n2", TIMER, "n1", "n3") is None
+    assert classify(8, "n2", TIMER, "n1") is None  # It asks one after the other.
+    assert classify(8, "n2", "n1", "n3") is None
+    assert classify(9, "n2", TIMER, "n1", "n3").kind is StepKind.CAMPAIGNS
+
+
+def test_a_leader_is_not_counted_again_without_a_fault():
+    count = ElectionCount()
+    for winners in "n1 n1 n2", "n2 n2":
+        count.note_fault()
+        for winner in winners.split():
+            count.note_step(ServerStep(StepKind.TAKES_OVER, winner))
+    assert count.seen == 3
+
+
 def test_where_servers_log_that_they_lead_only_that_line_is_a_takeover(classify):
     classify(9, "n2", TIMER, "n1", "n3")
     second_round = classify(9, "n2", "n3", "n1", "n3", has_earlier_claim=True)
