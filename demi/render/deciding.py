@@ -27,6 +27,7 @@ from demi.core.locations import (
 from demi.faults.point_remarks import REACHED
 from demi.faults.points import find_point, read_callers
 from demi.faults.sentences import held_place
+from demi.history.workloads.blame import CLIENT_STALE, CLIENT_STUCK
 from demi.render.cells import brief
 from demi.render.chart.jobs import find_job
 from demi.render.client_story import disturbances, has_connection_fault
@@ -71,6 +72,8 @@ def stored_deciding_step(trace: Trace) -> DecidingStep | None:
 
 def choose_deciding_step(trace: Trace, sites: Sequence[Site]) -> DecidingStep | None:
     """Return the deciding step of a trace that has a violation and steps, given the sites of its cause."""
+    if trace.violation and trace.violation.detail.key.startswith((CLIENT_STUCK, CLIENT_STALE)):
+        return None  # Only the servers' code is watched, and that has worked for a fresh client.
     rules: Sequence[Callable[[], DecidingStep | None]] = (
         lambda: _held_line(trace),
         lambda: (
