@@ -61,11 +61,9 @@ def export_native(
     times: list[float] = []
     for name, server in world.servers.items():
         is_ordered = {*server.depends_on.values()} - {STARTED} and not world.rules.ignores_services
-        if server.image or server.restart != "no" or is_ordered:
+        if server.image or is_ordered:
             what = (
-                f"runs from the image {server.image}"
-                if server.image
-                else "needs Compose's order or restarts"
+                f"runs from the image {server.image}" if server.image else "needs Compose's order"
             )
             raise UsageError(
                 f"{name} {what}, but a native export only starts installed programs",

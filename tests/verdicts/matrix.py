@@ -2,6 +2,7 @@
 
     python -m tests.verdicts.matrix 7:150                     150 cells that the seed 7 draws
     python -m tests.verdicts.matrix "set restart forgets"     one cell
+    python -m tests.verdicts.matrix --forms 7:20              also with a program, and a workload of one's own
 
 A cell is a workload, one of `FAULTS`, at most one defect, and any habits and options. A habit
 or an option must never turn a finding into a pass, nor a pass into a violation. A new feature adds the
@@ -19,7 +20,7 @@ import sys
 import tempfile
 from collections import Counter
 from collections.abc import Iterator
-from itertools import count, islice
+from itertools import chain, count, islice
 from pathlib import Path
 from typing import NamedTuple
 
@@ -99,6 +100,8 @@ OPTIONS = {
     "requests": 0.25,
 }
 """The share of the drawn cells that have each. `project/target.py` has their values, or their load."""
+FORMS = "program", "own"
+"""The operations are performed by a lasting program, or a set is checked by a workload of the user's."""
 BROKEN_RUNS = 4
 """A fault may find a queue empty, or a register may be overwritten, so one run need not lose anything."""
 
@@ -137,6 +140,13 @@ def draw_cells(seed: int) -> Iterator[str]:
         yield cell
 
 
+def list_forms(cell: str) -> list[str]:
+    """Return a cell with those that must give the same verdict."""
+    words = cell.split()
+    has_own = "set" in words and "exactly_once" not in words
+    return [cell, f"{cell} program", *[f"{cell} own"] * has_own]
+
+
 class Answer(NamedTuple):
     """The exit code of a command, and its last line of JSON of each type."""
 
@@ -153,7 +163,7 @@ class Project:
         self.switch_to(cell)
 
     def switch_to(self, cell: str) -> None:
-        known = {*WORKLOADS, *FAULTS, *DEFECTS, *HABITS, *NEVER_DRAWN, *OPTIONS}
+        known = {*WORKLOADS, *FAULTS, *DEFECTS, *HABITS, *NEVER_DRAWN, *OPTIONS, *FORMS}
         assert {*cell.split()} <= known, cell
         self.cell = cell
         (self.folder / "switches").write_text(cell)
@@ -187,6 +197,8 @@ class Project:
             return MISSED
         dropped = re.findall(r"DEFECT[ \d]*", (self.folder / violation["saved"]).read_text())
         is_stuck = violation["fingerprint"] == "available/stuck/hang"  # A lock has lost a release.
+        if "client" in violation["nodes"]:
+            return MISNAMED
         is_own = dropped and (violation["invariant"] in defect.invariants or is_stuck)
         if violation["invariant"] == "nothing_lost":
             named = re.findall(r"\b\d{6,}\b", f"{violation['text']} {violation['rows']}")
@@ -202,9 +214,11 @@ def describe(answer: Answer) -> str:
 
 def main(arguments: list[str]) -> int:
     grades = Counter[str]()
-    for argument in arguments:
+    has_forms = arguments[:1] == ["--forms"]
+    for argument in arguments[has_forms:]:
         seed, _, size = argument.partition(":")
-        for cell in islice(draw_cells(int(seed)), int(size)) if size else [argument]:
+        cells = islice(draw_cells(int(seed)), int(size)) if size else [argument]
+        for cell in chain.from_iterable(map(list_forms, cells)) if has_forms else cells:
             with tempfile.TemporaryDirectory() as folder:
                 project = Project(Path(folder), cell)
                 grades[grade := project.grade(answer := project.fuzz())] += 1

@@ -50,6 +50,12 @@ def check(project, answer):
         "log cut few_connections read_only recovery background burst",
         "log cut misses expires recovery requests",
         "queue restart sessions requests recovery",
+        "set restart forgets refuses recovery program",
+        "set restart forgets refuses recovery own",
+        "set cut lags closes_idle recovery program",
+        "set cut lags closes_idle recovery own",
+        "set restart wedges sessions recovery program",
+        "lock restart closes_idle recovery program",
         pytest.param("keys restart forgets_oldest refuses recovery", marks=pytest.mark.soak),
     ],
 )

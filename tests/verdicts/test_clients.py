@@ -1,9 +1,12 @@
 """A library's bug is put down to the client, and a server's to the server, however the client is written."""
 
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
+from demi.history.reproducer import may_depend_on_results, portable_reproducer_of
+from demi.trace.codec import load
 from tests.verdicts.small_project import SmallProject
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("ptrace")]
@@ -73,6 +76,7 @@ FORMS = {
     "queue": "client=PROGRAM, operations=['enqueue', 'dequeue']",
     "lock": "client=PROGRAM, operations=['acquire', 'release']",
     "functions": f"connect=connect, {FUNCTIONS}",
+    "own functions": f"connect=connect, {FUNCTIONS}, workload=OWN",
     "kept": f"connect=demi.reconnects(connect), {FUNCTIONS}",
 }
 STUCK, STALE = "available/client stuck/hang", "nothing_lost/client stale/hang"
@@ -154,3 +158,15 @@ def test_a_trace_of_version_5_gets_no_fresh_client(tmp_path):
         f"replay {trace} --strict --target target.py"
     )
     assert (answer.code, answer.lines["summary"]["fingerprint"]) == (1, "available/hang"), answer
+
+
+def test_the_operations_of_ones_own_workload_reach_its_exports(tmp_path):
+    project = write_project(tmp_path, "own functions", "")
+    project.edit("server.py", 'load("log")["forgets" in sys.argv :]', 'load("log")[:2]')
+    project.edit("target.py", "recovery=20", "recovery=7")
+    answer = project.demi("fuzz target.py -j 1 --no-coverage --seed 0 -n 1 --scenario restart")
+    trace = load(tmp_path / answer.lines["violation"]["minimized"]["saved"])
+    operations = portable_reproducer_of(trace).operations
+    assert "add" in [step.operation.name for step in operations]
+    # A write that follows another in its round may be wrong without that.
+    assert may_depend_on_results([replace(operations[0], round=0)] * 2)

@@ -1,5 +1,8 @@
 """A server that never starts again is an outage, and a fault in a young cluster is pointed out."""
 
+import subprocess
+import sys
+
 import pytest
 
 from tests.verdicts.small_project import SmallProject
@@ -47,6 +50,22 @@ def test_a_server_without_a_client_must_start_again(tmp_path, second_start, is_b
     assert (
         not is_broken or answer.lines["violation"]["fingerprint"] == "available/keeps exiting/hang"
     )
+
+
+@pytest.mark.needs("namespaces")
+@pytest.mark.parametrize("is_fixed", [False, True])
+def test_a_native_export_restarts_a_server_and_sees_its_loop(tmp_path, is_fixed):
+    options = "endpoints=['db'], faults={'crash': ['standby']}, recovery=12"
+    standby = STANDBY.format(second_start="sys.exit('standby.pid exists')")
+    project = SmallProject(tmp_path, SERVERS, options, RESTART, standby=standby)
+    assert project.fuzz("-n 1 --scenario restart").code == 1
+    assert project.demi("export 1 --to native -o native").code == 0
+    if is_fixed:
+        fails_once = "os.remove('standby.pid'); sys.exit("
+        project.edit("native/nodes/standby/standby.py", "sys.exit(", fails_once)
+    script = [sys.executable, "-I", "-S", str(tmp_path / "native" / "run.py"), "-n", "1"]
+    done = subprocess.run(script, capture_output=True, text=True, check=False)
+    assert done.returncode == int(not is_fixed), done.stdout + done.stderr
 
 
 @pytest.mark.parametrize(("age", "is_young"), [(2, True), (40, False)])

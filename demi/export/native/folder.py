@@ -106,6 +106,7 @@ def write_nodes(
             "disk": SHARED_DISK if "/" in server.shared_folders else name,
             "stop_signal": int(read_stop_signal(server.stop_signal)),
             "grace": read_grace_seconds(server.stop_grace_period),
+            "restart": server.restart,
             **first,
             "fatal": [getattr(pattern, "pattern", pattern) for pattern in server.fatal_patterns],
             # Servers of one kind can take each other's parts.
