@@ -83,7 +83,7 @@ def test_a_first_fault_that_only_moves_the_second_is_removed(project: Project) -
 
 
 def test_a_hang_on_a_half_open_connection_is_possible(project: Project) -> None:
-    answer = search(project, "half_open.py", "-n 9")
+    answer = search(project, "half_open.py", "-n 10")
     assert (answer.code, answer.finding["condition"]) == (0, NO_TIMEOUT)
     assert answer.finding["at"].startswith("half_open.py:")
 
@@ -99,15 +99,15 @@ def test_giving_up_is_reported_once(project: Project) -> None:
     )
     answer = project.search(sys.executable, "plain.py", options="--with redis --faults -n 20")
     assert (answer.code, answer.finding["condition"]) == (0, GIVES_UP)
-    assert answer.of("summary")[0]["faults"]["tried_of_first_round"] == 14
+    assert answer.of("summary")[0]["faults"]["tried_of_first_round"] == 15
     project.assert_replays(answer)
 
 
 def test_a_correct_client_passes_the_whole_first_round(project: Project) -> None:
-    answer = search(project, "redis_forgets.py", "-n 24")
+    answer = search(project, "redis_forgets.py", "-n 26")
     faults = answer.of("summary")[0]["faults"]
     assert (answer.code, answer.of("flaky")) == (0, [])
-    assert faults["tried_of_first_round"] == faults["first_round"] == 22
+    assert faults["tried_of_first_round"] == faults["first_round"] == 24
 
 
 def test_a_kind_of_fault_that_was_not_tried_is_inconclusive(project: Project) -> None:
