@@ -29,7 +29,7 @@ LAYERS = (
     ("runtimes", "interpose"),
     ("single runs and targets", "scheduler authoring importers render"),
     ("searches and servers", "fuzzer dpor minimizer servers"),
-    ("races between requests, and flaky tests", "racing flaky"),
+    ("races, flaky tests and the outcomes of scenarios", "racing flaky outcomes"),
     ("web applications, exports and debuggers", "webapp export debugger"),
     ("whole operations", "engine"),
     ("terminal output", "console viewer"),

@@ -17,15 +17,25 @@ from demi.core.exercise import Exercise
 from demi.core.formatting import count, pace, plural
 from demi.core.invariant import Verdict
 from demi.dpor.tally import SearchEnd, SearchProgress
-from demi.engine.explore import DEFAULT_SECONDS, ExplorationJob, ParallelProgress
+from demi.engine.explore import (
+    DEFAULT_SECONDS,
+    ExplorationJob,
+    ParallelProgress,
+    describe_example_scenario,
+    has_fault_points,
+)
 from demi.engine.status import ProgressStats
 from demi.engine.verdict import HuntVerdict, completed_runs, decide
 
 if TYPE_CHECKING:
     from demi.dpor.bounds import Bounds
     from demi.dpor.result import Result
+    from demi.scheduler.execute import Subject
 
 ENDLESS = "no run has reached its end, perhaps because a timer is set again and again"
+ENDLESS_CLUSTER = (
+    "no run can reach its end, since this exploration begins at the boot and the clients never stop"
+)
 ENDLESS_AFTER_RUNS = 3
 """After this many runs were cut off and none ended, the next ones differ only in their last steps."""
 
@@ -43,11 +53,13 @@ _UNITS = {"stateful": "state", "naive": "interleaving", "delays": "schedule"}
 class ExplorationProgress:
     """Shows the engine's progress reports on a progress line."""
 
-    def __init__(self, name: str, bounds: Bounds, seconds: float, line: ProgressLine) -> None:
-        """Report on `line` the exploration of the target `name`, whose time limit is `seconds`. If
+    def __init__(
+        self, subject: Subject, bounds: Bounds, seconds: float, line: ProgressLine
+    ) -> None:
+        """Report on `line` the exploration of a target, whose time limit is `seconds`. If
         `bounds` limits neither steps nor timers, a warning about endless runs may follow.
         """
-        self._title = f"explore {name}"
+        self._title, self._subject = f"explore {subject.target.name}", subject
         self._seconds = seconds
         self._line = line
         self._may_be_endless = (bounds.steps, bounds.timers, bounds.timers_per_node) == (None,) * 3
@@ -85,6 +97,11 @@ class ExplorationProgress:
         """Warn once if several runs were cut off and none has finished."""
         if self._may_be_endless and not finished and cut >= ENDLESS_AFTER_RUNS:
             self._may_be_endless = False
+            if has_fault_points(self._subject):
+                self._warnings.append(ENDLESS_CLUSTER)
+                for line in _advise_scenario(self._subject):
+                    self._line.remark(line)
+                return
             self._warnings.append(f"{ENDLESS}; try --bound timers=4")
             self._line.remark(Line("endless", f"{self._warnings[0]}. The search continues", "warn"))
 
@@ -104,6 +121,12 @@ class ExplorationProgress:
             progress.violations,
             left,
         )
+
+
+def _advise_scenario(subject: Subject) -> list[Line]:
+    advice, *source = describe_example_scenario(subject).splitlines()
+    lines = [Line("endless", ENDLESS_CLUSTER, "warn"), Line("remedy", advice)]
+    return [*lines, *(Line("", row, wrap=False) for row in source)]
 
 
 def describe_amount(result: Result) -> str:
@@ -251,7 +274,10 @@ class ExplorationSummary:
             return [line], [command("explore", *target, "--items", 2)]
         if self.has_no_run:
             line = Line("nothing", "was tested: the time was up before the first run ended", "bad")
-            return [line], [command("fuzz", *target)]
+            is_cluster = has_fault_points(self.job.subject)
+            return [line, *(_advise_scenario(self.job.subject) if is_cluster else ())], [
+                command("fuzz", *target)
+            ]
         if (gap := self.record.inconclusive) is not None:
             lines = [Line("nothing", f"was tested: {gap.why}", "bad"), Line("remedy", gap.remedy)]
             longer = _extend_command_line("--bound", f"steps={gap.steps}")
@@ -261,6 +287,8 @@ class ExplorationSummary:
         lines = [Line("result", "not found in what was explored. This is not a proof.")]
         commands = [command("fuzz", *target)]
         is_endless = result.cut and not result.executions and "timers" not in result.bounds
+        if is_endless and has_fault_points(self.job.subject):
+            return [*lines, *_advise_scenario(self.job.subject)], commands
         timer_bound = ("--bound", "timers=4") if is_endless else ()
         if self.accepts_delay_bound and result.ended is SearchEnd.SECONDS:
             lines.append(Line("hint", TRY_DELAY_BOUND))

@@ -168,7 +168,7 @@ class Walk:
         self.tally = tally
         self.frames: list[SearchFrame] = []
         self._on_race = on_race
-        self._sleeping = sleeping
+        self.sleeping = sleeping
         self._first = first
         self.base = 0
         self._fresh = False
@@ -287,7 +287,7 @@ class Walk:
         footprint, races = space.advance(event)
         asleep = frame.asleep
         # A sleeping event stays asleep only while the steps taken are independent of it.
-        if asleep and self._sleeping:
+        if asleep and self.sleeping:
             if self._plain:
                 writes = footprint.writes
                 asleep = {q: other for q, other in asleep.items() if not other[0] & writes}

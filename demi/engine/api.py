@@ -175,6 +175,7 @@ def explore(
     all_states: bool = False,
     minimize: bool = True,
     progress: Report | None = None,
+    scenario: str = "",
 ) -> Exploration:
     """Run every order in which the inputs, and all that follows from them, can happen within bounds.
 
@@ -197,6 +198,9 @@ def explore(
         all_states: Cover invariants that compare several nodes at one moment.
         minimize: Minimize each violation, if the target is deterministic.
         progress: Called with the current stage and its number of executions or replays.
+        scenario: Run this scenario of a cluster, and list the `outcomes` of its last concurrent operations.
+            With `max_violations=0`, that goes on after a violation. Nothing is minimized, since each
+            outcome comes in the order with the fewest delays.
 
     Raises:
         UsageError, TargetError: The target cannot be explored with these arguments.
@@ -228,6 +232,15 @@ def explore(
     found = []
     asks_for_orders = inputs != 2 or algorithm != "auto" or bounds or all_states
     with _build_subject(loaded.target, config) as subject:
+        if scenario:
+            from demi.engine.outcome_api import explore_outcomes  # It needs Linux.
+            from demi.engine.outcome_exploration import OutcomeExploration, choose_method
+
+            if inputs != 2 or all_states:
+                raise UsageError("a scenario cannot be explored with inputs or all_states")
+            method = choose_method(algorithm, limits)
+            exploration = OutcomeExploration(subject, scenario, seed, procedure, method)
+            return explore_outcomes(subject, exploration, progress)
         if engine.has_fault_points(subject) and not asks_for_orders:
             from demi.engine.point_api import explore_points  # It needs Linux.
 

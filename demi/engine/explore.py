@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from demi.core.atomic_write import remove, write
+from demi.core.client_lines import is_read_only
 from demi.core.errors import DivergenceError, UsageError, nearest
 from demi.core.events import External, Program, number
 from demi.core.exercise import Exercise
@@ -105,6 +106,35 @@ def has_fault_points(subject: Subject) -> bool:
     """Return whether a target is a replicated one, whose servers' system calls are intercepted."""
     clients = subject.target.profile(subject.config).steady_clients
     return clients is not None and subject.world.capabilities.how == "processes"
+
+
+def describe_example_scenario(subject: Subject) -> str:
+    """Return advice with a scenario whose orders can be explored, in the operations of a target."""
+    clients = subject.target.profile(subject.config).steady_clients
+    known = dict(clients.operations if clients else ()) or {
+        "write": ("key", "value"),
+        "read": ("key",),
+    }
+    first, *others = known
+    second = next(filter(is_read_only, others), first)
+    examples = {
+        "key": '"x"',
+        "value": "run.new_value()",
+        "steps": '[["append", "k1", run.new_value()]]',
+    }
+    is_replicated = clients is not None and len(clients.endpoints) > 1
+    lines = [
+        "write a scenario such as this, and pass --scenario pair:",
+        "@target.scenario",
+        "def pair(run):",
+    ]
+    for name, where in (
+        (first, ""),
+        (second, "on=run.followers()[0], " if is_replicated else "client=2, "),
+    ):
+        arguments = "".join(f"{examples.get(one, one.upper())}, " for one in known[name])
+        lines.append(f'    yield run.operation("{name}", {arguments}{where}wait=False)')
+    return "\n".join(lines)
 
 
 def default_input_count(profile: Profile) -> int:

@@ -482,9 +482,12 @@ def _write_scenario_test(
     from demi.engine.scenarios import calibrate_scenario, export_patient_scenario, export_scenario
     from demi.export.regression import Import, scenario_test
     from demi.faults.points import find_point
+    from demi.trace.explored import explored_order_of
 
     if find_point(trace.entries):
         return RegressionTest("", "a scenario cannot have a fault point")
+    if (order := explored_order_of(trace)) is not None:
+        return RegressionTest("", f"it then explores all orders of the scenario {order.scenario}")
     assert trace.violation is not None
     defaults, scenario = loaded.target.defaults, export_scenario(subject, trace)
     settings = {

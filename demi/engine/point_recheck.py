@@ -18,6 +18,7 @@ from demi.core.invariant import worst_first
 from demi.core.locations import WORKLOAD_CLIENT
 from demi.engine.cluster_recheck import Calibration, ClusterRecheck, Progress, recheck_cluster
 from demi.engine.idle_code import find_idle_caller
+from demi.engine.outcome_recheck import recheck_outcome
 from demi.engine.points import PointSearch, Pool, start_workers
 from demi.engine.recheck_progress import SavedProgress
 from demi.engine.recheck_request import RecheckRequest
@@ -31,6 +32,7 @@ from demi.fuzzer.points.survey import Survey
 from demi.fuzzer.points.trial import PointResult, read_error, record_trial
 from demi.linux.disk_calls import pattern_of
 from demi.scheduler.execute import Subject
+from demi.trace.explored import explored_order_of
 from demi.trace.failure_name import handlers_of, name_failure, sentence_of
 from demi.trace.model import Trace
 
@@ -70,7 +72,9 @@ def recheck_faults(
     *,
     records_pass: bool = False,
 ) -> ClusterRecheck:
-    """Check the trace of a cluster around its fault point or, if it has none, by `recheck_cluster`."""
+    """Check the trace of a cluster around its fault point, in its scenario, or by `recheck_cluster`."""
+    if (order := explored_order_of(trace)) is not None:
+        return recheck_outcome(recorded, trace, order, request, progress, records_pass=records_pass)
     if (point := find_point(trace.entries)) is None:
         return recheck_cluster(recorded, trace, request, progress, records_pass=records_pass)
     search = PointSearch(trace.header.seed)

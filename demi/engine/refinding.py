@@ -20,6 +20,7 @@ from demi.scheduler.execute import Recording, Subject, execute
 from demi.scheduler.outcome import Observers
 from demi.scheduler.replay import Divergence, StrictReplay, follow, nondeterminism_error, replay
 from demi.trace.codec import digest
+from demi.trace.explored import explored_order_of
 from demi.trace.model import Trace
 
 FOUND_FROM = "found_from"
@@ -61,7 +62,7 @@ def _make_attempts(subject: Subject, trace: Trace, progress: Progress) -> Iterat
     if is_cluster(subject) or has_programs:
         if is_repeatable(subject, trace):
             yield follow(subject, trace)[0]
-        if find_point(trace.entries):
+        if find_point(trace.entries) or explored_order_of(trace):
             result = recheck_faults(subject, trace, RecheckRequest(), progress)
             yield result.run if result.is_still else None
         else:

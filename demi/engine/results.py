@@ -123,6 +123,25 @@ class Hunt:
 
 
 @dataclass(frozen=True, slots=True)
+class ScenarioOutcome:
+    """One outcome of the concurrent operations at the end of a scenario.
+
+    statuses: for each operation, in the scenario's order: "ok", "fails" or "unknown".
+    results: what each has returned, or else its error.
+    orders: how many of the explored orders have this outcome.
+    delays: those of the simplest one.
+    run: that order, with its violation if it has one.
+    """
+
+    scenario: str
+    statuses: tuple[str, ...]
+    results: tuple[object, ...]
+    orders: int
+    delays: int
+    run: Run
+
+
+@dataclass(frozen=True, slots=True)
 class Exploration:
     """The result of `explore`. It is true if a violation was found.
 
@@ -135,6 +154,7 @@ class Exploration:
     notes: what was not covered.
     result: the explorer's full statistics.
     blind: why the exploration is inconclusive, such as that no message was sent, or "" if it is not.
+    outcomes: those of a scenario, each with its `statuses`, `results`, `orders`, `delays` and `run`.
     """
 
     verdict: Verdict
@@ -147,6 +167,7 @@ class Exploration:
     notes: tuple[str, ...]
     result: Result
     blind: str = ""
+    outcomes: tuple[ScenarioOutcome, ...] = ()
 
     @property
     def exit_code(self) -> int:

@@ -26,6 +26,11 @@ class ScenarioTurn(NamedTuple):
     def is_mutated(self) -> bool:
         return self.number % RUNS_IN_A_ROW == RUNS_IN_A_ROW - 1
 
+    @property
+    def is_reordered(self) -> bool:
+        """Whether the run varies the order of concurrent operations and of backlogs."""
+        return self.number % 2 == 1
+
 
 def find_turn(profile: Profile, seed: int) -> ScenarioTurn:
     """Return the turn of a seed. Raise UsageError if the selected scenario does not exist."""

@@ -37,6 +37,7 @@ from demi.scheduler.outcome import Observers
 from demi.scheduler.replay import Replayed, StrictReplay, replay
 from demi.scheduler.sources import describe_changes
 from demi.trace.codec import digest
+from demi.trace.explored import explored_order_of, with_explored_order
 from demi.trace.masking import redact_trace
 from demi.trace.model import CHOSEN, REPLACED, Trace, as_stored
 from demi.trace.sequence import with_sequence
@@ -502,4 +503,5 @@ def link_to_original(trace: Trace, original: Trace) -> Trace:
     """Return the trace with the digest and the violation text of its original in the header."""
     found = original.violation
     said = original.header.original or (found.detail.text if found else "")
-    return replace(trace, header=replace(trace.header, parent=digest(original), original=said))
+    linked = replace(trace, header=replace(trace.header, parent=digest(original), original=said))
+    return with_explored_order(linked, explored_order_of(original))

@@ -19,7 +19,7 @@ from demi.core.target import SteadyClients
 from demi.faults.load import ListedOperation, delay_messages, switch_load
 from demi.faults.roles import Message
 from demi.fuzzer.clusters.cluster_run import ClusterRun
-from demi.scheduler.plans.given_calls import RESPONSE_SECONDS, GivenCalls
+from demi.scheduler.plans.given_calls import RESPONSE_SECONDS, GivenCall, GivenCalls
 from demi.scheduler.plans.orders import Inject, Orders, Proceed
 
 MAX_CLIENTS = FIRST_REQUEST_CLIENT + REQUEST_CLIENTS
@@ -41,8 +41,9 @@ class ScenarioOperations:
         self._run, self._calls = run, GivenCalls(run.session)
         self._next_value = FIRST_GIVEN_VALUE
         self._unwritten: list[int] = []
-        self._is_resting = False
+        self.is_resting = False
         self._delayed: list[Message] = []
+        self._last: GivenCall | None = None
 
     def require_clients(self) -> SteadyClients:
         clients = self._run.profile.steady_clients
@@ -97,11 +98,12 @@ class ScenarioOperations:
             yield Inject(delay_messages(self._delayed))
             return ""
         if (operation := step.operation) is None:
-            self._is_resting = True
+            self.is_resting = True
             yield Inject(switch_load(LISTED))
             return ""
         if (given := self._calls.give(operation)) is None:
             return f"{operation.client} has not read the value that it is to remove"
+        self._last = given
         yield Inject(operation.to_input())
 
         def is_far_enough() -> bool:
@@ -112,11 +114,15 @@ class ScenarioOperations:
             return ""
         return f"the client {operation.client} did not get to {operation.name}"
 
+    def has_last_ended(self) -> bool:
+        self._calls.read_output()
+        return self._last is None or self._last.has_ended
+
     def end_rest(self) -> Orders[None]:
         """End the delays, and let the steady clients return, since only they can show a recovery."""
         if self._delayed:
             self._delayed.clear()
             yield Inject(delay_messages(()))
-        if self._is_resting:
-            self._is_resting = False
+        if self.is_resting:
+            self.is_resting = False
             yield Inject(switch_load(GENERATED))

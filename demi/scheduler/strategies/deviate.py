@@ -16,6 +16,7 @@ world without a shared clock it is the number of events.
 from __future__ import annotations
 
 from bisect import bisect_left
+from collections import deque
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from heapq import heapify, heappop, heappush
@@ -25,7 +26,7 @@ from demi.core.events import BURST, FIRST_EXTERNAL, REST, Event, External, Kind
 from demi.core.log_lines import kind_of_line
 from demi.core.target import Profile
 from demi.core.world import Step, World, due_of, now_of
-from demi.faults.load import read_backlog_order, read_delayed
+from demi.faults.load import read_backlog_order, read_delayed, read_shuffling
 from demi.faults.recognize import RELEASING_KINDS, kind_of
 from demi.faults.roles import Message
 from demi.machine.lanes import LANE_BITS
@@ -49,7 +50,16 @@ Due = tuple[bool, float, int]
 class OrdinaryOrder:
     """Computes the default schedule, in which events happen oldest first. It must be given every step."""
 
-    __slots__ = ("_age", "_backlog_order", "_count", "_delayed", "_delays", "_world", "met_delays")
+    __slots__ = (
+        "_age",
+        "_backlog_order",
+        "_count",
+        "_delayed",
+        "_delays",
+        "_shuffling",
+        "_world",
+        "met_delays",
+    )
 
     def __init__(self, world: World, boot: Step) -> None:
         self._world = world
@@ -58,6 +68,7 @@ class OrdinaryOrder:
         self._delays: Draws | None = None
         self._backlog_order: list[tuple[str, ...]] | None = None
         self._delayed: Sequence[Message] = ()
+        self._shuffling: int | None = None
         self.met_delays: set[Message] = set()
         """The kinds to delay of which a message has been sent."""
         self.note(boot)
@@ -103,6 +114,8 @@ class OrdinaryOrder:
             self._backlog_order = read_backlog_order(external)
             if (delayed := read_delayed(external)) is not None:
                 self._delayed = delayed
+            if (number := read_shuffling(external)) is not None:
+                self._shuffling = number
         elif not self._ends_a_wait(step.event):
             return
         elif order is None:
@@ -145,19 +158,22 @@ class OrdinaryOrder:
         """In half of the cases, let the connections deliver their waiting messages in a random order.
 
         On Linux all sockets are then ready together, and a program reads them in an order of its own. The
-        order depends only on the time, so that it stays part of the default schedule.
+        order depends only on the time, so that it stays part of the default schedule. After the input
+        `shuffle_backlogs`, the connections always take turns at random, message by message.
         """
-        draws = Draws(round(now_of(self._world) * 1e6))
-        if draws.below(2):
+        draws = Draws(round(now_of(self._world) * 1e6) + (self._shuffling or 0))
+        if self._shuffling is None and draws.below(2):
             return
         waiting = self._list_waiting(new)
         lanes: dict[tuple[int, int, int], list[Event]] = {}
         for message in waiting:
             _, receiver, sender, number = message
             lanes.setdefault((receiver, sender, number >> LANE_BITS), []).append(message)
-        shuffled = (
-            one for lane in sorted(lanes.values(), key=lambda _: draws.unit()) for one in lane
-        )
+        if self._shuffling is None:
+            in_turn = sorted(lanes.values(), key=lambda _: draws.unit())
+            shuffled = [one for lane in in_turn for one in lane]
+        else:
+            shuffled = _interleave([*lanes.values()], draws)
         self._age.update(zip(shuffled, [*map(self.age, waiting)], strict=True))
 
     def pending(self) -> list[Event]:
@@ -178,6 +194,17 @@ class OrdinaryOrder:
         if messages:
             return min(messages, key=self.age)
         return min(timers, key=self.due, default=None)
+
+
+def _interleave(lanes: Sequence[Sequence[Event]], draws: Draws) -> list[Event]:
+    """Return the messages of some connections in a random order in which those of each keep theirs."""
+    queues, merged = [deque(lane) for lane in lanes], []
+    while queues:
+        index = draws.below(len(queues))
+        merged.append(queues[index].popleft())
+        if not queues[index]:
+            del queues[index]
+    return merged
 
 
 Moment = tuple[float, int]
