@@ -31,7 +31,7 @@ from demi.interpose.processes.tracer.processor import abi, gdb
 from demi.interpose.processes.world import processes
 from demi.linux.calls import NAMES
 from demi.scheduler.execute import Subject
-from demi.scheduler.replay import Replayed, replay
+from demi.scheduler.replay import OtherOutput, Replayed, replay
 from demi.trace.model import Trace
 
 _FAULTS = frozenset({signal.SIGSEGV, signal.SIGBUS, signal.SIGILL, signal.SIGFPE, signal.SIGABRT})
@@ -223,7 +223,8 @@ class ProgramVisit:
         self._counting: Thread | None = None  # goes on instruction by instruction
         self._called: list[_SavedCallState] = []
         self._command = ResumeCommand()
-        self._stops_at_crash = False
+        self._stops_at_crash = self._has_other_output = False
+        self._warning = ""  # is reported at the next stop
         self._difference = (
             ""  # is reported at the next stop, if the program was down when the run ended
         )
@@ -250,6 +251,7 @@ class ProgramVisit:
                             before=self._before_step,
                             after=self._after_step,
                             changed=lambda: self.changed or self._lenient,
+                            on_other_output=self._note_other_output,
                         )
                     )
                 except _RestartReplay:
@@ -262,6 +264,10 @@ class ProgramVisit:
     def go_to(self, goal: Goal) -> None:
         """Make the next command that resumes the run lead to this goal."""
         self._goal = goal
+
+    def _note_other_output(self, other: OtherOutput) -> None:
+        if not self._has_other_output:  # Going back would repeat it.
+            self._has_other_output, self._warning = True, other.describe()
 
     def _begin(self) -> None:
         """Reset the state of the visit for a new replay from the start."""
@@ -663,7 +669,8 @@ class ProgramVisit:
         self._remove_hidden_breakpoint()
         if at_start:
             stopped = stopped._replace(why=_BEGIN)
-        lines, self._difference = [*filter(None, (text, self._difference))], ""
+        lines = [*filter(None, (text, self._difference, self._warning))]
+        self._difference = self._warning = ""
         if not self._has_stopped and stopped.number not in (0, signal.SIGTRAP):
             lines.append(f"{self._name} gets {signal.Signals(stopped.number).name} here")
         if self.step != self._announced_step and self.step <= len(self._trace):

@@ -10,8 +10,8 @@ from __future__ import annotations
 import os
 import re
 from collections import deque
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from collections.abc import Callable, Sequence
+from contextlib import suppress
 from enum import StrEnum
 from pathlib import Path
 from typing import NamedTuple
@@ -22,28 +22,22 @@ from demi.core.invariant import CRASH
 from demi.core.locations import SENT
 from demi.debugger.program import require_code, split_breakpoint, split_line
 from demi.debugger.program_visit import VisitOver
+from demi.debugger.python_agents import PythonAgents, may_run_python
 from demi.debugger.visiting import VisitEnd
 from demi.debugger.visits import Start, Visit, title
 from demi.faults.sentences import held_place
-from demi.interpose.processes.agent.loading import DEBUGGER, with_agent, without_site
 from demi.interpose.processes.holds.model import parse_hold
 from demi.interpose.processes.kernel.node import ProcessNode
 from demi.interpose.processes.kernel.process import Process, Thread
 from demi.interpose.processes.languages.stacks import python_frames
 from demi.interpose.processes.world import ProcessWorld
-from demi.linux.calls import NUMBERS
 from demi.render.cause import find_cause
 from demi.scheduler.execute import Subject
-from demi.scheduler.replay import replay
+from demi.scheduler.replay import OtherOutput, replay
 from demi.trace.locations import locations_in
 from demi.trace.model import Trace
 
 PROMPT = "(demi) "
-REPLY_BYTES = 8192
-"""The room that the agent leaves for a reply."""
-_SETPGID = NUMBERS["setpgid"]
-_LAUNCHERS = re.compile(r"python[\d.]*|(ba|da)?sh|env|uv|uwsgi")
-_WITHOUT_SITE = re.compile(r"python[\d.]*(?: -\w+)*? -[A-Za-z]*S")
 _MOVES = re.compile(r"(c|cont|continue|n|next|s|step|r|return|unt|until|j|jump)\b(?!\s*=)")
 _HELP = """\
 Besides the commands of pdb (help pdb):
@@ -76,18 +70,6 @@ class Goal(NamedTuple):
     line: int = 0
     nth: int = 1
     mode: Mode = Mode.LINE
-
-
-def may_run_python(world: ProcessWorld, node: str) -> bool:
-    """Return whether a node's command is Python, or a script or shell that may start it."""
-    words = world.command_of_node(node)
-    if not words:
-        return False
-    if _LAUNCHERS.fullmatch(os.path.basename(words[0])):
-        return True
-    with suppress(OSError), open(world.program_of_node(node), "rb") as file:
-        return file.read(2) == b"#!"
-    return False
 
 
 def goal_at_line(world: ProcessWorld, node: str, place: str) -> Goal:
@@ -207,6 +189,8 @@ class PythonProcessDebugger:
         self._way_back: tuple[Goal, deque[str]] | None = None  # in case `at` finds no stop
         self.has_seen_python = False
         self._kernel = world.kernel
+        self._agents = PythonAgents(world, self._handle_agent_request)
+        self._has_warned = False
         self._flags: dict[tuple[str, int, int], int] = {}
         """The address of each agent's flag, by `_identity`. It is the same in every replay."""
         self._first_stops: dict[Goal, tuple[int, int]] = {}
@@ -239,14 +223,16 @@ class PythonProcessDebugger:
         )
         self._is_armed = self._goal.step == 0
         self._differs = self._is_silent = False
-        self._stopped: tuple[ProcessNode, int, int] | None = None
-        with self._install_agents():
+        # An agent learns at its start where to stop, so a checkpoint only suits goals that agree in that.
+        setup = self, self._goal._replace(step=min(self._goal.step, 1))
+        with self._agents.install(self._goal.nodes, setup if self._attach_step else None):
             result = replay(
                 self._subject,
                 self._trace,
                 before=self._before_step,
                 after=self._after_step,
                 changed=self._note_difference,
+                on_other_output=self._warn_of_output,
             )
         violation = result.outcome.violation
         return VisitEnd(
@@ -257,29 +243,10 @@ class PythonProcessDebugger:
             stopped=self._has_stopped,
         )
 
-    @contextmanager
-    def _install_agents(self) -> Iterator[None]:
-        """Within this context, make the nodes' Python processes load the pdb agent, and listen to it."""
-        world = self._world
-        environments = {node: world.environment_of_node(node) for node in self._goal.nodes}
-        for node, environment in environments.items():
-            extended = with_agent(environment, DEBUGGER)
-            if _WITHOUT_SITE.search(" ".join(world.command_of_node(node))):
-                extended = without_site(extended)
-            world.set_environment(node, extended)
-        # An agent learns at its start where to stop, so a checkpoint only suits goals that agree in that.
-        setup = self, self._goal._replace(step=min(self._goal.step, 1))
-        self._kernel.watch = self._handle_agent_syscall
-        for host in self._kernel.hosts:
-            host.debug_setup = setup if self._attach_step else None
-        try:
-            yield
-        finally:
-            self._kernel.watch = None
-            for host in self._kernel.hosts:
-                host.debug_setup = None
-            for node, environment in environments.items():
-                world.set_environment(node, environment)
+    def _warn_of_output(self, other: OtherOutput) -> None:
+        if not self._has_warned:  # Going back would repeat it.
+            self._has_warned = True
+            self._show(f"*** {other.describe()}\n")
 
     def _note_difference(self) -> bool:
         """Note that the replay differs from the recording, and return True to let it continue."""
@@ -303,7 +270,7 @@ class PythonProcessDebugger:
 
     def _after_step(self, step: int) -> None:
         """If a step ends while pdb is still executing a command, undo that command by restarting."""
-        if self._stopped is not None and self._history:
+        if self._agents.is_hiding and self._history:
             self._show(f"*** {self._history.pop()!r} waits for another node, and was undone\n")
             raise _Restart
 
@@ -320,26 +287,9 @@ class PythonProcessDebugger:
                 if flag and _has_flag_at(process, flag):
                     process.write(flag, bytes([is_armed]))
 
-    def _handle_agent_syscall(
-        self, thread: Thread, call: int, arguments: Sequence[int], _: object
-    ) -> None:
-        """Serve a request that the agent has disguised as a `setpgid` call, and ignore all other calls.
-
-        The arguments encode the address of a buffer that holds the request and receives the reply.
-        """
-        if call != _SETPGID or not arguments[0] & 1 << 31:
-            return
-        process = thread.process
-        address = (~arguments[0] & 0x7FFFFFFF) << 24 | arguments[1] & 0xFFFFFF
-        request = process.read(address + 4, process.word(address)).decode("utf-8", "replace")
-        kind, _, text = request.partition(" ")
-        reply = self._handle_agent_request(process, kind, text).encode("utf-8", "replace")[
-            :REPLY_BYTES
-        ]
-        process.write(address, len(reply).to_bytes(4, "little") + reply)
-
-    def _handle_agent_request(self, process: Process, kind: str, text: str) -> str:
+    def _handle_agent_request(self, thread: Thread, kind: str, text: str) -> str:
         """Return the reply to one request of the agent, such as `hello`, `hit`, `read` or `write`."""
+        process = thread.process
         goal, host = self._goal, self._kernel.hosts[process.host.index]
         if kind == "hello":
             self._flags[_identity(process)], self.has_seen_python = int(text), True
@@ -353,20 +303,19 @@ class PythonProcessDebugger:
         if kind == "read":
             return self._next_command()
         if kind == "stop":
-            self._enter_prompt(host)
-        elif kind == "resume" and self._stopped is not None:
-            (_, host.stop, host.calls), self._stopped = self._stopped, None
+            self._enter_prompt(thread)
+        elif kind == "resume" and self._agents.is_hiding:
+            self._agents.reveal()
             self._is_silent = bool(self._repeated)
         elif kind == "write" and not self._is_silent:
             self._show(self._shorten_paths(text, host))
         return ""
 
-    def _enter_prompt(self, host: ProcessNode) -> None:
+    def _enter_prompt(self, thread: Thread) -> None:
         """Note that a node has stopped at the pdb prompt, and announce the step if it is a new one."""
-        if self._stopped is not None:
+        if self._agents.is_hiding:
             return
-        # The debugger's own system calls must not count towards a recorded preemption.
-        self._stopped, host.stop = (host, host.stop, host.calls), 0
+        self._agents.hide(thread)
         self._first_stops.setdefault(self._goal, (self._step, self._earlier_hits))
         self._has_stopped, self._is_silent, self._way_back = True, bool(self._repeated), None
         if not self._is_silent and self._step != self._announced_step:

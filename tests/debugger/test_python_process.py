@@ -6,8 +6,10 @@ import shutil
 import subprocess
 import sys
 from contextlib import chdir
+from dataclasses import replace
 
 import pytest
+from msgspec import structs
 
 import demi
 from demi.core.errors import UsageError
@@ -147,6 +149,48 @@ def test_messages_name_their_lines_and_pdb_stops_there(project, version):
         assert "> client.py(8)größe()" in text
         assert not ended.left and ended.divergence is None
         assert replay(subject, trace, exact=True).divergence is None
+
+
+THREADS = """\
+import random, sys, threading, time
+log, go = [], threading.Event()
+def note(name):
+    go.wait()
+    for _ in range(2):
+        log.append((name, random.randrange(10**6), time.monotonic_ns()))
+for name in "ab":
+    threading.Thread(target=note, args=(name,)).start()
+for line in sys.stdin:
+    go.set()
+    import inspect  # pdb needs it too
+    print(log, time.monotonic_ns(), flush=True)
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("line", [2, 6])
+def test_the_prompt_changes_neither_time_nor_chance_nor_the_order_of_threads(project, line):
+    (project / "client.py").write_text(THREADS)
+    with system(project) as subject:
+        trace = recorded(subject, "a", "b")
+        assert "('b', " in trace.entries[-1].log[0]
+        goal = python_process.goal_at_line(subject.world, "c", f"client.py:{line}")
+        commands = "n", "p time.monotonic()", "list", *["c"] * 4
+        ended, text = session(subject, trace, goal, *commands)
+        assert ended.stopped and not ended.left and ended.divergence is None
+        assert "differs" not in text
+
+
+@pytest.mark.slow
+def test_other_output_is_reported_before_the_next_stop(project):
+    (project / "client.py").write_text(THREADS)
+    with system(project) as subject:
+        trace = recorded(subject, "a", "b")
+        first, *others = trace.entries
+        edited = replace(trace, entries=(structs.replace(first, log=("earlier",)), *others))
+        goal = python_process.goal_at_line(subject.world, "c", "client.py:10:2")
+        _, text = session(subject, edited, goal)
+        assert text.index("expected  earlier") < text.index("client.py(10)")
 
 
 @pytest.mark.slow

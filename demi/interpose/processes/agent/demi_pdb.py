@@ -3,7 +3,7 @@
 This file runs in the program's own interpreter, which need not have demi, and must work from Python 3.8
 on. It imports pdb only at the first stop, so that the run up to there stays the recorded one.
 
-The other side is `demi/debugger/python_process.py`. A request is a `setpgid` call whose arguments encode
+The other side is `demi/debugger/python_agents.py`. A request is a `setpgid` call whose arguments encode
 the address of a buffer. demi sees that call as the tracer, reads the buffer, and overwrites it with its
 reply. No virtual time passes meanwhile, and the call does not release the GIL.
 """
@@ -12,12 +12,12 @@ from __future__ import annotations
 
 import os
 import sys
-import threading
+from _thread import get_ident
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from pdb import Pdb
-    from types import FrameType, TracebackType
+    from types import FrameType, ModuleType, TracebackType
     from typing import Any
 
 REPLY_BYTES = 8192
@@ -74,6 +74,8 @@ class Agent:
         self._line, self._folder = int(line), os.getcwd() + "/"
         self._pdb: Pdb | None = None
         self._stepping_thread = 0
+        self._own_modules: dict[str, ModuleType] = {}
+        self._program_modules: set[str] | None = None
 
     def install(self) -> None:
         """Install the trace function in this and all future threads or, in `exception` mode, an
@@ -82,7 +84,6 @@ class Agent:
         if self._mode == "exception":
             sys.excepthook = self._post_mortem
         else:
-            threading.settrace(self._trace)
             sys.settrace(self._trace)
 
     def _is_goal_file(self, file: str) -> bool:
@@ -105,7 +106,9 @@ class Agent:
 
     def _trace(self, frame: FrameType, event: str, argument: object) -> Any:
         """Handle a `sys.settrace` event: pass it to pdb while stepping, or stop at a goal or breakpoint."""
-        if self._pdb is not None and self._stepping_thread == threading.get_ident():
+        if event == "call":
+            follow_threads(frame, self._trace)
+        if self._pdb is not None and self._stepping_thread == get_ident():
             self._pdb.trace_dispatch(frame, event, argument)
         elif event == "line":
             is_goal = self._is_armed[0] and self._is_goal(frame) and request("hit")
@@ -125,7 +128,7 @@ class Agent:
         pdb = self._start_pdb()
         for caller in _stack(frame):
             caller.f_trace, pdb.botframe = self._trace, caller
-        self._stepping_thread = threading.get_ident()
+        self._stepping_thread = get_ident()
         pdb.interaction(frame, None)
 
     def _post_mortem(
@@ -140,11 +143,27 @@ class Agent:
 
     def _start_pdb(self) -> Pdb:
         """Tell demi that the process stops, and return the pdb instance, which is created on first use."""
-        request("stop")
+        self._enter_prompt()
         if self._pdb is None:
             self._pdb = self._make_pdb()
         self._pdb.reset()
         return self._pdb
+
+    def _enter_prompt(self) -> None:
+        """Tell demi that the process stops, and bring back the modules that pdb has imported."""
+        request("stop")
+        if self._program_modules is None:
+            self._program_modules = set(sys.modules)
+            for name, module in self._own_modules.items():
+                sys.modules.setdefault(name, module)
+
+    def _leave_prompt(self) -> None:
+        """Resume the run. The program must import modules itself, since that takes virtual time."""
+        if self._program_modules is not None:
+            added = [name for name in sys.modules if name not in self._program_modules]
+            self._own_modules = {name: sys.modules.pop(name) for name in added}
+            self._program_modules = None
+        request("resume")
 
     def _make_pdb(self) -> Pdb:
         """Create a pdb whose input and output go through demi."""
@@ -157,14 +176,14 @@ class Agent:
 
             def interaction(self, frame: Any, traceback: Any) -> None:
                 """Run the prompt with the program's output redirected to it, and tell demi when it ends."""
-                request("stop")
+                agent._enter_prompt()
                 streams = sys.stdout, sys.stderr
                 sys.stdout = sys.stderr = self.stdout
                 try:
                     super().interaction(frame, traceback)
                 finally:
                     sys.stdout, sys.stderr = streams
-                    request("resume")
+                    agent._leave_prompt()
 
             def set_continue(self) -> None:
                 """Stop single-stepping, but leave the agent's trace function installed."""
@@ -174,6 +193,12 @@ class Agent:
         debugger = ProcessPdb(stdin=terminal, stdout=terminal, nosigint=True, readrc=False)
         debugger.prompt, debugger.use_rawinput = "", False
         return debugger
+
+
+def follow_threads(frame: FrameType, trace: Any) -> None:
+    """Do what `threading.settrace` does once a frame of that module runs, so as not to import it early."""
+    if "_trace_hook" in frame.f_globals and frame.f_globals.get("__name__") == "threading":
+        frame.f_globals["_trace_hook"] = trace
 
 
 def _stack(frame: FrameType | None) -> list[FrameType]:
@@ -187,4 +212,6 @@ def _stack(frame: FrameType | None) -> list[FrameType]:
 
 def install() -> None:
     """Start the agent in this process."""
+    os.setpgid(-1, 0)
     Agent().install()
+    os.setpgid(-1, 2)

@@ -21,6 +21,7 @@ import tempfile
 from collections.abc import Sequence
 from contextlib import suppress
 from functools import cache
+from typing import Any
 
 from demi.interpose.processes.kernel.node import ProcessNode
 from demi.interpose.processes.kernel.process import Process, Thread, mapped, mapped_file
@@ -112,7 +113,8 @@ def leave_loop(node: ProcessNode, thread: Thread) -> int | None:
 
 def _has_line_breakpoint(process: Process, address: int) -> bool:
     """Return whether a single step from an address would hit the breakpoint of a watched line."""
-    if not (process.reach or process.line_traps):
+    node: Any = process.host
+    if not (process.reach or process.line_traps or node.debugger):
         return False
     return process.read(address, len(instructions.BREAKPOINT)) == instructions.BREAKPOINT
 

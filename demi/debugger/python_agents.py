@@ -1,0 +1,129 @@
+"""Talk to the debugger's agent in the Python processes of a run, and hide its work from that run.
+
+The agent is `processes/agent/demi_pdb.py`. While it works, its system calls count toward no turn, start-up
+or preemption, and afterwards the clock is turned back. The run therefore stays the recorded one.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from typing import NamedTuple
+
+from demi.interpose.processes.agent.loading import DEBUGGER, with_agent, without_site
+from demi.interpose.processes.kernel.node import ProcessNode
+from demi.interpose.processes.kernel.process import Thread
+from demi.interpose.processes.supervisor import is_debugger_request
+from demi.interpose.processes.world import ProcessWorld
+
+REPLY_BYTES = 8192
+"""The room that the agent leaves for a reply."""
+_HIDE, _MEASURE, _REVEAL = range(3)
+"""The requests without a buffer. The time from `_MEASURE` to `_REVEAL` is also taken off before `_HIDE`."""
+_LAUNCHERS = re.compile(r"python[\d.]*|(ba|da)?sh|env|uv|uwsgi")
+_WITHOUT_SITE = re.compile(r"python[\d.]*(?: -\w+)*? -[A-Za-z]*S")
+
+
+def may_run_python(world: ProcessWorld, node: str) -> bool:
+    """Return whether a node's command is Python, or a script or shell that may start it."""
+    words = world.command_of_node(node)
+    if not words:
+        return False
+    if _LAUNCHERS.fullmatch(os.path.basename(words[0])):
+        return True
+    with suppress(OSError), open(world.program_of_node(node), "rb") as file:
+        return file.read(2) == b"#!"
+    return False
+
+
+class _Counters(NamedTuple):
+    """What an agent's work would change of its node."""
+
+    node: ProcessNode
+    now: int
+    stop: int
+    calls: int
+    uncounted: int
+
+
+class PythonAgents:
+    """The connection to the agents. `answer` takes a thread, the kind of its request and the text."""
+
+    def __init__(self, world: ProcessWorld, answer: Callable[[Thread, str, str], str]) -> None:
+        self._world, self._kernel, self._answer = world, world.kernel, answer
+        self._saved: _Counters | None = None
+        self._measured_from: int | None = None
+
+    @property
+    def is_hiding(self) -> bool:
+        """Whether an agent is at work."""
+        return self._saved is not None
+
+    @contextmanager
+    def install(self, nodes: Iterable[str], setup: Hashable = None) -> Iterator[None]:
+        """Within this context, the Python processes of some nodes load the agent.
+
+        Only runs with an equal `setup` share checkpoints, and with None there are none.
+        """
+        world, kernel = self._world, self._kernel
+        environments = {node: world.environment_of_node(node) for node in nodes}
+        for node, environment in environments.items():
+            extended = with_agent(environment, DEBUGGER)
+            if _WITHOUT_SITE.search(" ".join(world.command_of_node(node))):
+                extended = without_site(extended)
+            world.set_environment(node, extended)
+        kernel.watch, kernel.has_debugger_agents = self._serve, True
+        for host in kernel.hosts:
+            host.debug_setup = setup
+        try:
+            yield
+        finally:
+            kernel.watch, kernel.has_debugger_agents = None, False
+            kernel.hidden_thread = self._saved = self._measured_from = None
+            for host in kernel.hosts:
+                host.debug_setup = None
+            for node, environment in environments.items():
+                world.set_environment(node, environment)
+
+    def hide(self, thread: Thread) -> None:
+        """Keep what a thread does from now on out of the run's accounts."""
+        if self._saved is not None:
+            return
+        node = self._kernel.hosts[thread.process.host.index]
+        self._saved = _Counters(node, node.time.now, node.stop, node.calls, node.uncounted)
+        node.stop, self._kernel.hidden_thread = 0, thread
+
+    def reveal(self) -> None:
+        """Let the run go on from where `hide` was called."""
+        if self._saved is None:
+            return
+        saved = self._saved
+        node, now = saved.node, saved.now
+        node.stop, node.calls, node.uncounted = saved.stop, saved.calls, saved.uncounted
+        if self._measured_from is not None:
+            now -= node.time.now - self._measured_from
+        node.time.now = now
+        self._kernel.hidden_thread = self._saved = self._measured_from = None
+
+    def _serve(self, thread: Thread, call: int, arguments: Sequence[int], _: object) -> None:
+        """Serve a request, and ignore all other system calls.
+
+        The arguments encode the address of a buffer that holds the request and receives the reply.
+        """
+        if not is_debugger_request(thread, call):
+            return
+        process = thread.process
+        address = (~arguments[0] & 0x7FFFFFFF) << 24 | arguments[1] & 0xFFFFFF
+        if address == _HIDE:
+            self.hide(thread)
+        elif address == _MEASURE:
+            self._measured_from = self._kernel.clock.now
+        elif address == _REVEAL:
+            self.reveal()
+        else:
+            request = process.read(address + 4, process.word(address)).decode("utf-8", "replace")
+            kind, _, text = request.partition(" ")
+            reply = self._answer(thread, kind, text).encode("utf-8", "replace")[:REPLY_BYTES]
+            process.write(address, len(reply).to_bytes(4, "little") + reply)
