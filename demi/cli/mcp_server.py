@@ -26,6 +26,7 @@ from demi.core.errors import ExitCode
 STOP_SECONDS = 10.0
 """The time that an interrupted command has to end by itself."""
 MAX_MESSAGES = 1_000
+VIEWED_STEPS = 100
 MAX_LINE_BYTES = 1 << 26
 INSTRUCTIONS = """demi finds the order of requests, messages, timers and faults that breaks a program, and
 reduces it to a short trace. Start from what the project has. For a web application with tests, give `races`
@@ -191,19 +192,14 @@ async def minimize(
 async def view(
     context: Context,
     trace: Trace,
-    first: int = 1,
-    last: int = 100,
+    first: int | None = None,
+    last: int | None = None,
     filter: Annotated[str, Field(description="Show only matching steps: `node:n1 term>=2`.")] = "",
 ) -> Result:
-    """Show the steps of a trace: who sent what to whom, what that changed, and what failed."""
-    arguments = [
-        "view",
-        trace,
-        "--plain",
-        f"--from={first}",
-        f"--to={last}",
-        *_options(filter=filter),
-    ]
+    """Show the causal sequence of a failure or, from `first` to `last`, all steps of its trace."""
+    if first is not None or last is not None or filter:
+        first, last = first or 1, last or (first or 1) + VIEWED_STEPS - 1
+    arguments = ["view", trace, "--plain", *_options(**{"from": first}, to=last, filter=filter)]
     result = await _call(context, *arguments)
     if not result.is_error:  # a model reads the picture, which is far shorter than the events
         lines, _ = await _execute(context, "--color=never", *arguments, "--width=100")
@@ -226,8 +222,8 @@ async def watch(
         Sequence[str],
         Field(
             description=(
-                "The expressions to watch, such as `n1.role`; with `node`, the variables of a"
-                " compiled program."
+                "The expressions to watch, such as `n1.role`; with `line`, those of the program's"
+                " language, or none to see which lines run."
             )
         ),
     ],
@@ -237,13 +233,23 @@ async def watch(
         Field(
             description=(
                 "A FILE:LINE at which the expressions are printed each time the run reaches it."
+                " For servers, also FILE:FIRST-LAST or FILE:FUNCTION."
             )
         ),
     ] = "",
     target: Target = "",
+    condition: Annotated[str, Field(description="Show only visits at which this holds.")] = "",
+    writes: Annotated[
+        bool, Field(description="Find one field at `line`, and show its changes and their callers.")
+    ] = False,
+    steps: Annotated[str, Field(description="Numbered steps of the story, such as `2-4`.")] = "",
+    first: Annotated[int | None, Field(description="The first step of the trace to watch.")] = None,
+    last: Annotated[int | None, Field(description="The last step of the trace to watch.")] = None,
 ) -> Result:
-    """Show how expressions change during a trace, or which code writes to a variable in which step."""
-    options = _options(node=node, line=line, target=target)
+    """Add print statements to a recorded run: values at a line, the lines that run, or a field's changes."""
+    options = _options(node=node, line=line, target=target, steps=steps, to=last)
+    options += _options(**{"if": condition, "from": first})
+    options += ["--writes"] if writes else []
     return await _call(context, "watch", trace, *options, "--", *expressions)
 
 
@@ -257,9 +263,10 @@ async def debug(
     step: Step = "",
     node: Node = "",
     target: Target = "",
+    line: Annotated[str, Field(description="Stop at FILE:LINE, or at FILE:LINE:NTH.")] = "",
 ) -> Result:
-    """Stop a node in a debugger at one step of a trace, and return the output of the commands."""
-    typed = [f"--do={command}" for command in commands]
+    """Stop a node in a debugger at a step or a line, and return the output of the commands."""
+    typed = [*_options(**{"break": line}), *(f"--do={command}" for command in commands)]
     return await _call(
         context, "debug", trace, *_options(at=step, node=node, target=target), *typed
     )

@@ -127,6 +127,15 @@ class TracedProgram:
         if process in self._placed:
             self._set_debug_registers(process)
 
+    def for_child(self, thread: Thread) -> TracedProgram:
+        """Return a copy that has only the new process of a thread, with what that has inherited."""
+        child, process = TracedProgram(self.node), thread.process
+        assert process.parent is not None
+        child.path, child.points, child.watched = self.path, {*self.points}, [*self.watched]
+        child._placed[process] = self._placed.get(process.parent, {}).copy()
+        child.on_thread_created(thread)
+        return child
+
     def on_process_exit(self, process: Process) -> None:
         """Forget the breakpoints of a process that has ended."""
         self._placed.pop(process, None)
@@ -150,6 +159,12 @@ class TracedProgram:
         for process, placed in self._placed.items():
             if address in placed and process.memory >= 0:
                 process.write(address, placed.pop(address))
+
+    def forget(self, addresses: range) -> None:
+        """Note that new code has replaced the breakpoints in a range."""
+        for placed in self._placed.values():
+            for address in [one for one in placed if one in addresses]:
+                del placed[address]
 
     def lift_breakpoints(self, process: Process) -> None:
         """Remove all breakpoints from a process, until `insert_breakpoints` is called."""

@@ -282,6 +282,39 @@ class GdbServer:
         return ResumeCommand(stepped=stepped, span=span, passes=passes)
 
 
+class ReadOnlyServer(GdbServer):
+    """Shows gdb one stopped thread after the other as the only one, and lets it neither write nor resume."""
+
+    def __init__(self) -> None:
+        """Begin without a program; see `show`."""
+
+    def show(self, program: TracedProgram, stopped: StopEvent) -> None:
+        """Answer for this thread from now on."""
+        self._program, self._stopped, self._chosen = program, stopped, stopped.thread
+
+    def answer_next(self, wire: PacketSocket) -> None:
+        """Answer one packet. Raise VisitOver if gdb has left."""
+        packet = wire.receive()
+        if packet == "QStartNoAckMode":
+            wire.without_acknowledgement()
+        elif packet == "qC":
+            wire.send("QC1")
+        elif packet[0] in "zZ":  # gdb has breakpoints of its own in the loader.
+            wire.send(_OK)
+        elif packet[0] in "MG" or packet.startswith(("qRcmd", "vCont;")):
+            wire.send(_ERROR)
+        else:
+            found = self._handle_packet(packet)
+            wire.send(_ERROR if isinstance(found, ResumeCommand) else found)
+
+    def _stop_reply(self) -> str:
+        return f"T{signal.SIGTRAP:02x}thread:1;"
+
+    @property
+    def _threads(self) -> dict[int, Thread]:
+        return {1: self._stopped.thread}
+
+
 def _parse_thread_id(text: str) -> int:
     """Parse a thread id. The result is 0 if it stands for any thread."""
     return 0 if text in ("", "-1") else int(text, 16)

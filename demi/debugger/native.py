@@ -32,12 +32,13 @@ from demi.debugger.program_visit import (
     VisitOver,
 )
 from demi.debugger.visits import Visit, title
+from demi.interpose.processes.kernel.node import ProcessNode
 from demi.interpose.processes.kernel.process import Thread, mapped
 from demi.interpose.processes.languages.go_stack import line_table
 from demi.interpose.processes.languages.native_stack import list_modules
 from demi.interpose.processes.languages.python_stack import PythonInterpreter
 from demi.interpose.processes.languages.stacks import python_frames, runtime_of, stack_of
-from demi.interpose.processes.world import processes
+from demi.interpose.processes.world import ProcessWorld, processes
 from demi.scheduler.execute import Subject
 from demi.trace.model import Trace
 
@@ -76,6 +77,7 @@ def require_gdb() -> None:
 
 WITHOUT_SYMBOLS = "has no debug symbols, so gdb cannot name its variables or lines"
 GET_SYMBOLS = "build it with -g, or install its -dbgsym package"
+GET_GO_SYMBOLS = "build it with `go build` or `go install`, without -s and -w in -ldflags"
 _BUILD = re.compile(rb"\x04\0{3}\x14\0{3}\x03\0{3}GNU\0(.{20})", re.DOTALL)
 
 
@@ -87,6 +89,42 @@ def has_symbols(program: str) -> bool:
         build = _BUILD.search(image)
         name = build[1].hex() if build else ""
     return bool(name) and os.path.exists(f"/usr/lib/debug/.build-id/{name[:2]}/{name[2:]}.debug")
+
+
+def gdb_command(settings: Sequence[str], *, is_batch: bool) -> list[str]:
+    """Return the words that start gdb with demi's settings and further ones."""
+    words = ["gdb", "-q", *(["-nx", "-batch"] if is_batch else [])]
+    for setting in (*_SETTINGS, *_trust_go_script(), *settings):
+        words += ["-iex", setting]
+    return words
+
+
+def gdb_environment() -> dict[str, str]:
+    """Return the environment for a gdb that does not ask the internet for symbols."""
+    return {**os.environ, "DEBUGINFOD_URLS": ""}
+
+
+def _trust_go_script() -> list[str]:
+    """Let gdb load the script that prints Go's maps and goroutines, but only from the user's toolchain."""
+    go = shutil.which("go")
+    if go is None:
+        return []
+    script = Path(go).resolve().parents[1] / "src" / "runtime" / "runtime-gdb.py"
+    return [f"add-auto-load-safe-path {script.resolve()}"]
+
+
+def library_settings(world: ProcessWorld, node: ProcessNode, empty_folder: str) -> list[str]:
+    """Tell gdb where the libraries are. It would follow the links of an image to those of the host."""
+    inside = [process for process in node.processes if process.root]
+    if not inside:
+        return [f"set solib-search-path {world.folder_of(node.name)}"]
+    parts = [part for process in inside for part in mapped(process.pid) if "x" in part.rights]
+    folders = dict.fromkeys(os.path.dirname(part.path) for part in parts if part.inode)
+    return [
+        f"set sysroot {empty_folder}",
+        f"set solib-search-path {':'.join(folders)}",
+        f"set directories {world.beside.resolve()}",
+    ]
 
 
 class GdbVisit:
@@ -178,35 +216,20 @@ class GdbVisit:
                 return f"{place[1]} *{address + module.load_bias:#x}"
         return command
 
-    def _library_settings(self) -> list[str]:
-        """Tell gdb where the libraries are. It would follow the links of an image to those of the host."""
-        inside = [process for process in self.visit.program.node.processes if process.root]
-        if not inside:
-            return [f"set solib-search-path {self._world.folder_of(self._node)}"]
-        parts = [part for process in inside for part in mapped(process.pid) if "x" in part.rights]
-        folders = dict.fromkeys(os.path.dirname(part.path) for part in parts if part.inode)
-        return [
-            f"set sysroot {self._folder}",
-            f"set solib-search-path {':'.join(folders)}",
-            f"set directories {self._world.beside.resolve()}",
-        ]
-
     def _start(self) -> PacketSocket:
         """Start gdb on the program, and return its connection."""
         path, program = os.path.join(self._folder, "gdb"), self.visit.program.path
-        words = ["gdb", "-q", *(["-nx", "-batch"] if self._is_batch else [])]
-        for setting in (*_SETTINGS, *self._library_settings()):
-            words += ["-iex", setting]
+        settings = library_settings(self._world, self.visit.program.node, self._folder)
+        words = gdb_command(settings, is_batch=self._is_batch)
         words += ["-ex", f"target remote {path}"]
         words += [self._with_address(word) for option in self._commands for word in option]
-        environment = {**os.environ, "DEBUGINFOD_URLS": ""}  # it would ask the internet
         with socket.socket(socket.AF_UNIX) as listener:
             listener.bind(path)
             listener.listen(1)
             listener.settimeout(_WAIT)
             self._process = subprocess.Popen(
                 [*words, self._world.found_outside(program, self._node)],
-                env=environment,
+                env=gdb_environment(),
                 stdin=subprocess.DEVNULL if self._is_batch else None,
                 stdout=self._output,
                 stderr=self._output,

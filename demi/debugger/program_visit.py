@@ -438,6 +438,9 @@ class ProgramVisit:
         if self._arriving:
             self._set_single_stepping(True)
 
+    def mapped_code(self, process: Process, addresses: range) -> None:
+        """Do nothing, since gdb finds libraries by its own breakpoint in the loader."""
+
     def born(self, thread: Thread, lent: bool) -> None:
         """Give a new process the breakpoints, unless it still borrows its parent's memory after `vfork`."""
         if lent:

@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from demi.interpose.processes.agent.loading import DEBUGGER, with_agent, without_site
 from demi.interpose.processes.kernel.node import ProcessNode
-from demi.interpose.processes.kernel.process import Thread
+from demi.interpose.processes.kernel.process import Process, Thread
 from demi.interpose.processes.supervisor import is_debugger_request
 from demi.interpose.processes.world import ProcessWorld
 
@@ -22,6 +22,8 @@ REPLY_BYTES = 8192
 """The room that the agent leaves for a reply."""
 _HIDE, _MEASURE, _REVEAL = range(3)
 """The requests without a buffer. The time from `_MEASURE` to `_REVEAL` is also taken off before `_HIDE`."""
+_FLAG_MARK = b"\xfe demi\xfe"
+"""Follows the flag in an agent's memory, so that it is never written anywhere else."""
 _LAUNCHERS = re.compile(r"python[\d.]*|(ba|da)?sh|env|uv|uwsgi")
 _WITHOUT_SITE = re.compile(r"python[\d.]*(?: -\w+)*? -[A-Za-z]*S")
 
@@ -35,6 +37,18 @@ def may_run_python(world: ProcessWorld, node: str) -> bool:
         return True
     with suppress(OSError), open(world.program_of_node(node), "rb") as file:
         return file.read(2) == b"#!"
+    return False
+
+
+def _identity(process: Process) -> tuple[str, int, int]:
+    """Return what identifies a process across replays: its node, the node's restarts, and its id."""
+    return process.host.name, process.host.epoch, process.number
+
+
+def _has_flag_at(process: Process, address: int) -> bool:
+    """Return whether a process's memory has the agent's flag at this address."""
+    with suppress(OSError):
+        return process.read(address + 1, len(_FLAG_MARK)) == _FLAG_MARK
     return False
 
 
@@ -55,6 +69,9 @@ class PythonAgents:
         self._world, self._kernel, self._answer = world, world.kernel, answer
         self._saved: _Counters | None = None
         self._measured_from: int | None = None
+        self._is_armed = False
+        self._flags: dict[tuple[str, int, int], int] = {}
+        """The address of each agent's flag, by `_identity`. It is the same in every replay."""
 
     @property
     def is_hiding(self) -> bool:
@@ -75,6 +92,7 @@ class PythonAgents:
                 extended = without_site(extended)
             world.set_environment(node, extended)
         kernel.watch, kernel.has_debugger_agents = self._serve, True
+        self._is_armed = False
         for host in kernel.hosts:
             host.debug_setup = setup
         try:
@@ -86,6 +104,19 @@ class PythonAgents:
                 host.debug_setup = None
             for node, environment in environments.items():
                 world.set_environment(node, environment)
+
+    def arm(self, is_armed: bool) -> None:
+        """Set the flag in each Python process's memory that tells its agent to report its lines."""
+        self._is_armed = is_armed
+        for host in self._kernel.hosts:
+            for process in host.processes:
+                owner: Process | None = process
+                while owner is not None and _identity(owner) not in self._flags:
+                    owner = owner.parent
+                # A forked worker has the flag where its parent has, unless it runs another program.
+                flag = self._flags[_identity(owner)] if owner is not None else 0
+                if flag and _has_flag_at(process, flag):
+                    process.write(flag, bytes([is_armed]))
 
     def hide(self, thread: Thread) -> None:
         """Keep what a thread does from now on out of the run's accounts."""
@@ -125,5 +156,8 @@ class PythonAgents:
         else:
             request = process.read(address + 4, process.word(address)).decode("utf-8", "replace")
             kind, _, text = request.partition(" ")
+            if kind == "hello":
+                self._flags[_identity(process)] = int(text)
+                process.write(int(text), bytes([self._is_armed]) + _FLAG_MARK)
             reply = self._answer(thread, kind, text).encode("utf-8", "replace")[:REPLY_BYTES]
             process.write(address, len(reply).to_bytes(4, "little") + reply)

@@ -28,7 +28,7 @@ from demi.debugger.visits import Start, Visit, title
 from demi.faults.sentences import held_place
 from demi.interpose.processes.holds.model import parse_hold
 from demi.interpose.processes.kernel.node import ProcessNode
-from demi.interpose.processes.kernel.process import Process, Thread
+from demi.interpose.processes.kernel.process import Thread
 from demi.interpose.processes.languages.stacks import python_frames
 from demi.interpose.processes.world import ProcessWorld
 from demi.render.cause import find_cause
@@ -191,8 +191,6 @@ class PythonProcessDebugger:
         self._kernel = world.kernel
         self._agents = PythonAgents(world, self._handle_agent_request)
         self._has_warned = False
-        self._flags: dict[tuple[str, int, int], int] = {}
-        """The address of each agent's flag, by `_identity`. It is the same in every replay."""
         self._first_stops: dict[Goal, tuple[int, int]] = {}
         """For each goal that was reached: the step, and how often its line was hit in earlier steps."""
 
@@ -221,11 +219,11 @@ class PythonProcessDebugger:
         self._attach_step, self._skipped_hits = (
             (self._goal.step, 0) if self._goal.step else self._first_stops.get(self._goal, (0, 0))
         )
-        self._is_armed = self._goal.step == 0
         self._differs = self._is_silent = False
         # An agent learns at its start where to stop, so a checkpoint only suits goals that agree in that.
         setup = self, self._goal._replace(step=min(self._goal.step, 1))
         with self._agents.install(self._goal.nodes, setup if self._attach_step else None):
+            self._agents.arm(self._goal.step == 0)
             result = replay(
                 self._subject,
                 self._trace,
@@ -266,7 +264,7 @@ class PythonProcessDebugger:
             self._hits = self._skipped_hits
         self._step, self._earlier_hits = step, self._hits
         if previous < self._goal.step <= step:
-            self._arm(True)
+            self._agents.arm(True)
 
     def _after_step(self, step: int) -> None:
         """If a step ends while pdb is still executing a command, undo that command by restarting."""
@@ -274,31 +272,16 @@ class PythonProcessDebugger:
             self._show(f"*** {self._history.pop()!r} waits for another node, and was undone\n")
             raise _Restart
 
-    def _arm(self, is_armed: bool) -> None:
-        """Set the flag in each Python process's memory that tells its agent to look for the goal."""
-        self._is_armed = is_armed
-        for host in self._kernel.hosts:
-            for process in host.processes:
-                owner: Process | None = process
-                while owner is not None and _identity(owner) not in self._flags:
-                    owner = owner.parent
-                # A forked worker has the flag where its parent has, unless it runs another program.
-                flag = self._flags[_identity(owner)] if owner is not None else 0
-                if flag and _has_flag_at(process, flag):
-                    process.write(flag, bytes([is_armed]))
-
     def _handle_agent_request(self, thread: Thread, kind: str, text: str) -> str:
         """Return the reply to one request of the agent, such as `hello`, `hit`, `read` or `write`."""
-        process = thread.process
-        goal, host = self._goal, self._kernel.hosts[process.host.index]
+        goal, host = self._goal, self._kernel.hosts[thread.process.host.index]
         if kind == "hello":
-            self._flags[_identity(process)], self.has_seen_python = int(text), True
-            process.write(int(text), bytes([self._is_armed]) + _FLAG_MARK)
+            self.has_seen_python = True
             return f"{goal.mode} {goal.line} {goal.file}"
         if kind == "hit":
             self._hits += 1
             if self._step >= goal.step and goal.step:  # a step has only one first line
-                self._arm(False)
+                self._agents.arm(False)
             return "stop" if self._hits >= goal.nth else ""
         if kind == "read":
             return self._next_command()
@@ -404,11 +387,6 @@ class PythonProcessDebugger:
         raise _Restart
 
 
-def _identity(process: Process) -> tuple[str, int, int]:
-    """Return what identifies a process across replays: its node, the node's restarts, and its id."""
-    return process.host.name, process.host.epoch, process.number
-
-
 def describe_threads(world: ProcessWorld, node: str) -> list[str]:
     """Return a line for each Python thread of a node, with its innermost frames."""
     lines = [
@@ -418,14 +396,3 @@ def describe_threads(world: ProcessWorld, node: str) -> list[str]:
         if not thread.gone and (frames := python_frames(thread))
     ]
     return lines or [f"no Python code runs on {node}"]
-
-
-_FLAG_MARK = b"\xfe demi\xfe"
-"""Follows the flag in an agent's memory, so that it is never written anywhere else."""
-
-
-def _has_flag_at(process: Process, address: int) -> bool:
-    """Return whether a process's memory has the agent's flag at this address."""
-    with suppress(OSError):
-        return process.read(address + 1, len(_FLAG_MARK)) == _FLAG_MARK
-    return False

@@ -19,6 +19,8 @@ if TYPE_CHECKING:
     from demi.debugger.expressions import LineReached, WatchSet
     from demi.scheduler.replay import Divergence
 
+_LINE_OPTIONS = "--if, --writes, --steps, --from, --to and --limit"
+
 
 def watch(
     context: typer.Context,
@@ -33,30 +35,65 @@ def watch(
     line: Annotated[
         str,
         typer.Option(
-            help="Evaluate the expressions at this line, each time the run reaches it.",
+            help="Evaluate the expressions at this line, each time the run reaches it. For processes,"
+            " FILE:FIRST-LAST or FILE:FUNCTION also shows which lines run.",
             metavar="FILE:LINE",
         ),
     ] = "",
     node: Annotated[
         str,
-        typer.Option(help="For a program in another language: the node whose variables to watch."),
+        typer.Option(
+            help="Watch only this process. Without --line, follow a global variable of its program."
+        ),
     ] = "",
     set_: Sets = None,
     target: TargetOption = "",
+    condition: Annotated[
+        str,
+        typer.Option(
+            "--if", help="Print only the visits at which this holds.", metavar="EXPRESSION"
+        ),
+    ] = "",
+    writes: Annotated[
+        bool,
+        typer.Option(
+            "--writes", help="Find a field at --line, and print each change of it with its callers."
+        ),
+    ] = False,
+    steps: Annotated[
+        str, typer.Option(help="Watch only these numbered steps of the story.", metavar="N[-M]")
+    ] = "",
+    first: Annotated[
+        int, typer.Option("--from", help="Watch from this step of the trace on.", min=0)
+    ] = 0,
+    last: Annotated[
+        int | None, typer.Option("--to", help="Watch up to this step of the trace.", min=1)
+    ] = None,
+    limit: Annotated[
+        int | None,
+        typer.Option(
+            help="End after so many stops [20,000, or 200,000 without expressions].", min=1
+        ),
+    ] = None,
 ) -> int:
     """Print values whenever they change during a recorded run.
 
     Fields that the trace records need no target. For other expressions the run is replayed.
 
-    For programs in other languages, it prints each write to a variable with the stack that made it.
+    For servers in Go, C, C++, Rust or Python, --line works like a print statement that is added afterwards,
+    on all nodes. The options from --if on apply only to that.
 
     \b
     Examples:
       demi watch traces/raft/raft-45.min.jsonl n1.role "len(n2.log)"
       demi watch traces/raft/raft-45.min.jsonl --line node.py:82 sender msg
+      demi watch 1 --line raft.go:appendEntries --steps 2-4
+      demi watch 1 --line raft.go:120 r.term "len(r.log)" --if "r.term > 1"
+      demi watch 1 --line raft.go:120 r.commit --writes
     """
     from demi.debugger.expressions import WatchSet
     from demi.debugger.visits import visit_of
+    from demi.interpose.processes.world import processes
 
     session: CommandSession = context.obj
     if trace is not None and not is_trace_argument(trace):  # an expression about the latest finding
@@ -67,6 +104,9 @@ def watch(
             "there is nothing to watch", remedy="name an expression, as in n1.role, or --line"
         )
     visit_of(run, node=node)
+    is_narrowed = bool(condition or writes or steps or first or last or limit)
+    if is_narrowed and not line:
+        raise UsageError(f"{_LINE_OPTIONS} need --line", remedy="add --line FILE:LINE")
     watching = None if line or node else WatchSet(run, expressions or ())
     if watching is not None and not watching.expressions:
         for value in watching.values(run.entries):
@@ -74,7 +114,24 @@ def watch(
         return ExitCode.OK
     loaded, subject = session.load_recorded_target(run, target, list(set_ or []))
     job = ReplayJob(session, loaded, subject, run, set_ or ())
+    if line and processes(subject.world) is not None:
+        from demi.cli.line_watching import check_question, print_lines
+        from demi.cli.refinding import LocalRun
+        from demi.debugger.line_watch.question import Place, Question
+
+        with LocalRun(session, loaded, subject, run) as local:
+            session.warn_of_other_version(run, subject)
+            nodes, texts = [node] if node else [], [*dict.fromkeys(expressions or ())]
+            place = Place.parse(line)
+            question = Question(place, texts, condition, writes, nodes, first, last, limit or 0)
+            check_question(question, run, steps)
+            return print_lines(job, local, question, steps)
     with subject:
+        if is_narrowed:
+            raise UsageError(
+                f"{_LINE_OPTIONS} work only for programs that run as processes",
+                remedy="leave them out; an expression without --line is printed when it changes",
+            )
         session.warn_of_other_version(run, subject)
         if node and not line:
             return _watch_writes(job, node, expressions or [])

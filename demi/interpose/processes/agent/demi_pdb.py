@@ -14,6 +14,8 @@ import os
 import sys
 from _thread import get_ident
 
+import demi_watch
+
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from pdb import Pdb
@@ -83,8 +85,21 @@ class Agent:
         """
         if self._mode == "exception":
             sys.excepthook = self._post_mortem
+        elif self._mode == "watch":
+            self._watcher = demi_watch.Watcher(request, self._is_watched_file, self._is_armed)
+            sys.settrace(self._watch)
         else:
             sys.settrace(self._trace)
+
+    def _watch(self, frame: FrameType, event: str, argument: object) -> Any:
+        """Handle a call for `demi watch`."""
+        follow_threads(frame, self._watch)
+        return self._watcher.on_call(frame)
+
+    def _is_watched_file(self, file: str) -> bool:
+        """Return whether a file is the requested one. `server.py` does not mean `http/server.py`."""
+        is_standard = file.startswith(_STANDARD_LIBRARY) and "-packages/" not in file
+        return self._is_goal_file(file) and ("/" in self._file or not is_standard)
 
     def _is_goal_file(self, file: str) -> bool:
         """Return whether a file is the requested one or, without a request, part of the program itself."""

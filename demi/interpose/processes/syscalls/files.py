@@ -344,6 +344,8 @@ def mmap(
     if result > 0:
         path = f"/proc/{thread.process.pid}/fd/{number(fd)}"
         hide(thread.process, path, result, offset, size)
+        if (debugger := node_of(thread).debugger) is not None:
+            debugger.mapped_code(thread.process, range(result, result + size))
     return result
 
 

@@ -1,0 +1,4 @@
+int weigh(int amount) {
+    int weight = amount * 10;
+    return weight;
+}
