@@ -125,6 +125,11 @@ class GdbServer:
             for place in places
         )
 
+    @property
+    def chosen_thread(self) -> Thread:
+        """The thread whose registers gdb has read last."""
+        return self._chosen
+
     def is_interrupted(self) -> bool:
         """Return whether the user has pressed Ctrl-C meanwhile. Raise VisitOver if gdb has exited."""
         return self._wire is not None and self._wire.is_interrupted()
@@ -193,7 +198,8 @@ class GdbServer:
                 return _ERROR
         if packet.startswith("qRcmd,"):
             words = bytes.fromhex(packet.partition(",")[2]).decode("utf-8", "replace").split()
-            return f"{self._answers.command(words)}\n".encode().hex()
+            reply = self._answers.command(words)
+            return f"{reply}\n".encode().hex() if reply else _OK
         return ""
 
     def _transfer(self, packet: str) -> bytes:

@@ -34,7 +34,7 @@ from demi.debugger.program_visit import (
 from demi.debugger.visits import Visit, title
 from demi.interpose.processes.kernel.node import ProcessNode
 from demi.interpose.processes.kernel.process import Thread, mapped
-from demi.interpose.processes.languages.go_stack import line_table
+from demi.interpose.processes.languages.go_stack import GoRuntime, line_table
 from demi.interpose.processes.languages.native_stack import list_modules
 from demi.interpose.processes.languages.python_stack import PythonInterpreter
 from demi.interpose.processes.languages.stacks import python_frames, runtime_of, stack_of
@@ -54,6 +54,16 @@ _SETTINGS = (
 _REFUSED = "@demi break"  # is printed before what gdb says of it
 ASKED_WRITES, ASKED_STEP = "@demi watches", "@demi step "
 """The replies to `monitor watched` and `monitor told`, which demi's own gdb scripts use."""
+_GO_BACKTRACE = """\
+define backtrace
+if $argc
+monitor stack $arg0
+else
+monitor stack
+end
+end
+"""
+"""Replaces gdb's command, and with it `bt` and `where`, in a Go program without symbols."""
 _HINT = (
     "`continue` and `reverse-continue` move through the recorded run, and `monitor at N`"
     " jumps to step N"
@@ -168,6 +178,7 @@ class GdbVisit:
             Path(path).write_text(script, "utf-8")
             self._commands.append(("-x", path))
         self._process: subprocess.Popen[bytes] | None = None
+        self._is_stripped_go = False
         self.visit = ProgramVisit(
             subject, trace, node, self._report_stop, self._is_interrupted, lenient
         )
@@ -193,8 +204,14 @@ class GdbVisit:
         if self._process is None:  # gdb cannot print it yet
             self._before_gdb(stopped)
             program = self._world.found_outside(self.visit.program.path, self._node)
-            if not has_symbols(program):
-                text += f"\n{os.path.basename(program)} {WITHOUT_SYMBOLS}; {GET_SYMBOLS}"
+            name, is_stripped = os.path.basename(program), not has_symbols(program)
+            is_go = isinstance(runtime_of(stopped.thread.process), GoRuntime)
+            self._is_stripped_go = is_stripped and is_go
+            if self._is_stripped_go:
+                text += f"\n{name} {WITHOUT_SYMBOLS}, but `backtrace` and `demi watch --line` work"
+                text += f"\nfor values, {GET_GO_SYMBOLS}"
+            elif is_stripped:
+                text += f"\n{name} {WITHOUT_SYMBOLS}; {GET_SYMBOLS}"
             if self._output is None:
                 print(text, _HINT, sep="\n", flush=True)
             else:
@@ -206,15 +223,34 @@ class GdbVisit:
         """Return whether the user has pressed Ctrl-C in gdb."""
         return self._server.is_interrupted()
 
-    def _with_address(self, command: str) -> str:
-        """Put the address in place of the line of a breakpoint in a stripped Go program."""
+    def _with_addresses(self, command: str) -> list[str]:
+        """Return the commands that stand for a `break` or `tbreak` at a line of a stripped Go program."""
         place = re.fullmatch(r"(t?break) (\S+\.go):(\d{1,9})", command)
-        for process in self.visit.program.node.processes if place else ():
-            module = list_modules(process)[0]
-            table = None if module.elf.has_debug_information() else line_table(module.elf)
-            if place and table and (address := table.find_address(place[2], int(place[3]))):
-                return f"{place[1]} *{address + module.load_bias:#x}"
-        return command
+        if place is None or not self._is_stripped_go:
+            return [command]
+        module = list_modules(self.visit.program.processes[0])[0]
+        table = line_table(module.elf)
+        found = table.find_addresses(place[2], int(place[3])) if table else []
+        addresses = [f"{address + module.load_bias:#x}" for address in found]
+        # A line has several parts. It is visited anew when one runs that does not lie behind the last.
+        return [
+            f"{place[1]} *{at} if ($demi_new = $demi_last >= {at}, $demi_last = {at},"
+            " $demi_new && $demi_skips-- <= 0)"
+            for at in addresses
+        ] or [command]
+
+    def _list_commands(self) -> list[str]:
+        """Return gdb's arguments that execute the commands and the script."""
+        words = []
+        if self._is_stripped_go:
+            path = os.path.join(self._folder, "backtrace")
+            Path(path).write_text(f"{_GO_BACKTRACE}set $demi_last = ~0UL\nset $demi_skips = 0\n")
+            words += ["-x", path]
+        for option, command in self._commands:
+            skips = re.fullmatch(r"ignore 1 (\d+)", command) if self._is_stripped_go else None
+            own = [f"set $demi_skips = {skips[1]}"] if skips else self._with_addresses(command)
+            words += (word for one in own for word in (option, one))
+        return words
 
     def _start(self) -> PacketSocket:
         """Start gdb on the program, and return its connection."""
@@ -222,7 +258,7 @@ class GdbVisit:
         settings = library_settings(self._world, self.visit.program.node, self._folder)
         words = gdb_command(settings, is_batch=self._is_batch)
         words += ["-ex", f"target remote {path}"]
-        words += [self._with_address(word) for option in self._commands for word in option]
+        words += self._list_commands()
         with socket.socket(socket.AF_UNIX) as listener:
             listener.bind(path)
             listener.listen(1)
@@ -253,7 +289,7 @@ class GdbVisit:
         self.visit.changed = True
 
     def command(self, words: list[str]) -> str:
-        """Return the reply to `monitor event`, `monitor at N`, or a command that `writes.py` uses."""
+        """Return the reply to `monitor event`, `monitor at N`, or a command that demi itself types."""
         match words:
             case ["event"]:
                 return self._describe_current_step()
@@ -264,6 +300,13 @@ class GdbVisit:
                 return f"the trace has steps from 1 to {len(self._trace)}"
             case ["watched", address, size]:
                 return self._watch(int(address), int(size))
+            case ["seek", state]:
+                self.visit.seeks_breakpoint = state == "on"
+                return ""
+            case ["stack", *limit]:
+                frames = _format_go_stack(self._server.chosen_thread)
+                is_limited = limit and limit[0].isdecimal()
+                return "\n".join(frames[: int(limit[0])] if is_limited else frames)
             case ["told"]:
                 return f"{ASKED_STEP}{self.visit.step}"
         return _HELP
@@ -280,6 +323,22 @@ class GdbVisit:
         self.visit.only_writes = True
         self.visit.go_to(ProgramMoment(1))
         return ASKED_WRITES
+
+
+def _format_go_stack(thread: Thread) -> list[str]:
+    """Return the frames that demi can read from a Go program, as gdb would print them."""
+    runtime = runtime_of(thread.process)
+    points = runtime.stack_at_instruction(thread) if isinstance(runtime, GoRuntime) else []
+    return [
+        f"#{number:<2} {point.function} () at {point.path}:{point.line}"
+        for number, point in enumerate(points)
+    ]
+
+
+def seek_breakpoint(place: str, nth: int) -> list[str]:
+    """Return the commands that run to the `nth` visit of a place, whatever ends before it."""
+    seek = "monitor seek on", "continue", "monitor seek off"
+    return [f"break {place}", f"ignore 1 {max(0, nth - 1)}", *seek]
 
 
 def debug(

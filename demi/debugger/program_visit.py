@@ -46,6 +46,10 @@ _STRETCH_GROWTH = (
 _CALLS_MAX = 8  # functions that gdb calls within one another
 _EXITS = "exit", "exit_group"
 _BLOCKED = "cannot step back across a system call; use reverse-continue"
+_TOO_FAR = (
+    f"cannot step back by instructions, since more than {_COUNTED_MAX:,} have run after the last system"
+    " call; set a breakpoint, and use reverse-continue"
+)
 _STEPPED = signal.SIGTRAP << 8 | 0x7F  # the status of a thread behind one instruction
 _BEGIN, _END = "replaylog:begin;", "replaylog:end;"
 
@@ -125,6 +129,8 @@ class ProgramMoment(NamedTuple):
 class InStep(NamedTuple):
     """A place for the debugger to stop: the first instruction that the program executes in a step, or the
     end of the step if there is none. With `is_at_point`, it is the call that a fault point hits instead.
+
+    Step 0 stands for the moment before the first step in which the program is running.
     """
 
     step: int
@@ -158,6 +164,10 @@ class VisitOver(Exception):
     """The user has ended the debugging session."""
 
 
+class BreakpointNotReached(Exception):
+    """The run has ended while the debugger was looking for a breakpoint."""
+
+
 class _RestartReplay(Exception):
     """The replay must start over."""
 
@@ -186,9 +196,11 @@ class ProgramVisit:
         step: The current step.
         changed: Whether the debugger has modified the program, so that the run may differ.
         only_writes: Stop only at watchpoints, and end the session with the run.
+        seeks_breakpoint: Pass over exits, signals and fault points, and raise BreakpointNotReached at
+            the end of the run.
     """
 
-    only_writes = False
+    only_writes = seeks_breakpoint = False
 
     def __init__(
         self,
@@ -217,7 +229,7 @@ class ProgramVisit:
         self._first = self._announced_step = self._attach_step = 0
         self._hidden = 0  # a breakpoint that marks where somebody was
         self._arriving = self._ending = self._seeks_end = self._is_kept = self._has_stopped = False
-        self._is_blocked = False  # by a system call, on the way back by instructions
+        self._obstacle = ""  # why the way back by instructions has ended
         self._stopped: Thread | None = None
         self._aside: Thread | None = None  # runs a function between two steps
         self._counting: Thread | None = None  # goes on instruction by instruction
@@ -312,7 +324,7 @@ class ProgramVisit:
         goal = self._goal
         if self._is_up():
             self._last = ProgramMoment(step)
-        marked = goal.here if isinstance(goal, LastBefore) else goal if self._is_blocked else None
+        marked = goal.here if isinstance(goal, LastBefore) else goal if self._obstacle else None
         if isinstance(marked, ProgramMoment) and marked.step == step and marked.state:
             if marked.address not in self.program.points:
                 self._hidden = marked.address
@@ -327,11 +339,10 @@ class ProgramVisit:
             self._stop_between_steps(
                 text=f"{self._name} ends in this step" if self._seeks_end else ""
             )
-        elif isinstance(goal, InStep) and goal == InStep(step):
-            if self._trace.entries[step - 1].name.node == self._name:
-                self._set_single_stepping(True)
-            else:
-                self._stop_between_steps()
+        elif goal == InStep(step) and self._trace.entries[step - 1].name.node == self._name:
+            self._set_single_stepping(True)
+        elif goal == InStep(step) or (goal == InStep(0) and self._node.processes):
+            self._stop_between_steps()
         elif goal is None and self._interrupted():
             self._stop_between_steps(signal.SIGINT)
 
@@ -348,12 +359,16 @@ class ProgramVisit:
         if isinstance(self._goal, LastBefore):
             self._turn_back()
         if isinstance(self._goal, Instruction):
-            self._goal, self._is_blocked = self._goal.here, True
+            self._goal, self._obstacle = self._goal.here, _BLOCKED
             raise _RestartReplay
         if self.only_writes:
             if done.divergence is not None:  # what was written is not known of the recorded run
                 raise DivergenceError(done.divergence.brief(), remedy=done.divergence.causes)
             raise VisitOver
+        if self.seeks_breakpoint:
+            if done.divergence is not None and not self._lenient:
+                raise DivergenceError(done.divergence.brief(), remedy=done.divergence.causes)
+            raise BreakpointNotReached
         if done.divergence is not None and not self._has_stopped:
             is_step_wanted = isinstance(self._goal, InStep)
             if is_step_wanted or not self._lenient:  # Any stop would be at another place.
@@ -501,7 +516,7 @@ class ProgramVisit:
         if not self.program.includes(thread.process):
             return None
         fatal = is_fatal(thread.masks(), number)
-        if self.only_writes or not (fatal or number in _FAULTS):
+        if self._passes_ends or not (fatal or number in _FAULTS):
             return None
         moment = self._moment(thread)
         if fatal and self.program.is_main(thread.process):
@@ -523,7 +538,7 @@ class ProgramVisit:
             if not thread.gone and NAMES.get(thread.tracee.number) in _EXITS
         ]
         is_main = self.program.is_main(process)
-        if is_main and leaving and not self.only_writes:
+        if is_main and leaving and not self._passes_ends:
             self._last = moment = self._moment(leaving[0])
             self._note_end(moment)
             if not isinstance(self._goal, LastBefore) and self._is_due(moment):
@@ -533,7 +548,7 @@ class ProgramVisit:
         self.program.on_process_exit(process)
 
     def reaches_point(self, thread: Thread, remark: str) -> None:
-        if self.only_writes or not self.program.includes(thread.process):
+        if self._passes_ends or not self.program.includes(thread.process):
             return
         moment = self._moment(thread)
         if self._goal == InStep(self.step, is_at_point=True) or self._is_due(moment):
@@ -541,6 +556,11 @@ class ProgramVisit:
             self._here, self._ending = moment, True
             self._stop(StopEvent(thread), remark)
             self._ending = False
+
+    @property
+    def _passes_ends(self) -> bool:
+        """Whether exits, signals and fault points cause no stop."""
+        return self.only_writes or self.seeks_breakpoint
 
     def _note_end(self, moment: ProgramMoment) -> None:
         """Make the program's end the goal if it is the crash that ends the run, which saves a replay."""
@@ -568,7 +588,7 @@ class ProgramVisit:
         status, made = _STEPPED, 0
         while status == _STEPPED and not self._has_reached(thread, goal, made):
             if made == _COUNTED_MAX:
-                self._goal, self._is_blocked = goal.here, True
+                self._goal, self._obstacle = goal.here, _TOO_FAR
                 raise _RestartReplay
             below = tracee.sp - abi.RED_ZONE
             stack = os.pread(thread.process.memory, _PAST_STACK, below)
@@ -585,7 +605,8 @@ class ProgramVisit:
         self._here = self._moment(thread, is_seen=False)
         self._counted = goal._replace(behind=made)
         looked_for = goal.behind is None
-        self._is_blocked = (looked_for and not past) or (goal.behind or 0) < 0
+        is_blocked = (looked_for and not past) or (goal.behind or 0) < 0
+        self._obstacle = _BLOCKED if is_blocked else ""
         shows = looked_for and bool(past)
         self._stop(StopEvent(thread, signal.SIGTRAP, "", past, shows))
         return self._resume(thread)
@@ -681,13 +702,13 @@ class ProgramVisit:
         self._announced_step, self._has_stopped = self.step, True
         if self._command.stepped is not None and not self._command.stepped.gone:
             self._command.stepped.tracee.step_singly(False)
-        if self._is_blocked:
+        if self._obstacle:
             stopped = stopped._replace(why=_BEGIN)
-            lines.append(_BLOCKED)
+            lines.append(self._obstacle)
         order = self._tell(stopped, "\n".join(lines))
         while order.instruction and not self._here.state:
             order = self._tell(StopEvent(stopped.thread, 0, _BEGIN), _BLOCKED)
-        self._command, self._is_blocked = order, False
+        self._command, self._obstacle = order, ""
         self._stopped = None
         self.program.show_earlier(False)
         if order.there is not None and counted is not None:

@@ -194,12 +194,13 @@ class PythonProcessDebugger:
         self._first_stops: dict[Goal, tuple[int, int]] = {}
         """For each goal that was reached: the step, and how often its line was hit in earlier steps."""
 
-    def run(self, goal: Goal, is_step_chosen: bool = False) -> VisitEnd:
+    def run(self, goal: Goal, is_step_chosen: bool = False, *, is_strict: bool = False) -> VisitEnd:
         """Stop at a goal, and follow the user's commands until they leave or the run ends.
 
-        Raises DivergenceError if the user has chosen the goal's step, and that does not happen.
+        Raises DivergenceError if the user has chosen the goal's step, and that does not happen. With
+        `is_strict`, any divergence before the first stop does so.
         """
-        self._goal, self._is_step_chosen = goal, is_step_chosen
+        self._goal, self._is_step_chosen, self._is_strict = goal, is_step_chosen, is_strict
         while True:
             try:
                 ended = self._replay()
@@ -232,6 +233,8 @@ class PythonProcessDebugger:
                 changed=self._note_difference,
                 on_other_output=self._warn_of_output,
             )
+        if result.divergence is not None and self._is_strict and not self._has_stopped:
+            raise DivergenceError(result.divergence.brief(), remedy=result.divergence.causes)
         violation = result.outcome.violation
         return VisitEnd(
             violation=violation.fingerprint if violation else "",
@@ -247,9 +250,9 @@ class PythonProcessDebugger:
             self._show(f"*** {other.describe()}\n")
 
     def _note_difference(self) -> bool:
-        """Note that the replay differs from the recording, and return True to let it continue."""
+        """Note that the replay differs from the recording, and return whether it is to continue."""
         self._differs = True
-        return True
+        return self._has_stopped or not self._is_strict
 
     def _before_step(self, step: int) -> None:
         """Note that a step begins, and arm the agents if it is the goal's step."""

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from demi.core.events import Event
 from demi.core.locations import UNUSUAL, CodeWatch, LineQuery, SupportsCodeWatch, Suspension
 from demi.core.world import Step, World, supports
+from demi.faults.recognize import kind_of_entry
 from demi.render.cause import find_cause, with_deciding_step
 from demi.render.sequence import describe_step
 from demi.trace.deciding import CODE_LEADS, DecidingStep
@@ -106,7 +107,25 @@ class LeadFinder:
             own = places[step - 1]
             return abs(own[0] - phase), own[1] != victim_runs, abs(own[2] - distance)
 
-        return min(steps, key=measure, default=0)
+        # A similar step before the faults, or after another one, has nothing to do with the lead.
+        wanted, last_faults = (
+            _list_last_faults(self._original)[lead.step - 1],
+            _list_last_faults(run),
+        )
+        return min(
+            (step for step in steps if last_faults[step - 1] == wanted), key=measure, default=0
+        )
+
+
+def _list_last_faults(trace: Trace) -> list[object]:
+    """Return for each step the kind of the last fault or repair up to it, or None."""
+    kinds: list[object] = []
+    last = None
+    for entry in trace:
+        if kind_of_entry(entry) is not None:
+            last = entry.name.kind, entry.name.label
+        kinds.append(last)
+    return kinds
 
 
 def _list_places(trace: Trace) -> list[tuple[int, bool, int]]:

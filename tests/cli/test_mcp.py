@@ -66,6 +66,8 @@ def test_an_agent_finds_and_looks_into_a_violation(demi: Demi) -> None:
         about = {"trace": str(violation["finding"]["id"])}
         typed = await answer("debug", commands=["p 6 * 7"], **about)
         assert "42" in typed[-2]["text"]
+        refused = await answer("watch", expressions=["x"], condition="x", writes=True, **about)
+        assert "need --line" in refused[0]["what"]
         missing = await answer("view", trace="none.jsonl")
         assert (missing[0]["type"], missing[-1]["exit"]) == ("error", 2)
 

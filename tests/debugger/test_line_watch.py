@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -12,6 +13,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from elftools.elf.elffile import ELFFile
 from msgspec import structs
 from needs import require
 from starter import run_demi
@@ -21,8 +23,12 @@ from demi.core.errors import UsageError
 from demi.debugger.line_watch.question import Hit, HitLog, Place, Question
 from demi.debugger.line_watch.read_only import make_read_only
 from demi.debugger.line_watch.rows import fold, format_lines
+from demi.debugger.native import frames_of
 from demi.engine.loader import load_target
 from demi.engine.settings import read_configuration
+from demi.interpose.processes.languages.elf import ElfFile
+from demi.interpose.processes.languages.go_stack import line_table
+from demi.interpose.processes.languages.statement_marks import list_statements
 from demi.scheduler.execute import Subject
 from demi.scheduler.replay import Driver
 from demi.trace.codec import save
@@ -237,10 +243,57 @@ def test_a_slice_changes_at_once(go):
 def test_go_shows_the_lines_of_a_function_even_without_symbols(program, request):
     rows = request.getfixturevalue(program).rows("tally.go:add", "--node", "n", key="lines")
     small, large = ({*row[2:]} for row in rows)
-    assert {20, 21, 25, 26, 27} <= small and 23 in large - small
-    assert (
-        22 in small or program == "stripped_go"
-    )  # Its table does not say where a statement begins.
+    assert {20, 21, 22, 25, 26, 27} <= small and large - small == {23}
+
+
+@pytest.mark.slow
+@pytest.mark.needs("gdb")
+def test_gdb_stops_at_a_line_of_stripped_go_and_names_its_stack(stripped_go):
+    _, messages = stripped_go.run(
+        "debug", "--node", "n", "--break", "tally.go:22:2", "--do", "bt 2"
+    )
+    text = messages[-2]["text"]
+    assert text.rpartition("step ")[2].startswith("3 of 3")
+    assert frames_of(text) == ("main.(*tally).add (tally.go:22)", "main.main (tally.go:35)")
+
+
+@pytest.mark.slow
+def test_gdb_prints_maps_and_goroutines(go):
+    commands = "--do", "print main.votes", "--do", "info goroutines"
+    _, messages = go.run("debug", "--break", "tally.go:23", *commands)
+    assert '["north"] = 41' in messages[-2]["text"] and "1 running" in messages[-2]["text"]
+
+
+@pytest.mark.slow
+def test_the_marked_statements_are_those_that_pyelftools_reads(c):
+    with open(c.folder / "tally", "rb") as file:
+        dwarf = ELFFile(file).get_dwarf_info()
+        programs = map(dwarf.line_program_for_CU, dwarf.iter_CUs())
+        rows = [entry.state for program in programs for entry in program.get_entries()]
+    marked = {row.address for row in rows if row and row.is_stmt and not row.end_sequence}
+    assert list_statements(ElfFile(str(c.folder / "tally"))) == sorted(marked)
+
+
+@pytest.mark.slow
+def test_leads_break_where_gdb_does_in_go(go):
+    elf = ElfFile(str(go.folder / "tally"))
+    table = line_table(elf)
+    lines = table.find_lines(table.spans()["main.(*tally).add"][0], list_statements(elf))
+    for line in 20, 22:  # Their lowest addresses reload a register on a slow path.
+        words = ["gdb", "-nx", "-batch", "-ex", f"break tally.go:{line}", "tally"]
+        said = subprocess.run(words, cwd=go.folder, capture_output=True, text=True, check=True)
+        assert lines[int(re.search(r"at (0x\w+)", said.stdout)[1], 16)] == line
+
+
+@pytest.mark.slow
+@pytest.mark.needs("cc", "gdb")
+def test_a_breakpoint_is_reached_after_a_crash_and_on_another_node(tmp_path):
+    builds = "cc -g -o tally tally.c -ldl", "cc -shared -fPIC -o libweights.so weights.c"
+    recorded = Recorded(tmp_path, "./tally", *builds, events=["crash n", "restart n", "n 7", "m 1"])
+    code, messages = recorded.run("debug", "--break", "tally.c:14", "--do", "print amount")
+    assert (code, messages[-2]["node"]) == (0, "n") and "$1 = 7" in messages[-2]["text"]
+    code, messages = recorded.run("debug", "--node", "m", "--break", "tally.c:14")
+    assert code == 2 and "does not reach" in messages[-2]["what"]
 
 
 @pytest.mark.slow

@@ -257,6 +257,9 @@ class Passing:
         self.program.choose()
         self.program.insert_breakpoints()
 
+    def mapped_code(self, process: Process, addresses: range) -> None:
+        pass
+
     def born(self, thread: Thread, lent: bool) -> None:
         parent = thread.process.parent
         if lent and parent is not None:

@@ -7,8 +7,8 @@ import re
 import sys
 import tempfile
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
-from typing import TYPE_CHECKING, Annotated
+from contextlib import contextmanager, suppress
+from typing import TYPE_CHECKING, Annotated, NamedTuple
 
 import typer
 
@@ -20,7 +20,7 @@ from demi.console.writer import JsonWriter, Line, Message
 from demi.core.errors import DivergenceError, ExitCode, UsageError
 from demi.core.formatting import plural
 from demi.core.quoting import visible_lines
-from demi.engine.loader import COMMAND_RACES_TARGET, RACES_TARGET
+from demi.engine.loader import COMMAND_RACES_TARGET, RACES_TARGET, LoadedTarget
 
 if TYPE_CHECKING:
     from demi.cli.refinding import LocalRun
@@ -96,11 +96,8 @@ def debug(
       demi debug traces/raft/raft-45.min.jsonl --at 5 --node n2
     """
     from demi.cli.refinding import LocalRun
-    from demi.debugger.program import ProgramFiles, line_in, split_breakpoint
-    from demi.debugger.visiting import Breakpoint, DebuggerVisit
-    from demi.debugger.visiting import debug as visit_run
-    from demi.debugger.visits import starting_point, visit_of
-    from demi.interpose.python.inspection import inside
+    from demi.debugger.visits import visit_of
+    from demi.interpose.processes.world import processes
 
     session: CommandSession = context.obj
     run = session.read(trace)
@@ -113,53 +110,93 @@ def debug(
     loaded, subject = session.load_recorded_target(run, target, list(set_ or []))
     with LocalRun(session, loaded, subject, run) as local:
         session.warn_of_other_version(run, subject)
-        if not (lenient or set_):
+        options = _Options(at, node, break_, listen, do, lenient, gdb, set_ or ())
+        if not (lenient or set_) and local.can_be_replaced:
+            if (
+                processes(subject.world) is not None
+            ):  # A replay takes seconds, so one should suffice.
+                with suppress(DivergenceError):
+                    return _open_debugger(session, loaded, local, options, is_strict=True)
             _follow_failure(local, visit.step if at else 0)
-        run, subject = local.trace, local.subject
-        job = ReplayJob(session, loaded, subject, run, set_ or ())
-        start = None if at or node else starting_point(run)
-        visit = visit_of(run, str(start.step), start.node) if start else visit_of(run, at, node)
-        if subject.target.name == RACES_TARGET:
-            return _debug_request(
-                job,
-                visit.step if at else _racing_step(run, node),
-                node,
-                do,
-                has_other_options=bool(break_ or listen or lenient),
-            )
-        nodes = inside(subject.world)
-        if nodes is None and listen:
-            raise UsageError(
-                "an editor can debug only Python code that runs inside demi's own process",
-                where="--listen",
-                remedy="leave out --listen, and demi opens pdb or gdb",
-            )
-        if nodes is None and not gdb and not any(map(_GDB_COMMAND.match, do or ())):
-            code = _debug_python_process(job, visit, do, break_, start=start, node=node)
-            if code is not None:
-                return code
-        if nodes is None:
-            return _debug_program(job, visit, do or (), break_, start, end=not at, lenient=lenient)
-        if listen:
-            return _debug_in_editor(job, nodes, visit.step, listen)
-        files = ProgramFiles(subject.target, nodes)
-        place, nth = split_breakpoint(break_)
-        where = (Breakpoint(*line_in(files, place), nth),) if break_ else ()
-        resting = node and run.entries[visit.step - 1].name.node != node
-        line = None if break_ else 0 if resting else 1
-        typed = tuple(do) if do else None
-        own = start.line if start and not break_ else None
-        goal = Breakpoint(own.file, own.line, start.nth) if own and start else None
-        with debugger_output(bool(do) and isinstance(session.writer, JsonWriter)) as (out, text):
-            first = DebuggerVisit(
-                *(visit.step, line, visit.node, where),
-                lenient=lenient,
-                typed=typed,
-                out=out,
-                goal=goal,
-            )
-            ended = visit_run(subject, run, nodes, first)
-            said = text()
+        return _open_debugger(session, loaded, local, options, is_strict=False)
+
+
+class _Options(NamedTuple):
+    at: str
+    node: str
+    break_: str
+    listen: int | None
+    do: Sequence[str] | None
+    lenient: bool
+    gdb: bool
+    sets: Sequence[str]
+
+
+def _open_debugger(
+    session: CommandSession,
+    loaded: LoadedTarget,
+    local: LocalRun,
+    options: _Options,
+    *,
+    is_strict: bool,
+) -> int:
+    """Debug a run. With `is_strict`, raise DivergenceError if it diverges before the first stop."""
+    from demi.debugger.program import ProgramFiles, line_in, split_breakpoint
+    from demi.debugger.visiting import Breakpoint, DebuggerVisit
+    from demi.debugger.visiting import debug as visit_run
+    from demi.debugger.visits import starting_point, visit_of
+    from demi.interpose.python.inspection import inside
+
+    at, node, break_, listen, do, lenient, gdb, sets = options
+    run, subject = local.trace, local.subject
+    job = ReplayJob(session, loaded, subject, run, sets)
+    start = None if at or node else starting_point(run)
+    visit = visit_of(run, str(start.step), start.node) if start else visit_of(run, at, node)
+    if subject.target.name == RACES_TARGET:
+        return _debug_request(
+            job,
+            visit.step if at else _racing_step(run, node),
+            node,
+            do,
+            has_other_options=bool(break_ or listen or lenient),
+        )
+    nodes = inside(subject.world)
+    if nodes is None and listen:
+        raise UsageError(
+            "an editor can debug only Python code that runs inside demi's own process",
+            where="--listen",
+            remedy="leave out --listen, and demi opens pdb or gdb",
+        )
+    if nodes is None and not gdb and not any(map(_GDB_COMMAND.match, do or ())):
+        code = _debug_python_process(
+            job, visit, do, break_, start=start, node=node, is_strict=is_strict
+        )
+        if code is not None:
+            return code
+    if nodes is None:
+        if break_:
+            return _debug_at_breakpoint(job, visit, options)
+        return _debug_program(job, visit, do or (), start, end=not at, lenient=lenient)
+    if listen:
+        return _debug_in_editor(job, nodes, visit.step, listen)
+    files = ProgramFiles(subject.target, nodes)
+    place, nth = split_breakpoint(break_)
+    where = (Breakpoint(*line_in(files, place), nth),) if break_ else ()
+    resting = node and run.entries[visit.step - 1].name.node != node
+    line = None if break_ else 0 if resting else 1
+    typed = tuple(do) if do else None
+    own = start.line if start and not break_ else None
+    goal = Breakpoint(own.file, own.line, start.nth) if own and start else None
+    with debugger_output(bool(do) and isinstance(session.writer, JsonWriter)) as (out, text):
+        first = DebuggerVisit(
+            *(visit.step, line, visit.node, where),
+            lenient=lenient,
+            typed=typed,
+            out=out,
+            goal=goal,
+        )
+        ended = visit_run(subject, run, nodes, first)
+        said = text()
     if not ended.stopped and (lenient or ended.divergence is None):
         if not break_:
             raise UsageError(
@@ -176,7 +213,7 @@ def debug(
 
 def _follow_failure(local: LocalRun, step: int) -> None:
     """Replace a trace that diverges before the `step` that was asked for or, for 0, before its end."""
-    if not local.can_be_replaced or (found := local.find_divergence(step or None)) is None:
+    if (found := local.find_divergence(step or None)) is None:
         return
     # A step that begins as recorded is the right one, and the user may want to see why it ends otherwise.
     if not (step and found.step == step - 1 and found.what not in ("the event", "msg")):
@@ -213,7 +250,7 @@ def _native_start(trace: Trace, start: Start) -> tuple[int, list[str]]:
     is_elsewhere = line is not None and line.external and deciding.basis not in CODE_LEADS
     if line is None or is_elsewhere or not re.fullmatch(r"[\w./@+-]+(?<!\.py)", line.file):
         return start.step, []
-    return start.step, [f"tbreak {line.file}:{line.line}", "continue"]
+    return start.step, [f"tbreak {line.file}:{line.line}", "continue", "delete"]
 
 
 def _debug_request(
@@ -252,6 +289,7 @@ def _debug_python_process(
     *,
     start: Start | None,
     node: str,
+    is_strict: bool,
 ) -> int | None:
     """Open pdb inside a traced Python process. Return None if the run has none to stop in."""
     from demi.debugger import python_process
@@ -277,7 +315,7 @@ def _debug_python_process(
         python_process.make_command_reader(do, write) if do else python_process.read_from_terminal
     )
     debugger = python_process.PythonProcessDebugger(job.subject, world, trace, read, write)
-    ended = debugger.run(goal, is_step_chosen=start is None)
+    ended = debugger.run(goal, is_step_chosen=start is None, is_strict=is_strict)
     if ended.stopped:
         return report_end(
             job,
@@ -365,36 +403,89 @@ def _debug_program(
     job: ReplayJob,
     visit: Visit,
     do: Sequence[str],
-    break_: str,
     start: Start | None,
     *,
     end: bool,
     lenient: bool,
 ) -> int:
     """Debug a traced process with gdb. With `end`, stop at `start`, or else where it or the run ends."""
-    from demi.debugger import native
     from demi.debugger.visits import Visit, point_step
 
     first: list[str] = []
     if (
         end
-        and not break_
         and (step := point_step(job.trace, visit.node))
         and (start is None or start.step == step)
     ):
         visit, end = Visit(step, visit.node, is_at_point=True), False
-    elif start is not None and not (break_ or do):
+    elif start is not None and not do:
         step, first = _native_start(job.trace, start)
         visit, end = visit._replace(step=step or visit.step), not step
-    if break_:
-        place, _, nth = break_.rpartition(":") if break_.count(":") > 1 else (break_, "", "")
-        if not nth.isdigit():  # as in std::list
-            place, nth = break_, "1"
-        first = [f"break {place}", f"ignore 1 {max(0, int(nth[:9]) - 1)}", "continue"]
-        visit, end = Visit(1, visit.node), False
-        why = native.why_no_breakpoint(job.subject, job.trace, visit, place)
-        if why:
-            raise UsageError(why, where="--break", remedy=_BREAK_REMEDY)
+    return _run_gdb(job, visit, first, do, end=end, lenient=lenient)
+
+
+def _debug_at_breakpoint(job: ReplayJob, visit: Visit, options: _Options) -> int:
+    """Open gdb at `--break`: on the node of a visit or, if the user has named none, on another one."""
+    from demi.debugger import native
+    from demi.debugger.program_visit import BreakpointNotReached
+    from demi.debugger.visits import Visit
+
+    text = options.break_
+    place, _, nth = text.rpartition(":") if text.count(":") > 1 else (text, "", "")
+    if not nth.isdigit():  # as in std::list
+        place, nth = text, "1"
+
+    def run(node: str) -> int:
+        first = native.seek_breakpoint(place, int(nth[:9]))
+        return _run_gdb(
+            job, Visit(0, node), first, options.do or (), end=False, lenient=options.lenient
+        )
+
+    with suppress(BreakpointNotReached):
+        return run(visit.node)
+    other = "" if options.node else _find_other_node(job, place, visit.node)
+    if other:
+        with suppress(BreakpointNotReached):
+            return run(other)
+    elif why := native.why_no_breakpoint(job.subject, job.trace, Visit(0, visit.node), place):
+        raise UsageError(why, where="--break", remedy=_BREAK_REMEDY)
+    raise UsageError(
+        f"{other or visit.node} does not reach {text} after its start",
+        where="--break",
+        remedy=command("watch", *job.arguments, "--line", place) if ":" in place else _BREAK_REMEDY,
+    )
+
+
+def _find_other_node(job: ReplayJob, place: str, tried: str) -> str:
+    """Return the first node but one that reaches a line, or ""."""
+    from demi.debugger.line_watch.question import Place, Question
+    from demi.debugger.line_watch.run import list_servers, watch_lines
+    from demi.interpose.processes.world import processes
+
+    world = processes(job.subject.world)
+    nodes = [node for node in list_servers(job.trace) if node != tried]
+    if world is None or not nodes:
+        return ""
+    try:
+        question = Question(Place.parse(place), nodes=nodes, first_step=1, limit=1)
+        hits = watch_lines(job.subject, world, job.trace, question).log.hits
+    except UsageError:  # gdb itself will say what is wrong with the place.
+        return ""
+    return hits[0].node if hits else ""
+
+
+def _run_gdb(
+    job: ReplayJob,
+    visit: Visit,
+    first: Sequence[str],
+    do: Sequence[str],
+    *,
+    end: bool,
+    lenient: bool,
+) -> int:
+    """Run gdb with the commands `first`, and then with those of `do` or else with the terminal."""
+    from demi.debugger import native
+
     if not do and sys.stdin.isatty() and not isinstance(job.session.writer, JsonWriter):
         return native.debug(job.subject, job.trace, visit, first, end=end, lenient=lenient)
     commands = [*first, *(do or ["backtrace"])]
@@ -402,7 +493,7 @@ def _debug_program(
         job.subject, job.trace, visit, commands, end=end, lenient=lenient
     )
     lines = [Line("", row, wrap=False, room=0) for row in text.expandtabs().splitlines()]
-    data = {"step": visit.step, "node": visit.node, "text": text}
+    data = {"step": max(visit.step, 1), "node": visit.node, "text": text}
     job.session.writer.emit(Message("debug", data, tuple(lines)))
     return ExitCode.OK
 

@@ -37,13 +37,18 @@ def find_with_gdb(gdb: GdbEvaluator, elf: ElfFile, place: Place) -> dict[int, in
 def find_in_stripped_go(elf: ElfFile, place: Place) -> dict[int, int]:
     """Like `find_with_gdb`, from the table that every Go program has. It does not mark statements."""
     table = line_table(elf)
-    everywhere = [
-        (begin, path, line)
-        for entry, _, ranges in (table.functions_in(place.is_in) if table else ())
-        for begin, _, path, line, _ in ranges
-        # The line of a function's name has its prologue, and the code that grows its stack.
-        if place.is_in(path) and (begin == entry or line != ranges[0][3])
-    ]
+    if table is None:
+        return {}
+    everywhere = []
+    for entry, _, parts in table.functions_in(place.is_in):
+        _, _, path, heading, _ = parts[0]
+        # The line of a function's name also has the code that grows its stack.
+        own = [
+            (begin, end, line)
+            for begin, end, other, line, _ in parts
+            if other == path and (begin == entry or line != heading)
+        ]
+        everywhere += [(at, path, line) for at, line in table.guess_statements(own).items()]
     ranges = _find_go_function(elf, place) if place.function else [(place.first, place.last)]
     wanted = {*_expand(ranges)}
     found = [one for one in everywhere if one[2] in wanted]
@@ -57,7 +62,7 @@ def _find_go_function(elf: ElfFile, place: Place) -> list[tuple[int, int]]:
     table, ranges = line_table(elf), []
     for entry, name, _ in table.functions_in(place.is_in) if table else ():
         if table and _plain_name(name).endswith(_plain_name(place.function)):
-            lines = table.find_lines(entry)
+            lines = [line for *_, line in table.list_own_ranges(entry)]
             ranges.append((min(lines), max(lines)))
     return ranges
 

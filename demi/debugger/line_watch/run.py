@@ -25,6 +25,12 @@ class Answer(NamedTuple):
     is_complete: bool
 
 
+def list_servers(trace: Trace) -> list[str]:
+    """Return the nodes of a run, without demi's own client."""
+    has_own_client = "workload_version" in trace.header.config
+    return [name for name in trace.header.nodes if not (has_own_client and name == WORKLOAD_CLIENT)]
+
+
 def watch_lines(
     subject: Subject,
     world: ProcessWorld,
@@ -39,10 +45,7 @@ def watch_lines(
             "demi cannot watch the lines of a program on the JVM",
             remedy="write a core file with demi shell --at STEP --core DIR, and open it with jhsdb",
         )
-    has_own_client = "workload_version" in trace.header.config
-    nodes = question.nodes or [
-        name for name in world.names if not (has_own_client and name == WORKLOAD_CLIENT)
-    ]
+    nodes = question.nodes or list_servers(trace)
     log = HitLog(question)
     watch = (PythonWatch if file.endswith(".py") else NativeWatch)(world, nodes, log)
     # A field must be found before the steps in which it changes.

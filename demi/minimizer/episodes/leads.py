@@ -6,7 +6,6 @@ with what it finds afterwards. The weights were chosen on three bugs of HashiCor
 
 from __future__ import annotations
 
-import re
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterator, Sequence
 from itertools import groupby
@@ -14,6 +13,7 @@ from math import log2
 from typing import NamedTuple
 
 from demi.core.events import REST, Kind
+from demi.core.function_names import may_be_lead
 from demi.core.locations import WRITES, CodePoint, Suspension
 from demi.faults.recognize import is_repair
 from demi.machine.tcp import ACCEPTED, CONNECT, RESET
@@ -33,12 +33,6 @@ SAME_STEP = 0.75
 NEW_FUNCTION = 0.7
 """A rare branch of a routine function is a decision, and a new function often only its consequence."""
 CONNECTING, WRITING, TESTED, CRASHING = 0.3, 1.5, 1.5, 4.0
-LOGGER = re.compile(
-    r"(^|[.:])_*(log|say|print|debug|info|notice|warn|warning|error|fatal)(f|ln)?(\.func\d)?$"
-    r"|logger\.|log_?(call|raw|message)|serverlog",
-    re.IGNORECASE,
-)
-"""The names of functions that only pass a log line on."""
 _CONNECTION_LABELS = CONNECT, ACCEPTED, RESET, "refused", "fin"
 
 
@@ -65,7 +59,7 @@ def rank_leads(trace: Trace, code: CodeFacts, tested: Collection[int]) -> list[L
     for position in code.found:
         for found in code.list_unusual(position):
             line = found.stack[0]
-            if found.node not in nodes[line] and not LOGGER.search(line.function):
+            if found.node not in nodes[line] and may_be_lead(found.stack):
                 nodes[line].add(found.node)
                 new_lines[position].append(found)
     counts = {line: 1.0 if len(where) == 1 else SHARED_LINE for line, where in nodes.items()}

@@ -8,6 +8,7 @@ from itertools import dropwhile
 
 from msgspec.structs import replace
 
+from demi.core.function_names import without_logger
 from demi.core.locations import SENDS, UNUSUAL, WRITES, CodePoint, Suspension, find_log_write
 from demi.minimizer.episodes.code_facts import CodeFacts
 from demi.minimizer.episodes.handlers import (
@@ -15,7 +16,7 @@ from demi.minimizer.episodes.handlers import (
     find_first_carriers,
     find_senders,
 )
-from demi.minimizer.episodes.leads import FAULTED, LOGGER, UNHARMED, Lead
+from demi.minimizer.episodes.leads import FAULTED, UNHARMED, Lead
 from demi.trace.locations import Location, SourceFiles
 from demi.trace.message_names import count_helpers
 from demi.trace.model import Trace
@@ -42,8 +43,7 @@ def find_log_stack(code: CodeFacts, position: int, line: int) -> Suspension | No
     found = find_log_write(code.found.get(position, ()), line)
     if found is None:
         return None
-    stack = (*dropwhile(lambda frame: LOGGER.search(frame.function), found.stack),)
-    return found._replace(task="", stack=stack or found.stack)
+    return found._replace(task="", stack=without_logger(found.stack))
 
 
 class RowCode:

@@ -21,17 +21,31 @@ _BYTES_PER_WRITE = 8192
 """The kernel copies each page that is written, so those without breakpoints are left alone."""
 
 
+def measure_functions(lines: Iterable[CodePoint]) -> FunctionShapes:
+    """Return the shape of each function that has some of these lines."""
+    numbers: dict[tuple[str, str], set[int]] = {}
+    for line in lines:
+        numbers.setdefault((line.path, line.function), set()).add(line.line)
+    shapes = {}
+    for function, own in numbers.items():
+        first = min(own)
+        offsets = sorted(number - first for number in own)
+        shapes[function] = FunctionShape(first, crc32(repr(offsets).encode()))
+    return shapes
+
+
 class MachineCode:
     """The code of an ELF file, and the lines at its link-time addresses."""
 
     def __init__(self, elf: ElfFile, lines: Mapping[int, CodePoint]) -> None:
         self._text, self._start = elf.section(".text"), elf.section_address(".text")
-        self.lines = {
-            address: line
-            for address, line in lines.items()
-            if self.read(address, _SIZE) not in (b"", instructions.BREAKPOINT)
-            and instructions.SYSCALL not in self.read(address - _PATCHED_BYTES, 2 * _PATCHED_BYTES)
-        }
+        self.lines = {address: line for address, line in lines.items() if self.may_trap(address)}
+
+    def may_trap(self, address: int) -> bool:
+        """Return whether a breakpoint can be set at an address."""
+        if self.read(address, _SIZE) in (b"", instructions.BREAKPOINT):
+            return False
+        return instructions.SYSCALL not in self.read(address - _PATCHED_BYTES, 2 * _PATCHED_BYTES)
 
     @cached_property
     def addresses(self) -> Mapping[CodePoint, Sequence[int]]:
@@ -44,15 +58,7 @@ class MachineCode:
     @cached_property
     def shapes(self) -> FunctionShapes:
         """The functions that have lines."""
-        numbers: dict[tuple[str, str], set[int]] = {}
-        for line in self.lines.values():
-            numbers.setdefault((line.path, line.function), set()).add(line.line)
-        shapes = {}
-        for function, own in numbers.items():
-            first = min(own)
-            offsets = sorted(number - first for number in own)
-            shapes[function] = FunctionShape(first, crc32(repr(offsets).encode()))
-        return shapes
+        return measure_functions(self.lines.values())
 
     def read(self, address: int, size: int) -> bytes:
         """Return the code as it is without breakpoints."""

@@ -6,14 +6,16 @@ import re
 import struct
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
+from functools import cached_property
 
-from demi.core.locations import CodePoint, Landmark, LineQuery
-from demi.interpose.processes.coverage.compiled import CompiledTraps, MachineCode
+from demi.core.locations import CodePoint, FunctionShapes, Landmark, LineQuery
+from demi.interpose.processes.coverage.compiled import CompiledTraps, MachineCode, measure_functions
 from demi.interpose.processes.coverage.traps import Stack
 from demi.interpose.processes.kernel.process import Process, Thread
 from demi.interpose.processes.languages.elf import ElfFile
 from demi.interpose.processes.languages.go_stack import follow_frames, line_table, return_addresses
 from demi.interpose.processes.languages.native_stack import Module
+from demi.interpose.processes.languages.statement_marks import list_statements
 from demi.interpose.processes.tracer.processor import go_abi, unwinding
 
 _STANDARD = re.compile(
@@ -64,13 +66,27 @@ class _GoCode(MachineCode):
             # Only a function with a prologue begins at the line of its name.
             and go_abi.find_grow_path(code.read(self.spans[first.function][0], 32)) is not None
         }
+        statements = list_statements(elf)
         lines = {
             address: CodePoint(first.path, line, name, self._landmarks.get(first.path))
             for name, first in self._functions.items()
-            for line, address in table.find_lines(self.spans[name][0]).items()
+            for address, line in table.find_lines(self.spans[name][0], statements).items()
             if line != first.line  # That has the prologue, which the fault `stall` uses.
         }
         super().__init__(elf, lines)
+
+    @cached_property
+    def shapes(self) -> FunctionShapes:
+        """The functions, by the first address of every line. Traces store these, so marks do not count."""
+        lines: list[CodePoint] = []
+        for name, first in self._functions.items():
+            starts: dict[int, int] = {}
+            for begin, _, line in self._table.list_own_ranges(self.spans[name][0]):
+                starts.setdefault(line, begin)
+            starts.pop(first.line, None)
+            own = (line for line, address in starts.items() if self.may_trap(address))
+            lines += (CodePoint(first.path, line, name) for line in own)
+        return measure_functions(lines)
 
     def name_callers(self, addresses: Iterable[int], load_bias: int) -> Iterator[CodePoint]:
         """Yield the lines of the return addresses that are in the program's own functions."""

@@ -12,6 +12,7 @@ from functools import cache, partial
 
 from demi.core.error_lines import find_first_error
 from demi.core.events import FIRST_EXTERNAL, Event, Kind
+from demi.core.function_names import without_logger
 from demi.core.locations import (
     LOGS,
     SENDS,
@@ -43,6 +44,8 @@ MAX_STACKS_PER_STEP = 40
 _WRITES = numbers_of("write", "writev", "pwrite64", "pwritev", "pwritev2", "fsync", "fdatasync")
 _OPEN_AT, _OPEN = numbers_of("openat"), numbers_of("open")
 _CRASH_SIGNALS = signal.SIGABRT, signal.SIGBUS, signal.SIGFPE, signal.SIGILL, signal.SIGSEGV
+_COMPLAINT = re.compile(r"\b(error|fatal|failed|cannot|can't|corrupt\w*|abort\w*)\b", re.IGNORECASE)
+"""Words that make a line an error although it has no level, if its server ends in the same step."""
 # Python reads the files of its environment before any of the program, also in `/tmp` or `/var`.
 _CODE_FILE = re.compile(r"\.(pyc?|so|_?pth)\b[.\d]*$|/(pyvenv\.cfg|pybuilddir\.txt)$")
 
@@ -198,10 +201,11 @@ class CodeWatcher:
     def locate_crash(self, log: Sequence[str]) -> Stack:
         """Return where a server that has ended in this step got its signal, or else logged its last error."""
         errors = [index for index, line in enumerate(log) if find_first_error([line])]
+        errors = errors or [index for index, line in enumerate(log) if _COMPLAINT.search(line)]
         if self._signalled or not errors:
             return self._signalled
         write = find_log_write(self._found, errors[-1])
-        return write.stack if write else ()
+        return without_logger(write.stack) if write else ()
 
     def note_send(self, thread: Thread) -> Stack:
         """Note and return the stack of a watched thread that has just sent a message."""

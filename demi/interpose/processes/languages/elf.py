@@ -9,12 +9,14 @@ from functools import cached_property
 from hashlib import blake2b
 from mmap import ACCESS_READ, mmap
 from typing import NamedTuple
-from zlib import crc32
+from zlib import crc32, decompress
+from zlib import error as ZlibError
 
 from demi.interpose.processes.kernel.process import Mapping, mapped_file
 from demi.linux.elf import DYNAMIC_SYMBOLS, MAGIC, SYMBOLS, Section, read_sections
 
 FILES_CACHED = 16
+_COMPRESSED, _COMPRESSION_HEADER, _OLD_COMPRESSION_HEADER = 0x800, 24, 12
 _LOAD, _FUNCTION, _VARIABLE = 1, 2, 1
 
 
@@ -77,6 +79,18 @@ class ElfFile:
     def section(self, name: str) -> bytes:
         """Return the content of a section, which is empty if the file has none of this name."""
         return next(map(self._content, self._find_sections(name)), b"")
+
+    def debug_section(self, name: str) -> bytes:
+        """Return the content of `.debug_NAME`; nothing if it is missing, or compressed without zlib."""
+        try:
+            for section in self._find_sections(f".debug_{name}"):
+                data = self._content(section)
+                return (
+                    decompress(data[_COMPRESSION_HEADER:]) if section.flags & _COMPRESSED else data
+                )
+            return decompress(self.section(f".zdebug_{name}")[_OLD_COMPRESSION_HEADER:])
+        except ZlibError:
+            return b""
 
     def has_debug_information(self) -> bool:
         """Return whether the file has a table of source lines."""

@@ -7,14 +7,15 @@ the table of Go 1.18 and later.
 from __future__ import annotations
 
 import struct
-from bisect import bisect_right
-from collections.abc import Callable, Iterator
+from bisect import bisect_left, bisect_right
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
-from functools import lru_cache
+from functools import cached_property, lru_cache
 
 from demi.core.locations import CodePoint
 from demi.interpose.processes.kernel.process import Mapping, Process, Thread
 from demi.interpose.processes.languages.elf import ElfFile, elf_of
+from demi.interpose.processes.tracer.processor import go_abi
 
 FRAMES_MAX = 100
 _BAD_FRAME = OSError, ValueError, OverflowError, struct.error
@@ -28,9 +29,9 @@ _INLINE_TABLE = 2  # Among the tables that follow a record, this one marks inlin
 class _LineTable:
     """The section `.gopclntab`, which maps addresses to functions, files and lines."""
 
-    def __init__(self, data: bytes, text_start: int) -> None:
+    def __init__(self, elf: ElfFile, data: bytes, text_start: int) -> None:
         """Parse the section's bytes; `text_start` is the address at which the program's code begins."""
-        self._data = data
+        self._elf, self._data = elf, data
         header = struct.unpack_from("<8Q", data, 8)
         count, _, _, self._names, self._units, self._files, self._values, self._functions = header
         self._text_start = text_start
@@ -129,30 +130,60 @@ class _LineTable:
                 begin = end
             yield entry, self._string(self._names + name), ranges
 
-    def find_lines(self, entry: int) -> dict[int, int]:
-        """Return the first address of each line of the function at an address, without inlined code."""
+    def list_own_ranges(self, entry: int) -> Iterator[tuple[int, int, int]]:
+        """Yield the addresses and line of each part of the function at an address, without inlined code."""
         index = bisect_right(self._starts, entry - self._text_start) - 1
         position = self._functions + self._records[index]
         *_, lines, tables = struct.unpack_from("<8I", self._data, position)
         position += _RECORD_BYTES[self._data[:4]] + 4 * _INLINE_TABLE
         has_table = tables > _INLINE_TABLE
         inlined = self._ranges(has_table and struct.unpack_from("<I", self._data, position)[0])
-        found: dict[int, int] = {}
         begin, until, call = 0, 0, -1
         for end, line in self._ranges(lines):
             while until <= begin:
                 until, call = next(inlined, (end, -1))
             if call < 0:
-                found.setdefault(line, entry + begin)
+                yield entry + begin, entry + end, line
             begin = end
-        return found
 
-    def find_address(self, file: str, line: int) -> int | None:
-        """Return the first address of a line in the source file whose path ends in `file`."""
+    def find_lines(self, entry: int, statements: Sequence[int] = ()) -> dict[int, int]:
+        """Return the line at each address where a breakpoint shows that a line of a function runs.
+
+        The compiler scatters a line, and its lowest address may only reload a register on another branch.
+        Like gdb, this takes the first of the sorted `statements` that DWARF marks in each line. Without
+        them, it takes all of `guess_statements`.
+        """
+        if not statements:
+            return self.guess_statements(self.list_own_ranges(entry))
+        found: dict[int, int] = {}
+        for begin, end, line in self.list_own_ranges(entry):
+            index = bisect_left(statements, begin)
+            if index < len(statements) and statements[index] < end:
+                found.setdefault(line, statements[index])
+        return {address: line for line, address in found.items()}
+
+    def guess_statements(self, ranges: Iterable[tuple[int, int, int]]) -> dict[int, int]:
+        """Return where each part of a line begins its own work, which a fast path may jump to directly."""
+        code, base = self._code
+        found: dict[int, int] = {}
+        firsts: dict[int, int] = {}
+        for begin, end, line in ranges:
+            firsts.setdefault(line, begin)
+            start = begin + go_abi.count_spill_bytes(code[begin - base : end - base])
+            if start < end:
+                found[start] = line
+        placed = {*found.values()}
+        return found | {begin: line for line, begin in firsts.items() if line not in placed}
+
+    @cached_property
+    def _code(self) -> tuple[bytes, int]:
+        return self._elf.section(".text"), self._elf.section_address(".text")
+
+    def find_addresses(self, file: str, line: int) -> list[int]:
+        """Return where the parts of a line begin, in the source file whose path ends in `file`."""
         functions = self.functions_in(lambda path: f"/{path}".endswith(f"/{file}"))
-        return next(
-            filter(None, (self.find_lines(entry).get(line) for entry, *_ in functions)), None
-        )
+        lines = (self.find_lines(entry) for entry, *_ in functions)
+        return sorted(address for own in lines for address in own if own[address] == line)
 
     def _string(self, start: int) -> str:
         """Return the null-terminated string at offset `start`."""
@@ -189,7 +220,9 @@ def line_table(elf: ElfFile) -> _LineTable | None:
     if data[:4] not in _RECORD_BYTES:
         return None
     # Newer linkers leave the start of the code out of the header.
-    return _LineTable(data, struct.unpack_from("<Q", data, 24)[0] or elf.section_address(".text"))
+    return _LineTable(
+        elf, data, struct.unpack_from("<Q", data, 24)[0] or elf.section_address(".text")
+    )
 
 
 def go_functions(elf: ElfFile) -> dict[str, tuple[int, int]]:
@@ -229,6 +262,13 @@ class GoRuntime:
                     break
                 points.append(point)
         return points
+
+    def stack_at_instruction(self, thread: Thread) -> list[CodePoint]:
+        """Return the frames of a thread that has stopped anywhere, innermost first."""
+        return [
+            *filter(None, [self._table.point_at(thread.tracee.pc - self._load_bias)]),
+            *self.stack(thread),
+        ]
 
 
 def return_addresses(thread: Thread) -> Iterator[int]:

@@ -46,5 +46,9 @@ def test_a_finding_leads_to_the_source_and_the_files_of_a_program_in_an_image(sa
     assert line.text == (tmp_path / "store.c").read_text().splitlines()[line.line - 1].strip()
     stopped = run_demi("debug", "1")
     assert f"store.c:{line.line}" in stopped and line.text in stopped, stopped
+    watched = run_demi("watch", "1", "--line", f"store.c:{line.line}", "6 * 7")
+    assert "store  6 * 7 = 42" in watched and "are as recorded" in " ".join(watched.split()), (
+        watched
+    )
     assert "written" in run_demi("shell", "1", "--node", "store", typed="cat _root/note\n")
     assert "written" in run_demi("shell", "1", "--node", "store", "--ask", "cat /note")

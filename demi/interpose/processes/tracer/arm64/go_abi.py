@@ -35,6 +35,14 @@ _BRIDGE_BYTES = 32  # its frame
 EPILOGUE = re.compile(rb"(?<=[\x94-\x97])\x1f\x20\x03\xd5\xe3\x03\x1e\xaa.{8}\x00{8}", re.S)
 
 
+def count_spill_bytes(code: bytes) -> int:
+    """Return the size of the first instructions that only save or reload registers."""
+    for index, (word,) in enumerate(struct.iter_unpack("<I", code)):
+        if word & 0x3B0003E0 != 0x390003E0:  # `ldr` or `str` at an offset from the stack pointer
+            return index * SIZE
+    return len(code)
+
+
 def goroutine(registers: Registers) -> int:
     """Return the address of the running goroutine's `g`."""
     address: int = registers.regs[_GOROUTINE]

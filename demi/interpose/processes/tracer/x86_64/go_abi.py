@@ -21,6 +21,23 @@ _PROLOGUE_BYTES = 32
 EPILOGUE_FUNCTION = "runtime.Gosched"
 # How that function leaves a frame of 16 bytes, before and since Go 1.21.
 EPILOGUE = re.compile(rb"\x48\x8b\x6c\x24\x08\x48\x83\xc4\x10\xc3|\x48\x83\xc4\x08\x5d\xc3")
+_SPILLS = re.compile(
+    # A move between a register and the stack, with no, a short or a long offset.
+    rb"(?:[\x66\xf2\xf3]?[\x40\x44\x48\x4c]?(?:[\x63\x88\x89\x8b]|\x0f[\x10\x11\xb6\xb7\xbe\xbf])"
+    rb"(?:[\x04\x0c\x14\x1c\x24\x2c\x34\x3c]\x24|[\x44\x4c\x54\x5c\x64\x6c\x74\x7c]\x24."
+    rb"|[\x84\x8c\x94\x9c\xa4\xac\xb4\xbc]\x24....)"
+    # Padding of two to nine bytes.
+    rb"|\x66\x90|\x66?\x0f\x1f(?:\x00|\x40\x00|\x44\x00\x00|\x80\x00{4}|\x84\x00{5}))+"
+    # The jump that ends a slow path.
+    rb"(?:(?:\xeb.|\xe9....)\Z)?",
+    re.S,
+)
+
+
+def count_spill_bytes(code: bytes) -> int:
+    """Return the size of the first instructions that only save or reload registers, or pad the code."""
+    found = _SPILLS.match(code)
+    return found.end() if found else 0
 
 
 def goroutine(registers: Registers) -> int:
