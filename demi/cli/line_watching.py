@@ -107,7 +107,8 @@ def print_lines(job: ReplayJob, local: LocalRun, question: Question, story_steps
         if (found := local.find_divergence()) is None:
             raise DivergenceError(
                 f"the run differs only while it is watched: {answer.divergence.brief()}",
-                remedy="leave out expressions that run code of the program, such as properties",
+                remedy="leave out expressions that run code of the program, such as properties,"
+                " or watch fewer nodes with --node",
             )
         local.replace(found, question.last_step or question.first_step)
         story, answer = ask()

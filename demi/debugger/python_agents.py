@@ -8,20 +8,25 @@ from __future__ import annotations
 
 import os
 import re
+import struct
 from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from typing import NamedTuple
 
-from demi.interpose.processes.agent.loading import DEBUGGER, with_agent, without_site
+from demi.interpose.processes.agent.loading import DEBUGGER, with_agent, without_agent, without_site
 from demi.interpose.processes.kernel.node import ProcessNode
 from demi.interpose.processes.kernel.process import Process, Thread
 from demi.interpose.processes.supervisor import is_debugger_request
+from demi.interpose.processes.syscalls.image_exec import read_vector
+from demi.interpose.processes.tracer.processor import abi
 from demi.interpose.processes.world import ProcessWorld
+from demi.linux.calls import NUMBERS
 
 REPLY_BYTES = 8192
 """The room that the agent leaves for a reply."""
 _HIDE, _MEASURE, _REVEAL = range(3)
 """The requests without a buffer. The time from `_MEASURE` to `_REVEAL` is also taken off before `_HIDE`."""
+_EXECVE, _WORD = NUMBERS["execve"], 8
 _FLAG_MARK = b"\xfe demi\xfe"
 """Follows the flag in an agent's memory, so that it is never written anywhere else."""
 _LAUNCHERS = re.compile(r"python[\d.]*|(ba|da)?sh|env|uv|uwsgi")
@@ -110,13 +115,46 @@ class PythonAgents:
         self._is_armed = is_armed
         for host in self._kernel.hosts:
             for process in host.processes:
-                owner: Process | None = process
-                while owner is not None and _identity(owner) not in self._flags:
-                    owner = owner.parent
                 # A forked worker has the flag where its parent has, unless it runs another program.
-                flag = self._flags[_identity(owner)] if owner is not None else 0
+                flag = self._find_flag(process)
                 if flag and _has_flag_at(process, flag):
                     process.write(flag, bytes([is_armed]))
+
+    def _find_flag(self, process: Process) -> int:
+        """Return the address of the flag in a process or in its nearest ancestor with an agent, or 0."""
+        owner: Process | None = process
+        while owner is not None and _identity(owner) not in self._flags:
+            owner = owner.parent
+        return self._flags[_identity(owner)] if owner is not None else 0
+
+    def _restore_environment(self, thread: Thread, path_at: int, vector_at: int) -> None:
+        """Take the agent's variables from a program in another language that Python is about to start.
+
+        They would move its memory, and OpenSSL mixes addresses into its random numbers.
+        """
+        process, tracee = thread.process, thread.tracee
+        path = process.text(path_at)
+        # In an image, demi has already given the call other arguments.
+        if process.root or not vector_at or _LAUNCHERS.fullmatch(os.path.basename(path)):
+            return
+        outside = self._world.found_outside(path, process.host.name)
+        with open(os.path.join(f"/proc/{process.pid}/cwd", outside), "rb") as file:
+            if file.read(2) == b"#!":
+                return
+        pointers = {process.text(at): at for at in read_vector(process, vector_at)}
+        given = dict(variable.partition("=")[::2] for variable in pointers)
+        # The new vector goes below the stack, since after `vfork` the old one is the parent's too.
+        top, vector = tracee.sp - abi.RED_ZONE, []
+        for variable in map("=".join, without_agent(given, DEBUGGER).items()):
+            if variable not in pointers:
+                data = os.fsencode(variable) + b"\0"
+                pointers[variable] = top = top - len(data)
+                process.write(top, data)
+            vector.append(pointers[variable])
+        top = top - _WORD * (len(vector) + 1) & -_WORD
+        process.write(top, struct.pack(f"<{len(vector) + 1}Q", *vector, 0))
+        tracee.set_arguments([path_at, tracee.argument(1), top])
+        tracee.put()
 
     def hide(self, thread: Thread) -> None:
         """Keep what a thread does from now on out of the run's accounts."""
@@ -139,10 +177,13 @@ class PythonAgents:
         self._kernel.hidden_thread = self._saved = self._measured_from = None
 
     def _serve(self, thread: Thread, call: int, arguments: Sequence[int], _: object) -> None:
-        """Serve a request, and ignore all other system calls.
+        """Serve a request, and ignore all other system calls but `execve`.
 
         The arguments encode the address of a buffer that holds the request and receives the reply.
         """
+        if call == _EXECVE and thread.process.parent and self._find_flag(thread.process):
+            with suppress(OSError):
+                self._restore_environment(thread, *arguments[:3:2])
         if not is_debugger_request(thread, call):
             return
         process = thread.process

@@ -152,7 +152,7 @@ def test_messages_name_their_lines_and_pdb_stops_there(project, version):
 
 
 THREADS = """\
-import random, sys, threading, time
+import __future__, random, sys, threading, time
 log, go = [], threading.Event()
 def note(name):
     go.wait()
@@ -171,7 +171,8 @@ for line in sys.stdin:
 @pytest.mark.parametrize("line", [2, 6])
 def test_the_prompt_changes_neither_time_nor_chance_nor_the_order_of_threads(project, line):
     (project / "client.py").write_text(THREADS)
-    with system(project) as subject:
+    # The files of a virtual environment may import at its start what the agent needs.
+    with system(project, f"{sys._base_executable} client.py") as subject:
         trace = recorded(subject, "a", "b")
         assert "('b', " in trace.entries[-1].log[0]
         goal = python_process.goal_at_line(subject.world, "c", f"client.py:{line}")
@@ -179,6 +180,18 @@ def test_the_prompt_changes_neither_time_nor_chance_nor_the_order_of_threads(pro
         ended, text = session(subject, trace, goal, *commands)
         assert ended.stopped and not ended.left and ended.divergence is None
         assert "differs" not in text
+
+
+@pytest.mark.slow
+def test_a_program_that_python_starts_has_its_recorded_environment(project):
+    source = "import subprocess, sys\nfor line in sys.stdin:\n    subprocess.run(['printenv'])\n"
+    (project / "client.py").write_text(source)
+    with system(project) as subject:
+        trace = recorded(subject, "a", "b")
+        assert any(line.startswith("PATH=") for line in trace.entries[-1].log)
+        goal = python_process.goal_at_line(subject.world, "c", "client.py:3")
+        ended, text = session(subject, trace, goal, "c", "c")
+        assert not ended.left and ended.divergence is None and "differs" not in text
 
 
 @pytest.mark.slow

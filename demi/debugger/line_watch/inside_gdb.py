@@ -219,6 +219,8 @@ class Evaluator:
 
 def _format(value: Any) -> str:
     value.fetch_lazy()  # Otherwise an error would become part of the text.
+    if str(value.type).startswith(("map[", "chan ")) and not int(value):
+        return "nil"  # Go's script would read through it.
     return " ".join(_TEXT_ADDRESS.sub("", value.format_string()).splitlines())
 
 

@@ -19,7 +19,7 @@ import demi_watch
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from pdb import Pdb
-    from types import FrameType, ModuleType, TracebackType
+    from types import FrameType, TracebackType
     from typing import Any
 
 REPLY_BYTES = 8192
@@ -76,7 +76,8 @@ class Agent:
         self._line, self._folder = int(line), os.getcwd() + "/"
         self._pdb: Pdb | None = None
         self._stepping_thread = 0
-        self._own_modules: dict[str, ModuleType] = {}
+        # pdb would import `readline`, which adds to the environment. None makes that import fail.
+        self._own_modules: dict[str, Any] = {"readline": None}
         self._program_modules: set[str] | None = None
 
     def install(self) -> None:

@@ -19,6 +19,23 @@ def with_agent(environment: Mapping[str, str], agent: str) -> dict[str, str]:
     return {**environment, "PYTHONPATH": path, "DEMI_AGENTS": agents}
 
 
+def without_agent(environment: Mapping[str, str], agent: str) -> dict[str, str]:
+    """Undo `with_agent`, and keep the order of the other variables."""
+    rest = dict(environment)
+    agents = rest.get("DEMI_AGENTS", "").split()
+    if agent not in agents:
+        return rest
+    agents.remove(agent)
+    folders = rest.get("PYTHONPATH", "").split(os.pathsep)
+    if FOLDER in folders:
+        folders.remove(FOLDER)
+    rest |= {"DEMI_AGENTS": " ".join(agents), "PYTHONPATH": os.pathsep.join(folders)}
+    for name in ("DEMI_AGENTS", "PYTHONPATH"):
+        if not rest[name]:
+            del rest[name]
+    return rest
+
+
 def without_site(environment: Mapping[str, str]) -> dict[str, str]:
     """Return an environment whose agents also start under `python -S`, which skips `sitecustomize`.
 

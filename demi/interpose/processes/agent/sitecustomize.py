@@ -7,7 +7,10 @@ import sys
 def _import_debugger(is_only_agent: bool) -> None:
     """Import the debugger's agent so that the run does not notice; see `debugger/python_agents.py`."""
     os.setpgid(-1, 0)
+    known = {*sys.modules, "demi_pdb"}
     __import__("demi_pdb")
+    for name in set(sys.modules) - known:  # The program must still take the time to import them.
+        del sys.modules[name]
     if is_only_agent:
         # Imports read the clock, and the recorded run has not imported this file. Doing it again shows
         # how much time that has taken.
