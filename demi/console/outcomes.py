@@ -23,6 +23,10 @@ from demi.outcomes.search import Outcome
 from demi.outcomes.tree import Node, Request, Result
 
 RESULT_CELLS = 60
+_OF_STEADY_CLIENTS = (
+    "it concerns only values of the steady clients, so it may not be due to this order; another"
+    " --seed gives another start"
+)
 _ENDS = {
     SearchEnd.VIOLATION: "it has stopped at the first violation; --each lists all outcomes",
     SearchEnd.SECONDS: "the time ran out; --max-time raises the limit",
@@ -34,7 +38,7 @@ _ENDS = {
 def describe_progress(explored: ScenarioOutcomes) -> str:
     search = explored.search
     if not search.orders:
-        return f"{explored.name}: following the scenario"
+        return f"{explored.name}: making the first run"
     return f"{explored.name}  {plural(search.orders, 'order')}  {plural(len(search.outcomes), 'outcome')}"
 
 
@@ -110,6 +114,8 @@ def _list_outcome_lines(
     if ending.fingerprint:
         verb, style = ("VIOLATES", "bad") if ending.severity.fails() else ("POSSIBLE", "warn")
         yield Line(verb, ending.fingerprint, style)
+    if ending.cites_steady_clients:
+        yield Line("", _OF_STEADY_CLIENTS)
     amount = f"{plural(outcome.orders, 'order')}; the simplest has {plural(outcome.simplest.delays, 'delay')}"
     yield Line("", amount)
     if order := _describe_order(_list_statements(ending.requests)):
@@ -130,6 +136,7 @@ def outcomes_message(explored: ScenarioOutcomes, paths: Mapping[Node, Path]) -> 
             {
                 "results": [{"status": one.status, "text": one.text} for one in ending.results],
                 "fingerprint": ending.fingerprint or None,
+                "cites_steady_clients": ending.cites_steady_clients,
                 "orders": outcome.orders,
                 "delays": outcome.simplest.delays,
                 "requests": [

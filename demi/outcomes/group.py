@@ -60,7 +60,10 @@ class _Rehearsal(OneScenario):
 
     def orders(self) -> Orders[None]:
         yield from (order for order in self._opening)
-        yield from self._run.recover()
+        # A single server has no roles to show, and more work of the steady clients could fail by itself.
+        clients = self._profile.steady_clients
+        if clients is None or len(clients.servers) > 1:
+            yield from self._run.recover()
         assert self._follower is not None
         self.obstacle = yield from self._follower.take_steps()
 

@@ -15,7 +15,7 @@ from typing import NamedTuple
 import msgspec
 
 from demi.core.branching import SupportsBranching
-from demi.core.client_lines import BEGINS, OK, PROBES, is_read_only, server_of
+from demi.core.client_lines import BEGINS, FIRST_VALUE, OK, PROBES, is_read_only, server_of
 from demi.core.events import Event, External, Kind
 from demi.core.operations import Call
 from demi.core.target import Scenario
@@ -107,8 +107,12 @@ class GroupRunner:
         if needs_recovery and real.session.violation is None:
             ending = msgspec.structs.replace(ending, unjudged=self._recover(real))
         if (found := real.session.violation) is not None:
+            values = found.detail.evidence.values if found.detail.evidence else ()
             ending = msgspec.structs.replace(
-                ending, fingerprint=found.fingerprint, severity=found.severity
+                ending,
+                fingerprint=found.fingerprint,
+                severity=found.severity,
+                cites_steady_clients=min(values, default=0) >= FIRST_VALUE,
             )
         return MadeRun(OrderRun(tuple(states), ending), real.taken)
 

@@ -104,6 +104,7 @@ class Ending(msgspec.Struct, frozen=True):
         results: One for each operation, in the order of the scenario.
         precedence: The pairs of operations of which the first has ended before the second began.
         fingerprint: That of its violation, or "".
+        cites_steady_clients: Whether that violation is only about values that the steady clients wrote.
         flaw: Why it has not followed its order to the end, if so.
         unjudged: Why its recovery has neither passed nor failed, if so.
     """
@@ -113,6 +114,7 @@ class Ending(msgspec.Struct, frozen=True):
     requests: tuple[Request, ...] = ()
     fingerprint: str = ""
     severity: Severity = Severity.FAILURE
+    cites_steady_clients: bool = False
     flaw: str = ""
     unjudged: str = ""
 

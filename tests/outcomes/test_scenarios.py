@@ -2,14 +2,16 @@
 
 import json
 import shutil
+from types import SimpleNamespace
 
 import pytest
 
 import demi
+from demi.console.explore import ExplorationProgress
 from demi.console.outcomes import outcomes_message
 from demi.core.errors import UsageError
 from demi.dpor.bounds import Bounds
-from demi.dpor.tally import SearchEnd
+from demi.dpor.tally import SearchEnd, SearchProgress
 from demi.engine.explore import Procedure, describe_example_scenario
 from demi.engine.outcome_exploration import OutcomeExploration, choose_method
 from demi.engine.project import Project
@@ -64,6 +66,7 @@ def found(tmp_path_factory):
 def test_all_outcomes_are_listed_with_a_trace_of_each(found):
     cluster, listed, summary, outcomes = found
     assert outcomes == [("600001", None, 0), ("", None, 1), ("", STALE, 1)]
+    assert not any(one["cites_steady_clients"] for one in listed["outcomes"])
     assert listed["complete"] and summary["complete"] and summary["notes"] and not summary["rest"]
     traces = [load(cluster.folder / one["saved"]) for one in listed["outcomes"]]
     assert [trace.violation is not None for trace in traces] == [False, False, True]
@@ -185,3 +188,16 @@ def test_the_example_is_a_scenario_in_the_operations_of_the_target(open_target):
 def test_an_algorithm_or_bound_that_does_not_apply_is_refused(algorithm, bounds):
     with pytest.raises(UsageError):
         choose_method(algorithm, Bounds(**bounds))
+
+
+@pytest.mark.needs("ptrace")
+def test_an_exploration_from_the_boot_shows_the_scenario_once_a_few_runs_were_cut(open_target):
+    remarks = []
+    line = SimpleNamespace(remark=remarks.append, elapsed=1.0, publish=id, update=id)
+    with open_target("none") as subject:
+        progress = ExplorationProgress(subject, Bounds(), 0.0, line)
+        counts = []
+        for cut in range(1, 5):
+            progress(SearchProgress(0, 0, 2000 * cut, 1.0, 0.0, 0, cut=cut))
+            counts.append(sum("wait=False" in one.text for one in remarks))
+    assert counts == [0, 0, 2, 2]
