@@ -12,7 +12,7 @@ from demi.core.errors import UsageError
 from demi.interpose.processes.kernel.process import Thread
 
 MAX_VISITS, MAX_EVALUATIONS = 200_000, 20_000
-"""The default limits without and with expressions. Each takes about half a minute to reach."""
+"""The default limits without and with expressions."""
 MAX_LINES = 2_000
 VALUE_CHARACTERS = 300
 _PLACE = re.compile(r"([^\s:'\"]+):(?:(\d{1,7})(?:-(\d{1,7}))?|([A-Za-z_(][\w.:()*~]*))", re.ASCII)
