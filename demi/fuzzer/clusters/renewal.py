@@ -19,11 +19,14 @@ def renew_clients(executor: PlanExecutor, clients: SteadyClients) -> Orders[None
 
     if clients.can_renew and (yield Inject(make_client_order(RENEW))) and not is_renewed():
         yield Proceed(recovery_patience(executor.session), is_renewed)
+    if is_renewed():
+        executor.renewed_step = executor.session.steps
 
 
 def confirm_with_new_clients(executor: PlanExecutor, clients: SteadyClients) -> Orders[bool]:
     """Let a cluster that has recovered show its data once more. Return whether it has."""
-    if not clients.can_renew:
+    are_new = executor.renewed_step > executor.session.log.entry.last_fault_step
+    if are_new or not clients.can_renew:
         return True
     yield from renew_clients(executor, clients)
     order = Recover(0.0, recovery_patience(executor.session))

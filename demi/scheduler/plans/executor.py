@@ -62,6 +62,7 @@ class PlanExecutor:
         last_payload: The content of that message, while `reads_payloads` is set.
         last_healthy: The last time at which no obligation was open.
         last_disturbed: When a fault has last begun or ended, or else when this executor began.
+        renewed_step: The step in which the clients have last been renewed, or -1.
         is_finished: Whether all orders have been carried out.
         steps_taken: What has become of the order `FollowSteps`.
         missed_leader: The faults that were meant for the leader, and could not be aimed at it.
@@ -79,6 +80,7 @@ class PlanExecutor:
             self.recorder.tracker.note_output(world.names[node], lines, self.seconds)
         self.last_step, self.last_healthy, self.is_finished = boot, self.seconds, False
         self.last_disturbed, self._fault_step = self.seconds, session.log.entry.last_fault_step
+        self.renewed_step = -1
         self.actions = ActionTracker()
         self.upgrades = UpgradeOrder(cluster.upgradable, self.recorder.tracker)
         self.injected_steps: list[Step] = []
