@@ -108,7 +108,7 @@ def print_lines(job: ReplayJob, local: LocalRun, question: Question, story_steps
             raise DivergenceError(
                 f"the run differs only while it is watched: {answer.divergence.brief()}",
                 remedy="leave out expressions that run code of the program, such as properties,"
-                " or watch fewer nodes with --node",
+                " watch fewer nodes with --node, or end before that step with --to",
             )
         local.replace(found, question.last_step or question.first_step)
         story, answer = ask()
