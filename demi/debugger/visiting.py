@@ -10,6 +10,7 @@ from __future__ import annotations
 import bdb
 import fcntl
 import os
+import posix
 import signal
 import sys
 import traceback
@@ -30,7 +31,7 @@ from demi.scheduler.replay import Divergence, replay
 from demi.scheduler.workers import RemoteError
 from demi.trace.model import Trace
 
-_exit, _write = os._exit, os.write  # the real ones: the substitutes are for programs
+_exit, _write = posix._exit, posix.write  # Those of `os` may already be a program's substitutes.
 DESCRIPTOR = 200  # of our pipe: what a program opens has the same numbers as in the recorded run
 HISTORY_MAX = 100  # lines of the prompt that the next visit knows
 
