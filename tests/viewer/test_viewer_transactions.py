@@ -43,7 +43,7 @@ def test_the_terminal_the_viewer_the_page_and_the_ticket_explain_it(tmp_path):
     async def play(session):
         views.append(session.text())
 
-    drive(path, play)
+    drive(path, play, size=(160, 50))  # The viewer cuts long rows off at its edge.
     detail = source.trace.violation.detail
     expected = [
         f"{label} by {text}: {steps[:20]}" if steps else text for label, text, steps in detail.rows
