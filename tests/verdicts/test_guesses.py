@@ -147,3 +147,41 @@ def test_the_survey_of_an_older_machine_has_no_upgrade(tmp_path, machine, has_up
     SmallProject(tmp_path, UPGRADES.format("same"), options)
     done = run_python(["-c", SURVEY.format(machine=machine)], tmp_path)
     assert done.stdout.strip() == str(has_upgrade), done.stderr
+
+
+BACKS_UP = """
+    import time
+    from contextlib import suppress
+    from base import store
+    from wire import ask, connect
+
+    while not time.sleep(2):
+        with suppress(OSError):
+            store("backup", ask(connect("n1"), "read"), "w")
+"""
+
+
+@pytest.mark.parametrize(("program", "code"), [("durable.py", 0), ("durable.py forgets", 1)])
+def test_a_backup_that_only_makes_requests_is_no_worker(tmp_path, program, code):
+    servers = repr({"n1": f"python3 -S {program}", "backup": "python3 -S backup.py"})
+    options = "endpoints=['n1'], exactly_once=True, faults={'crash': ['n1']}, recovery=6"
+    answer = SmallProject(tmp_path, servers, options, backup=BACKS_UP).fuzz("-n 2")
+    assert answer.code == code, answer
+
+
+@pytest.mark.parametrize(("switches", "code"), [("3", 0), ("3 repeats", 1)])
+def test_a_worker_is_tried_although_a_script_starts_it(tmp_path, switches, code):
+    project = Jobs(tmp_path, switches)
+    (tmp_path / "start.sh").write_text('python3 -S jobs.py switches "$3" &\nwait\n')
+    project.edit("target.py", "python3 -S jobs.py switches ", "sh start.sh jobs.py switches ")
+    assert project.explore("--max-executions 4").code == code
+
+
+@pytest.mark.parametrize(("switches", "code"), [("3", 0), ("3 repeats", 1)])
+def test_a_worker_is_tried_although_only_a_variable_gives_its_role(tmp_path, switches, code):
+    project = Jobs(tmp_path, switches)
+    project.edit("jobs.py", '"queue" in sys.argv', '__import__("os").environ["ROLE"] == "queue"')
+    for role in "queue", "worker":
+        command = "python3 -S jobs.py switches"
+        project.edit("target.py", f"{command} {role}", f"env ROLE={role} {command}")
+    assert project.explore("--max-executions 4").code == code

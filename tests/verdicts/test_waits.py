@@ -182,3 +182,73 @@ def test_so_does_a_search_that_no_violation_pauses(tmp_path, option, program):
     answer = project.demi(f"fuzz target.py -j 1 --no-coverage --seed 0 -n 4 {option}")
     assert answer.code == int("forgets" in program), answer
     assert answer.lines["summary"]["advisories"]
+
+
+EXPIRES_WHEN_IDLE = """
+    import time
+    from base import load, serve, store
+
+    used_at = [time.monotonic()]
+
+    def read():
+        if time.monotonic() > used_at[0] + {seconds}:
+            store("log", [], "w")
+        used_at[0] = time.monotonic()
+        return load("log")
+
+    serve({{"add": lambda value: store("log", [value]), "read": read}})
+"""
+
+
+@pytest.mark.parametrize(("seconds", "code"), [(3500, 1), (3700, 0)])
+def test_an_idle_hour_of_a_scenario_is_neither_shorter_nor_longer(tmp_path, seconds, code):
+    scenario = """
+        @target.scenario
+        def night(run):
+            yield [demi.crash("n1"), demi.restart("n1")]
+            yield run.seconds(3)
+            yield run.rest_clients()
+            yield run.seconds(3600)
+    """
+    server = EXPIRES_WHEN_IDLE.format(seconds=seconds)
+    project = SmallProject(
+        tmp_path, SERVER, "faults=['crash'], recovery=6", scenario, server=server
+    )
+    answer = project.fuzz("-n 1 --scenario night")
+    assert answer.code == code, answer
+
+
+ABORTS_LATER = """
+    import os, time
+    from base import load, store
+
+    is_restarted = bool(load("started"))
+    store("started", ["yes"])
+    time.sleep(3)
+    while not (is_restarted and {is_broken}):
+        time.sleep(5)
+    os.abort()
+"""
+
+
+@pytest.mark.parametrize("is_broken", [False, True])
+def test_a_standby_that_aborts_a_while_after_each_restart_is_found(tmp_path, is_broken):
+    standby = "demi.Server('python3 -S standby.py', restart='always')"
+    servers = f"{{'n1': 'python3 -S durable.py', 'n2': {standby}}}"
+    options, rest = "endpoints=['n1'], faults=['crash']", RESTART.replace("n1", "n2")
+    program = ABORTS_LATER.format(is_broken=is_broken)
+    answer = SmallProject(tmp_path, servers, options, rest, standby=program).fuzz()
+    assert answer.code == int(is_broken), answer
+
+
+@pytest.mark.parametrize(
+    ("edit", "code"),
+    [("sys.exit(1) if load('log') else None", 5), ("store('log', load('log')[0:-1], 'w')", 1)],
+)
+def test_a_fix_that_refuses_to_start_is_neither_gone_nor_the_old_loss(tmp_path, edit, code):
+    servers = '{"n1": "python3 -S durable.py forgets"}'
+    project = SmallProject(tmp_path, servers, "faults=['crash'], recovery=6", RESTART)
+    assert project.fuzz().code == 1
+    project.edit("durable.py", 'store("log", load("log")[:-1], "w")', edit)
+    answer = project.demi("again -j 1")
+    assert answer.code == code, answer
