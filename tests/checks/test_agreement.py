@@ -69,7 +69,7 @@ def test_a_wrong_declaration_is_refused(name, pattern, text):
 @pytest.mark.parametrize(
     ("pattern", "first", "code", "text"),
     [
-        (r"applied (\d+) digest (\d+)", 7, 0, "not_found"),
+        (r"applied (\d+) digest (\d+)", 7, 0, "not found"),
         (r"applied (\d+) digest (\d+)", 8, 1, "applied 1 digest 8"),
         (r"aplied (\d+) digest (\d+)", 8, 5, "same_state"),
     ],

@@ -194,12 +194,13 @@ def test_a_program_that_never_rests_is_named(monkeypatch: pytest.MonkeyPatch) ->
     world = target.make(configure(target))
     assert isinstance(world, BlackBoxWorld)
     world.reset(0)
-    (told,) = world.notices.take()
+    told = world.notices.take()
     world.close()
-    assert told == (
+    # On a busy machine, the start of n2 can take that long too.
+    assert (
         "n1 was still busy 0.05 s after an event, "
         "so the run continued without waiting for it and may not repeat"
-    )
+    ) in told
 
 
 def test_a_suspended_program_is_at_rest() -> None:

@@ -31,5 +31,6 @@ target = demi.replicated(
 def test_only_unflushed_commits_are_lost(tmp_path, flushes, fault):
     (tmp_path / "target.py").write_text(TARGET % (flushes, fault))
     cluster = SmallCluster(tmp_path)
-    assert cluster.fuzz() == 1 - flushes
+    # A crash loses nothing if it comes just after the flush of each second.
+    assert cluster.fuzz(f"-n {1 if flushes else 4} --no-minimize") == 1 - flushes
     assert flushes or cluster.last("violation")["fingerprint"].startswith("nothing_lost")

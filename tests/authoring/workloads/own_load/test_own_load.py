@@ -4,6 +4,7 @@ import shutil
 from pathlib import Path
 
 import pytest
+from recorded_python import on_recorded_python
 from small_cluster import SmallCluster
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("ptrace")]
@@ -135,6 +136,7 @@ OLD_FINDINGS = {
 }
 
 
+@on_recorded_python
 @pytest.mark.parametrize("switch", OLD_FINDINGS)
 def test_a_trace_of_version_5_keeps_its_client_and_its_verdict(tmp_path, switch):
     """Release 0.8.0 has recorded these with `--scenario burst`."""
