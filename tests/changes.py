@@ -6,6 +6,7 @@ without a record always runs. What has no functions that can be recorded is judg
 - A constant or a class's fields concern the modules and test files that import them.
 - A data file, or a module that no test executed, concerns the package around it.
 - Any file of a target concerns the tests of that target.
+- A page of the manual concerns its own tests, and those of the whole manual.
 - A helper of the tests concerns the tests in its folder. Any other file concerns the tests that name it.
 """
 
@@ -14,7 +15,7 @@ from __future__ import annotations
 import ast
 import re
 import subprocess
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence, Set
 from pathlib import Path, PurePosixPath
 
 import module_records
@@ -85,10 +86,15 @@ class Changes:
             for file in (root / top).rglob("*.py")
         }
         self.files: set[str] = set()
+        self.pages: set[str] = set()
 
     def concerns(self, test: str) -> bool:
         if test not in self.records or self.files & CONCERN_ALL:
             return True
+        if self.pages and test.startswith(MANUAL_TESTS):
+            page = re.search(r"\[(.+\.md)\]", test)
+            if page is None or page[1] in self.pages:
+                return True
         return not self.files.isdisjoint([test.partition("::")[0], *self.records[test]])
 
     def add(self, path: str, old_source: str) -> None:
@@ -109,8 +115,11 @@ class Changes:
                 self.add_innermost_folder(file, test_files)
             if file.suffix == ".py":
                 self.add_test_importers(file)
+        elif file.suffix == ".md":
+            self.pages.add(path)
+            self.add_tests_matching(re.escape(file.name), {MANUAL_TESTS})
         else:
-            if file.suffix == ".md" or file.parts[0] in ("docs", "examples", "traces"):
+            if file.parts[0] in ("docs", "examples", "traces"):
                 self.files.add(MANUAL_TESTS)
             # Tests compute the names of stored traces and examples, and import benchmarks.
             is_computed = file.parts[0] in ("examples", "traces", "benchmarks")
@@ -148,9 +157,9 @@ class Changes:
         if file.stem not in ("conftest", "__init__"):
             self.add_tests_matching(rf"(?m)^ *(from|import) (?!demi\b).*\b{re.escape(file.stem)}\b")
 
-    def add_tests_matching(self, pattern: str) -> None:
+    def add_tests_matching(self, pattern: str, left_out: Set[str] = frozenset()) -> None:
         # The plugins that the top conftest.py imports select tests, and do not change them.
-        for path in sorted(self.list_below("tests") - CONCERN_ALL):
+        for path in sorted(self.list_below("tests") - CONCERN_ALL - left_out):
             if path not in self.files and re.search(pattern, self.sources[path]):
                 self.add(path, "")
 

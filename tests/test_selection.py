@@ -5,6 +5,7 @@ import subprocess
 import sys
 from pathlib import Path
 
+import module_records
 import pytest
 from changes import Changes
 from costs import TABLE, read_costs
@@ -155,6 +156,13 @@ def test_since_selects_the_tests_that_executed_a_module_and_those_without_a_reco
     assert changed() == {"call", "first_user", "second_user", "killed_child", "failing", "new"}
     assert run(project, "--since", "no-such").returncode == pytest.ExitCode.USAGE_ERROR
 
+    with_own_records = changed()
+    module_records.write_snapshot(project)
+    (project / ".git" / "test-modules.db").unlink()
+    assert changed() == with_own_records
+    module_records.write(project, {"tests/test_a.py::test_import": None})
+    assert changed() == with_own_records | {"import"}
+
 
 LIMITS = "BASE = 1\nMOST = 2 * BASE\nOTHER = 3\ndef check(): return 4"
 
@@ -171,10 +179,11 @@ LIMITS = "BASE = 1\nMOST = 2 * BASE\nOTHER = 3\ndef check(): return 4"
         ("tests/dpor/programs/test_ring.py", "", {"dpor"}),
         ("tests/cli/test_cli.py", "", {"cli"}),
         ("tests/starter.py", "", {"cli"}),
-        ("examples/lock.py", "", {"dpor", "docs"}),
+        ("examples/lock.py", "", {"dpor", "docs", "page[README.md]"}),
         ("docs/targets/faults.md", "", {"docs"}),
+        ("README.md", "", {"docs", "page[README.md]"}),
         (".ci/lock", "", set()),
-        ("constraints.txt", "", {"cli", "dpor", "docs"}),
+        ("constraints.txt", "", {"cli", "dpor", "docs", "page[README.md]"}),
         ("LICENSE", "", set()),
     ],
 )
@@ -191,6 +200,7 @@ def test_what_is_not_executed_concerns_its_users(tmp_path, changed, old, expecte
         "tests/dpor/test_dpor.py::dpor": ["demi/dpor/search.py"],
         "tests/cli/test_cli.py::cli": ["demi/core/limits.py", "targets/raft/__init__.py"],
         "tests/test_docs.py::docs": [],
+        "tests/test_docs.py::page[README.md]": [],
     }
     write_files(tmp_path, files)
     changes = Changes(tmp_path, records)
