@@ -29,7 +29,7 @@ LAYERS = (
     ("runtimes", "interpose"),
     ("single runs and targets", "scheduler authoring importers render"),
     ("searches and servers", "fuzzer dpor minimizer servers"),
-    ("races, flaky tests and the outcomes of scenarios", "racing flaky outcomes"),
+    ("races, flaky tests and the outcomes of scenarios", "racing flaky operation_orders"),
     ("web applications, exports and debuggers", "webapp export debugger"),
     ("whole operations", "engine"),
     ("terminal output", "console viewer"),

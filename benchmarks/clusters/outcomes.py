@@ -23,7 +23,7 @@ from measuring import adopt_orphans, adopt_restored_processes, cpu_seconds_of_tr
 
 from demi.engine.explore import Procedure
 from demi.engine.outcome_exploration import OutcomeExploration, ScenarioOutcomes
-from demi.outcomes.search import Method
+from demi.operation_orders.search import Method
 from demi.scheduler.execute import Subject
 
 TARGETS = Path(__file__).parent / "isolation"

@@ -15,7 +15,7 @@ from demi.engine.loader import LoadedTarget
 from demi.engine.outcome_exploration import OutcomeExploration, ScenarioOutcomes
 from demi.engine.settings import Settings
 from demi.engine.status import ProgressStats
-from demi.outcomes.tree import Node
+from demi.operation_orders.tree import Node
 from demi.scheduler.execute import Subject
 from demi.trace.codec import digest, save
 from demi.trace.model import Trace

@@ -18,9 +18,9 @@ from demi.core.invariant import Verdict
 from demi.dpor.tally import SearchEnd
 from demi.engine.outcome_exploration import ASSUMPTIONS, OutcomeExploration, ScenarioOutcomes
 from demi.engine.verdict import Decision, HuntVerdict, completed_runs, decide
-from demi.outcomes.runner import StepText
-from demi.outcomes.search import Outcome
-from demi.outcomes.tree import Node, Request, Result
+from demi.operation_orders.runner import StepText
+from demi.operation_orders.search import Outcome
+from demi.operation_orders.tree import Node, Request, Result
 
 RESULT_CELLS = 60
 _OF_STEADY_CLIENTS = (

@@ -20,10 +20,10 @@ from demi.core.events import Event
 from demi.core.formatting import plural
 from demi.dpor.tally import SearchEnd
 from demi.engine.explore import Procedure, describe_example_scenario, has_fault_points
-from demi.outcomes.group import NoGroupError
-from demi.outcomes.runner import GroupRunner, GroupSummary, StepText
-from demi.outcomes.search import ALGORITHMS, Method, Outcome, OutcomeSearch
-from demi.outcomes.tree import Guide, Node, OrderRun, OrderTree, Result
+from demi.operation_orders.group import NoGroupError
+from demi.operation_orders.runner import GroupRunner, GroupSummary, StepText
+from demi.operation_orders.search import ALGORITHMS, Method, Outcome, OutcomeSearch
+from demi.operation_orders.tree import Guide, Node, OrderRun, OrderTree, Result
 from demi.scheduler.execute import Subject, header_of, record, usual_causes
 from demi.scheduler.replay import record_verified
 from demi.scheduler.workers import Killed, Workers

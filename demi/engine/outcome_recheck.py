@@ -15,7 +15,7 @@ from demi.engine.cluster_recheck import Calibration, ClusterRecheck, Progress, i
 from demi.engine.explore import Procedure
 from demi.engine.outcome_exploration import OutcomeExploration, ScenarioOutcomes
 from demi.engine.recheck_request import RecheckRequest
-from demi.outcomes.search import Method
+from demi.operation_orders.search import Method
 from demi.scheduler.execute import Subject
 from demi.trace.explored import ExploredOrder
 from demi.trace.failure_name import handlers_of, name_failure

@@ -7,6 +7,7 @@ import pytest
 
 from demi.history.reproducer import may_depend_on_results, portable_reproducer_of
 from demi.trace.codec import load
+from tests.recorded_python import on_recorded_python
 from tests.verdicts.small_project import SmallProject
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("ptrace")]
@@ -151,6 +152,7 @@ def test_the_summary_names_the_faults_that_no_run_has(tmp_path, faults, omitted)
     assert {*answer.lines["summary"]["activity"].get("left_out", ())} == omitted, answer
 
 
+@on_recorded_python
 def test_a_trace_of_version_5_gets_no_fresh_client(tmp_path):
     """Release 0.8.0 has recorded it with `--scenario restart`."""
     trace = Path(__file__).with_name("trusts_clients.jsonl.gz")

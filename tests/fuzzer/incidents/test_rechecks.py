@@ -104,8 +104,11 @@ def test_a_divergence_names_the_program_that_has_changed(cluster):
     )
 
 
-@pytest.mark.parametrize(("awaited", "code"), [("evicted", 5), ("dropped", 0)])
-def test_a_search_is_evidence_only_if_its_scenario_ends(tmp_path, awaited, code):
+@pytest.mark.parametrize(
+    ("awaited", "reason"),
+    [("evicted", "no run completed the scenario outage"), ("dropped", "which no longer comes")],
+)
+def test_a_renamed_line_is_missed_by_the_scenario_or_by_the_faults(tmp_path, awaited, reason):
     cluster = SmallCluster(tmp_path)
     scenario = OUTAGE.replace("seconds(10)", "line('evicted', within=25)")
     cluster.write_target("gives_up", scenario, read="ops.dump", steps=600)
@@ -114,5 +117,5 @@ def test_a_search_is_evidence_only_if_its_scenario_ends(tmp_path, awaited, code)
     store = cluster.folder / "store.py"
     store.write_text(store.read_text().replace("is evicted", "is dropped"))
     cluster.write_target("", scenario.replace("evicted", awaited), read="ops.dump", steps=600)
-    assert cluster.demi("again -j 1") == code
-    assert ("no run completed the scenario outage" in cluster.last("again")["reason"]) == bool(code)
+    assert cluster.demi("again -j 1") == 5
+    assert reason in cluster.last("again")["reason"]

@@ -7,9 +7,9 @@ import pytest
 
 from demi.core.errors import DivergenceError
 from demi.core.events import Kind
-from demi.outcomes import search as search_module
-from demi.outcomes.search import Method, OutcomeSearch
-from demi.outcomes.tree import Chooser, Ending, Guide, OrderRun, OrderTree, Result, State
+from demi.operation_orders import search as search_module
+from demi.operation_orders.search import Method, OutcomeSearch
+from demi.operation_orders.tree import Chooser, Ending, Guide, OrderRun, OrderTree, Result, State
 
 NODES = "n0", "n1", "n2", "client"
 DELIVER, INJECT, CLIENT = int(Kind.DELIVER), int(Kind.INJECT), 3

@@ -25,9 +25,9 @@ from demi.faults.load import ListedOperation, switch_load
 from demi.faults.recognize import is_fault, is_repair
 from demi.fuzzer.clusters.run_verdict import conclude_run, judge_run
 from demi.fuzzer.clusters.slow_recovery import MAX_STEPS, follow_recovery, take_over
-from demi.outcomes.group import Faults, FinalStep, Group, find_group
-from demi.outcomes.steps import WITHOUT_DATA, ClusterSteps, GroupStart, lane_of
-from demi.outcomes.tree import (
+from demi.operation_orders.group import Faults, FinalStep, Group, find_group
+from demi.operation_orders.steps import WITHOUT_DATA, ClusterSteps, GroupStart, lane_of
+from demi.operation_orders.tree import (
     EVERYTHING,
     Chooser,
     Ending,

@@ -24,7 +24,7 @@ from demi.dpor.depth_first import Walk
 from demi.dpor.state_stack import Setup, Space
 from demi.dpor.tally import ExecutionTally, SearchEnd, Stop
 from demi.machine.lanes import LANE_BITS
-from demi.outcomes.tree import Ending, Guide, Node, OrderTree, Reduction, Result, State
+from demi.operation_orders.tree import Ending, Guide, Node, OrderTree, Reduction, Result, State
 from demi.scheduler.execute import Subject
 
 ALGORITHMS = "auto", "source", "naive", "delays"

@@ -15,12 +15,12 @@ from demi.dpor.tally import SearchEnd, SearchProgress
 from demi.engine.explore import Procedure, describe_example_scenario
 from demi.engine.outcome_exploration import OutcomeExploration, choose_method
 from demi.engine.project import Project
-from demi.outcomes.search import Method
+from demi.operation_orders.search import Method
 from demi.render.chart.model import chart_of
 from demi.render.chart.story import tell_story
 from demi.scheduler.execute import Subject
 from demi.trace.codec import load
-from tests.outcomes.copies import make_cluster
+from tests.operation_orders.copies import make_cluster
 
 STALE = "Linearizability/register"
 

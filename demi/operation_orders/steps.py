@@ -17,7 +17,7 @@ from demi.core.world import Step, now_of
 from demi.faults.load import ListedOperation, connect_client, read_listed, set_alarm, switch_load
 from demi.machine.lanes import LANE_BITS
 from demi.machine.tcp import ACCEPTED, CONNECT, FIN, REFUSED, RESET, ROOM
-from demi.outcomes.group import Group
+from demi.operation_orders.group import Group
 from demi.scheduler.execute import Subject, usual_causes
 from demi.scheduler.record import Taken
 from demi.scheduler.shutdown import awaits_shutdown
