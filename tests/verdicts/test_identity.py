@@ -116,7 +116,7 @@ def test_another_sentence_of_a_checker_is_another_failure(tmp_path):
     assert check_again(project)["verdict"] == "still"
     project.edit("durable.py", 'load("log")[:-1], "w"', 'load("log")[-1:]')
     result = project.demi("again 1 -j 1 --max-time 5").lines["again"]
-    assert result["verdict"] == "unclear" and "there twice" in result["reason"]
+    assert result["verdict"] == "unclear" and "is-there-twice" in result["reason"]
 
 
 @pytest.mark.parametrize(
