@@ -246,7 +246,8 @@ def test_a_finding_is_gone_only_if_the_calls_around_it_pass(store):
     removal = f"    if os.path.exists(name):\n        os.unlink(name)\n{rename}"
     Path("store.py").write_text(program.replace(rename, removal))
     assert store.demi("again 1") == 1, store.text
-    Path("store.py").write_text(program)
+    # A faulty line that is only switched off would leave the check unclear.
+    Path("store.py").write_text(program.replace("        put(name, text)\n", "        pass\n"))
     assert store.demi("again 1") == 0, store.text
     assert "gone" in store.text
 
@@ -299,7 +300,7 @@ def test_a_failure_is_not_dropped_when_the_time_ends_before_its_controls(store, 
     monkeypatch.setattr(engine.PointSearch, "_accept", end_the_time)
     store.plant("steady_work")
     store.select(STEADY_WORK, KILL, "write table")
-    assert store.explore() == 1 and store.summary["executions"] == 1, store.text
+    assert store.explore("-j 1") == 1 and store.summary["executions"] == 1, store.text
 
 
 def vary_the_defect(store):

@@ -1,7 +1,10 @@
 """`gone`, `still` and a mark all speak of the recorded failure, and of no other with its symptom."""
 
+import os
+
 import pytest
 
+from tests.starter import run_demi
 from tests.verdicts.small_project import Jobs, SmallProject
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("ptrace")]
@@ -169,7 +172,8 @@ def test_a_finding_without_a_fault_point_needs_its_line_too(tmp_path):
     options = "faults=['crash'], recovery=7, steps=100"
     project = SmallProject(tmp_path, SERVER, options, CRASH, server=ARCHIVES_SLOWLY)
     assert project.fuzz("-n 4 --scenario crash").code == 1
-    assert project.demi("minimize 1").code == 0
+    # These steps are not run as a scenario. One begins later, when the log has more of its five values.
+    assert run_demi(["minimize", "1"], tmp_path, os.environ).returncode == 0
     project.edit("server.py", "LIMIT = 5", "LIMIT = 1000")
     result = check_again(project)
     assert result["verdict"] == "unclear" and "archive (server.py:" in result["reason"], result
