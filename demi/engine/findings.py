@@ -39,6 +39,7 @@ from demi.fuzzer.run import ends_process
 from demi.scheduler.execute import Subject, record, with_config
 from demi.scheduler.run_code import watch_trace
 from demi.trace.codec import digest, load, save, sibling_path
+from demi.trace.failure_name import handlers_of, with_handlers
 from demi.trace.locations import locations_in
 from demi.trace.sequence import sequence_of
 
@@ -165,6 +166,8 @@ def process_violation(
         is_new = not (may_be_known or store.ledger.is_known(identify(violation)))
         own_listener = listener if is_new else _without_story(listener)
         finding = _minimize(prepared, own_listener, finding, seconds, other_bugs)
+        kept = _keep_own_handlers(prepared.subject, finding) if may_be_known else None
+        finding, may_be_known = kept or finding, may_be_known and kept is None
         report = finding.report
         is_final = report is not None and (report.is_reduced or not finding.interrupted)
     else:
@@ -233,6 +236,27 @@ def _compare_with_known(
         path = save_violation(prepared.settings, separate)
         finding = MinimizedViolation(path, separate, path, separate)
     return finding, [own for code in codes for own in code.minimized]
+
+
+def _keep_own_handlers(subject: Subject, finding: MinimizedViolation) -> MinimizedViolation | None:
+    """Return the run as it was found, if minimizing has moved its fault into another handler of a worker.
+
+    The minimized run would pass for the known finding of that handler, and the new bug would be lost.
+    """
+    original, path = finding.original, finding.original_path
+    if not (reduced := handlers_of(finding.trace)) or find_point(original.entries):
+        return None
+    from demi.fuzzer.points.handlers import find_handlers  # It needs Linux.
+
+    try:
+        with with_config(subject, original.header.config) as own:
+            handlers = find_handlers(own, original)
+    except KeyboardInterrupt:
+        return None
+    if not handlers or not handlers.isdisjoint(reduced):
+        return None
+    named = with_handlers(original, handlers)
+    return MinimizedViolation(path, named, path, named)
 
 
 def _without_story(listener: Listener) -> Listener:
