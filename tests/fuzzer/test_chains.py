@@ -113,7 +113,7 @@ def test_chains_tell_a_silent_maelstrom_node_from_one_with_a_mistake(store):
 @pytest.mark.slow
 @pytest.mark.needs("ptrace", "go")
 def test_a_chain_is_minimized_to_a_few_moves_and_told_in_roles(store):
-    assert store.fuzz("-n 8 --no-coverage --set mistake=longest_log", "target.py:checked") == 1
+    assert store.fuzz("-n 8 --no-coverage --set mistake=no_prev_term", "target.py:checked") == 1
     chart = chart_of(load(store.folder / store.last("violation")["minimized"]["saved"]))
     assert len(chart.faults) <= 6 and chart.reproducer.follows_steps
     # Without a list of operations, the steps for which the faults have waited are told as well.

@@ -14,6 +14,7 @@ from demi.export.report import report
 from demi.export.steps import Source
 from demi.render.cause import find_sites
 from demi.render.chart.drawing import ChartDrawing
+from demi.render.chart.faults import count_in_words, find_faults
 from demi.render.chart.model import chart_of
 from demi.render.chart.story import format_story, tell_story
 from demi.render.headline import describe_needs, has_earned_place, state_violation
@@ -205,6 +206,22 @@ def test_a_leader_is_not_drawn_while_no_write_succeeds():
     chart = chart_of(run(steps))
     assert [(span.start, span.end) for span in chart.list_spans()[:2]] == [(1, 5), (8, 9)]
     assert "n1 (last leader) is paused" in [event.text for event in tell_story(chart)]
+
+
+@pytest.mark.parametrize(
+    ("between", "seconds", "needs"),
+    [
+        ("n1!clock", 0.003, "one isolation"),
+        ("n1!clock", 1, "two cuts"),
+        ("n2>n1:chunk", 0.003, "two cuts"),
+    ],
+)
+def test_an_isolation_ends_at_once_if_no_server_can_tell_its_repairs_apart(between, seconds, needs):
+    trace = run(["ext:cut(n1,n2)", "ext:cut(n1,n3)", "ext:heal(n1,n2)", "ext:heal(n1,n3)"])
+    *earlier, last = trace.entries
+    later = [Entry(f"{name}#9", extra={"time": 3 + seconds}) for name in (between, last.id[:-2])]
+    faults = find_faults(replace(trace, entries=(*earlier, *later)), ["n1", "n2", "n3"])
+    assert count_in_words([fault.noun for fault in faults]) == needs
 
 
 def test_the_cuts_of_an_isolation_are_one_fault():

@@ -21,6 +21,8 @@ LONGEST_SIMULATED_SECONDS = 900.0
 STANDSTILLS, AWAKE_SECONDS, FINAL_SECONDS = 8, 10.0, 60.0
 """The nodes run for a while before each standstill, so that a sweep can take several rounds, and for longer
 after the last. All three are guesses."""
+SILENT_SECONDS = 0.1
+"""A wait that would end in a longer silence gets an alarm. It is a guess."""
 _DELIVERY_SECONDS = 0.05
 _ROUNDING_SECONDS = 1e-5
 
@@ -40,6 +42,16 @@ def wait(executor: PlanExecutor, clients: SteadyClients | None, order: Proceed) 
             return False
         order = replace(order, seconds=end - executor.seconds)
     return True
+
+
+def approach(executor: PlanExecutor, end: float) -> Orders[None]:
+    """Go on up to a time, and give the clock a timer there if the servers have none shortly before it.
+
+    While the clients rest, a wait would else last until a server's next timer, and so always follow that.
+    """
+    yield Proceed(end - executor.seconds, is_limit=True)
+    if (left := end - executor.seconds) > SILENT_SECONDS:
+        yield Inject(set_alarm(left))
 
 
 def is_cut_short(executor: PlanExecutor, end: float) -> bool:

@@ -39,6 +39,8 @@ _ISOLATIONS = {
     kinds.SILENT_CUT: "{node} is silently isolated",
     kinds.CUT_ONE_WAY: "the messages from {node} to the others are held back",
 }
+_TOGETHER_SECONDS = 0.01
+"""The cuts of an isolation may heal so far apart. It is a guess, well below the usual heartbeats."""
 _NUMBERS = "no", "one", "two", "three", "four", "five", "six", "seven", "eight", "nine"
 
 
@@ -110,9 +112,19 @@ def _read_fault(entry: Entry, kind: FaultKind, step: int, action: ActionRun | No
     )
 
 
-def _count_steps(trace: Trace, first: int, last: int) -> int:
-    """Return how many steps follow one up to another, without the orders of a list of operations."""
-    return sum(entry.name.label != REST for entry in trace.entries[first:last])
+def _are_together(trace: Trace, repairs: Sequence[int], servers: Sequence[str]) -> bool:
+    """Return whether some repairs follow each other so closely that the servers cannot tell their order.
+
+    A list of operations has orders for the client between them, and may let a few timers fire.
+    """
+    first, last = min(repairs), max(repairs)
+    between = [entry for entry in trace.entries[first:last] if entry.name.label != REST]
+    if len(between) < len(repairs):
+        return True
+    if not first or any({one.name.peer, one.name.node} <= {*servers} for one in between):
+        return False
+    began, ended = (max(one.time or 0.0 for one in trace.entries[:end]) for end in (first, last))
+    return began > 0 and ended - began < _TOGETHER_SECONDS
 
 
 def _join_isolations(
@@ -132,7 +144,7 @@ def _join_isolations(
             and len(common) == 1
             and (len(cuts) > 1 or kind is not kinds.CUT_ONE_WAY)
             and {node for cut in cuts for node in cut.nodes} == set(servers)
-            and _count_steps(trace, min(repairs), max(repairs)) < len(cuts)
+            and _are_together(trace, repairs, servers)
         )
         if is_isolation:
             (node,) = common
