@@ -175,8 +175,10 @@ def edit_and_check(project: Project, minimizing: str, check: Callable[[], int]) 
     assert check() == 0
 
 
-@columns(services=SERVICES)
+@columns(services=SERVICES, soak={*STORES, "cluster"})
 def test_a_fix_is_gone_and_a_rename_is_not(project: Project) -> None:
+    """A cluster's `gone` costs more than a slice of CI has. Its emitted test gets the same edits."""
+
     def check_again() -> int:
         again = project.demi("again")
         assert again.of("summary")[0]["gone"] == int(again.code == 0), again
