@@ -9,13 +9,14 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
+from random import Random
 
 from demi.core.cues import AtStep
 from demi.core.events import QUIET
 from demi.faults.arguments import arguments_of
 from demi.faults.load import quiet_clients
 from demi.faults.plan import Episode, Injection
-from demi.faults.recognize import is_fault
+from demi.faults.recognize import is_fault, is_repair
 from demi.faults.roles import Roles
 from demi.minimizer.episodes.groups import groups_of
 from demi.scheduler.plans.orders import (
@@ -30,10 +31,14 @@ from demi.scheduler.plans.orders import (
 )
 from demi.scheduler.plans.variations import TOGETHER_SECONDS
 
-TAIL_GROWTH = 1.3
-"""Each tail has so many times the moves of the one before it, and at least one more."""
+MAX_TAIL_MOVES = 8
+"""A longer tail seldom meets the same elections. Lengths are drawn evenly on a logarithmic scale."""
+SKIP_CHANCES = 0.0, 0.25
+"""Half of the tails are whole, and the others lack about one move in four."""
+OPENING_MOVES = 0, 1, 1, 2
+"""How many earlier moves with a fault precede a tail."""
 REACTION_QUANTILE, LEAST_REACTION_SECONDS = 0.8, 1.0
-"""Both were chosen on the findings of `benchmarks/clusters/mistakes.py`."""
+"""All of these numbers were chosen on the findings of `benchmarks/clusters/mistakes.py`."""
 
 Move = Sequence[Injection]
 
@@ -47,12 +52,6 @@ def estimate_reaction_seconds(injections: Sequence[Injection]) -> float:
     """Return how long the servers take to react to a move. The longer waits of a chain are elections."""
     waits = sorted({one.cue.step: one.cue.waited for one in injections if one.cue}.values())
     return max(LEAST_REACTION_SECONDS, waits[int(REACTION_QUANTILE * len(waits))])
-
-
-def list_tail_lengths(moves: int) -> Iterator[int]:
-    length = 1
-    while (length := max(length + 1, round(TAIL_GROWTH * length))) < moves:
-        yield length
 
 
 class Moves:
@@ -82,6 +81,38 @@ class Moves:
             for one in group
         }
         return [one for one in self.injections if one.name in kept]
+
+    def draw_short_chain(self, random: Random) -> list[Injection]:
+        """Return some of the last moves, after a few earlier ones.
+
+        A tail often needs a state that a healthy cluster lacks, such as a server that has missed an
+        election. Any earlier move may bring that about, and more simply than the one that did.
+        """
+        begun = [group[0] for group in groups_of(self.injections)]
+        moves = [own for move in self.moves if (own := [one for one in move if one in begun])]
+        last, chance = len(moves) - 1, random.choice(SKIP_CHANCES)
+        first = max(0, len(moves) - round(MAX_TAIL_MOVES ** random.random()))
+        tail = [*(at for at in range(first, last) if random.random() >= chance), last]
+        earlier = [at for at in range(first) if _has_fault(moves[at])]
+        count = max(random.choice(OPENING_MOVES), not _has_fault(moves[tail[0]]))
+        starts = [*sorted(random.sample(earlier, min(count, len(earlier)))), tail[0]]
+        # The step that a move answers is often due to the operation just before it.
+        requests = [at - 1 for at in starts[1:] if not _has_fault(moves[at - 1])]
+        return self._join([moves[at] for at in sorted({*starts, *requests, *tail})])
+
+    def _join(self, moves: Sequence[Move]) -> list[Injection]:
+        """Return the injections of some moves, with each repair put off until the next of their faults."""
+        begun = {one.name for move in moves for one in move}
+        faults = [move[0] for move in moves if _has_fault(move)]
+        joined: list[Injection] = []
+        for group in groups_of(self.injections):
+            for one in group if group[0].name in begun else ():
+                is_alone = all(
+                    is_repair(other.external) for other in group if _is_together_with(one, other)
+                )
+                later = [fault for fault in faults if fault.moment > one.moment]
+                joined.append(_put_before(one, later[0]) if is_alone and later else one)
+        return sorted(joined, key=lambda one: one.moment)
 
     def write_in_place(self, kept: Sequence[Injection]) -> list[Order]:
         """Return the script that repeats the run up to the first injection that is not `kept`."""
@@ -127,7 +158,8 @@ class Moves:
 
     def _count_seconds_before(self, injection: Injection) -> float:
         """Return for how long nothing was injected before a move without a cue."""
-        index = next(at for at, move in enumerate(self.moves) if injection in move)
+        moments = ([one.moment for one in move] for move in self.moves)
+        index = next(at for at, own in enumerate(moments) if injection.moment in own)
         return injection.seconds - self.moves[index - 1][-1].seconds if index else 0.0
 
     def _close(self, seconds: float) -> list[Order]:
@@ -142,6 +174,19 @@ def _is_together(earlier: Injection, later: Injection) -> bool:
     if earlier.cue is None and later.cue is None:
         return later.seconds - earlier.seconds < TOGETHER_SECONDS
     return later.shares_cue(earlier)
+
+
+def _is_together_with(one: Injection, other: Injection) -> bool:
+    return _is_together(*sorted((one, other), key=lambda injection: injection.moment))
+
+
+def _has_fault(move: Move) -> bool:
+    return any(is_fault(one.external) for one in move)
+
+
+def _put_before(repair: Injection, fault: Injection) -> Injection:
+    """A stable sort keeps it before the fault, since its group has begun earlier."""
+    return Injection(replace(repair.external, cue=fault.cue), fault.moment)
 
 
 def _find_subject(injections: Sequence[Injection]) -> str:

@@ -73,6 +73,7 @@ class StepsTaken:
         positions: For the index of each step that has happened, the number of the run's steps before it.
         lost_election: The group of the first fault after which a server with another past was elected.
         missed: The events of cues that have not come.
+        vain_waits: The groups of the steps that have waited for those.
         has_other_course: The generator might never have chosen these operations, so a failure means nothing.
         has_read_no_loss: Reads alone have shown no loss, so any later one is due to the confirmation.
     """
@@ -80,6 +81,7 @@ class StepsTaken:
     positions: dict[int, int] = field(default_factory=dict)
     lost_election: str = ""
     missed: list[str] = field(default_factory=list)
+    vain_waits: list[str] = field(default_factory=list)
     has_other_course: bool = False
     has_read_no_loss: bool = False
 
@@ -276,10 +278,11 @@ class StepRunner:
         for earlier in cue.earlier:
             yield from self._await_trigger(earlier, earlier.patience)
             yield from self._sleep(earlier.after.delay.seconds)
-        yield from self._await_trigger(cue, step.patience)
+        if not (yield from self._await_trigger(cue, step.patience)):
+            self.taken.vain_waits.append(step.group)
         self._shift = self._executor.seconds - step.seconds
 
-    def _await_trigger(self, cue: Cue, seconds: float) -> Orders[None]:
+    def _await_trigger(self, cue: Cue, seconds: float) -> Orders[bool]:
         triggers = self._executor.triggers
         triggers.begin_wait()
         steps_before = self._executor.session.steps
@@ -289,7 +292,7 @@ class StepRunner:
             return is_new and triggers.has_come(cue.after, self._roles)
 
         patience = triggers.extend_patience(cue.after, seconds)
-        if (yield from self._proceed(patience, has_come)):
+        if was_met := (yield from self._proceed(patience, has_come)):
             seen = triggers.mark(cue.after)
             rivals = {self._roles[cue.actor], seen.actor}
             if len(rivals) > 1 and rivals & (self._hit | self._find_victims()):
@@ -299,6 +302,7 @@ class StepRunner:
         else:
             triggers.mark_absent()
             self.taken.missed.append(str(cue.after))
+        return was_met
 
     def _wait(self, step: WaitStep) -> Orders[None]:
         if step.cue is not None:
