@@ -32,7 +32,7 @@ class RunCode(NamedTuple):
 
     lines: frozenset[RunLine]
     reaction: frozenset[RunLine]
-    """Those that no server has run before the first fault."""
+    """Those that no server has run before the first fault, except where a client closes a connection."""
     has_restart: bool = False
 
     def covers(self, other: RunCode) -> bool:

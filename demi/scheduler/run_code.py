@@ -11,9 +11,17 @@ from demi.core.branching import share_start
 from demi.core.errors import DemiError
 from demi.core.events import FIRST_EXTERNAL, REST, Event, External, Kind
 from demi.core.invariant import Violation
-from demi.core.locations import UNUSUAL, CodePoint, CodeWatch, LineQuery, SupportsCodeWatch
+from demi.core.locations import (
+    UNUSUAL,
+    WORKLOAD_CLIENT,
+    CodePoint,
+    CodeWatch,
+    LineQuery,
+    SupportsCodeWatch,
+)
 from demi.core.run_code import RunCode, RunLine
 from demi.core.world import Step, World, now_of, supports
+from demi.machine.tcp import FIN, RESET
 from demi.scheduler.execute import Scripted, Subject, execute
 from demi.scheduler.outcome import Observer, Observers
 from demi.scheduler.record import Taken
@@ -50,6 +58,9 @@ class _LineCollector:
         self._watch: CodeWatch | None = None
         self._lines: set[CodePoint] = set()
         self._before_faults: set[CodePoint] | None = None
+        self._at_closes: set[CodePoint] = set()
+        """Lines that first run when demi's own client closes a connection, as it does for a list."""
+        self._is_close = False
 
     def began(self, boot: Step) -> None:
         self._watch = self._watcher.watch_code(LineQuery())
@@ -68,11 +79,17 @@ class _LineCollector:
                 self._end = now_of(self._world) + REACTION_SECONDS
         if now_of(self._world) > self._end:
             raise _SeenEnough
+        kind, _, sender, _ = event
+        is_from_client = kind == Kind.DELIVER and self._world.names[sender] == WORKLOAD_CLIENT
+        self._is_close = is_from_client and self._world.label(event) in (FIN, RESET)
         self._watch.begin_step(event)
 
     def after(self, step: Step) -> None:
         assert self._watch is not None
-        self._lines.update(one.stack[0] for one in self._watch.take_stacks() if one.kind == UNUSUAL)
+        lines = {one.stack[0] for one in self._watch.take_stacks() if one.kind == UNUSUAL}
+        if self._is_close:
+            self._at_closes |= lines - self._lines
+        self._lines |= lines
 
     def summarize(self) -> RunCode:
         assert self._watch is not None
@@ -86,9 +103,8 @@ class _LineCollector:
             return frozenset(map(name_line, points))
 
         routine = self._lines if self._before_faults is None else self._before_faults
-        return RunCode(
-            name_lines(self._lines), name_lines(self._lines - routine), self._has_restart
-        )
+        reaction = self._lines - routine - self._at_closes
+        return RunCode(name_lines(self._lines), name_lines(reaction), self._has_restart)
 
 
 def watch_trace(subject: Subject, trace: Trace) -> RunCode | None:
