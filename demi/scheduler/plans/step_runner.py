@@ -86,6 +86,14 @@ class StepsTaken:
     has_read_no_loss: bool = False
 
 
+def _is_same_fault(earlier: Step, later: Step) -> bool:
+    """The cuts of an isolation stay together, also if a message has set the first one off a little early."""
+    if not isinstance(later, InjectionStep) or later.follows is not None:
+        return False
+    is_injection = isinstance(earlier, InjectionStep)
+    return is_injection and (earlier.group, earlier.seconds) == (later.group, later.seconds)
+
+
 class StepRunner:
     """Follows a reproducer in a cluster that is ready."""
 
@@ -123,7 +131,8 @@ class StepRunner:
                 continue
             if isinstance(step, InjectionStep):
                 yield Branch()
-            yield from self._reach(step)
+            if not (index and _is_same_fault(reproducer.steps[index - 1], step)):
+                yield from self._reach(step)
             self.taken.has_other_course = keeps_rounds and self._has_other_course()
             self.taken.positions[index] = -1  # It stays so if the run fails in this very step.
             if (yield from self._perform(step)):
