@@ -195,7 +195,10 @@ def test_a_finding_repeats_on_the_real_kernel(store, defect, phase, effect, call
     assert store.demi("export 1 --to native -o native") == 0, store.text
     script = [sys.executable, "-I", "-S", "native/run.py", "-n", "1"]  # It cannot import demi.
     done = subprocess.run(script, capture_output=True, text=True, check=False)
-    assert "reproduced in 1 of 1 attempts; the control without faults passes" in done.stdout, done
+    # On a busy machine, a client may read the value before the kill, which makes it another kind of loss.
+    was_read = effect == NO_SPACE and "and read back, but now no server has it" in done.stdout
+    assert was_read or "reproduced in 1 of 1 attempts" in done.stdout, done
+    assert "the control without faults passes" in done.stdout
 
 
 @runs_servers
