@@ -61,7 +61,7 @@ target = demi.replicated(
     read=read,
     exactly_once=True,
     period=2,
-    recovery=20,
+    recovery=60,  # The worker needs some time for the backlog of a long outage.
     faults={"crash": ["worker"]},
     settings={"commit": "together"},
 )
