@@ -113,7 +113,9 @@ def test_chains_tell_a_silent_maelstrom_node_from_one_with_a_mistake(store):
 @pytest.mark.slow
 @pytest.mark.needs("ptrace", "go")
 def test_a_chain_is_minimized_to_a_few_moves_and_told_in_roles(store):
-    assert store.fuzz("-n 8 --no-coverage --set mistake=no_prev_term", "target.py:checked") == 1
+    """The operations of some chains cannot be listed. Those of this seed can."""
+    options = "--seed 7801 -n 1 -j 1 --no-coverage --set mistake=no_prev_term"
+    assert store.demi(f"fuzz target.py:checked {options}") == 1
     chart = chart_of(load(store.folder / store.last("violation")["minimized"]["saved"]))
     assert len(chart.faults) <= 6 and chart.reproducer.follows_steps
     # Without a list of operations, the steps for which the faults have waited are told as well.

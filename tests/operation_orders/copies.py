@@ -59,7 +59,7 @@ def read_all(host):
 """
 COMMAND = "python3 -S node.py defect %s {primary} {a}"
 TARGET = f"""
-import calls
+import copy_calls as calls
 import demi
 
 def make(names, **operations):
@@ -122,8 +122,8 @@ command = "{COMMAND % "primary"}"
 command = "{COMMAND % "a"}"
 
 [workload]
-write = "calls.py:write"
-read = "calls.py:read"
+write = "copy_calls.py:write"
+read = "copy_calls.py:read"
 
 [scenarios]
 pair = [
@@ -134,7 +134,7 @@ pair = [
 
 
 def make_cluster(folder, defect="reads locally"):
-    files = {"node.py": SERVER, "calls.py": CALLS, "target.py": TARGET, "target.toml": TOML}
+    files = {"node.py": SERVER, "copy_calls.py": CALLS, "target.py": TARGET, "target.toml": TOML}
     for name, text in (files | {"defect": defect}).items():
         (folder / name).write_text(text)
     return SmallCluster(folder)
