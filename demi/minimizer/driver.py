@@ -24,7 +24,7 @@ from demi.minimizer.certificate import (
     build_explanation,
 )
 from demi.minimizer.engine import Engine, Pass
-from demi.minimizer.episodes.rebuild import confirm_best, is_scripted, profile_of
+from demi.minimizer.episodes.best_run import confirm_best, is_scripted, profile_of
 from demi.minimizer.episodes.same_cause import shows_any
 from demi.minimizer.episodes.selection import select_sequence
 from demi.minimizer.episodes.steps import StepResults, StepTester

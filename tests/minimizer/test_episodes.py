@@ -151,7 +151,7 @@ def test_an_interrupted_minimizer_says_what_is_untested(silent, tmp_path):
 @on_processes
 def test_no_step_is_marked_if_the_unchanged_script_passes(silent, tmp_path, monkeypatch):
     monkeypatch.setattr(steps, "repeat_to_end", lambda acts: repeat_to_end([]))
-    monkeypatch.setattr("demi.minimizer.episodes.rebuild.EXTRA_STEPS", 0)
+    monkeypatch.setattr("demi.minimizer.episodes.best_run.EXTRA_STEPS", 0)
     sequence = sequence_of(minimize_again(silent, tmp_path).trace)
     assert sequence.tested == 2 and "did not fail in the same way" in sequence.untested
 

@@ -18,7 +18,7 @@ from demi.faults.load import quiet_clients
 from demi.faults.plan import Episode, Injection
 from demi.faults.recognize import is_fault, is_repair
 from demi.faults.roles import Roles
-from demi.minimizer.episodes.groups import groups_of
+from demi.minimizer.episodes.groups import Group, groups_of
 from demi.scheduler.plans.orders import (
     AssignRoles,
     Branch,
@@ -38,7 +38,7 @@ SKIP_CHANCES = 0.0, 0.25
 OPENING_MOVES = 0, 1, 1, 2
 """How many earlier moves with a fault precede a tail."""
 REACTION_QUANTILE, LEAST_REACTION_SECONDS = 0.8, 1.0
-"""All of these numbers were chosen on the findings of `benchmarks/clusters/mistakes.py`."""
+"""All of these numbers were chosen in a simulation of the Raft store of `benchmarks/clusters/mistakes.py`."""
 
 Move = Sequence[Injection]
 
@@ -81,6 +81,15 @@ class Moves:
             for one in group
         }
         return [one for one in self.injections if one.name in kept]
+
+    def list_last_faults(self) -> list[Group]:
+        """Return the last fault of each sort with its repair, the latest first."""
+        last: dict[str, Group] = {}
+        for group in reversed(groups_of(self.injections)):
+            if _has_fault(group):
+                faults = [one.external for one in group if is_fault(one.external)]
+                last.setdefault(repr([(one.kind, one.label, one.args) for one in faults]), group)
+        return [*last.values()]
 
     def draw_short_chain(self, random: Random) -> list[Injection]:
         """Return some of the last moves, after a few earlier ones.
@@ -130,8 +139,6 @@ class Moves:
         No step of a healthy cluster would set the first one off, so it comes at once and aims at the leader.
         """
         first = kept[0]
-        roles = Episode((), first.seconds, first.seconds, Roles(_find_subject(kept), Counter()))
-        own = [replace(one, external=replace(one.external, cue=None)) for one in kept]
         count = next(
             (at for at in range(1, len(kept)) if not _is_together(first, kept[at])), len(kept)
         )
@@ -140,10 +147,21 @@ class Moves:
             Until(self._injections[0].moment),
             Branch(),
             *quiet,
-            AssignRoles(roles, attempt),
-            *(Inject(one.external, is_recorded=True) for one in own[:count]),
+            _aim_at_leader(kept, attempt),
+            *map(_inject_at_once, kept[:count]),
             *self._follow(kept[count:], first),
             *self._close(self._closing_seconds),
+        ]
+
+    def write_lone_fault(self, fault: Group, seconds: float) -> list[Order]:
+        """Return the script that holds one fault on the leader of the healthy cluster."""
+        return [
+            Until(self._injections[0].moment),
+            Branch(),
+            _aim_at_leader(fault, 0),
+            *(_inject_at_once(one) for one in fault if not is_repair(one.external)),
+            Proceed(seconds),
+            *(_inject_at_once(one) for one in fault if is_repair(one.external)),
         ]
 
     def _follow(self, injections: Sequence[Injection], previous: Injection) -> Iterator[Order]:
@@ -187,6 +205,15 @@ def _has_fault(move: Move) -> bool:
 def _put_before(repair: Injection, fault: Injection) -> Injection:
     """A stable sort keeps it before the fault, since its group has begun earlier."""
     return Injection(replace(repair.external, cue=fault.cue), fault.moment)
+
+
+def _inject_at_once(injection: Injection) -> Inject:
+    return Inject(replace(injection.external, cue=None), is_recorded=True)
+
+
+def _aim_at_leader(injections: Sequence[Injection], attempt: int) -> AssignRoles:
+    seconds, roles = injections[0].seconds, Roles(_find_subject(injections), Counter())
+    return AssignRoles(Episode((), seconds, seconds, roles), attempt)
 
 
 def _find_subject(injections: Sequence[Injection]) -> str:

@@ -53,6 +53,11 @@ from demi.minimizer.engine import (
     propose_single_removals,
     smaller_than,
 )
+from demi.minimizer.episodes.best_run import (
+    is_listed,
+    is_scripted,
+    make_candidate_settings,
+)
 from demi.minimizer.episodes.candidate import (
     CandidateRun,
     injections_of,
@@ -65,12 +70,7 @@ from demi.minimizer.episodes.operations import (
     minimize_operations,
     minimize_reordered,
 )
-from demi.minimizer.episodes.rebuild import (
-    is_listed,
-    is_scripted,
-    make_candidate_settings,
-    rebuild_episodes,
-)
+from demi.minimizer.episodes.rebuild import rebuild_episodes
 from demi.minimizer.model import Candidate, End, ShorterRun, States
 from demi.minimizer.passes.clusters import ask_sooner, leave_out
 from demi.minimizer.passes.inputs import Positions, atoms, external_ddmin, simplify
