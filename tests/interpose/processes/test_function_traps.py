@@ -70,13 +70,23 @@ def test_a_stall_counts_once_it_holds_a_thread_and_prints_nothing(programs, func
     assert not hunt.violations and (ANY_FAULT in hunt.activity.reached) == hits
 
 
-def compile_go(source: Path, folder: Path, mode: str = "exe") -> Path:
+def compile_go(source: Path, folder: Path, mode: str = "exe", linking: str = "") -> Path:
     require("go")
     program = folder / "steps"
-    settings = {"GO111MODULE": "off", "CGO_ENABLED": "0"}
-    command = ["go", "build", f"-buildmode={mode}", "-ldflags=-s", "-o", program, source]
+    settings = {"GO111MODULE": "off", "CGO_ENABLED": "1" if linking else "0"}
+    command = ["go", "build", f"-buildmode={mode}", f"-ldflags=-s {linking}", "-o", program, source]
     subprocess.run(command, env=os.environ | settings, check=True)
     return program
+
+
+@pytest.mark.slow
+@pytest.mark.needs("cc")
+@pytest.mark.parametrize("mode", ["exe", "pie"])
+def test_go_code_is_found_behind_that_of_a_c_linker(programs, tmp_path, mode):
+    source = Path(__file__).with_name("two_steps.go")
+    program = compile_go(source, tmp_path, mode, "-linkmode=external")
+    lines = lines_after(program, demi.stall("n1", "main.commit", seconds=3.5))
+    assert lines[1:-1] in (["tick"] * 2, ["tick"] * 3)
 
 
 @pytest.mark.slow

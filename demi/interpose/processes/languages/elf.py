@@ -100,6 +100,19 @@ class ElfFile:
         """Return the link-time address of a section, or 0."""
         return next((section.address for section in self._find_sections(name)), 0)
 
+    def read_pointer(self, name: str, offset: int) -> int:
+        """Return the link-time address that a section holds at an offset, or 0.
+
+        Some linkers put it only into the relocation, by which the loader fills that place.
+        """
+        data = self.section(name)[offset : offset + 8]
+        if pointer := int.from_bytes(data, "little"):
+            return pointer
+        place = self.section_address(name) + offset
+        table = (self.section(".rela.dyn") or self.section(".rela")) if data else b""
+        rows = struct.iter_unpack("<QQQ", table)
+        return next((addend for address, _, addend in rows if address == place), 0)
+
     @cached_property
     def exported(self) -> dict[str, int]:
         """The link-time addresses of the symbols that the file exports."""

@@ -22,6 +22,8 @@ _BAD_FRAME = OSError, ValueError, OverflowError, struct.error
 _RECORD_BYTES = {b"\xf0\xff\xff\xff": 40, b"\xf1\xff\xff\xff": 44}
 """The fixed size of a function's record, by the magic number of Go 1.18 and of Go 1.20."""
 _QUANTUM = 6  # This byte of the header is the unit of sizes of code.
+_TEXT_IN_HEADER, _TEXT_IN_MODULE = 24, 176
+"""Where the start of the code is stored: in the table's header, and since Go 1.26 in `runtime.moduledata`."""
 _SAFE = -1, -3, -4  # The last two mark sequences at whose start a goroutine can be preempted.
 _INLINE_TABLE = 2  # Among the tables that follow a record, this one marks inlined code.
 
@@ -216,13 +218,15 @@ class _LineTable:
 def line_table(elf: ElfFile) -> _LineTable | None:
     """Return the Go line table of an ELF file, or None if it has none in a known format."""
     # A position-independent program has the table among its relocated data.
-    data = elf.section(".gopclntab") or elf.section(".data.rel.ro.gopclntab")
+    name = ".gopclntab" if elf.section_address(".gopclntab") else ".data.rel.ro.gopclntab"
+    data = elf.section(name)
     if data[:4] not in _RECORD_BYTES:
         return None
-    # Newer linkers leave the start of the code out of the header.
-    return _LineTable(
-        elf, data, struct.unpack_from("<Q", data, 24)[0] or elf.section_address(".text")
+    # Go's code does not begin `.text` if a C linker has made the program, as it does for cgo.
+    start = elf.read_pointer(name, _TEXT_IN_HEADER) or elf.read_pointer(
+        ".go.module", _TEXT_IN_MODULE
     )
+    return _LineTable(elf, data, start) if start else None
 
 
 def go_functions(elf: ElfFile) -> dict[str, tuple[int, int]]:

@@ -11,6 +11,7 @@ from demi.core.error_lines import OTHER_USER, find_first_error, refuses_root
 from demi.interpose.processes.kernel.node import ProcessNode
 from demi.interpose.processes.programs.program import INSTALLS, Server
 
+_SIGNALS_OF_BAD_CODE = "SIGSEGV", "SIGILL", "SIGTRAP"
 _MISSING_FILE = re.compile(r"No module named|was not found|No such file|Cannot find module")
 _JAVA_FRAME = re.compile(r"(\t|\\t)(at \S+\(.*\)|\.\.\. \d+ more)$")
 _GO_PANIC, _GO_STACK = re.compile(r"panic: |fatal error: "), re.compile(r"goroutine \d+ ")
@@ -93,6 +94,8 @@ def advise_start(host: ProcessNode, server: Server, output: str, beside: Path) -
         advice.append(f"try starting it by hand ({command})")
     if host.denied:
         advice.append("if it runs there, switch off what it asked for in its settings")
+    elif host.ended in _SIGNALS_OF_BAD_CODE:
+        advice.append("if it runs there, search with --no-coverage, which sets no breakpoints")
     if has_succeeded and not server.ends:
         advice.append("if it is meant to exit, pass ends=True")
     return "; ".join(advice)
