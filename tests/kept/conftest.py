@@ -13,7 +13,7 @@ HERE = Path(__file__).parent
 OLDER_RELEASES = (
     ("41fab95", "e1ba783b"),
     ("6c4a3818", "83d9b730", "7c226c17"),
-    ("aad77349", "c3ff1155"),
+    ("aad77349", "c3ff1155", "cef331ff"),
 )
 """These groups take turns."""
 
