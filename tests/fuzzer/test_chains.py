@@ -10,15 +10,20 @@ from small_cluster import ENVIRONMENT, SmallCluster
 
 from demi.core.cues import AtStep
 from demi.core.invariant import Severity
-from demi.core.target import configure
+from demi.core.target import configure, configure_recorded
 from demi.engine.loader import load_target
 from demi.engine.settings import read_configuration
 from demi.fuzzer.clusters.chains import count_earlier_chains
 from demi.fuzzer.plan import make_plan
 from demi.fuzzer.run import one_run
+from demi.minimizer.episodes.candidate import CandidateRun, CandidateSettings, injections_of
 from demi.render.chart.model import chart_of
 from demi.render.chart.story import tell_story
-from demi.scheduler.execute import Subject
+from demi.scheduler.execute import Scripted, Subject, execute
+from demi.scheduler.plans.orders import exactly
+from demi.scheduler.plans.roles import describe_cluster
+from demi.scheduler.replay import replay
+from demi.scheduler.strategies.deviate import Deviations
 from demi.trace.codec import load
 
 STORES = Path(__file__).parents[2] / "benchmarks/clusters/stores"
@@ -124,6 +129,48 @@ def test_a_chain_is_minimized_to_a_few_moves_and_told_in_roles(store):
         cues = (one.external().cue for one in chart.trace if one.is_external)
         for cue in (one for one in cues if one and isinstance(one.after, AtStep)):
             assert any(f"{cue.actor} {cue.after.kind}" in row for row in rows)
+
+
+@pytest.mark.slow
+@pytest.mark.needs("ptrace", "go")
+def test_one_long_fault_replaces_a_chain_whose_failure_needs_no_more(store, monkeypatch):
+    monkeypatch.delitem(ENVIRONMENT, "DEMI_TACTICS")
+    options = "--seed 8003 -n 1 -j 1 --no-coverage --set mistake=local_reads"
+    assert store.demi(f"fuzz target.py:checked {options}") == 1
+    (original,) = store.folder.glob("traces/kv-*[0-9a-f].jsonl")
+    assert len(chart_of(load(original)).faults) > 8
+    chart = chart_of(load(store.folder / store.last("violation")["minimized"]["saved"]))
+    assert (len(chart.faults), len(chart.reproducer.operations)) == (1, 2)
+
+
+@pytest.mark.slow
+@pytest.mark.needs("ptrace", "go")
+def test_a_move_that_is_repeated_by_time_keeps_only_a_cue_that_comes_again(store):
+    assert store.fuzz("-n 8 --no-minimize --set mistake=longest_log", "target.py:checked") == 1
+    trace = load(*store.folder.glob(".demi/**/*.jsonl*"))
+    path = f"{store.folder / 'target.py'}:checked"
+    target = load_target(path, read_configuration(store.folder)).target
+
+    def repeat(subject, kept):
+        """Return the cues of a run, each with the node of the step that it names."""
+        cluster = describe_cluster(target.profile(subject.config), subject.world.names)
+        run = CandidateRun(exactly(kept), CandidateSettings(cluster, 2 * len(trace)))
+        run.session = session = subject.session(trace.header.seed)
+        execute(subject, run, trace.header.seed, session=session)
+        cues = [one.external.cue for one in run.taken if one.external.cue]
+        return [(cue, subject.world.names[run.log[cue.step - 1].node]) for cue in cues]
+
+    with Subject(target, configure_recorded(target, trace.header.config)) as subject:
+        finder, choices = Deviations(subject.world), replay(subject, trace).choices
+        execute(subject, Scripted(choices), trace.header.seed, observer=finder)
+        injections = injections_of(one for _, one in finder.found())
+        early = {one.external.group for one in injections[: len(injections) // 2]} - {""}
+        later = [one for one in injections if one.external.group not in early]
+        whole = repeat(subject, injections)
+        departed = repeat(subject, later)
+    assert [cue for cue, _ in whole] == [one.cue for one in injections if one.cue]
+    assert len(departed) < sum(one.cue is not None for one in later) / 2
+    assert all(cue.actor == node for cue, node in [*whole, *departed])
 
 
 @pytest.mark.slow

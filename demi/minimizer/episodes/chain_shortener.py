@@ -26,6 +26,9 @@ LONE_FAULTS = 3
 """So many kinds of faults from the end of a chain are tried alone."""
 LEAST_SHORT_CHAINS, SHORT_CHAINS_PER_GROUP, MAX_SHORT_CHAINS = 30, 2, 120
 """So many short chains may pass in a row. It costs more to remove the moves of a long one in place."""
+LOAD_SECONDS = 6.0
+"""If no short chain fails, the steady clients work for up to so long before further ones. The failure may
+need a longer log, as for a snapshot. The number is a guess."""
 REMOVAL_ATTEMPTS = 2
 """How often some moves are tried, since the wrong server may win one of their elections."""
 LISTABLE_GROUPS = 8
@@ -48,6 +51,9 @@ class ChainShortener:
             return
         self._settings = replace(self._settings, needs_cues=True)
         is_short = yield from self._try_short_chains(2 * LISTABLE_GROUPS)
+        is_short = is_short or (
+            yield from self._try_short_chains(2 * LISTABLE_GROUPS, LOAD_SECONDS)
+        )
         yield from self._remove_moves()
         if is_short:
             yield from self._try_short_chains(0)
@@ -84,7 +90,7 @@ class ChainShortener:
         has_few = len(groups_of(self._read_moves().injections)) <= LISTABLE_GROUPS
         return bool(self._clients and self._clients.operations and has_few)
 
-    def _try_short_chains(self, enough: int) -> Questioning[bool]:
+    def _try_short_chains(self, enough: int, load_seconds: float = 0.0) -> Questioning[bool]:
         """Search among short chains of the run's own moves, each with other random timeouts.
 
         Return whether the run now has few enough faults and requests.
@@ -96,7 +102,7 @@ class ChainShortener:
             count = min(MAX_SHORT_CHAINS, LEAST_SHORT_CHAINS + SHORT_CHAINS_PER_GROUP * groups)
             drawn = [chain.draw_short_chain(self._random) for _ in range(count)]
             scripts = (
-                chain.write_on_healthy(kept, attempt)
+                chain.write_on_healthy(kept, attempt, load_seconds * self._random.random())
                 for attempt, kept in enumerate(drawn)
                 if len(kept) < len(chain.injections)
             )

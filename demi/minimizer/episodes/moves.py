@@ -133,8 +133,10 @@ class Moves:
         script = [*exactly(before), Until(gone.moment), Branch(), *self._follow(later, gone)]
         return [*script, *self._close(0.0 if is_shortened else self._closing_seconds)]
 
-    def write_on_healthy(self, kept: Sequence[Injection], attempt: int) -> list[Order]:
-        """Return the script that begins some moves when the run's first has begun.
+    def write_on_healthy(
+        self, kept: Sequence[Injection], attempt: int, load_seconds: float = 0.0
+    ) -> list[Order]:
+        """Return the script that begins some moves `load_seconds` after the run's first has begun.
 
         No step of a healthy cluster would set the first one off, so it comes at once and aims at the leader.
         """
@@ -146,6 +148,7 @@ class Moves:
         return [
             Until(self._injections[0].moment),
             Branch(),
+            *([Proceed(load_seconds)] if load_seconds else []),
             *quiet,
             _aim_at_leader(kept, attempt),
             *map(_inject_at_once, kept[:count]),

@@ -69,6 +69,7 @@ from demi.minimizer.episodes.operations import (
     confirm_or_repeat,
     minimize_operations,
     minimize_reordered,
+    retry_operations,
 )
 from demi.minimizer.episodes.rebuild import rebuild_episodes
 from demi.minimizer.model import Candidate, End, ShorterRun, States
@@ -484,10 +485,12 @@ def certify_chosen(problem: Problem) -> Questioning[Whys]:
     """Return a `RemovalResult` for each chosen event of the best run, and None for the other events."""
     if is_listed(problem.best):
         return problem.known.certificate
-    while True:
-        whys = yield from _attempt(problem)
-        if whys is not None:
-            return whys
+    size = problem.best.size
+    while (whys := (yield from _attempt(problem))) is None:
+        pass
+    if problem.best.size < size:
+        retry_operations(problem)
+    return problem.known.certificate if is_listed(problem.best) else whys
 
 
 def _attempt(problem: Problem) -> Questioning[Whys | None]:

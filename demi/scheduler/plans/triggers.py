@@ -17,6 +17,7 @@ from demi.faults.recognize import is_fault, stops_node
 from demi.faults.roles import Message
 from demi.faults.step_kinds import ElectionCount, Output, ServerStep, StepClassifier, is_cut_off
 from demi.machine.tcp import ACCEPTED, CONNECT, FIN, REFUSED, RESET, ROOM
+from demi.scheduler.plans.recent_steps import RecentSteps, SeenStep
 from demi.scheduler.plans.roles import RoleMap
 from demi.scheduler.session import Session
 
@@ -64,6 +65,7 @@ class TriggerWatch:
         self._fired: _Fired | None = None
         self._earlier: tuple[Cue, ...] = ()
         self._has_injected = False
+        self._recent = RecentSteps()
 
     def note_step(self, step: Step, message: Message | None) -> None:
         self._step, self._message, tracker = step, message, self._recorder.tracker
@@ -79,6 +81,12 @@ class TriggerWatch:
         if self.server_step is not None:
             self._counts[self.server_step.kind] += 1
             self.elections.note_step(self.server_step)
+        elected = self._leader if self._leader != self._former_leader else ""
+        number, seconds = self._session.steps, self._recorder.moment.seconds
+        actor = self._world.names[step.event[1]]
+        self._recent.add(
+            SeenStep(number, seconds, actor, step.log, message, self.server_step, elected)
+        )
 
     def _note_injection(self, external: External) -> None:
         self.server_step = None
@@ -174,9 +182,18 @@ class TriggerWatch:
         self._fired = None
 
     def with_cue(self, external: External) -> External:
-        """Return an injection that is about to happen, with the cue of the wait that has preceded it."""
-        if self._fired is None or _is_bookkeeping(external):
+        """Return an injection that is about to happen, with the cue of the wait that has preceded it.
+
+        One that is repeated by time keeps its recorded cue only if that event has come again.
+        """
+        if _is_bookkeeping(external):
             return external
+        if self._fired is None:
+            if external.cue is None:
+                return external
+            return replace(
+                external, cue=self._recent.confirm(external.cue, self._recorder.moment.seconds)
+            )
         cue, moment = self._fired
         if cue is not None and not self._has_injected:
             now = self._recorder.moment
