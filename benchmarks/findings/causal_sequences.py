@@ -8,8 +8,9 @@ Each search gets a folder below FOLDER, which keeps its traces and its output. I
 resumes an interrupted measurement. In the end, all rows are printed as a table.
 
 CPU time is that of demi and all programs. "Until saved" ends when the finding has been recorded and
-confirmed, and "minimizing" is the rest. Memory is the greatest sampled sum over all processes, in which
-shared pages count once. A search that has used `--cpu-seconds` gets Ctrl-C, and its row says so.
+confirmed, and "minimizing" is the rest. "Story" is the part of that until the report is printed.
+Memory is the greatest sampled sum over all processes, in which shared pages count once.
+A search that has used `--cpu-seconds` gets Ctrl-C, and its row says so.
 `--library DIR` measures the release of demi in that folder. Several take turns, seed by seed, and "" is
 this one. A second table has the medians.
 """
@@ -56,6 +57,7 @@ COLUMNS = {
     "Tested": "tested",
     "CPU s until saved": "finding",
     "Minimizing": "minimizing",
+    "Story": "story",
     "Wall s": "wall",
     "Peak MB": "megabytes",
     "Note": "note",
@@ -95,6 +97,10 @@ def is_failure(path: Path) -> bool:
     return violation is not None and violation.severity.fails()
 
 
+def has_story(output: Path) -> bool:
+    return b"\nVIOLATED" in output.read_bytes()
+
+
 def watch(process: subprocess.Popen[bytes], traces: Path, cpu_limit: float) -> Row:
     """Wait for the end of a search, and return what it has cost."""
     cpu_before, began = read_cpu_seconds(), time.monotonic()
@@ -106,6 +112,8 @@ def watch(process: subprocess.Popen[bytes], traces: Path, cpu_limit: float) -> R
         if len(originals := list_originals(traces)) > saved and not has_failed:
             saved, has_failed = len(originals), any(map(is_failure, originals))
             row["finding"] = round(read_cpu_seconds() - cpu_before)
+        if has_failed and "story" not in row and has_story(traces.with_name("output.txt")):
+            row["story"] = round(read_cpu_seconds() - cpu_before) - row["finding"]
         if polls % POLLS_PER_SAMPLE == 0:
             row["megabytes"] = max(row["megabytes"], read_megabytes())
             if "note" not in row and read_cpu_seconds() - cpu_before > cpu_limit:
@@ -119,6 +127,7 @@ def watch(process: subprocess.Popen[bytes], traces: Path, cpu_limit: float) -> R
     total = round(read_cpu_seconds() - cpu_before)
     if any(traces.glob("*.min.jsonl")):
         row["minimizing"] = total - row.get("finding", total)
+        row.setdefault("story", row["minimizing"])
     return {"finding": total, **row, "wall": round(time.monotonic() - began)}
 
 

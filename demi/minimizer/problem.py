@@ -16,6 +16,7 @@ from typing import Protocol
 from demi.core.invariant import Violation, worst_first
 from demi.core.world import SupportsConditions, World, supports
 from demi.history.reproducer import operations_result_of
+from demi.history.workloads.replicas import count_states
 from demi.minimizer.episodes.candidate import (
     CandidateRun,
 )
@@ -294,10 +295,13 @@ class Problem:
     def is_wanted(self, violation: Violation) -> bool:
         """Return whether a violation is the original one, and no milder.
 
-        A certain failure must not become one that needs an assumption.
+        A certain failure must not become one that needs an assumption. Replicas must keep as many
+        different states, since each difference may have a cause of its own.
         """
-        is_milder = worst_first(violation)[0] > worst_first(self.first.violation)[0]
-        return violation.fingerprint == self.fingerprint and not is_milder
+        first = self.first.violation
+        is_milder = worst_first(violation)[0] > worst_first(first)[0]
+        is_whole = count_states(violation) >= count_states(first)
+        return violation.fingerprint == self.fingerprint and is_whole and not is_milder
 
     def limit_spending(self, share: float) -> None:
         """Let only this share of the whole budget be used, until the next call."""

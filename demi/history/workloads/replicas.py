@@ -8,11 +8,19 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 
 from demi.core.client_lines import BEGINS, COMPARISON, ENDS, OK, OMITS, RESTED
-from demi.core.invariant import Detail
+from demi.core.invariant import Detail, Violation
 from demi.history.workloads.deadlines import Debt
 
 REPLICAS_AGREE = "replicas_agree"
 """The name of the obligation that they agree."""
+
+
+def count_states(violation: Violation) -> int:
+    """Return how many different states the replicas have, or 0 if the violation is about something else."""
+    is_difference = violation.invariant == REPLICAS_AGREE and violation.detail.key.startswith(
+        "differ"
+    )
+    return len({row[-1] for row in violation.detail.rows}) if is_difference else 0
 
 
 class ReplicaStates:

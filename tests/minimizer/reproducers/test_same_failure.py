@@ -1,6 +1,7 @@
 """A minimized run is the same failure as its original, and has all of its steps."""
 
 import pytest
+from small_cluster import SmallCluster
 
 from demi.history.reproducer import operations_result_of, reproducer_of
 from demi.render.chart.model import chart_of
@@ -25,6 +26,35 @@ def check(operations):
                 return f"the value {one.argument} is lost", [one, last]
 
 workload = demi.Workload({"add": ["value"], "read": []}, generate, check)
+"""
+REPLICA = """import os, socket, sys
+state = sys.argv[1] if os.path.exists("started") else "new"
+open("started", "w").close()
+link = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
+link.bind(("", 7000))
+while True:
+    link.sendto(state.encode(), link.recvfrom(9)[1])
+"""
+REPLICAS = """import socket
+import demi
+
+def state(host):
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as link:
+        link.sendto(b"?", (host, 7000))
+        return link.recv(99).decode()
+
+servers = {f"n{at}": f"python3 -S replica.py {word}" for at, word in enumerate(%r, 1)}
+workload = demi.Workload({"ping": []}, lambda turn: (yield turn.call("ping")), lambda calls: None)
+target = demi.replicated(
+    "replicas", servers, workload=workload, operations={"ping": state}, state=state,
+    faults=["crash"], recovery=4,
+)
+
+@target.scenario
+def incident(run):
+    for name in "n1", "n2":
+        yield [demi.crash(name), demi.restart(name)]
+        yield run.seconds(1)
 """
 
 
@@ -82,3 +112,12 @@ def test_another_complaint_of_a_checker_is_another_finding(tmp_path):
     cluster.demi("again 1 -j 1")
     answer = cluster.last("again")
     assert answer["verdict"] == "unclear" and "check/a-value-is-there-twice" in str(answer)
+
+
+@pytest.mark.parametrize(("states_after_restart", "restarts"), [("abc", 2), ("aaa", 1)])
+def test_each_difference_between_replicas_keeps_its_fault(tmp_path, states_after_restart, restarts):
+    cluster = SmallCluster(tmp_path)
+    (tmp_path / "replica.py").write_text(REPLICA)
+    (tmp_path / "target.py").write_text(REPLICAS % states_after_restart)
+    assert cluster.fuzz("--scenario incident -n 1 --no-coverage") == 1
+    assert len(chart_of(load_result(cluster)).faults) == restarts
