@@ -3,7 +3,8 @@
     python benchmarks/findings/mistake_stories.py FOLDER [MISTAKE ...] [--steps minimize timers fixed]
 
 `minimize` is `demi fuzz` with the seed of the failing run alone. It gives the size of the story, and the CPU
-seconds of all processes until that is printed and until the command ends. `timers` makes the heartbeats and
+seconds of all processes until that is printed and until the command ends. A failure at a fault point has no
+run of its own, so its figures include the whole search. `timers` makes the heartbeats and
 the election timeouts 30 % longer, after which `demi again` has to say "still". `fixed` takes the mistake
 away, after which it must not. All commands use one core, and get Ctrl-C after `--cpu-seconds`.
 Each project and its outputs stay in `FOLDER/stories`, and a step that has a result there is not repeated.
@@ -30,7 +31,7 @@ from demi.render.chart.model import chart_of
 from demi.trace.codec import load
 
 EDITS = {"timers": ("{heartbeat}", "260ms"), "fixed": ("{mistake}", "none")}
-ANSWERS = {0: "gone", 1: "still", 5: "unclear"}
+_ANSWER = re.compile(r"^(gone|still|unclear)\b", re.MULTILINE)
 _STORY = re.compile(r"^(VIOLATED|POSSIBLE)", re.MULTILINE)
 
 
@@ -60,6 +61,8 @@ def minimize(options: argparse.Namespace, mistake: str, project: Path) -> str:
     found = load(max(traces, key=lambda path: path.stat().st_mtime))
     search = f"fuzz target.py:{options.target} --set mistake={mistake} --seed {found.header.seed}"
     _, until_story, seconds = run_demi(project, options.cpu_seconds, *search.split(), "-n", "1")
+    if not any(project.glob("traces/*")):
+        _, until_story, seconds = run_demi(project, options.cpu_seconds, *search.split())
     before = chart_of(found)
     after = chart_of(load(min(project.glob("traces/*.min.jsonl"))))
     operations = len(after.reproducer.operations) if after.reproducer else "all"
@@ -72,7 +75,9 @@ def recheck(options: argparse.Namespace, project: Path, old: str, new: str) -> s
     target = project / "target.py"
     target.write_text(target.read_text().replace(old, new))
     code, _, seconds = run_demi(project, options.cpu_seconds, "again", "1")
-    return f"{ANSWERS.get(code, f'exit {code}')} after {seconds:.0f} s"
+    # A finding that is only possible exits with 0 even if it is still there.
+    answer = _ANSWER.search((project / "again.txt").read_text())
+    return f"{answer[1] if answer else f'exit {code}'} after {seconds:.0f} s"
 
 
 def main() -> None:
