@@ -51,8 +51,8 @@ def adopt_restored_processes() -> None:
 
 def load(name: str) -> Any:
     """Return a target by its name, or HashiCorp's Raft library with N members for `raft*N`."""
-    from demi.engine.loader import load_target
-    from demi.engine.settings import read_configuration
+    from demi.engine.loading.loader import load_target
+    from demi.engine.loading.settings import read_configuration
 
     if name in RELEASED and find_spec(RELEASED[name]):
         name = f"{RELEASED[name]}:target"

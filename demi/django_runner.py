@@ -17,7 +17,7 @@ from typing import Any
 
 from demi.core.errors import DemiError
 from demi.core.race_arguments import RACE_ARGUMENTS
-from demi.engine.races import read_race_options
+from demi.engine.suites.races import read_race_options
 from demi.webapp.scenes.handover import RunnerReport, hand_over
 from demi.webapp.scenes.runners import discovery_root, is_selected
 from demi.webapp.scenes.session import RaceSession

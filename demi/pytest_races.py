@@ -12,7 +12,7 @@ import pytest
 
 from demi.core.errors import DemiError
 from demi.core.invariant import Severity
-from demi.engine.races import read_race_options
+from demi.engine.suites.races import read_race_options
 from demi.webapp.scenes.handover import RunnerReport, hand_over
 from demi.webapp.scenes.messages import SceneReport, Skip
 from demi.webapp.scenes.runners import is_selected

@@ -28,12 +28,11 @@ from demi.core.target import EPISODES, Target, configure, configure_recorded
 from demi.core.world import World
 from demi.engine.api import is_vacuous_replay
 from demi.engine.api import replay as replay_with_api
-from demi.engine.applications import loading_recorded
 from demi.engine.drivers import driver_for
 from demi.engine.events import FindingReported, HuntEvent, Notice, OldFailuresRetried
-from demi.engine.loader import load_recorded
-from demi.engine.prepare import HuntMode, PreparedHunt, ViolationFilter, prepare_hunt
-from demi.engine.project import (
+from demi.engine.loading.applications import loading_recorded
+from demi.engine.loading.loader import load_recorded
+from demi.engine.loading.project import (
     Project,
     changed_settings,
     make_recorded_subject,
@@ -41,9 +40,10 @@ from demi.engine.project import (
     parse_sets,
     target_options,
 )
-from demi.engine.recheck import MAX_ORDERS, recheck
-from demi.engine.recheck_request import TEST_VARIATIONS
-from demi.engine.settings import RANDOM
+from demi.engine.loading.settings import RANDOM
+from demi.engine.prepare import HuntMode, PreparedHunt, ViolationFilter, prepare_hunt
+from demi.engine.rechecking.recheck import MAX_ORDERS, recheck
+from demi.engine.rechecking.recheck_request import TEST_VARIATIONS
 from demi.interpose.python.process_setup import require
 from demi.render.lanes import render
 from demi.scheduler.replay import Driver, follow, replay
@@ -53,7 +53,7 @@ from demi.trace.masking import mask_trace
 from demi.trace.model import Trace
 
 if TYPE_CHECKING:
-    from demi.engine.search import HuntFinished
+    from demi.engine.searching.search import HuntFinished
 
 PICTURE_WIDTH = 100
 MAX_PICTURE_ROWS = 60
@@ -124,7 +124,9 @@ def hunt_for(
         invariants: What the test function returned, to replace the target's invariants.
         spec: The name by which a command can find a target that was given as an object.
     """
-    from demi.engine.hunt import run_hunt  # not needed for tests that are merely collected
+    from demi.engine.searching.hunt import (
+        run_hunt,  # not needed for tests that are merely collected
+    )
 
     events: list[HuntEvent] = []
 

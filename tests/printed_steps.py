@@ -10,13 +10,13 @@ from pathlib import Path
 
 from demi.core.invariant import same_bug
 from demi.core.target import Scenario, configure
-from demi.engine.project import Project, make_subject
-from demi.engine.scenarios import export_scenario
+from demi.engine.clusters.scenarios import export_scenario
+from demi.engine.loading.project import Project, make_subject
 from demi.export.scenario import write_steps
-from demi.faults.points import find_point
+from demi.faults.clusters.points import find_point
 from demi.fuzzer.clusters.trials import LEAST_WATCH_SECONDS, run_scenario
-from demi.history.reproducer import operations_result_of, reproducer_of
-from demi.render.chart.model import chart_of
+from demi.history.clusters.reproducer import operations_result_of, reproducer_of
+from demi.render.clusters.chart.model import chart_of
 from demi.trace.codec import load
 
 MAX_FAULTS, MAX_OPERATIONS = 6, 8

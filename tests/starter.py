@@ -221,7 +221,10 @@ PRELOADED_MODULES = (
     "psutil",
     "ssl",
 )
-_NOT_PRELOADED = ("demi.engine.races", "demi.cli.mcp_server")  # slow to import, and seldom needed
+_NOT_PRELOADED = (
+    "demi.engine.suites.races",
+    "demi.cli.mcp_server",
+)  # slow to import, and seldom needed
 
 
 def _preload() -> None:

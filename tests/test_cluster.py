@@ -18,8 +18,8 @@ import psutil
 import pytest
 
 from demi import __version__
-from demi.cluster.command import Remote
 from demi.core.errors import UsageError
+from demi.remote.command import Remote
 
 pytestmark = [
     pytest.mark.slow,  # a cluster takes some seconds to start
@@ -156,7 +156,7 @@ def test_a_run_that_ends_its_process_is_found_and_the_worker_lives_on(
 
 
 def test_what_is_no_scheduler_is_said_at_once(address: str) -> None:
-    from demi.cluster.engine import connect
+    from demi.remote.engine import connect
 
     with socket.create_server(("127.0.0.1", 0)) as silent:
         other = f"tcp://127.0.0.1:{silent.getsockname()[1]}"
@@ -181,7 +181,7 @@ def test_a_worker_with_other_versions_refuses_the_work(tmp_path: Path) -> None:
 
 
 def test_tasks_are_longer_where_more_workers_wait_for_the_scheduler() -> None:
-    from demi.cluster.engine import TASKS_PER_THREAD, Cluster
+    from demi.remote.engine import TASKS_PER_THREAD, Cluster
 
     class Large(Cluster[int, int]):
         workers = 0

@@ -35,7 +35,7 @@ LAYERS = (
     ("terminal output", "console viewer"),
     (
         "other front ends",
-        "dashboard cluster testing pytest_races django_runner conformance plugins _compat",
+        "dashboard remote testing pytest_races django_runner conformance plugins _compat",
     ),
     ("command line and pytest", "cli pytest_plugin"),
     ("entry points", "demi __main__"),
@@ -53,9 +53,9 @@ SILENT = DETERMINISTIC | {"engine"}
 """Packages that never print."""
 NEVER_UNPICKLE = {"trace", "store", "importers", "engine", "console", "cli"}
 LIBRARY_USERS = {
-    "typer": {"cli", "cluster"},
+    "typer": {"cli", "remote"},
     "textual": {"viewer"},
-    "distributed": {"cluster"},
+    "distributed": {"remote"},
     **{library: {"dashboard"} for library in ("starlette", "uvicorn", "jinja2")},
     "rich": set(LAYER_OF) - SILENT,
 }
@@ -80,7 +80,9 @@ PROCESS_FLOORS = (
     "self_check",
 )
 """The parts of `interpose/processes`, from the bottom up. A part imports only from lower floors."""
-FLOOR_OF = {name: floor for floor, names in enumerate(PROCESS_FLOORS) for name in names.split()}
+ENGINE_FLOORS = ("loading", "*", "rechecking", "clusters", "searching", "suites", "api")
+"""The same for `engine`. The star stands for the modules that no other floor names."""
+FLOORS = {"demi.interpose.processes.": PROCESS_FLOORS, "demi.engine.": ENGINE_FLOORS}
 LIBRARIES_UNDER_TEST = {("shop", "uvicorn"), ("market", "uvicorn")}
 PROGRAMS_UNDER_TEST = (
     "demi/interpose/processes/agent/demi_pytest.py",
@@ -142,7 +144,7 @@ def check_package_import(package: str, imported: str) -> str:
             return f"imports {library}; core has the standard library, msgspec and yaml"
         return ""
     other = package_of(imported)
-    if is_target(imported) or other == "cluster" != package:
+    if is_target(imported) or other == "remote" != package:
         return f"imports {imported}; it is loaded by name"
     if other == package or imported == "demi.__version__":
         return ""
@@ -165,16 +167,24 @@ def check_runtime_import(path: str, imported: str) -> str:
 
 
 def check_floor_import(path: str, imported: str) -> str:
-    """Return why a module of the process runtime may not import another one, or "" if it may."""
-    runtime = "demi.interpose.processes."
+    """Return why a module of a package with floors may not import another one, or "" if it may."""
     module = path.removesuffix(".py").replace("/", ".")
-    if not module.startswith(runtime) or module == f"{runtime}__init__":
+    package = next((package for package in FLOORS if module.startswith(package)), "")
+    if not package or module == f"{package}__init__":
         return ""
-    own = module.removeprefix(runtime).partition(".")[0]
-    if own not in FLOOR_OF:
+    floors = FLOORS[package]
+    floor_of = {name: floor for floor, names in enumerate(floors) for name in names.split()}
+
+    def find_part(name: str) -> str:
+        part = name.removeprefix(package).partition(".")[0]
+        is_loose = (ROOT / package.replace(".", "/") / f"{part}.py").exists()
+        return "*" if is_loose and part not in floor_of and "*" in floor_of else part
+
+    own = find_part(module)
+    if own not in floor_of:
         return f"{own} has no floor; give it one in tests/test_layers.py"
-    other = imported.removeprefix(runtime).partition(".")[0]
-    if imported.startswith(runtime) and other != own and FLOOR_OF.get(other, 0) >= FLOOR_OF[own]:
+    other = find_part(imported)
+    if imported.startswith(package) and other != own and floor_of.get(other, 0) >= floor_of[own]:
         return f"imports {other}, which is not on a lower floor than {own}"
     return ""
 
@@ -333,7 +343,7 @@ def test_every_module_keeps_to_its_layer() -> None:
 
 def test_only_the_verdict_turns_findings_into_an_exit_code() -> None:
     # These define the codes, or read that of another process.
-    readers = {"core/errors.py", "engine/recheck.py", "cli/commands/races.py"}
+    readers = {"core/errors.py", "engine/rechecking/recheck.py", "cli/commands/races.py"}
     naming = {
         path.relative_to(ROOT / "demi").as_posix()
         for path in (ROOT / "demi").rglob("*.py")
@@ -367,15 +377,18 @@ def test_packages_define_nothing_in_their_init_files() -> None:
         ("demi/viewer/app.py", "from demi.console.writer import Line", "but is in layer 9"),
         ("demi/pytest_plugin.py", "from demi.cli.main import run", "only __main__"),
         ("demi/fuzzer/run.py", "from demi.targets.raft import TARGET", "loaded by name"),
-        ("demi/cli/main.py", "def f():\n  from demi.cluster import Cluster", "loaded by name"),
+        ("demi/cli/main.py", "def f():\n  from demi.remote import Cluster", "loaded by name"),
         ("targets/raft/node.py", "from demi.scheduler import loop", "targets may import"),
         ("targets/raft/node.py", "import rich", "a target shows nothing"),
-        ("demi/export/report.py", "import typer", "only cli, cluster may"),
+        ("demi/export/report.py", "import typer", "only cli, remote may"),
         ("demi/cli/main.py", "from textual.app import App", "only viewer may"),
-        ("demi/engine/hunt.py", "from rich.table import Table", "imports rich"),
+        ("demi/engine/searching/hunt.py", "from rich.table import Table", "imports rich"),
         ("demi/interpose/asyncio/loop.py", "from ..threads import host", "the runtime threads"),
         ("demi/interpose/python/locks.py", "import demi.interpose.asyncio", "the runtime asyncio"),
         ("demi/interpose/processes/kernel/node.py", "from ..syscalls import x", "lower floor"),
+        ("demi/engine/drivers.py", "from .clusters.points import Pool", "lower floor"),
+        ("demi/engine/loading/loader.py", "from demi.engine import verdict", "lower floor"),
+        ("demi/engine/novel/part.py", "import os", "novel has no floor"),
         ("demi/interpose/processes/novel.py", "import os", "novel has no floor"),
         ("demi/core/calls.py", "import networkx", "standard library"),
         ("demi/fuzzer/run.py", "import random as r\nr.shuffle([])", "run.py:2: random.shuffle"),
@@ -385,7 +398,7 @@ def test_packages_define_nothing_in_their_init_files() -> None:
         ("demi/core/errors.py", "from datetime import datetime as d\nd.now()", "now() reads"),
         ("demi/trace/codec.py", "import pickle\npickle.loads(b'')", "never unpickles"),
         ("demi/cli/commands/replay.py", "from pickle import load", "never unpickles"),
-        ("demi/engine/hunt.py", "def f():\n  print(1)", "hunt.py:2: print()"),
+        ("demi/engine/searching/hunt.py", "def f():\n  print(1)", "hunt.py:2: print()"),
     ],
 )
 def test_the_check_can_fail(path: str, source: str, expected: str) -> None:

@@ -23,11 +23,11 @@ sys.path.append(str(Path(__file__).parents[1]))
 from measuring import load
 
 from demi.core.target import configure
-from demi.engine.point_share import make_share
+from demi.engine.clusters.point_share import make_share
 from demi.engine.prepare import HuntJob
+from demi.fuzzer.clusters.points.selection import list_trials
+from demi.fuzzer.clusters.points.trial import SurveyTask, TrialTask, perform
 from demi.fuzzer.plan import make_plan
-from demi.fuzzer.points.selection import list_trials
-from demi.fuzzer.points.trial import SurveyTask, TrialTask, perform
 from demi.fuzzer.run import hunt_parallel
 from demi.scheduler.execute import Subject
 

@@ -92,9 +92,9 @@ def loop_natively(options: argparse.Namespace, folder: Path, mistake: str) -> Re
 def _export_loop(options: argparse.Namespace, folder: Path, mistake: str, exported: Path) -> None:
     from demi.authoring.workloads.invariants import Consistency
     from demi.core.target import configure
-    from demi.engine.loader import load_target
-    from demi.engine.native import list_agreements
-    from demi.engine.settings import read_configuration
+    from demi.engine.clusters.native import list_agreements
+    from demi.engine.loading.loader import load_target
+    from demi.engine.loading.settings import read_configuration
     from demi.export.native.folder import write_nodes, write_plan
     from demi.scheduler.execute import Subject
 

@@ -21,8 +21,8 @@ sys.path.append(str(Path(__file__).parents[1]))
 
 from measuring import adopt_orphans, adopt_restored_processes, cpu_seconds_of_tree, load
 
+from demi.engine.clusters.outcome_exploration import OutcomeExploration, ScenarioOutcomes
 from demi.engine.explore import Procedure
-from demi.engine.outcome_exploration import OutcomeExploration, ScenarioOutcomes
 from demi.operation_orders.search import Method
 from demi.scheduler.execute import Subject
 

@@ -14,9 +14,9 @@ from collections.abc import Iterator
 from itertools import count, islice
 
 from demi.core.invariant import Detail, Verdict, Violation
-from demi.render.chart.drawing import ChartDrawing
-from demi.render.chart.model import chart_of
-from demi.render.chart.story import format_story
+from demi.render.clusters.chart.drawing import ChartDrawing
+from demi.render.clusters.chart.model import chart_of
+from demi.render.clusters.chart.story import format_story
 from demi.trace.model import Entry, Footer, RunHeader, Trace
 
 SERVERS = tuple(f"n{number}" for number in range(1, 10))

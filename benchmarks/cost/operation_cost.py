@@ -35,10 +35,10 @@ def measure(steps: int) -> tuple[float, int]:
     from measuring import cpu_seconds_of_tree
 
     from demi.core.target import configure
+    from demi.scheduler.clusters.executor import FixedOrders
+    from demi.scheduler.clusters.orders import Proceed
+    from demi.scheduler.clusters.roles import Cluster
     from demi.scheduler.execute import Subject, execute
-    from demi.scheduler.plans.executor import FixedOrders
-    from demi.scheduler.plans.orders import Proceed
-    from demi.scheduler.plans.roles import Cluster
 
     with Subject(target.target, configure(target.target)) as subject:
         session, marks = subject.session(1), []

@@ -38,9 +38,9 @@ sys.path.append(str(Path(__file__).parents[1]))
 from measuring import adopt_orphans, cpu_seconds_of_tree
 
 from demi.render.cause import find_cause
+from demi.trace.clusters.sequence import sequence_of
 from demi.trace.codec import load
 from demi.trace.locations import bare_function
-from demi.trace.sequence import sequence_of
 
 POLL_SECONDS = 0.5
 POLLS_PER_SAMPLE = 10

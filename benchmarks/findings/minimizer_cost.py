@@ -36,10 +36,10 @@ PART_OF_STAGE = {"steps": "steps", "verify": "steps", "variations": "variations"
 def minimize_here(target: str, original: Path, label: str) -> None:
     """Minimize with the release that this process imports, and store what each part has cost."""
     from demi.engine.events import MinimizeProgress
-    from demi.engine.loader import load_target
-    from demi.engine.minimize import minimize_trace
-    from demi.engine.project import make_recorded_subject
-    from demi.engine.settings import Configuration
+    from demi.engine.loading.loader import load_target
+    from demi.engine.loading.project import make_recorded_subject
+    from demi.engine.loading.settings import Configuration
+    from demi.engine.searching.minimize import minimize_trace
     from demi.minimizer.model import Budget
     from demi.scheduler.execute import as_recorded
     from demi.trace.codec import load

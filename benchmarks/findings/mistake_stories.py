@@ -27,7 +27,7 @@ sys.path.append(str(Path(__file__).parents[1]))
 from causal_sequences import POLL_SECONDS, read_cpu_seconds
 from measuring import adopt_orphans
 
-from demi.render.chart.model import chart_of
+from demi.render.clusters.chart.model import chart_of
 from demi.trace.codec import load
 
 EDITS = {"timers": ("{heartbeat}", "260ms"), "fixed": ("{mistake}", "none")}

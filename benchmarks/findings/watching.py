@@ -49,9 +49,9 @@ def print_lines(path: str, spec: str, *files: str) -> None:
     from demi.debugger.line_watch.native import NativeWatch
     from demi.debugger.line_watch.question import HitLog, Place, Question
     from demi.debugger.line_watch.run import list_servers
-    from demi.engine.loader import load_target
-    from demi.engine.project import make_recorded_subject
-    from demi.engine.settings import read_configuration
+    from demi.engine.loading.loader import load_target
+    from demi.engine.loading.project import make_recorded_subject
+    from demi.engine.loading.settings import read_configuration
     from demi.interpose.processes.languages.go_stack import line_table
     from demi.interpose.processes.languages.statement_marks import list_statements
     from demi.scheduler.execute import as_recorded

@@ -37,9 +37,9 @@ import reported_bugs
 from find import SEED_STRIDE, shipped
 
 from demi.core.errors import ContractError
+from demi.engine.loading.project import Project
+from demi.engine.loading.settings import Settings
 from demi.engine.prepare import ViolationFilter, prepare_hunt
-from demi.engine.project import Project
-from demi.engine.settings import Settings
 from demi.fuzzer.clusters.plain_scripts import choose_plain_script, find_plain_faults
 from demi.fuzzer.instrumentation import drawn
 from demi.fuzzer.plan import matches

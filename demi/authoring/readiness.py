@@ -14,8 +14,8 @@ from demi.core.events import Wait
 from demi.core.invariant import Detail, Failure, Memory, View
 from demi.core.locations import WORKLOAD_CLIENT
 from demi.core.phase import STARTING, set_phase
-from demi.faults.point_remarks import NEVER_READY
-from demi.faults.points import is_under_way
+from demi.faults.clusters.point_remarks import NEVER_READY
+from demi.faults.clusters.points import is_under_way
 
 START_SECONDS = 60.0
 QUOTED_LINES = 2

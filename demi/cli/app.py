@@ -15,7 +15,7 @@ from demi.console.writer import make_writer
 from demi.core.errors import UsageError, nearest
 from demi.core.real_time import check_slowdown
 from demi.core.secrets import set_masking
-from demi.engine.project import load_entry_point
+from demi.engine.loading.project import load_entry_point
 from demi.interpose.python.sandbox import allow
 
 HELP = """Find the order of messages, timers and faults that breaks a distributed system, and reduce

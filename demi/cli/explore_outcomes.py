@@ -10,10 +10,10 @@ from demi.console.session import CommandSession
 from demi.console.violation import keep_and_show
 from demi.core.atomic_write import remove
 from demi.dpor.tally import SearchEnd
-from demi.engine.findings import trace_path
-from demi.engine.loader import LoadedTarget
-from demi.engine.outcome_exploration import OutcomeExploration, ScenarioOutcomes
-from demi.engine.settings import Settings
+from demi.engine.clusters.outcome_exploration import OutcomeExploration, ScenarioOutcomes
+from demi.engine.loading.loader import LoadedTarget
+from demi.engine.loading.settings import Settings
+from demi.engine.searching.findings import trace_path
 from demi.engine.status import ProgressStats
 from demi.operation_orders.tree import Node
 from demi.scheduler.execute import Subject

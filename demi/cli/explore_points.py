@@ -30,16 +30,16 @@ from demi.core.errors import DivergenceError, EngineGone
 from demi.core.exercise import Exercise
 from demi.core.invariant import worst_first
 from demi.dpor.tally import SearchEnd
+from demi.engine.clusters.point_exploration import PointExploration, PointFinding
+from demi.engine.clusters.points import Pool, start_workers
 from demi.engine.events import MinimizedViolation
 from demi.engine.explore import Procedure
-from demi.engine.findings import EnteredViolation, enter_violation
-from demi.engine.loader import LoadedTarget
-from demi.engine.point_exploration import PointExploration, PointFinding
-from demi.engine.points import Pool, start_workers
-from demi.engine.project import load_entry_point
-from demi.engine.settings import Settings
+from demi.engine.loading.loader import LoadedTarget
+from demi.engine.loading.project import load_entry_point
+from demi.engine.loading.settings import Settings
+from demi.engine.searching.findings import EnteredViolation, enter_violation
 from demi.engine.status import ProgressStats
-from demi.fuzzer.points.causes import Cause
+from demi.fuzzer.clusters.points.causes import Cause
 from demi.scheduler.execute import Subject
 
 SAVE_SECONDS = 1.0

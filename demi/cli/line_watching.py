@@ -14,9 +14,9 @@ from demi.debugger.line_watch.question import HitLog, Problem, Question
 from demi.debugger.line_watch.rows import Row, fold, format_lines
 from demi.debugger.line_watch.run import Answer, watch_lines
 from demi.interpose.processes.world import processes
-from demi.render.chart.model import chart_of
-from demi.render.chart.story import Rank, tell_story
-from demi.render.sequence import describe_step
+from demi.render.clusters.chart.model import chart_of
+from demi.render.clusters.chart.story import Rank, tell_story
+from demi.render.clusters.sequence import describe_step
 from demi.trace.masking import mask_trace
 
 if TYPE_CHECKING:

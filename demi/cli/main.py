@@ -44,7 +44,7 @@ from demi.core.errors import (
 )
 from demi.core.orphans import orphans
 from demi.core.secrets import mask_arguments, secret_arguments
-from demi.engine.settings import renamed_option
+from demi.engine.loading.settings import renamed_option
 
 _FRAME = re.compile(r'  File "(.+)", line (\d+), in (.+)')
 _DEMI_FOLDER = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
@@ -238,7 +238,7 @@ def _install_commands(error: DemiError, target: str) -> list[str]:
     """Return the command that installs a target's missing packages, if they caused the error."""
     if error.remedy != MISSING:
         return []
-    from demi.engine.importing import missing_packages
+    from demi.engine.loading.importing import missing_packages
 
     packages = missing_packages(target)
     return [f"pip install {' '.join(packages)}"] if packages else []

@@ -11,8 +11,8 @@ import typer
 
 from demi.core.errors import UsageError, nearest
 from demi.core.target import Target
-from demi.engine.loader import target_names
-from demi.engine.settings import DEFAULTS, renamed_option
+from demi.engine.loading.loader import target_names
+from demi.engine.loading.settings import DEFAULTS, renamed_option
 
 TraceFile = Annotated[
     Path | None,

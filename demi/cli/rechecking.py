@@ -11,13 +11,13 @@ from demi.core.errors import DemiError, ExitCode
 from demi.core.formatting import count, plural
 from demi.core.invariant import Violation
 from demi.engine.drivers import driver_for
-from demi.engine.recheck_request import RecheckRequest
+from demi.engine.rechecking.recheck_request import RecheckRequest
 from demi.engine.verdict import exit_code_of
 from demi.fuzzer.driver import RECHECK_MAX_STEPS
 
 if TYPE_CHECKING:
     from demi.console.session import CommandSession
-    from demi.engine.loader import LoadedTarget
+    from demi.engine.loading.loader import LoadedTarget
     from demi.scheduler.execute import Subject
     from demi.trace.model import Trace
 
@@ -101,9 +101,15 @@ class Rechecker(NamedTuple):
         self.session.writer.emit(notice("orders", text, "head", timed_out=timed_out, **data))
         return self._keep(seen, result.run)
 
+    def needs_fault_plan(self) -> bool:
+        """Return whether only variations of a cluster's faults can still test the program."""
+        from demi.engine.clusters.fault_recheck import needs_fault_plan
+
+        return needs_fault_plan(self.subject, self.trace)
+
     def vary_faults(self) -> Replayed:
         """Run variations of a cluster's fault plan."""
-        from demi.engine.point_recheck import recheck_faults
+        from demi.engine.clusters.fault_recheck import recheck_faults
 
         writer, has_estimated = self.session.writer, False
         heartbeat = _Heartbeat(self.session)
@@ -166,7 +172,7 @@ class Rechecker(NamedTuple):
 
     def _keep(self, seen: Violation | None, run: Trace | None) -> Replayed:
         """Save a new run that has failed, if that is wanted."""
-        from demi.engine.findings import save_violation
+        from demi.engine.searching.findings import save_violation
 
         code = exit_code_of(seen is not None)
         if run is None or run.violation is None or not self.request.saves:

@@ -12,11 +12,11 @@ from demi.console.session import CommandSession
 from demi.core.errors import DemiError, DivergenceError
 from demi.core.formatting import plural
 from demi.core.target import configure_recorded
-from demi.engine.findings import violation_path
-from demi.engine.loader import LoadedTarget
-from demi.engine.project import make_recorded_subject, target_options
-from demi.engine.references import TraceReference
-from demi.engine.refinding import (
+from demi.engine.loading.loader import LoadedTarget
+from demi.engine.loading.project import make_recorded_subject, target_options
+from demi.engine.loading.references import TraceReference
+from demi.engine.searching.findings import violation_path
+from demi.engine.searching.refinding import (
     FOUND_FROM,
     can_find_again,
     complete_run,

@@ -8,7 +8,8 @@ from collections import Counter
 from demi.console.messages import COMBINATIONS_TRIED
 from demi.console.writer import Line
 from demi.core.calls import status_of
-from demi.core.client_lines import BEGINS, OK
+from demi.core.clusters.client_lines import BEGINS, OK
+from demi.core.clusters.operations import parse_event
 from demi.core.errors import nearest
 from demi.core.exercise import (
     ACTION,
@@ -29,7 +30,6 @@ from demi.core.exercise import (
     Inconclusive,
 )
 from demi.core.formatting import count, plural
-from demi.core.operations import parse_event
 from demi.core.target import LATE
 from demi.fuzzer.diagnostics import NO_RESPONSE_PREFIX
 from demi.fuzzer.plan import FuzzPlan

@@ -13,8 +13,8 @@ from demi.core.exercise import Gap
 from demi.core.formatting import plural
 from demi.core.invariant import Severity
 from demi.core.locations import CodePoint
-from demi.engine.budget import Limit
-from demi.engine.flaky import Group, SuiteSearch
+from demi.engine.loading.budget import Limit
+from demi.engine.suites.flaky import Group, SuiteSearch
 from demi.engine.verdict import Decision, HuntVerdict
 from demi.flaky.outcomes import source_line
 from demi.flaky.search import Finding, Result, Status

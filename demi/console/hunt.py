@@ -45,8 +45,8 @@ from demi.engine.events import (
     SearchStopped,
     ViolationSeen,
 )
+from demi.engine.loading.settings import UNLIMITED
 from demi.engine.prepare import PreparedHunt, worker_count
-from demi.engine.settings import UNLIMITED
 from demi.engine.status import ProgressStats
 from demi.fuzzer.results import FoundRun, HuntProgress
 

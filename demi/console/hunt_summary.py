@@ -29,20 +29,20 @@ from demi.core.identity import Identity, identify, is_covered
 from demi.core.invariant import CRASH, Severity
 from demi.core.target import EPISODES
 from demi.core.world import CALLS, LOOP, Capabilities
-from demi.engine.budget import Limit
 from demi.engine.drivers import driver_for
-from demi.engine.findings import FREE_TIMERS
-from demi.engine.hunt import (
+from demi.engine.loading.budget import Limit
+from demi.engine.loading.settings import format_runs
+from demi.engine.prepare import PreparedHunt
+from demi.engine.searching.findings import FREE_TIMERS
+from demi.engine.searching.hunt import (
     HuntVerdict,
     decide_result,
     eligible_runs,
     limit_of,
     verdict_of,
 )
-from demi.engine.prepare import PreparedHunt
-from demi.engine.search import HuntFinished
-from demi.engine.settings import format_runs
-from demi.engine.unreached import summarize_reach
+from demi.engine.searching.search import HuntFinished
+from demi.engine.searching.unreached import summarize_reach
 from demi.fuzzer.bounds import describe_bounds, missing_settings, races_timers
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.results import REFUSED_MAX, Advisory, HuntResult, ShareState

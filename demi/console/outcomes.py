@@ -12,11 +12,15 @@ from string import ascii_uppercase
 from demi.console.activity import inconclusive_data
 from demi.console.messages import command, summary
 from demi.console.writer import Line, Message
-from demi.core.client_lines import BEGINS, FAILS, OK, is_read_only
+from demi.core.clusters.client_lines import BEGINS, FAILS, OK, is_read_only
 from demi.core.formatting import plural
 from demi.core.invariant import Verdict
 from demi.dpor.tally import SearchEnd
-from demi.engine.outcome_exploration import ASSUMPTIONS, OutcomeExploration, ScenarioOutcomes
+from demi.engine.clusters.outcome_exploration import (
+    ASSUMPTIONS,
+    OutcomeExploration,
+    ScenarioOutcomes,
+)
 from demi.engine.verdict import Decision, HuntVerdict, completed_runs, decide
 from demi.operation_orders.runner import StepText
 from demi.operation_orders.search import Outcome

@@ -15,11 +15,11 @@ from demi.core.formatting import count, plural
 from demi.core.invariant import Verdict
 from demi.core.phase import current_phase
 from demi.dpor.tally import SearchEnd
+from demi.engine.clusters.point_exploration import PointExploration, list_some
 from demi.engine.events import MinimizedViolation
-from demi.engine.point_exploration import PointExploration, list_some
 from demi.engine.verdict import Decision, HuntVerdict, completed_runs, decide
-from demi.fuzzer.points.causes import Cause
-from demi.fuzzer.points.trial import MISSED
+from demi.fuzzer.clusters.points.causes import Cause
+from demi.fuzzer.clusters.points.trial import MISSED
 
 
 def describe_progress(exploration: PointExploration) -> str:

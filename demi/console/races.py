@@ -13,9 +13,9 @@ from demi.console.writer import Line, Message, layout
 from demi.core.errors import DemiError, ExitCode
 from demi.core.formatting import plural
 from demi.core.invariant import Severity
-from demi.engine.loader import COMMAND_RACES_TARGET
-from demi.engine.project import Project
-from demi.engine.races import KeptRace, RaceResult, conclude_races
+from demi.engine.loading.loader import COMMAND_RACES_TARGET
+from demi.engine.loading.project import Project
+from demi.engine.suites.races import KeptRace, RaceResult, conclude_races
 from demi.engine.verdict import HuntVerdict
 from demi.racing.cost import Cost, cost_of
 from demi.racing.report import request_rows

@@ -8,7 +8,7 @@ from os.path import basename
 
 from demi.console.writer import Line
 from demi.core.formatting import count, plural
-from demi.engine.unreached import ReachSummary, UnreachedFunction
+from demi.engine.searching.unreached import ReachSummary, UnreachedFunction
 
 MAX_FILES_NAMED = 3
 

@@ -11,10 +11,10 @@ from demi.console.writer import WIDTH, Line, layout
 from demi.core.formatting import plural
 from demi.render.cause import find_sites_and_step
 from demi.render.cells import ansi
-from demi.render.chart.drawing import ChartDrawing
-from demi.render.chart.jobs import JOB_ROWS, follow_job
-from demi.render.chart.model import Chart
-from demi.render.chart.story import Rank, format_story, format_with_chart, tell_story
+from demi.render.clusters.chart.drawing import ChartDrawing
+from demi.render.clusters.chart.jobs import JOB_ROWS, follow_job
+from demi.render.clusters.chart.model import Chart
+from demi.render.clusters.chart.story import Rank, format_story, format_with_chart, tell_story
 from demi.render.headline import describe_lead
 from demi.render.network import describe_inputs, topology_of
 from demi.render.network_picture import describe_way, to_plain

@@ -19,8 +19,8 @@ from demi.console.progress import ProgressLine
 from demi.console.writer import HumanWriter, Writer, has_screen
 from demi.core.atomic_write import write
 from demi.core.errors import TargetError, UsageError
-from demi.engine.loader import LoadedTarget
-from demi.engine.project import (
+from demi.engine.loading.loader import LoadedTarget
+from demi.engine.loading.project import (
     Project,
     make_recorded_subject,
     make_subject,
@@ -28,8 +28,8 @@ from demi.engine.project import (
     setting_options,
     target_options,
 )
-from demi.engine.references import TraceReference, is_finding_number, resolve_finding
-from demi.engine.settings import Configuration, Settings
+from demi.engine.loading.references import TraceReference, is_finding_number, resolve_finding
+from demi.engine.loading.settings import Configuration, Settings
 from demi.engine.status import StatusFile
 from demi.interpose.notices import list_exposure
 from demi.interpose.python.process_setup import pin

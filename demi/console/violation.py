@@ -30,14 +30,14 @@ from demi.engine.events import (
     Notice,
     StoryConfirmed,
 )
-from demi.engine.loader import LoadedTarget
-from demi.engine.project import target_options
+from demi.engine.loading.loader import LoadedTarget
+from demi.engine.loading.project import target_options
 from demi.fuzzer.run import ends_process
 
 if TYPE_CHECKING:
     from demi.console.report import PrintedStory
     from demi.engine.ledger import Ledger
-    from demi.engine.settings import Settings
+    from demi.engine.loading.settings import Settings
     from demi.fuzzer.results import Advisory
     from demi.scheduler.execute import Subject
     from demi.trace.model import Trace
@@ -289,7 +289,7 @@ def keep_and_show(
 
     Return whether the violation fails the command.
     """
-    from demi.engine.findings import enter_violation
+    from demi.engine.searching.findings import enter_violation
 
     with MinimizeReporter(session) as reporter:
         entered = enter_violation(

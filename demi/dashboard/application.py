@@ -26,7 +26,7 @@ from starlette.routing import Route
 
 from demi.core.errors import DemiError, StoreError, TraceError, UsageError
 from demi.dashboard.hunts import Hunts, SearchMonitor, WhatIfRunner
-from demi.engine.references import finding_target_options
+from demi.engine.loading.references import finding_target_options
 from demi.export import html
 from demi.export.html import write_small
 from demi.export.steps import Source

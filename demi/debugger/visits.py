@@ -8,7 +8,7 @@ from typing import NamedTuple
 from demi.core.errors import UsageError, nearest
 from demi.core.locations import CHANGES, SENT, WORKLOAD_CLIENT, WORKLOAD_FILE
 from demi.core.quoting import decode_length_prefixed
-from demi.faults.point_remarks import REACHED, has_remark
+from demi.faults.clusters.point_remarks import REACHED, has_remark
 from demi.render.cause import find_cause
 from demi.render.cells import brief
 from demi.render.network import topology_of

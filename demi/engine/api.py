@@ -22,14 +22,14 @@ from demi.core.errors import NothingTested, TargetRequiredError, UnknownTargetEr
 from demi.core.events import External, Program
 from demi.core.flags import parses_flags
 from demi.core.target import RUNS, Config, Target, configure, configure_recorded
-from demi.engine.applications import loading_recorded
-from demi.engine.confined import confined_call, remember_origin
 from demi.engine.events import HuntEvent, Listener, MinimizeProgress
-from demi.engine.loader import LoadedTarget, is_code, load_code, load_recorded
+from demi.engine.loading.applications import loading_recorded
+from demi.engine.loading.confined import confined_call, remember_origin
+from demi.engine.loading.loader import LoadedTarget, is_code, load_code, load_recorded
+from demi.engine.loading.project import Project
+from demi.engine.loading.settings import NOWHERE, Configuration, Settings, parse, read_configuration
 from demi.engine.prepare import HuntMode, ViolationFilter, prepare_hunt
-from demi.engine.project import Project
 from demi.engine.results import Exploration, Found, Hunt, Replay, Run
-from demi.engine.settings import NOWHERE, Configuration, Settings, parse, read_configuration
 from demi.interpose.python.process_setup import require
 from demi.trace.model import Trace
 
@@ -95,7 +95,7 @@ def fuzz(
         UsageError, TargetError: The target cannot be run with these arguments.
         DivergenceError: A violating run did not repeat, and nothing else was found.
     """
-    from demi.engine.hunt import decide_result, run_hunt, verdict_of
+    from demi.engine.searching.hunt import decide_result, run_hunt, verdict_of
 
     project, loaded = _load(target)
     options = Settings(
@@ -233,8 +233,8 @@ def explore(
     asks_for_orders = inputs != 2 or algorithm != "auto" or bounds or all_states
     with _build_subject(loaded.target, config) as subject:
         if scenario:
-            from demi.engine.outcome_api import explore_outcomes  # It needs Linux.
-            from demi.engine.outcome_exploration import OutcomeExploration, choose_method
+            from demi.engine.clusters.outcome_api import explore_outcomes  # It needs Linux.
+            from demi.engine.clusters.outcome_exploration import OutcomeExploration, choose_method
 
             if inputs != 2 or all_states:
                 raise UsageError("a scenario cannot be explored with inputs or all_states")
@@ -242,7 +242,7 @@ def explore(
             exploration = OutcomeExploration(subject, scenario, seed, procedure, method)
             return explore_outcomes(subject, exploration, progress)
         if engine.has_fault_points(subject) and not asks_for_orders:
-            from demi.engine.point_api import explore_points  # It needs Linux.
+            from demi.engine.clusters.point_api import explore_points  # It needs Linux.
 
             def make_found(own: Subject, trace: Trace) -> Found:
                 minimized = _minimize(own, trace, progress) if minimize else None
@@ -302,7 +302,7 @@ def replay(
         TraceError: `run` is not a trace.
         TargetError: The target is unknown.
     """
-    from demi.engine.drivers import needs_fault_plan
+    from demi.engine.clusters.fault_recheck import needs_fault_plan
     from demi.scheduler.execute import record
     from demi.scheduler.replay import follow
     from demi.scheduler.replay import replay as strictly
@@ -332,8 +332,8 @@ def replay(
 
 def _vary_faults(subject: Subject, trace: Trace) -> Trace | None:
     """Return a failing variation of a cluster's plan, or else a passing one. Warn if they test nothing."""
-    from demi.engine.point_recheck import recheck_faults
-    from demi.engine.recheck_request import TEST_VARIATIONS, RecheckRequest
+    from demi.engine.clusters.fault_recheck import recheck_faults
+    from demi.engine.rechecking.recheck_request import TEST_VARIATIONS, RecheckRequest
 
     request = RecheckRequest(variations=TEST_VARIATIONS)
     result = recheck_faults(subject, trace, request, records_pass=True)
@@ -444,7 +444,7 @@ def _build_recorded_subject(
     target: Target, trace: Trace, settings: Mapping[str, object] | None = None
 ) -> Subject:
     """Build the world of a trace. If `settings` are given, they replace all recorded ones."""
-    from demi.scheduler.client_shift import with_client_shift
+    from demi.scheduler.clusters.client_shift import with_client_shift
     from demi.scheduler.execute import with_recorded_framing
 
     target = with_recorded_framing(target, trace)
@@ -511,7 +511,7 @@ def _minimize(
     seconds: float = 0.0,
 ) -> Trace:
     """Minimize a trace in memory and return the minimized trace."""
-    from demi.engine.minimize import minimize_trace
+    from demi.engine.searching.minimize import minimize_trace
     from demi.minimizer.model import Budget
 
     budget, listener = Budget(max_replays, seconds), _forward_progress(progress)

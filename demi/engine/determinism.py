@@ -32,7 +32,7 @@ from demi.core.errors import (
 from demi.core.events import Kind, Program
 from demi.core.real_time import SLOWDOWN
 from demi.core.target import Profile
-from demi.engine.project import Project, make_subject, parse_sets, setting_options
+from demi.engine.loading.project import Project, make_subject, parse_sets, setting_options
 from demi.interpose.python.sandbox import allow, allowed
 
 if TYPE_CHECKING:

@@ -5,10 +5,9 @@ from __future__ import annotations
 from demi.core.identity import TESTS_PREFIX
 from demi.core.target import EPISODES, Target
 from demi.core.world import SupportsSharedClock, supports
-from demi.engine.loader import COMMAND_RACES_TARGET, RACES_TARGET
+from demi.engine.loading.loader import COMMAND_RACES_TARGET, RACES_TARGET
 from demi.fuzzer.driver import DefaultDriver, SearchDriver
 from demi.scheduler.execute import Subject
-from demi.trace.model import Trace
 
 
 def driver_for(target: Target) -> SearchDriver:
@@ -43,12 +42,3 @@ def is_cluster(subject: Subject) -> bool:
     # The strategy comes first, since some worlds refuse to be asked for their clock before a run.
     has_episodes = subject.target.profile(subject.config).strategy == EPISODES
     return has_episodes and supports(subject.world, SupportsSharedClock)
-
-
-def needs_fault_plan(subject: Subject, trace: Trace) -> bool:
-    """Return whether a trace is that of a cluster, and its recorded events no longer settle anything."""
-    if not is_cluster(subject):
-        return False
-    from demi.engine.cluster_recheck import is_repeatable  # Only clusters need it.
-
-    return not is_repeatable(subject, trace)

@@ -15,14 +15,14 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from demi.core.atomic_write import remove, write
-from demi.core.client_lines import is_read_only
+from demi.core.clusters.client_lines import is_read_only
 from demi.core.errors import DivergenceError, UsageError, nearest
 from demi.core.events import External, Program, number
 from demi.core.exercise import Exercise
 from demi.core.formatting import plural
 from demi.core.target import Profile, Target, variable_settings
-from demi.engine.loader import LoadedTarget
-from demi.engine.project import load_entry_point, make_subject
+from demi.engine.loading.loader import LoadedTarget
+from demi.engine.loading.project import load_entry_point, make_subject
 from demi.history.workloads.legacy import VERSION
 
 if TYPE_CHECKING:

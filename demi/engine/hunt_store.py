@@ -18,11 +18,11 @@ from typing import TYPE_CHECKING, NamedTuple
 from demi.core.errors import DemiError, UsageError
 from demi.engine.events import FindingMatch, Listener, Notice
 from demi.engine.ledger import Ledger, current_commit, store_finding, timestamp
-from demi.engine.references import rebase_target_path
+from demi.engine.loading.references import rebase_target_path
 
 if TYPE_CHECKING:
+    from demi.core.clusters.run_code import FindingCode
     from demi.core.invariant import Violation
-    from demi.core.run_code import FindingCode
     from demi.engine.prepare import PreparedHunt
     from demi.fuzzer.results import HuntResult
     from demi.store.database import Purpose, Store, Unfinished

@@ -17,12 +17,12 @@ from demi.core.identity import Identity, identify
 from demi.core.invariant import Severity
 from demi.core.real_time import SLOWDOWN
 from demi.engine.events import FindingMatch
-from demi.engine.project import Project
-from demi.engine.settings import Settings
+from demi.engine.loading.project import Project
+from demi.engine.loading.settings import Settings
 from demi.store.baseline import Baseline, KnownFinding
 
 if TYPE_CHECKING:
-    from demi.core.run_code import FindingCode
+    from demi.core.clusters.run_code import FindingCode
     from demi.store.database import Store
     from demi.trace.model import Trace
 

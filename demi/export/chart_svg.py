@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from demi.core.client_lines import OK
+from demi.core.clusters.client_lines import OK
 from demi.core.quoting import markup
 from demi.render.cells import clip, safe
-from demi.render.chart.drawing import list_ticks
-from demi.render.chart.model import Chart, Span, State
+from demi.render.clusters.chart.drawing import list_ticks
+from demi.render.clusters.chart.model import Chart, Span, State
 
 WIDTH, LEFT, RIGHT, TOP, LANE, BAR = 720, 78, 20, 20, 36, 16
 CHARACTER_WIDTH = 6.5

@@ -37,8 +37,8 @@ from demi.export.steps import (
 from demi.minimizer.certificate import minimality
 from demi.render.cause import explanation_lines
 from demi.render.cells import brief, safe
-from demi.render.chart.model import Chart, chart_of
-from demi.render.chart.story import Rank, shorten_story, tell_story
+from demi.render.clusters.chart.model import Chart, chart_of
+from demi.render.clusters.chart.story import Rank, shorten_story, tell_story
 from demi.render.explanation import Explanation, Fact
 from demi.render.origin import describe_requests, is_race_of_tests, user_settings
 from demi.trace.model import Trace

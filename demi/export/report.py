@@ -21,18 +21,18 @@ from demi.minimizer.certificate import ONE_MINIMAL, minimality
 from demi.render.call_tree import call_rows
 from demi.render.cause import explanation_lines, find_cause
 from demi.render.cells import brief, clip, safe
-from demi.render.chart.drawing import ChartDrawing
-from demi.render.chart.model import Chart, chart_of
-from demi.render.chart.story import format_story, format_with_chart
-from demi.render.code_leads import explain_lead
+from demi.render.clusters.chart.drawing import ChartDrawing
+from demi.render.clusters.chart.model import Chart, chart_of
+from demi.render.clusters.chart.story import format_story, format_with_chart
+from demi.render.clusters.code_leads import explain_lead
+from demi.render.clusters.sequence import describe_marks, describe_rows
 from demi.render.headline import has_earned_place, list_needs_and_lead, state_violation
 from demi.render.lanes import render
 from demi.render.origin import describe_requests, is_race_of_tests, user_settings
 from demi.render.outline import Outline, outline
-from demi.render.sequence import describe_marks, describe_rows
 from demi.trace.causality import Causality, members
+from demi.trace.clusters.sequence import sequence_of
 from demi.trace.model import Trace, original_text
-from demi.trace.sequence import sequence_of
 
 CELLS = 100  # columns of the picture: what a ticket shows without scrolling
 

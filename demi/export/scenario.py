@@ -10,19 +10,19 @@ from dataclasses import dataclass
 from itertools import pairwise, takewhile
 from string import ascii_lowercase
 
-from demi.core.client_lines import FIRST_GIVEN_VALUE, FIRST_VALUE, OK, SECOND
-from demi.core.cues import AtElection, AtEvent, AtStep, Cue
+from demi.core.clusters.client_lines import FIRST_GIVEN_VALUE, FIRST_VALUE, OK, SECOND
+from demi.core.clusters.cues import AtElection, AtEvent, AtStep, Cue
+from demi.core.clusters.operations import list_scalars
 from demi.core.events import External, Kind
 from demi.core.invariant import Fault
 from demi.core.locations import WORKLOAD_CLIENT
-from demi.core.operations import list_scalars
 from demi.faults import kinds
 from demi.faults.arguments import action_of, arguments_of, declared_name
+from demi.faults.clusters.plan import FaultPlan, Injection
+from demi.faults.clusters.upgrades import OUT_OF_TURN, changes_command
 from demi.faults.in_force import faults_after
-from demi.faults.plan import FaultPlan, Injection
 from demi.faults.recognize import is_repair, kind_of, needs_message
-from demi.faults.upgrades import OUT_OF_TURN, changes_command
-from demi.history.reproducer import (
+from demi.history.clusters.reproducer import (
     INSTANT_SECONDS,
     InjectionStep,
     OperationStep,
@@ -30,7 +30,7 @@ from demi.history.reproducer import (
     Step,
     WaitStep,
 )
-from demi.scheduler.plans.variations import (
+from demi.scheduler.clusters.variations import (
     DELAY_FACTORS,
     FIRST_TRIGGER_SECONDS,
     LISTED_INTERVAL,

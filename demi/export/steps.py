@@ -23,16 +23,22 @@ from demi.render.cause import (
     find_cause,
 )
 from demi.render.cells import UNICODE, brief, safe
-from demi.render.chart.model import chart_of
-from demi.render.code_leads import explain_lead
+from demi.render.clusters.chart.model import chart_of
+from demi.render.clusters.code_leads import explain_lead
+from demi.render.clusters.sequence import (
+    describe_marks,
+    describe_rows,
+    describe_size,
+    describe_story_rows,
+)
 from demi.render.differences import describe_changes
 from demi.render.explanation import UNKNOWN_CAUSE
 from demi.render.lanes import render
-from demi.render.sequence import describe_marks, describe_rows, describe_size, describe_story_rows
 from demi.render.sites import describe_deciding
 from demi.render.threads import thread_trace
 from demi.render.timeline import StepDiff, losses, story_of, why_lost
 from demi.trace.causality import Causality
+from demi.trace.clusters.sequence import sequence_of
 from demi.trace.codec import digest, load, stem
 from demi.trace.deciding import CODE_LEADS
 from demi.trace.home_folders import find_homes, hide_homes
@@ -41,7 +47,6 @@ from demi.trace.masking import mask_trace, masker_for
 from demi.trace.message_details import content_of
 from demi.trace.message_names import message_name
 from demi.trace.model import Entry, Trace
-from demi.trace.sequence import sequence_of
 from demi.trace.threads import caption_of
 
 PAYLOAD_MAX = 400  # characters of a payload that an export shows

@@ -9,8 +9,8 @@ from demi.core.events import External
 from demi.core.world import SECONDS, TURNS
 from demi.faults import kinds
 from demi.faults.arguments import action_of, arguments_of, effect_of, takes_input_in_same_turn
+from demi.faults.clusters.points import parse_point
 from demi.faults.kinds import FaultKind
-from demi.faults.points import parse_point
 from demi.faults.recognize import StoredEvent, kind_of_entry
 
 HOLD = "hold"

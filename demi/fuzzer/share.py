@@ -1,9 +1,9 @@
 """Let another search take some turns of a random one, on the same workers and within a bound.
 
-A *turn* takes the place of one run. It begins when all lower runs are made, and may spend a fixed part of
-the work that these have done. Work is counted in system calls, so the result depends neither on real time nor
-on the number of workers. A turn that can afford nothing is an ordinary run. `engine/point_share.py` gives
-the turns to the fault points.
+A *turn* takes the place of one run. It begins when all lower runs are made, and may spend a fixed part of the
+work that these have done. Work is counted in system calls, so the result depends neither on real time nor on
+the number of workers. A turn that can afford nothing is an ordinary run. `engine/clusters/point_share.py`
+gives the turns to the fault points.
 """
 
 from __future__ import annotations

@@ -10,12 +10,12 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 
 from demi.core.branching import SupportsBranching, estimate_cold_seconds, share_start, starting_cold
+from demi.core.clusters.run_code import RunCode
 from demi.core.errors import DivergenceError, UsageError
 from demi.core.invariant import same_bug
-from demi.core.run_code import RunCode
 from demi.core.target import EPISODES
 from demi.core.world import World, redactor_of, supports
-from demi.history.reproducer import OPERATIONS
+from demi.history.clusters.reproducer import OPERATIONS
 from demi.minimizer.certificate import (
     EXPLANATION,
     NOT_JUDGED,
@@ -23,11 +23,11 @@ from demi.minimizer.certificate import (
     add_certificate,
     build_explanation,
 )
+from demi.minimizer.clusters.best_run import confirm_best, is_scripted, profile_of
+from demi.minimizer.clusters.same_cause import shows_any
+from demi.minimizer.clusters.selection import select_sequence
+from demi.minimizer.clusters.steps import StepResults, StepTester
 from demi.minimizer.engine import Engine, Pass
-from demi.minimizer.episodes.best_run import confirm_best, is_scripted, profile_of
-from demi.minimizer.episodes.same_cause import shows_any
-from demi.minimizer.episodes.selection import select_sequence
-from demi.minimizer.episodes.steps import StepResults, StepTester
 from demi.minimizer.model import Budget, BudgetSpent, OracleLevel, ShorterRun, Stage, homes_of
 from demi.minimizer.pipelines.default import Certify, Pipeline, by_yield, find_pipeline
 from demi.minimizer.problem import Problem, Progress
@@ -36,11 +36,11 @@ from demi.scheduler.execute import Subject, execute, header_of, record
 from demi.scheduler.outcome import Observers
 from demi.scheduler.replay import Replayed, StrictReplay, replay
 from demi.scheduler.sources import describe_changes
+from demi.trace.clusters.explored import explored_order_of, with_explored_order
+from demi.trace.clusters.sequence import with_sequence
 from demi.trace.codec import digest
-from demi.trace.explored import explored_order_of, with_explored_order
 from demi.trace.masking import redact_trace
 from demi.trace.model import CHOSEN, REPLACED, Trace, as_stored
-from demi.trace.sequence import with_sequence
 
 ROUNDS_MAX = 12  # each round must shrink the run; four are typical
 

@@ -18,7 +18,7 @@ from demi.core.events import REST, Event, External
 from demi.core.invariant import Violation
 from demi.core.world import Step
 from demi.faults.recognize import passes_time
-from demi.history.reproducer import OperationsResult
+from demi.history.clusters.reproducer import OperationsResult
 from demi.scheduler.candidate import Match, RequestedEvent
 
 Candidate = tuple[RequestedEvent, ...]

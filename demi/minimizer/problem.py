@@ -15,9 +15,9 @@ from typing import Protocol
 
 from demi.core.invariant import Violation, worst_first
 from demi.core.world import SupportsConditions, World, supports
-from demi.history.reproducer import operations_result_of
+from demi.history.clusters.reproducer import operations_result_of
 from demi.history.workloads.replicas import count_states
-from demi.minimizer.episodes.candidate import (
+from demi.minimizer.clusters.candidate import (
     CandidateRun,
 )
 from demi.minimizer.model import (

@@ -11,14 +11,14 @@ from demi.core.errors import TargetError, UsageError
 from demi.core.events import REST, External, Program
 from demi.core.target import Scenario
 from demi.faults.arguments import action_of
-from demi.faults.load import ListedOperation
+from demi.faults.clusters.load import ListedOperation
 from demi.fuzzer.clusters.episodes import OneScenario
 from demi.fuzzer.clusters.scenario_operations import ClientStep
 from demi.fuzzer.clusters.scenario_run import Waiting, YieldedStep
 from demi.fuzzer.clusters.slow_recovery import MAX_STEPS
 from demi.fuzzer.warm_up import execute_from_start, start_of
+from demi.scheduler.clusters.orders import FollowItems, Orders, Proceed, Recover
 from demi.scheduler.execute import Choices, Subject
-from demi.scheduler.plans.orders import FollowItems, Orders, Proceed, Recover
 from demi.scheduler.record import Taken
 
 

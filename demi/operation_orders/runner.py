@@ -15,13 +15,13 @@ from typing import NamedTuple
 import msgspec
 
 from demi.core.branching import SupportsBranching
-from demi.core.client_lines import BEGINS, FIRST_VALUE, OK, PROBES, is_read_only, server_of
+from demi.core.clusters.client_lines import BEGINS, FIRST_VALUE, OK, PROBES, is_read_only, server_of
+from demi.core.clusters.operations import Call
 from demi.core.events import Event, External, Kind
-from demi.core.operations import Call
 from demi.core.target import Scenario
 from demi.core.world import Step, batched_steps, supports
 from demi.faults import kinds
-from demi.faults.load import ListedOperation, switch_load
+from demi.faults.clusters.load import ListedOperation, switch_load
 from demi.faults.recognize import is_fault, is_repair
 from demi.fuzzer.clusters.run_verdict import conclude_run, judge_run
 from demi.fuzzer.clusters.slow_recovery import MAX_STEPS, follow_recovery, take_over
@@ -38,8 +38,8 @@ from demi.operation_orders.tree import (
     State,
     make_divergence_error,
 )
+from demi.scheduler.clusters.orders import Inject
 from demi.scheduler.execute import Choices, Subject, execute
-from demi.scheduler.plans.orders import Inject
 from demi.scheduler.record import Taken
 
 DELIVER, TIMER, INJECT = int(Kind.DELIVER), int(Kind.TIMER), int(Kind.INJECT)

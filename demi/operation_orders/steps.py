@@ -8,13 +8,19 @@ from copy import copy
 from dataclasses import replace
 
 from demi.core.branching import leave_shared_path, mark_branch_point
-from demi.core.client_lines import LISTED
+from demi.core.clusters.client_lines import LISTED
+from demi.core.clusters.operations import Call, History, parse_events
 from demi.core.errors import DivergenceError, TargetError
 from demi.core.events import Event, External, Kind
 from demi.core.locations import WORKLOAD_CLIENT
-from demi.core.operations import Call, History, parse_events
 from demi.core.world import Step, now_of
-from demi.faults.load import ListedOperation, connect_client, read_listed, set_alarm, switch_load
+from demi.faults.clusters.load import (
+    ListedOperation,
+    connect_client,
+    read_listed,
+    set_alarm,
+    switch_load,
+)
 from demi.machine.lanes import LANE_BITS
 from demi.machine.tcp import ACCEPTED, CONNECT, FIN, REFUSED, RESET, ROOM
 from demi.operation_orders.group import Group

@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from demi.core.client_lines import OK
+from demi.core.clusters.client_lines import OK
 from demi.core.errors import DivergenceError
 from demi.core.events import Event, Kind
 from demi.core.invariant import Severity

@@ -52,15 +52,16 @@ from demi.render.client_story import (
     is_client_failure,
     last_requests,
 )
-from demi.render.code_leads import explain_lead, list_other_leads
+from demi.render.clusters.code_leads import explain_lead, list_other_leads
+from demi.render.clusters.value_story import has_value_story, summarize_story
 from demi.render.conflicts import Conversations, data_access, is_http
 from demi.render.deciding import choose_deciding_step, stored_deciding_step
 from demi.render.payloads import SCAN_MAX, shorten_sql, sql_of
 from demi.render.reaction import leading_function, reaction_of
 from demi.render.sites import STEPS_MAX, Site, describe_frame
 from demi.render.stale_reads import RaceFinder
-from demi.render.value_story import has_value_story, summarize_story
-from demi.trace.calls import read_operations
+from demi.trace.clusters.calls import read_operations
+from demi.trace.clusters.sequence import sequence_of
 from demi.trace.deciding import CODE_LEADS, LEADS, DecidingStep
 from demi.trace.locations import (
     Location,
@@ -72,7 +73,6 @@ from demi.trace.locations import (
 )
 from demi.trace.masking import mask_trace
 from demi.trace.model import DECIDING, Entry, Trace, with_footer_key
-from demi.trace.sequence import sequence_of
 
 SITES_MAX = 8
 STATEMENTS_MAX = 12

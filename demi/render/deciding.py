@@ -24,19 +24,20 @@ from demi.core.locations import (
     UNREACHED,
     WORKLOAD_CLIENT,
 )
-from demi.faults.point_remarks import REACHED
-from demi.faults.points import find_point, read_callers
+from demi.faults.clusters.point_remarks import REACHED
+from demi.faults.clusters.points import find_point, read_callers
 from demi.faults.sentences import held_place
 from demi.history.workloads.blame import CLIENT_STALE, CLIENT_STUCK
 from demi.render.cells import brief
-from demi.render.chart.jobs import find_job
 from demi.render.client_story import disturbances, has_connection_fault
-from demi.render.code_leads import find_code_lead
+from demi.render.clusters.chart.jobs import find_job
+from demi.render.clusters.code_leads import find_code_lead
+from demi.render.clusters.sequence import describe_step
+from demi.render.clusters.value_story import cited_values
 from demi.render.judged_state import find_forgotten_state, find_last_change, find_last_progress
 from demi.render.network import find_deciding_message, topology_of
 from demi.render.payloads import shorten_sql
 from demi.render.reaction import find_reacting_line
-from demi.render.sequence import describe_step
 from demi.render.sites import (
     Site,
     deciding_at,
@@ -47,13 +48,12 @@ from demi.render.sites import (
     statement_steps,
     violating_step,
 )
-from demi.render.value_story import cited_values
 from demi.render.waits import find_endless_wait, find_failing_wait, find_wait_after_cancellation
+from demi.trace.clusters.sequence import sequence_of
 from demi.trace.deciding import Basis, DecidingStep
 from demi.trace.locations import Location, SourceLine, failed_connections, locations_in
 from demi.trace.message_names import count_helpers
 from demi.trace.model import DECIDES, DECIDING, Trace, stored_in_footer
-from demi.trace.sequence import sequence_of
 
 HISTORY_INVARIANTS = ("Linearizability", "Transactions")
 CONTENT_MAX = 90

@@ -20,8 +20,8 @@ from demi.core.locations import (
 )
 from demi.render.cause import describe_pattern, find_sites_and_step, racing_statements
 from demi.render.cells import brief
-from demi.render.chart.model import chart_of
-from demi.render.code_leads import explain_lead, list_other_leads
+from demi.render.clusters.chart.model import chart_of
+from demi.render.clusters.code_leads import explain_lead, list_other_leads
 from demi.render.headline import list_needs_and_lead, state_violation
 from demi.render.network import topology_of
 from demi.render.network_picture import describe_way
@@ -36,6 +36,7 @@ from demi.render.sites import (
     short_place,
     statement_steps,
 )
+from demi.trace.clusters.sequence import sequence_of
 from demi.trace.compiled_source import OTHER_VERSION
 from demi.trace.deciding import BASES, CODE_LEADS, LEADS, DecidingStep
 from demi.trace.locations import (
@@ -48,7 +49,6 @@ from demi.trace.locations import (
 )
 from demi.trace.message_names import message_name
 from demi.trace.model import Entry, Trace
-from demi.trace.sequence import sequence_of
 
 INPUTS_MAX = 12
 REPEATS_LISTED = 3

@@ -12,12 +12,12 @@ from demi.core.events import Kind
 from demi.core.locations import CHANGES, RUNS, WORKLOAD_CLIENT
 from demi.core.log_lines import kind_of_line
 from demi.render.cells import brief
-from demi.render.sequence import describe_step, telling_lines
+from demi.render.clusters.sequence import describe_step, telling_lines
 from demi.render.sites import deciding_at, function_name, location_of, violating_step
 from demi.render.timeline import LAST_LINE, UNKNOWN, Change, story_of
+from demi.trace.clusters.sequence import SequenceRow, sequence_of
 from demi.trace.deciding import DecidingStep
 from demi.trace.model import Trace
-from demi.trace.sequence import SequenceRow, sequence_of
 
 FIELDS_MAX = 3
 VALUE_MAX = 20

@@ -34,8 +34,8 @@ from demi.render.cells import (
     short_names,
     width,
 )
+from demi.render.clusters.messages.lines import MessageLine
 from demi.render.differences import describe_changes
-from demi.render.messages.lines import MessageLine
 from demi.render.outline import Outline, outline, with_messages
 from demi.render.payloads import summarize
 from demi.render.summary import (

@@ -20,26 +20,26 @@ from demi.core.locations import CANCELLED, PREEMPTED
 from demi.machine.tcp import ACCEPTED, CONNECT
 from demi.render.cause import find_cause, racing_statements
 from demi.render.cells import safe
-from demi.render.chart.model import Chart, chart_of
-from demi.render.chart.story import Rank, tell_story
-from demi.render.conflicts import Conversations, unrelated_statements
-from demi.render.headline import has_earned_place
-from demi.render.messages.lines import MessageLine, MessageRows, describe_messages
-from demi.render.sequence import (
+from demi.render.clusters.chart.model import Chart, chart_of
+from demi.render.clusters.chart.story import Rank, tell_story
+from demi.render.clusters.messages.lines import MessageLine, MessageRows, describe_messages
+from demi.render.clusters.sequence import (
     describe_marks,
     describe_rows,
     describe_size,
     describe_story_rows,
     rank_decisive_rows,
 )
+from demi.render.clusters.turning_points import find_turning_points
+from demi.render.clusters.value_story import has_value_story
+from demi.render.conflicts import Conversations, unrelated_statements
+from demi.render.headline import has_earned_place
 from demi.render.stale_reads import RaceFinder
 from demi.render.timeline import LAST_LINE, STREAM_ENDS, ends_stream, losses
-from demi.render.turning_points import find_turning_points
-from demi.render.value_story import has_value_story
+from demi.trace.clusters.sequence import sequence_of
 from demi.trace.deciding import DecidingStep
 from demi.trace.locations import locations_in
 from demi.trace.model import STORY, Entry, Trace
-from demi.trace.sequence import sequence_of
 
 SHOWN_MAX = 40
 """The steps that fit on one screen."""

@@ -15,14 +15,14 @@ from demi.core.events import EventName, Kind
 from demi.core.invariant import Violation, as_columns
 from demi.render.cause import cause_lines, find_cause, outcome_lines
 from demi.render.cells import Glyphs, Row, brief, clip, clip_row, safe, styled_row, width
-from demi.render.chart.drawing import ChartDrawing
-from demi.render.chart.model import chart_of
-from demi.render.chart.story import format_story, format_with_chart
+from demi.render.clusters.chart.drawing import ChartDrawing
+from demi.render.clusters.chart.model import chart_of
+from demi.render.clusters.chart.story import format_story, format_with_chart
+from demi.render.clusters.value_story import has_value_story
 from demi.render.headline import list_needs_and_lead, state_violation
 from demi.render.network import DRAWING
 from demi.render.origin import describe_requests, is_race_of_tests, user_settings
 from demi.render.timeline import ObservedState, StepDiff, story_of
-from demi.render.value_story import has_value_story
 from demi.trace.model import RECORDING, Entry, Trace, original_text
 
 LINES_MAX = 40

@@ -20,7 +20,7 @@ from typing import Any
 from demi.core.events import FIRST_EXTERNAL, Event, External, Kind, parse_id, without_thread_number
 from demi.core.log_lines import kind_of_line
 from demi.core.world import Step, World
-from demi.faults.actions import ActionTracker
+from demi.faults.clusters.actions import ActionTracker
 from demi.interpose.network.model import timer_slot
 from demi.scheduler.record import Taken
 from demi.trace.locations import SourceFiles, locations_in

@@ -38,10 +38,10 @@ from demi.core.world import (
 from demi.faults.recognize import has_label_of_fault
 from demi.history.report_rows import RACE
 from demi.interpose.payload import to_json
+from demi.trace.clusters.stored_cues import cue_to_json
 from demi.trace.locations import LOCATIONS, SourceFiles
 from demi.trace.masking import redact_entry
 from demi.trace.model import ALSO, CUE, DRAWN, IS_INPUT, TIME, UNSYNCED, Entry
-from demi.trace.stored_cues import cue_to_json
 
 Taken = Event | External
 """One element of a schedule: an internal event, or an external one to offer and execute."""

@@ -8,6 +8,7 @@ from collections.abc import Iterable, Sequence
 from weakref import WeakKeyDictionary, WeakSet
 
 from demi.core.branching import share_start
+from demi.core.clusters.run_code import RunCode, RunLine
 from demi.core.errors import DemiError
 from demi.core.events import FIRST_EXTERNAL, REST, Event, External, Kind
 from demi.core.invariant import Violation
@@ -19,7 +20,6 @@ from demi.core.locations import (
     LineQuery,
     SupportsCodeWatch,
 )
-from demi.core.run_code import RunCode, RunLine
 from demi.core.world import Step, World, now_of, supports
 from demi.machine.tcp import FIN, RESET
 from demi.scheduler.execute import Scripted, Subject, execute

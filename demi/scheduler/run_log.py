@@ -21,9 +21,9 @@ from demi.core.world import (
     supports,
 )
 from demi.faults import kinds
+from demi.faults.clusters.point_remarks import has_remark
+from demi.faults.clusters.points import faults_after_remarks
 from demi.faults.in_force import faults_after
-from demi.faults.point_remarks import has_remark
-from demi.faults.points import faults_after_remarks
 from demi.faults.recognize import is_disturbance
 
 

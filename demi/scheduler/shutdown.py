@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from demi.core.events import External
 from demi.faults import kinds
-from demi.faults.actions import is_offline
+from demi.faults.clusters.actions import is_offline
 from demi.faults.in_force import kind_in_force
 from demi.faults.recognize import kind_of
 from demi.scheduler.session import Session

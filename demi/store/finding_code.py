@@ -10,7 +10,7 @@ from pathlib import Path
 import msgspec
 
 from demi.core.atomic_write import write
-from demi.core.run_code import FindingCode
+from demi.core.clusters.run_code import FindingCode
 from demi.store.originals import folder_of
 
 _FILE = "lines.json.gz"

@@ -21,7 +21,7 @@ from demi.core.events import (
     valid_recorded_name,
 )
 from demi.core.invariant import Verdict, Violation, violation_from_json
-from demi.trace.stored_cues import cue_from_json
+from demi.trace.clusters.stored_cues import cue_from_json
 
 VERSION = 1
 
@@ -178,7 +178,7 @@ IS_INPUT = "is_input"
 """The entry key that tells an input from a fault, if the target has an input with the label of one."""
 
 CUE = "cue"
-"""The entry key for the event that an injection has waited for; see `core/cues.py`."""
+"""The entry key for the event that an injection has waited for; see `core/clusters/cues.py`."""
 
 DRAWN = "drawn"
 """The entry key for the random choices behind a generated input."""

@@ -15,8 +15,8 @@ from itertools import islice
 from demi.core.formatting import plural
 from demi.render.call_tree import CallPicture, call_of
 from demi.render.cells import ASCII, UNICODE, Row, StyledSpan, clip, safe
+from demi.render.clusters.messages.lines import MessageLine
 from demi.render.lanes import Painter, idle_nodes
-from demi.render.messages.lines import MessageLine
 from demi.trace.model import Trace
 from demi.viewer.comparison import WORDS, nodes_of
 from demi.viewer.model import OUTLINE, ViewerModel

@@ -15,10 +15,10 @@ from functools import cached_property
 from demi.core.errors import TraceError, UsageError
 from demi.core.events import EventName, Kind
 from demi.render.cause import explanation_lines
-from demi.render.chart.drawing import ChartDrawing
-from demi.render.chart.model import Chart
+from demi.render.clusters.chart.drawing import ChartDrawing
+from demi.render.clusters.chart.model import Chart
+from demi.render.clusters.messages.lines import MessageLine
 from demi.render.explanation import Explanation
-from demi.render.messages.lines import MessageLine
 from demi.render.outline import Outline, least_folded, outline, with_messages
 from demi.render.source import SourceReader
 from demi.render.timeline import Story

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from demi.render.cells import ASCII, UNICODE, Row, clip, clip_row, join_rows, safe, styled_row
-from demi.render.chart.model import Chart
+from demi.render.clusters.chart.model import Chart
 from demi.render.explanation import BASIS_RANK, Fact, Stack
 from demi.render.network import GONE
 from demi.render.network_picture import draw_network, flow_table, to_plain

@@ -19,7 +19,7 @@ from demi.authoring.workloads.client.rounds import (
     Steps,
     schedule_of,
 )
-from demi.core.client_lines import FAILS, READ, WRITE, server_of
+from demi.core.clusters.client_lines import FAILS, READ, WRITE, server_of
 
 BATCH_WRITES_PER_NODE = 3
 LOGS = "0", "1"

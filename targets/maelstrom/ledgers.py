@@ -11,15 +11,15 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
 
-from demi.core.client_lines import FAILS, OK, format_ranges, server_of
-from demi.core.evidence import (
+from demi.core.clusters.client_lines import FAILS, OK, format_ranges, server_of
+from demi.core.clusters.evidence import (
     MISSING,
     OUTAGE,
     WRONG_RESULT,
     cite,
 )
+from demi.core.clusters.operations import Call
 from demi.core.invariant import Detail
-from demi.core.operations import Call
 from demi.history import operations as history
 from demi.history.invariants import LIST_APPEND, RW_REGISTER, find_anomalies
 from demi.history.workloads.checker import Promises

@@ -177,7 +177,7 @@ def known_inputs(
 Maker = Callable[[Draw, Sequence[str], int], Sequence[External]]
 
 
-def _makers(topology: Topology, service: str, datagrams: bool) -> dict[str, Maker]:  # noqa: PLR0915
+def _makers(topology: Topology, service: str, datagrams: bool) -> dict[str, Maker]:
     """Return the random generator of each kind of input that this network supports, by name."""
     hosts, switches = topology.hosts, topology.switches
     links = [(a, b) for a, _, b, _ in topology.links]

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from demi.engine.bisect import CodeChange, change_between
+from demi.engine.rechecking.bisect import CodeChange, change_between
 
 from .conftest import ROOT, Demi
 

@@ -10,8 +10,8 @@ from marks import one_in
 
 from demi.core.target import configure
 from demi.debugger import visiting
-from demi.engine.loader import load_target
-from demi.engine.settings import read_configuration
+from demi.engine.loading.loader import load_target
+from demi.engine.loading.settings import read_configuration
 from demi.interpose.python.inspection import inside
 from demi.scheduler.execute import Subject
 from demi.scheduler.replay import Driver, follow, replay

@@ -15,7 +15,7 @@ import pytest
 
 from demi.cli.app import COMMANDS, make_app
 from demi.core.errors import Verdicts, outcome_of
-from demi.engine.settings import KEYS
+from demi.engine.loading.settings import KEYS
 from demi.trace.codec import load
 from demi.webapp.config import SETTINGS as WEB_SETTINGS
 

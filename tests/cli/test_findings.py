@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from demi.engine.recheck import Reproduction, interpret_replay
+from demi.engine.rechecking.recheck import Reproduction, interpret_replay
 from demi.store.findings import STILL
 
 from .conftest import Demi, in_folder

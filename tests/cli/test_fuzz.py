@@ -24,7 +24,7 @@ from demi.core.exercise import Exercise
 from demi.core.formatting import pace
 from demi.core.target import LATE, Profile
 from demi.core.world import Reply
-from demi.engine.hunt import decide_result
+from demi.engine.searching.hunt import decide_result
 from demi.engine.status import ProgressStats
 from demi.fuzzer.checkpoint import from_data, to_data
 from demi.fuzzer.plan import FuzzPlan

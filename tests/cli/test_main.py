@@ -20,8 +20,8 @@ from demi.console.writer import Line, columns, layout
 from demi.core.errors import MISSING, TargetError
 from demi.core.formatting import count
 from demi.core.quoting import visible
-from demi.engine.minimize import minimized_path
-from demi.engine.settings import DEFAULTS, seconds
+from demi.engine.loading.settings import DEFAULTS, seconds
+from demi.engine.searching.minimize import minimized_path
 
 from .conftest import ENVIRONMENT, Demi
 

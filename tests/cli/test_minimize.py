@@ -11,9 +11,9 @@ from typing import Any
 
 import pytest
 
-from demi.engine import minimize as shrink
-from demi.engine.originals import store_minimized
-from demi.engine.references import open_findings, resolve_finding
+from demi.engine.loading.references import open_findings, resolve_finding
+from demi.engine.searching import minimize as shrink
+from demi.engine.searching.originals import store_minimized
 from demi.minimizer.driver import link_to_original
 from demi.store.findings import finding
 from demi.store.originals import list_originals

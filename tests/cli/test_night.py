@@ -60,7 +60,9 @@ def signal_in(demi, module, function, statement):
 def test_a_search_that_is_killed_while_minimizing_has_its_finding_and_resumes(demi):
     forget_on_restart(demi)
     search = "fuzz", "odd.py", "--seed", 1, "--each", "-n", 3, "-j", 1
-    killing = signal_in(demi, "demi.engine.findings", "_minimize", "os.kill(os.getpid(), 9)")
+    killing = signal_in(
+        demi, "demi.engine.searching.findings", "_minimize", "os.kill(os.getpid(), 9)"
+    )
     assert killing(*search).returncode == -signal.SIGKILL
     (entered,) = stored(demi)
     assert entered.trace.is_file() and len(demi.traces()) == 1
@@ -84,7 +86,7 @@ def test_a_resumed_search_takes_up_a_possible_violation_that_was_postponed(demi)
         )
     search = "fuzz", "odd.py", "--seed", 1, "--each", "-j", 1
     ending = "FindingCollector.process_postponed"
-    killing = signal_in(demi, "demi.engine.collector", ending, "os.kill(os.getpid(), 9)")
+    killing = signal_in(demi, "demi.engine.searching.collector", ending, "os.kill(os.getpid(), 9)")
     assert killing(*search, "-n", 3).returncode == -signal.SIGKILL
     (entered,) = stored(demi)
     assert demi(*search, "-n", 6, "--resume", "--json").last("advisory")["minimized"]

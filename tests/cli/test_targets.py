@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 from marks import one_in
 
-from demi.cluster.files import files_of
 from demi.core.target import Profile
-from demi.engine.loader import load_code
+from demi.engine.loading.loader import load_code
+from demi.remote.files import files_of
 
 from .conftest import ROOT, Demi
 

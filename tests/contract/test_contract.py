@@ -20,8 +20,8 @@ from xml.etree import ElementTree
 
 import pytest
 
-from demi.engine.budget import USED_SETTINGS
-from demi.engine.settings import KEYS
+from demi.engine.loading.budget import USED_SETTINGS
+from demi.engine.loading.settings import KEYS
 
 from .columns import COLUMNS, ENVIRONMENT, SERVICES, Column, Project
 

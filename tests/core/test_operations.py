@@ -4,9 +4,9 @@ import json
 
 import pytest
 
-from demi.core.evidence import MISSING, WRONG_RESULT, CitedCall
+from demi.core.clusters.evidence import MISSING, WRONG_RESULT, CitedCall
+from demi.core.clusters.operations import History, parse_event, parse_events
 from demi.core.invariant import Violation, violation_from_json, violation_to_json
-from demi.core.operations import History, parse_event, parse_events
 from demi.history.workloads.checker import Promises
 from demi.history.workloads.registers import RegisterChecker
 from demi.history.workloads.sets import SetChecker

@@ -10,7 +10,7 @@ import pytest
 
 import demi
 from demi.debugger.changes import _last_read, with_changing_lines
-from demi.engine.project import Project
+from demi.engine.loading.project import Project
 from demi.render.cause import find_cause
 from demi.scheduler.execute import Subject
 from demi.scheduler.replay import Driver, replay

@@ -13,8 +13,8 @@ from starter import run_demi
 
 from demi.core.target import configure
 from demi.debugger import futures
-from demi.engine.loader import load_target
-from demi.engine.settings import read_configuration
+from demi.engine.loading.loader import load_target
+from demi.engine.loading.settings import read_configuration
 from demi.export.registry import FORMATS
 from demi.export.steps import Source
 from demi.minimizer.oracles import Rate

@@ -24,8 +24,8 @@ from demi.debugger.line_watch.question import Hit, HitLog, Place, Question
 from demi.debugger.line_watch.read_only import make_read_only
 from demi.debugger.line_watch.rows import fold, format_lines
 from demi.debugger.native import frames_of
-from demi.engine.loader import load_target
-from demi.engine.settings import read_configuration
+from demi.engine.loading.loader import load_target
+from demi.engine.loading.settings import read_configuration
 from demi.interpose.processes.languages.elf import ElfFile
 from demi.interpose.processes.languages.go_stack import line_table
 from demi.interpose.processes.languages.statement_marks import list_statements

@@ -21,8 +21,8 @@ from demi.core.errors import TargetError, UsageError
 from demi.core.target import as_target
 from demi.debugger.http_question import HttpQuestion
 from demi.debugger.stopped_system import StoppedSystem
-from demi.engine.loader import load_target
-from demi.engine.settings import read_configuration
+from demi.engine.loading.loader import load_target
+from demi.engine.loading.settings import read_configuration
 from demi.interpose.processes.programs.program import Server
 from demi.interpose.threads.program import Program
 from demi.scheduler.execute import Subject

@@ -17,7 +17,7 @@ from demi.dpor.bounds import Bounds
 from demi.dpor.explore import explore
 from demi.dpor.state_stack import FIRST_RULES
 from demi.engine.explore import explore_target, vary_inputs
-from demi.engine.loader import LoadedTarget
+from demi.engine.loading.loader import LoadedTarget
 from demi.machine.rules import use_machine
 from demi.scheduler.execute import Subject
 

@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from demi.engine.carried_lead import LeadFinder
+from demi.engine.clusters.carried_lead import LeadFinder
 from demi.faults.recognize import kind_of_entry
 from demi.render.cause import find_cause
 from demi.trace.codec import load

@@ -4,7 +4,7 @@ from collections import Counter
 
 import pytest
 
-from demi.engine.cluster_recheck import Calibration, ClusterRecheck
+from demi.engine.clusters.cluster_recheck import Calibration, ClusterRecheck
 
 LINE = "the log line 'compacting'"
 

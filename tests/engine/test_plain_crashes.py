@@ -5,9 +5,9 @@ from small_cluster import SmallCluster
 
 from demi.core.invariant import Severity
 from demi.core.target import configure
-from demi.engine.loader import load_target
-from demi.engine.plain_crashes import retry_with_crashes
-from demi.engine.settings import read_configuration
+from demi.engine.clusters.plain_crashes import retry_with_crashes
+from demi.engine.loading.loader import load_target
+from demi.engine.loading.settings import read_configuration
 from demi.faults.arguments import is_assumed
 from demi.fuzzer.plan import make_plan
 from demi.fuzzer.record import record_found

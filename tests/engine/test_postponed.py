@@ -3,7 +3,7 @@
 import pytest
 
 from demi.core.errors import TargetError
-from demi.engine import collector, search
+from demi.engine.searching import collector, search
 
 from .front_ends import run_json
 

@@ -8,9 +8,9 @@ import pytest
 
 from demi.core.errors import UsageError
 from demi.core.target import Scope
+from demi.engine.loading.project import Project
+from demi.engine.loading.settings import Configuration, Settings
 from demi.engine.prepare import prepare_hunt
-from demi.engine.project import Project
-from demi.engine.settings import Configuration, Settings
 
 from .graded import TARGET
 

@@ -9,7 +9,7 @@ import pytest
 from demi.core import project_environment
 from demi.core.errors import TargetImportError
 from demi.core.project_environment import find_project_environment
-from demi.engine.project import Project
+from demi.engine.loading.project import Project
 
 OWN_VERSION = Path(sysconfig.get_path("purelib")).parent.name
 TARGET = "import demi, only_in_the_project\nTARGET = demi.actors('x', {'a': demi.Node})\n"

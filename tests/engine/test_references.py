@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from demi.engine import findings
-from demi.engine.references import rebase_target_path
+from demi.engine.loading.references import rebase_target_path
+from demi.engine.searching import findings
 
 from .front_ends import run_json
 

@@ -22,7 +22,7 @@ from demi.engine.events import (
     SearchStopped,
 )
 from demi.engine.prepare import HuntJob
-from demi.engine.search import HuntFinished, hunt
+from demi.engine.searching.search import HuntFinished, hunt
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.results import HuntProgress
 from demi.fuzzer.run import drain_events

@@ -81,9 +81,9 @@ def test_the_advisories_do_not_depend_on_the_number_of_workers() -> None:
 
 
 def test_a_checkpoint_keeps_the_advisories() -> None:
-    from demi.engine.hunt import run_hunt
+    from demi.engine.loading.project import Project
     from demi.engine.prepare import HuntMode, prepare_hunt
-    from demi.engine.project import Project
+    from demi.engine.searching.hunt import run_hunt
 
     project = Project()
     settings = project.settings("", {"runs": 20, "seed": 1, "workers": 1, "store": "none"})

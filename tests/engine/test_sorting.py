@@ -5,12 +5,12 @@ from pathlib import Path
 
 import pytest
 
+from demi.core.clusters.run_code import FindingCode, RunCode, RunLine
 from demi.core.errors import TargetError
 from demi.core.locations import CodePoint
 from demi.core.reach import FileReach, FirstHit, Reach
-from demi.core.run_code import FindingCode, RunCode, RunLine
-from demi.engine.hunt import decide_result
-from demi.engine.unreached import summarize_reach
+from demi.engine.searching.hunt import decide_result
+from demi.engine.searching.unreached import summarize_reach
 from demi.engine.verdict import completed_runs
 from demi.fuzzer.checkpoint import from_data, to_data
 from demi.fuzzer.results import HuntResult, RefusedRuns

@@ -9,7 +9,7 @@ from demi.store.findings import UNCLEAR
 from demi.trace.codec import load, save
 from demi.trace.model import VARIATIONS, with_footer_key
 
-rechecks = importlib.import_module("demi.engine.recheck")
+rechecks = importlib.import_module("demi.engine.rechecking.recheck")
 STORED = Path(__file__).parents[1] / "kept/7c226c17/store/traces/49c138f737ef7c29.jsonl"
 
 

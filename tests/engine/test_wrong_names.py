@@ -17,7 +17,7 @@ from starter import run_demi
 import demi
 from demi.cli.app import make_app
 from demi.core.errors import ExitCode, TargetError
-from demi.engine.module_source import ModuleSource
+from demi.engine.loading.module_source import ModuleSource
 
 from .conftest import TESTS
 from .front_ends import Output

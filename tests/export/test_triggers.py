@@ -8,7 +8,7 @@ import pytest
 from small_cluster import SmallCluster
 
 from demi.core.target import Scenario, configure
-from demi.engine.project import Project, make_subject
+from demi.engine.loading.project import Project, make_subject
 from demi.fuzzer.clusters.trials import run_scenario
 
 CASES = Path(__file__).with_name("triggers")

@@ -3,7 +3,7 @@
 import pytest
 
 import demi
-from demi.faults.roles import RoleTracker, is_leading_role
+from demi.faults.clusters.roles import RoleTracker, is_leading_role
 
 
 @pytest.mark.parametrize(

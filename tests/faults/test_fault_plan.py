@@ -5,12 +5,12 @@ from collections import Counter
 import pytest
 
 import demi
-from demi.core.cues import After, AtEvent
-from demi.faults.plan_recorder import find_leaders, read_plan
-from demi.faults.roles import Message, Roles
-from demi.scheduler.plans.orders import AwaitEvent, Proceed
-from demi.scheduler.plans.roles import find_renamings
-from demi.scheduler.plans.variations import vary, with_other_faults
+from demi.core.clusters.cues import After, AtEvent
+from demi.faults.clusters.plan_recorder import find_leaders, read_plan
+from demi.faults.clusters.roles import Message, Roles
+from demi.scheduler.clusters.orders import AwaitEvent, Proceed
+from demi.scheduler.clusters.roles import find_renamings
+from demi.scheduler.clusters.variations import vary, with_other_faults
 from demi.scheduler.strategies.long_faults import LongFault
 from demi.trace.model import Entry
 

@@ -13,7 +13,7 @@ from demi.fuzzer.clusters.episode_draws import EpisodeDraws
 from demi.fuzzer.clusters.plain_scripts import choose_plain_script, find_plain_faults
 from demi.fuzzer.plan import generate
 from demi.interpose.processes.faults.apply import FUNCTIONS
-from demi.minimizer.episodes.groups import pair_faults
+from demi.minimizer.clusters.groups import pair_faults
 from demi.render.client_story import describe_fault
 from demi.render.timeline import story_of
 from demi.scheduler.strategies.base import Draws

@@ -2,8 +2,8 @@
 
 import pytest
 
-from demi.core.cues import StepKind
-from demi.faults.step_kinds import ElectionCount, Output, ServerStep, StepClassifier
+from demi.core.clusters.cues import StepKind
+from demi.faults.clusters.step_kinds import ElectionCount, Output, ServerStep, StepClassifier
 
 SERVERS = "n1", "n2", "n3"
 TIMER = ""

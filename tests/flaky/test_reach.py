@@ -6,9 +6,9 @@ import sys
 
 import pytest
 
-from demi.engine import budget as limits
-from demi.engine import project as engine
-from demi.engine.flaky import Options, SuiteSearch
+from demi.engine.loading import budget as limits
+from demi.engine.loading import project as engine
+from demi.engine.suites.flaky import Options, SuiteSearch
 from demi.flaky.search import Budget, Result, Status
 
 from .conftest import CASES, Project

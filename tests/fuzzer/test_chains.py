@@ -8,20 +8,20 @@ from pathlib import Path
 import pytest
 from small_cluster import ENVIRONMENT, SmallCluster
 
-from demi.core.cues import AtStep
+from demi.core.clusters.cues import AtStep
 from demi.core.invariant import Severity
 from demi.core.target import configure, configure_recorded
-from demi.engine.loader import load_target
-from demi.engine.settings import read_configuration
+from demi.engine.loading.loader import load_target
+from demi.engine.loading.settings import read_configuration
 from demi.fuzzer.clusters.chains import count_earlier_chains
 from demi.fuzzer.plan import make_plan
 from demi.fuzzer.run import one_run
-from demi.minimizer.episodes.candidate import CandidateRun, CandidateSettings, injections_of
-from demi.render.chart.model import chart_of
-from demi.render.chart.story import tell_story
+from demi.minimizer.clusters.candidate import CandidateRun, CandidateSettings, injections_of
+from demi.render.clusters.chart.model import chart_of
+from demi.render.clusters.chart.story import tell_story
+from demi.scheduler.clusters.orders import exactly
+from demi.scheduler.clusters.roles import describe_cluster
 from demi.scheduler.execute import Scripted, Subject, execute
-from demi.scheduler.plans.orders import exactly
-from demi.scheduler.plans.roles import describe_cluster
 from demi.scheduler.replay import replay
 from demi.scheduler.strategies.deviate import Deviations
 from demi.trace.codec import load

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from demi.core.target import configure
-from demi.engine.project import make_subject
+from demi.engine.loading.project import make_subject
 from demi.fuzzer.coverage import Coverage
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.record import record_run

@@ -14,8 +14,8 @@ from demi.core.exercise import EXCHANGE
 from demi.fuzzer.clusters.episode_draws import EpisodeDraws
 from demi.fuzzer.plan import make_plan
 from demi.fuzzer.record import record_run
+from demi.scheduler.clusters.roles import find_replicas, rename_nodes
 from demi.scheduler.execute import Subject
-from demi.scheduler.plans.roles import find_replicas, rename_nodes
 from demi.scheduler.strategies.base import Draws
 from demi.trace.codec import digest
 

@@ -86,10 +86,10 @@ def rarely_talks() -> Any:
 def test_a_message_outside_the_sample_counts_and_no_early_look_ends_the_search(
     tmp_path: Path,
 ) -> None:
-    from demi.engine.hunt import run_hunt
+    from demi.engine.loading.project import Project
+    from demi.engine.loading.settings import NOWHERE, Settings
     from demi.engine.prepare import prepare_hunt
-    from demi.engine.project import Project
-    from demi.engine.settings import NOWHERE, Settings
+    from demi.engine.searching.hunt import run_hunt
 
     def talks(seed: int) -> bool:
         return bool(demi.fuzz(rarely_talks(), runs=1, seed=seed).activity.sent)

@@ -15,15 +15,22 @@ import demi
 from demi.cli.main import perform
 from demi.core.errors import TargetError, UsageError
 from demi.dpor.tally import SearchEnd
-from demi.engine import points as engine
-from demi.engine.point_exploration import PointExploration, with_saved_machine
+from demi.engine.clusters import points as engine
+from demi.engine.clusters.point_exploration import PointExploration, with_saved_machine
 from demi.faults import kinds
-from demi.faults.points import FIRST_START, IO_ERROR, KILL, NO_SPACE, AtDiskCall, parse_point
-from demi.fuzzer.points import survey
-from demi.fuzzer.points.causes import is_same_error, is_same_place, may_leave_same_damage
-from demi.fuzzer.points.selection import list_trials, number_points
-from demi.fuzzer.points.survey import STEADY_WORK, Survey, Visit
-from demi.fuzzer.points.trial import MISSED
+from demi.faults.clusters.points import (
+    FIRST_START,
+    IO_ERROR,
+    KILL,
+    NO_SPACE,
+    AtDiskCall,
+    parse_point,
+)
+from demi.fuzzer.clusters.points import survey
+from demi.fuzzer.clusters.points.causes import is_same_error, is_same_place, may_leave_same_damage
+from demi.fuzzer.clusters.points.selection import list_trials, number_points
+from demi.fuzzer.clusters.points.survey import STEADY_WORK, Survey, Visit
+from demi.fuzzer.clusters.points.trial import MISSED
 from demi.interpose.processes.faults.callers import name_caller
 from demi.linux.disk_calls import DiskCall
 

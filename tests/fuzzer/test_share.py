@@ -9,13 +9,13 @@ import pytest
 import demi
 from demi.core.errors import TargetError
 from demi.core.target import configure
-from demi.engine import point_share
-from demi.faults.points import KILL, find_point
+from demi.engine.clusters import point_share
+from demi.faults.clusters.points import KILL, find_point
 from demi.fuzzer import checkpoint, run, share
+from demi.fuzzer.clusters.points import survey
+from demi.fuzzer.clusters.points.survey import STEADY_WORK, Survey, Visit
+from demi.fuzzer.clusters.points.trial import PointResult, SurveyTask
 from demi.fuzzer.plan import make_plan
-from demi.fuzzer.points import survey
-from demi.fuzzer.points.survey import STEADY_WORK, Survey, Visit
-from demi.fuzzer.points.trial import PointResult, SurveyTask
 from demi.fuzzer.results import NOTHING, FoundRun
 from demi.linux.disk_calls import DiskCall
 from demi.scheduler.execute import Subject
@@ -119,7 +119,7 @@ def test_a_survey_that_fails_leaves_the_search_alone(model):
 def test_a_search_finds_what_only_a_point_shows(monkeypatch):
     monkeypatch.setattr(survey, "QUIET_SECONDS", 3.0)
     monkeypatch.setattr(share.Share, "has_turn", lambda self, number: number == 1)
-    monkeypatch.setattr("demi.engine.search.FIRST_TURN", 1)
+    monkeypatch.setattr("demi.engine.searching.search.FIRST_TURN", 1)
     monkeypatch.setattr(point_share, "SHARE", 20.0)
     monkeypatch.setattr(point_share, "MAX_SHARE", 20.0)
     (found,) = demi.fuzz(store("steady_work"), seed=1, runs=2, minimize=False).violations

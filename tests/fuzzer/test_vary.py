@@ -13,7 +13,7 @@ from demi.core.events import Program
 from demi.core.target import configure
 from demi.core.world import World
 from demi.engine.explore import ExplorationJob
-from demi.engine.loader import LoadedTarget
+from demi.engine.loading.loader import LoadedTarget
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.record import record_run
 from demi.scheduler.execute import Subject

@@ -12,11 +12,11 @@ import demi
 from demi.core.exercise import FIRST_LOOK_RUNS, Gap
 from demi.core.target import configure
 from demi.engine.events import ConfirmProgress, HuntEvent, ViolationSeen
-from demi.engine.hunt import run_hunt
+from demi.engine.loading.project import Project
+from demi.engine.loading.settings import NOWHERE, Settings
 from demi.engine.prepare import prepare_hunt
-from demi.engine.project import Project
-from demi.engine.search import HuntFinished
-from demi.engine.settings import NOWHERE, Settings
+from demi.engine.searching.hunt import run_hunt
+from demi.engine.searching.search import HuntFinished
 from demi.fuzzer import warm_up
 from demi.scheduler.execute import Subject
 from demi.trace.codec import load

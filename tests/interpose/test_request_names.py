@@ -5,7 +5,7 @@ from base64 import b64encode
 
 import pytest
 
-from demi.core.value_forms import list_encodings
+from demi.core.clusters.value_forms import list_encodings
 from demi.interpose.framing.databases import Postgres, Resp
 from demi.interpose.framing.request_names import name_request
 

@@ -20,19 +20,19 @@ from demi.export.report import report
 from demi.export.steps import Source
 from demi.interpose.processes.coverage.watcher import CodeWatcher
 from demi.interpose.processes.holds.program_lines import ProgramLines
+from demi.minimizer.clusters.code_facts import CodeFacts
+from demi.minimizer.clusters.steps import CHANGED_BY_WATCHING
 from demi.minimizer.driver import Report
-from demi.minimizer.episodes.code_facts import CodeFacts
-from demi.minimizer.episodes.steps import CHANGED_BY_WATCHING
 from demi.render.cause import find_cause
 from demi.render.outline import outline
 from demi.render.source import SourceReader
 from demi.render.timeline import Story
+from demi.trace.clusters.sequence import sequence_of
 from demi.trace.codec import load, save
 from demi.trace.compiled_source import OTHER_VERSION
 from demi.trace.locations import bare_function
 from demi.trace.message_names import message_name
 from demi.trace.reader import TraceFile
-from demi.trace.sequence import sequence_of
 from demi.viewer.keys import show_next_unusual
 from demi.viewer.model import ViewerModel
 from demi.viewer.panes import chosen_frame, frames_of_step
@@ -60,7 +60,7 @@ LANGUAGES = "python", "c", "c++", "rust", "go"
 @pytest.fixture(autouse=True)
 def project(tmp_path, monkeypatch):
     monkeypatch.chdir(shutil.copytree(Path(__file__).with_name("leases"), tmp_path / "project"))
-    monkeypatch.setattr("demi.minimizer.episodes.steps.DEFAULT_STEPS", 100)
+    monkeypatch.setattr("demi.minimizer.clusters.steps.DEFAULT_STEPS", 100)
 
 
 def build(language, mode="forgets"):

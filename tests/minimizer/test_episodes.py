@@ -7,28 +7,28 @@ from pathlib import Path
 import pytest
 
 import demi
-from demi.core.cues import After
+from demi.core.clusters.cues import After
 from demi.core.events import Kind
 from demi.core.log_lines import without_prefix
 from demi.core.target import configure_recorded
 from demi.engine.api import _load_trace_and_target
 from demi.export.registry import FORMATS
 from demi.export.steps import Source
-from demi.faults.plan import Injection
+from demi.faults.clusters.plan import Injection
 from demi.fuzzer.clusters import plain_scripts
 from demi.minimizer import driver, replayers
+from demi.minimizer.clusters import steps
+from demi.minimizer.clusters.candidate import ExecutedStep, repeat_to_end
+from demi.minimizer.clusters.facts import Facts
+from demi.minimizer.clusters.groups import join_repeats
+from demi.minimizer.clusters.selection import MAX_ROWS, select_sequence
 from demi.minimizer.driver import minimize
-from demi.minimizer.episodes import steps
-from demi.minimizer.episodes.candidate import ExecutedStep, repeat_to_end
-from demi.minimizer.episodes.facts import Facts
-from demi.minimizer.episodes.groups import join_repeats
-from demi.minimizer.episodes.selection import MAX_ROWS, select_sequence
 from demi.render import lanes
 from demi.render.outline import outline
 from demi.scheduler.execute import Subject
+from demi.trace.clusters.sequence import SEQUENCE, sequence_of
 from demi.trace.codec import load, save
 from demi.trace.model import Entry, RunHeader, Trace
-from demi.trace.sequence import SEQUENCE, sequence_of
 
 TARGETS = Path(__file__).parent / "clusters" / "targets.py"
 on_processes = pytest.mark.needs("ptrace")
@@ -151,7 +151,7 @@ def test_an_interrupted_minimizer_says_what_is_untested(silent, tmp_path):
 @on_processes
 def test_no_step_is_marked_if_the_unchanged_script_passes(silent, tmp_path, monkeypatch):
     monkeypatch.setattr(steps, "repeat_to_end", lambda acts: repeat_to_end([]))
-    monkeypatch.setattr("demi.minimizer.episodes.best_run.EXTRA_STEPS", 0)
+    monkeypatch.setattr("demi.minimizer.clusters.best_run.EXTRA_STEPS", 0)
     sequence = sequence_of(minimize_again(silent, tmp_path).trace)
     assert sequence.tested == 2 and "did not fail in the same way" in sequence.untested
 

@@ -3,7 +3,7 @@
 import pytest
 
 import demi
-from demi.engine.project import Project
+from demi.engine.loading.project import Project
 from demi.minimizer.driver import minimize
 from demi.minimizer.problem import Problem
 from demi.scheduler.execute import Subject

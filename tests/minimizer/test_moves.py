@@ -3,12 +3,12 @@
 from dataclasses import replace
 from random import Random
 
-from demi.core.cues import After, AtStep, Cue, StepKind
+from demi.core.clusters.cues import After, AtStep, Cue, StepKind
 from demi.faults import kinds
-from demi.faults.load import WRITE, request_operation
-from demi.faults.plan import Injection
-from demi.minimizer.episodes.moves import MAX_TAIL_MOVES, Moves
-from demi.scheduler.plans.orders import AwaitEvent
+from demi.faults.clusters.load import WRITE, request_operation
+from demi.faults.clusters.plan import Injection
+from demi.minimizer.clusters.moves import MAX_TAIL_MOVES, Moves
+from demi.scheduler.clusters.orders import AwaitEvent
 
 ROUNDS = 20
 

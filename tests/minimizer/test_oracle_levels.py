@@ -9,7 +9,7 @@ from systems import inject, never, program, subject_of
 
 from demi.core.errors import UsageError
 from demi.core.events import Wait
-from demi.engine.minimize import ORACLE_LEVELS, oracle_levels, search_around
+from demi.engine.searching.minimize import ORACLE_LEVELS, oracle_levels, search_around
 from demi.interpose.actors.node import Context, Node
 from demi.interpose.actors.world import ActorWorld
 from demi.minimizer.driver import first_run, minimize

@@ -14,8 +14,8 @@ import demi
 from demi.interpose.processes.kernel.process import mapped, mapped_file
 from demi.render.cause import find_cause
 from demi.render.explanation import Explanation
+from demi.trace.clusters.sequence import sequence_of
 from demi.trace.locations import bare_function
-from demi.trace.sequence import sequence_of
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("ptrace")]
 BUILDS = {
@@ -33,7 +33,7 @@ BUILDS = {
 @pytest.fixture(autouse=True)
 def project(tmp_path, monkeypatch):
     monkeypatch.chdir(shutil.copytree(Path(__file__).with_name("sets"), tmp_path / "project"))
-    monkeypatch.setattr("demi.minimizer.episodes.steps.DEFAULT_STEPS", 300)
+    monkeypatch.setattr("demi.minimizer.clusters.steps.DEFAULT_STEPS", 300)
 
 
 def search(language, mode):

@@ -5,16 +5,16 @@ from pathlib import Path
 
 import pytest
 
-from demi.core.run_code import FindingCode
+from demi.core.clusters.run_code import FindingCode
 from demi.core.target import configure
-from demi.engine.loader import load_target
-from demi.engine.settings import read_configuration
-from demi.engine.triage import separate_from_known
+from demi.engine.clusters.triage import separate_from_known
+from demi.engine.loading.loader import load_target
+from demi.engine.loading.settings import read_configuration
 from demi.fuzzer.clusters.trials import read_failing_run
 from demi.fuzzer.plan import make_plan
 from demi.fuzzer.record import record_run
+from demi.minimizer.clusters.same_cause import should_return_to
 from demi.minimizer.driver import first_run, minimize
-from demi.minimizer.episodes.same_cause import should_return_to
 from demi.minimizer.model import Budget
 from demi.minimizer.problem import Problem
 from demi.scheduler.execute import Subject, with_config

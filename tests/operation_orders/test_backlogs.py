@@ -5,7 +5,7 @@ from types import SimpleNamespace
 from demi.core.events import Kind
 from demi.core.world import Capabilities, Step
 from demi.faults import kinds
-from demi.faults.load import shuffle_backlogs
+from demi.faults.clusters.load import shuffle_backlogs
 from demi.machine.lanes import LANE_BITS
 from demi.scheduler.strategies import deviate
 

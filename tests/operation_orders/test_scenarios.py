@@ -12,12 +12,12 @@ from demi.console.outcomes import outcomes_message
 from demi.core.errors import UsageError
 from demi.dpor.bounds import Bounds
 from demi.dpor.tally import SearchEnd, SearchProgress
+from demi.engine.clusters.outcome_exploration import OutcomeExploration, choose_method
 from demi.engine.explore import Procedure, describe_example_scenario
-from demi.engine.outcome_exploration import OutcomeExploration, choose_method
-from demi.engine.project import Project
+from demi.engine.loading.project import Project
 from demi.operation_orders.search import Method
-from demi.render.chart.model import chart_of
-from demi.render.chart.story import tell_story
+from demi.render.clusters.chart.model import chart_of
+from demi.render.clusters.chart.story import tell_story
 from demi.scheduler.execute import Subject
 from demi.trace.codec import load
 from tests.operation_orders.copies import make_cluster

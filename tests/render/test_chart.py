@@ -13,10 +13,10 @@ from demi.export.chart_svg import draw_chart
 from demi.export.report import report
 from demi.export.steps import Source
 from demi.render.cause import find_sites
-from demi.render.chart.drawing import ChartDrawing
-from demi.render.chart.faults import count_in_words, find_faults
-from demi.render.chart.model import chart_of
-from demi.render.chart.story import format_story, tell_story
+from demi.render.clusters.chart.drawing import ChartDrawing
+from demi.render.clusters.chart.faults import count_in_words, find_faults
+from demi.render.clusters.chart.model import chart_of
+from demi.render.clusters.chart.story import format_story, tell_story
 from demi.render.headline import describe_needs, has_earned_place, state_violation
 from demi.trace.codec import load
 from demi.trace.deciding import DecidingStep

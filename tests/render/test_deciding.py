@@ -9,9 +9,9 @@ from demi.render.cause import find_cause
 from demi.render.deciding import choose_deciding_step
 from demi.render.explanation import NO_BLAME, Explanation
 from demi.render.sites import Site
+from demi.trace.clusters.sequence import CausalSequence, SequenceRow, with_sequence
 from demi.trace.locations import Location, SourceLine, own_line
 from demi.trace.model import Entry, Footer, RunHeader, Trace, as_stored
-from demi.trace.sequence import CausalSequence, SequenceRow, with_sequence
 
 
 def library(function: str, line: int, file: str = "pool/lock.py") -> SourceLine:

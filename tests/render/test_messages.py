@@ -6,10 +6,10 @@ import pytest
 from msgspec import structs
 
 from demi.core.invariant import Detail, Verdict, Violation
-from demi.render.chart.model import chart_of
+from demi.render.clusters.chart.model import chart_of
+from demi.render.clusters.messages.lines import describe_messages
+from demi.render.clusters.messages.selection import MAX_EXCHANGES
 from demi.render.lanes import rows
-from demi.render.messages.lines import describe_messages
-from demi.render.messages.selection import MAX_EXCHANGES
 from demi.trace.masking import mask_trace
 from demi.trace.model import Entry, Footer, RunHeader, Trace
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from msgspec import structs
 
-from demi.engine.loader import COMMAND_RACES_TARGET, RACES_TARGET
+from demi.engine.loading.loader import COMMAND_RACES_TARGET, RACES_TARGET
 from demi.export import html, report
 from demi.export.steps import Source
 from demi.render.lanes import render

@@ -3,10 +3,10 @@
 from dataclasses import replace
 from pathlib import Path
 
-from demi.render.sequence import describe_marks
+from demi.render.clusters.sequence import describe_marks
+from demi.trace.clusters.sequence import CausalSequence
 from demi.trace.codec import load
 from demi.trace.model import REPLACED, with_footer_key
-from demi.trace.sequence import CausalSequence
 
 RECORDED = Path(__file__).parents[2] / "traces" / "raft" / "raft-45.min.jsonl"
 

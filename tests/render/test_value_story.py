@@ -6,7 +6,7 @@ from pathlib import Path
 from demi.console.messages import violation_message
 from demi.core.invariant import Detail
 from demi.minimizer.driver import Report
-from demi.render.value_story import summarize_story
+from demi.render.clusters.value_story import summarize_story
 from demi.trace.codec import load
 from demi.trace.model import Entry
 

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from demi.engine.loader import load_target
-from demi.engine.settings import read_configuration
+from demi.engine.loading.loader import load_target
+from demi.engine.loading.settings import read_configuration
 from demi.scheduler.sources import differences, versions_of
 
 HERE = {"python": platform.python_version()}

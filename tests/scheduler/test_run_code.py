@@ -3,8 +3,8 @@
 import pytest
 
 from demi.core.target import configure
-from demi.engine.loader import load_target
-from demi.engine.settings import read_configuration
+from demi.engine.loading.loader import load_target
+from demi.engine.loading.settings import read_configuration
 from demi.fuzzer.plan import make_plan
 from demi.fuzzer.record import record_run
 from demi.scheduler.execute import Subject

@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from demi.engine.loader import load_target
-from demi.engine.settings import read_configuration
+from demi.engine.loading.loader import load_target
+from demi.engine.loading.settings import read_configuration
 from demi.history.workloads.legacy import VERSION
 from demi.scheduler.execute import as_recorded
 from demi.trace.codec import load

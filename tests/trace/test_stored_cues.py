@@ -2,7 +2,7 @@
 
 import pytest
 
-from demi.core.cues import (
+from demi.core.clusters.cues import (
     After,
     AtElection,
     AtEvent,
@@ -10,7 +10,7 @@ from demi.core.cues import (
     Cue,
     StepKind,
 )
-from demi.trace.stored_cues import cue_from_json, cue_to_json
+from demi.trace.clusters.stored_cues import cue_from_json, cue_to_json
 
 
 @pytest.mark.parametrize(

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from demi.history.reproducer import may_depend_on_results, portable_reproducer_of
+from demi.history.clusters.reproducer import may_depend_on_results, portable_reproducer_of
 from demi.trace.codec import load
 from tests.recorded_python import on_recorded_python
 from tests.verdicts.small_project import SmallProject

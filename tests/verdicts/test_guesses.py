@@ -130,7 +130,7 @@ def test_a_producer_gets_a_brief_pause(tmp_path, producer, is_correct):
 SURVEY = """
 from dataclasses import replace
 from demi.core.target import as_target, configure_recorded
-from demi.fuzzer.points.survey import make_survey
+from demi.fuzzer.clusters.points.survey import make_survey
 from demi.scheduler.execute import Subject
 import target
 

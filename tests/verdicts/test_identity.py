@@ -158,7 +158,7 @@ ARCHIVES_SLOWLY = """
     serve({"add": lambda value: store("log", [value]), "read": read}, archive)
 """
 CRASH = """
-    from demi.engine import cluster_recheck
+    from demi.engine.clusters import cluster_recheck
     cluster_recheck.PASSES, cluster_recheck.FRESH_RUNS, cluster_recheck.WATCHED_VARIATIONS = 5, 1, 1
 
     @target.scenario

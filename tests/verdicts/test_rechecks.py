@@ -7,11 +7,11 @@ from pathlib import Path
 import pytest
 
 import demi
-from demi.engine import cluster_recheck
-from demi.engine.point_recheck import recheck_faults
-from demi.engine.project import Project
-from demi.engine.recheck_request import RecheckRequest
-from demi.engine.scenarios import export_patient_scenario, export_scenario
+from demi.engine.clusters import cluster_recheck
+from demi.engine.clusters.fault_recheck import recheck_faults
+from demi.engine.clusters.scenarios import export_patient_scenario, export_scenario
+from demi.engine.loading.project import Project
+from demi.engine.rechecking.recheck_request import RecheckRequest
 from demi.scheduler.execute import Subject
 from demi.store.findings import GONE, STILL, UNCLEAR
 from demi.trace.codec import load

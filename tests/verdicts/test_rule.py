@@ -5,7 +5,7 @@ from itertools import count
 
 import pytest
 
-from demi.core.client_lines import format_ranges
+from demi.core.clusters.client_lines import format_ranges
 from demi.core.exercise import Exercise, PassedRun, UnjudgedRun, merge_exercises
 from demi.history.workloads.checker import Promises
 from demi.history.workloads.deadlines import advance_clocks, find_oldest

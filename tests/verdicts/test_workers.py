@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 import demi
-from demi.render.chart.model import chart_of
-from demi.render.chart.story import tell_story
+from demi.render.clusters.chart.model import chart_of
+from demi.render.clusters.chart.story import tell_story
 from demi.trace.codec import load
 from tests.verdicts.matrix import Project
 

@@ -25,11 +25,11 @@ from demi.render.cells import UNICODE, plan_layout
 from demi.render.lanes import Painter
 from demi.render.source import SourceReader
 from demi.render.timeline import Story
+from demi.trace.clusters.sequence import CausalSequence, SequenceRow, with_sequence
 from demi.trace.codec import digest, load, save
 from demi.trace.locations import CHANGED, MISSING, SourceLine
 from demi.trace.model import Entry, Footer, RunHeader, Trace
 from demi.trace.reader import TraceFile
-from demi.trace.sequence import CausalSequence, SequenceRow, with_sequence
 from demi.viewer.editor import editor_command
 from demi.viewer.layout import PANES, STEPS, plan_panes
 

@@ -13,8 +13,8 @@ from marks import short_and_long
 import demi
 from demi.core.errors import TargetError
 from demi.core.events import External, Kind
-from demi.engine.loader import load_target
-from demi.engine.settings import read_configuration
+from demi.engine.loading.loader import load_target
+from demi.engine.loading.settings import read_configuration
 from demi.fuzzer.plan import generate, make_plan
 from demi.fuzzer.record import record_run
 from demi.fuzzer.run import one_run

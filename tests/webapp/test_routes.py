@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from demi.engine.loader import load_target
-from demi.engine.settings import read_configuration
+from demi.engine.loading.loader import load_target
+from demi.engine.loading.settings import read_configuration
 from demi.webapp.routes import document_of
 
 pytest.importorskip("starlette")

@@ -14,7 +14,7 @@ from demi.authoring.workloads.client.generators import (
 )
 from demi.authoring.workloads.client.stale_keys import generate_stale_keys
 from demi.authoring.workloads.workload import OperationKind, Workload
-from demi.core.client_lines import is_read_only
+from demi.core.clusters.client_lines import is_read_only
 from demi.history.workloads.checker import Checker, Promises
 from demi.history.workloads.functions import FunctionChecker
 from demi.history.workloads.keys import KeysChecker

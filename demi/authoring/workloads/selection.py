@@ -8,7 +8,7 @@ from collections.abc import Collection
 from demi.authoring.inputs import bind
 from demi.authoring.workloads.kinds import KINDS, OWN_KIND, SET_WITH_REMOVALS
 from demi.authoring.workloads.workload import Workload
-from demi.core.client_lines import SETUP, STATE
+from demi.core.clusters.client_lines import SETUP, STATE
 from demi.core.errors import TargetError, user_line
 from demi.history.workloads.checker import Promises
 

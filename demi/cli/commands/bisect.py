@@ -16,7 +16,9 @@ from demi.console.session import CommandSession
 from demi.console.writer import Line
 from demi.core.errors import ExitCode, UsageError
 from demi.core.formatting import plural
-from demi.engine.bisect import (
+from demi.engine.loading.loader import known_targets, load_recorded
+from demi.engine.loading.references import rebase_target_path, stored_target
+from demi.engine.rechecking.bisect import (
     BisectQuestion,
     CodeChange,
     Provider,
@@ -28,9 +30,7 @@ from demi.engine.bisect import (
     list_releases,
     spec_in_checkout,
 )
-from demi.engine.loader import known_targets, load_recorded
-from demi.engine.recheck import Reproduction
-from demi.engine.references import rebase_target_path, stored_target
+from demi.engine.rechecking.recheck import Reproduction
 
 
 def bisect(

@@ -91,7 +91,7 @@ def check_history(
     """
     from demi.console.messages import notice
     from demi.core.text_files import read_loosely
-    from demi.engine.settings import seconds
+    from demi.engine.loading.settings import seconds
     from demi.history.operations import pair
     from demi.history.readers import read_history
     from demi.trace.foreign import is_trace

@@ -10,8 +10,8 @@ from demi.console.messages import summary
 from demi.console.session import CommandSession
 from demi.console.writer import Line, Message, columns
 from demi.core.errors import ExitCode
-from demi.engine.loader import target_names
-from demi.engine.settings import AUTO, ENV, KEYS, RANDOM, UNLIMITED
+from demi.engine.loading.loader import target_names
+from demi.engine.loading.settings import AUTO, ENV, KEYS, RANDOM, UNLIMITED
 
 _SPECIAL_VALUES = {
     ("runs", UNLIMITED): "unlimited",

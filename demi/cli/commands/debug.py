@@ -20,7 +20,7 @@ from demi.console.writer import JsonWriter, Line, Message
 from demi.core.errors import DivergenceError, ExitCode, UsageError
 from demi.core.formatting import plural
 from demi.core.quoting import visible_lines
-from demi.engine.loader import COMMAND_RACES_TARGET, RACES_TARGET, LoadedTarget
+from demi.engine.loading.loader import COMMAND_RACES_TARGET, RACES_TARGET, LoadedTarget
 
 if TYPE_CHECKING:
     from demi.cli.refinding import LocalRun

@@ -17,7 +17,7 @@ from demi.console.writer import Line, Message
 from demi.core.errors import UsageError
 from demi.core.formatting import count, plural
 from demi.core.target import restrict_invariants
-from demi.engine.project import make_subject
+from demi.engine.loading.project import make_subject
 from demi.engine.verdict import exit_code_of
 
 if TYPE_CHECKING:

@@ -14,8 +14,8 @@ import typer
 from demi.console.session import CommandSession, write_file
 from demi.console.writer import WIDTH, Line
 from demi.core.errors import ExitCode, UsageError, nearest
+from demi.engine.loading.settings import NOWHERE
 from demi.engine.prepare import PreparedHunt, prepare_hunt
-from demi.engine.settings import NOWHERE
 
 if TYPE_CHECKING:
     from demi.engine.events import MinimizedViolation
@@ -96,7 +96,7 @@ def demo(
         SearchStopped,
         StoryConfirmed,
     )
-    from demi.engine.hunt import run_hunt, verdict_of
+    from demi.engine.searching.hunt import run_hunt, verdict_of
 
     session: CommandSession = context.obj
     if system not in SYSTEMS:
@@ -198,7 +198,7 @@ def _version_numbers(release: str) -> list[int]:
 
 def _missing_requirement(system: str) -> tuple[str, str]:
     """Return why a system cannot run here and what to do about it, or two empty strings."""
-    from demi.engine.importing import missing_packages
+    from demi.engine.loading.importing import missing_packages
     from demi.interpose.processes.programs.launch import missing
 
     packages = [] if system == "library" else missing_packages(SYSTEMS[system].target)

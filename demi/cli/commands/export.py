@@ -120,7 +120,7 @@ def export(
 
 
 def _write_scenario(session: CommandSession, path: Path | None, target: str) -> str:
-    from demi.engine.scenarios import export_scenario
+    from demi.engine.clusters.scenarios import export_scenario
     from demi.export.regression import write_title
     from demi.trace.masking import mask_trace
 
@@ -143,7 +143,7 @@ def _write(session: CommandSession, to: str, text: str, out: str, trace: Path) -
 
 def _export_native(session: CommandSession, path: Path | None, out: str, target: str) -> int:
     """Write the folder of `--to native`, and say how to use it."""
-    from demi.engine.native import export_native
+    from demi.engine.clusters.native import export_native
     from demi.export.native.folder import MISSES_MOMENTS
 
     if out == "-":
@@ -259,7 +259,7 @@ def _is_known(baseline: Baseline, trace: Trace) -> bool:
 
 def _read_findings(session: CommandSession, files: Sequence[Path], place: Path) -> list[Source]:
     """Read the traces that were found in a place, and keep one of each finding."""
-    from demi.engine.references import find_finding_of
+    from demi.engine.loading.references import find_finding_of
     from demi.export.steps import Source
     from demi.store.database import exists
 

@@ -18,8 +18,8 @@ from demi.core.errors import ExitCode, UsageError, nearest
 from demi.core.formatting import plural
 from demi.core.invariant import Severity
 from demi.engine.hunt_store import pending_traces
-from demi.engine.recheck import ENDS_PROCESS
-from demi.engine.references import TRACE_LOST, finding_target, open_findings
+from demi.engine.loading.references import TRACE_LOST, finding_target, open_findings
+from demi.engine.rechecking.recheck import ENDS_PROCESS
 from demi.store import findings as table
 from demi.store.database import Store, exists
 from demi.store.findings import Finding, Sighting

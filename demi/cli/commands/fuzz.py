@@ -30,9 +30,9 @@ from demi.console.session import CommandSession, write_file
 from demi.core.errors import UsageError
 from demi.core.reach import Reach
 from demi.core.target import SCENARIO
+from demi.engine.loading.project import format_set, parse_sets, setting_options
+from demi.engine.loading.settings import DEFAULTS, RANDOM
 from demi.engine.prepare import HuntMode, PreparedHunt, ViolationFilter, prepare_hunt
-from demi.engine.project import format_set, parse_sets, setting_options
-from demi.engine.settings import DEFAULTS, RANDOM
 
 
 def fuzz(
@@ -151,8 +151,8 @@ def fuzz(
     from demi.console.hunt_summary import summarize
     from demi.console.progress import report_slow_start
     from demi.console.violation import write_notice
-    from demi.engine.hunt import run_beyond, run_hunt, settings_beyond, verdict_of
-    from demi.engine.nightly import recheck_findings
+    from demi.engine.searching.hunt import run_beyond, run_hunt, settings_beyond, verdict_of
+    from demi.engine.searching.nightly import recheck_findings
     from demi.webapp.slow_start import limiting_starts
 
     session: CommandSession = context.obj
@@ -225,7 +225,7 @@ def fuzz(
 
 
 def _write_lcov(session: CommandSession, prepared: PreparedHunt, reach: Reach, path: str) -> None:
-    from demi.engine.unreached import format_lcov
+    from demi.engine.searching.unreached import format_lcov
 
     write_file(Path(path), format_lcov(reach, prepared.source_folder))
     session.writer.note(notice("saved", path, saved=path))
@@ -233,7 +233,7 @@ def _write_lcov(session: CommandSession, prepared: PreparedHunt, reach: Reach, p
 
 def _check_lcov(prepared: PreparedHunt, path: Path) -> None:
     """Raise UsageError now, and not after the search, if it could write no coverage."""
-    from demi.engine.hunt import can_measure
+    from demi.engine.searching.hunt import can_measure
 
     if not (prepared.mode.measures_reach and can_measure(prepared)):
         raise UsageError(

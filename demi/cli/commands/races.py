@@ -20,7 +20,7 @@ from demi.console.session import CommandSession
 from demi.console.writer import JsonWriter, Line, Message
 from demi.core.errors import ExitCode, UsageError
 from demi.core.shards import Shard
-from demi.engine.python_runners import (
+from demi.engine.suites.python_runners import (
     check_unreported_failure,
     check_wrapped_runners,
     is_django_without_script,
@@ -34,7 +34,7 @@ from demi.interpose.python.sandbox import allowed
 from demi.store.baseline import Baseline
 
 if TYPE_CHECKING:
-    from demi.engine.races import RaceResult
+    from demi.engine.suites.races import RaceResult
     from demi.webapp.wire.options import CommandOptions
 
 PYTEST_USAGE_ERROR = 4
@@ -246,8 +246,8 @@ def _run_python(
     `plain` is the command as the user has given it.
     """
     from demi.confinement.scratch import ScratchFolder
-    from demi.engine.project import Project
-    from demi.engine.races import conclude_races
+    from demi.engine.loading.project import Project
+    from demi.engine.suites.races import conclude_races
     from demi.webapp.scenes import handover, runners
     from demi.webapp.scenes.messages import SceneReport, Skip
 
@@ -371,7 +371,7 @@ def _run_behind_proxies(
     more, with its runners racing in their own processes.
     """
     from demi.console.progress import ProgressLine
-    from demi.engine.races import conclude_races, exercise_of
+    from demi.engine.suites.races import conclude_races, exercise_of
     from demi.webapp.scenes.messages import RaceOptions
     from demi.webapp.wire.search import CommandSearch
 

@@ -10,8 +10,8 @@ import typer
 from demi.console.session import CommandSession
 from demi.console.writer import Line, Message
 from demi.core.errors import ExitCode, UsageError
-from demi.engine.loader import known_targets
-from demi.engine.references import NO_STORE, NO_STORE_REMEDY
+from demi.engine.loading.loader import known_targets
+from demi.engine.loading.references import NO_STORE, NO_STORE_REMEDY
 
 
 def serve(

@@ -18,7 +18,7 @@ from demi.console.writer import JsonWriter, Line, Message
 from demi.core.errors import DivergenceError, ExitCode, UsageError
 from demi.core.formatting import plural
 from demi.core.identity import TESTS_PREFIX
-from demi.engine.loader import COMMAND_RACES_TARGET
+from demi.engine.loading.loader import COMMAND_RACES_TARGET
 
 if TYPE_CHECKING:
     from demi.debugger.stopped_system import StoppedSystem

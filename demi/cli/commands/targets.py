@@ -14,9 +14,9 @@ from demi.console.writer import WIDTH, Line, Message
 from demi.core.errors import ExitCode
 from demi.core.secrets import mask_setting
 from demi.core.target import Target
-from demi.engine.catalog import list_targets
-from demi.engine.loader import LoadedTarget, target_names
-from demi.engine.project import make_subject
+from demi.engine.loading.catalog import list_targets
+from demi.engine.loading.loader import LoadedTarget, target_names
+from demi.engine.loading.project import make_subject
 
 if TYPE_CHECKING:
     from demi.scheduler.execute import Subject

@@ -13,7 +13,7 @@ from demi.console.session import CommandSession
 from demi.core.errors import UsageError, nearest
 from demi.core.formatting import short_test_name
 from demi.core.shards import Shard
-from demi.engine.budget import describe_unused
+from demi.engine.loading.budget import describe_unused
 
 
 def test(
@@ -95,7 +95,7 @@ def test(
 
     require_support()  # The modules below need Linux.
     from demi.console import flaky as report
-    from demi.engine.flaky import Options, SuiteSearch
+    from demi.engine.suites.flaky import Options, SuiteSearch
     from demi.flaky.search import Leaks, Result
 
     session: CommandSession = context.obj

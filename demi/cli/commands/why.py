@@ -43,8 +43,8 @@ def why(
     """
     from demi.debugger.futures import deciding_steps, explain, mark_deciding_steps
     from demi.render.cause import with_deciding_step
+    from demi.trace.clusters.sequence import sequence_of
     from demi.trace.codec import save
-    from demi.trace.sequence import sequence_of
 
     session: CommandSession = context.obj
     trace = session.resolve(trace)
@@ -107,8 +107,8 @@ def _name_recorded_cause(session: CommandSession, run: Trace, path: Path) -> int
     """Name what decides a race, a flaky test or a cluster. Its search has already reduced it to that."""
     from demi.render.cause import project_lines
     from demi.render.sites import describe_frame
+    from demi.trace.clusters.sequence import sequence_of
     from demi.trace.masking import mask_trace
-    from demi.trace.sequence import sequence_of
 
     lines = project_lines(mask_trace(run))
     for frame, sentence in lines:

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from math import inf
 
-from demi.core.client_lines import BURST_CLIENTS, BURST_END
-from demi.faults.load import BURST_ROUNDS, make_burst
+from demi.core.clusters.client_lines import BURST_CLIENTS, BURST_END
+from demi.faults.clusters.load import BURST_ROUNDS, make_burst
 from demi.fuzzer.clusters.cluster_run import LAST_EPISODE_AT, ClusterRun
 from demi.fuzzer.deck import deal
-from demi.scheduler.plans.orders import Inject, Orders
+from demi.scheduler.clusters.orders import Inject, Orders
 
 WEIGHTS_WITH_FAULTS, WEIGHTS_WITHOUT_FAULTS = {0: 4, 1: 1}, {4: 7, 0: 1}
 """The shares of the runs with so many bursts. They are guesses."""

@@ -11,8 +11,8 @@ from collections.abc import Mapping
 from enum import Enum, auto
 from typing import NamedTuple
 
-from demi.core.cues import StepKind
-from demi.faults.load import READ, WRITE
+from demi.core.clusters.cues import StepKind
+from demi.faults.clusters.load import READ, WRITE
 
 
 class Isolation(Enum):

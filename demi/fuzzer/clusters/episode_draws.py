@@ -20,7 +20,7 @@ from demi.faults.arguments import action_of, aim_stall, is_open_stall
 from demi.faults.kinds import COMMAND_CHANGES, STALL, FaultKind
 from demi.faults.recognize import is_disturbance, is_repair, is_request, kind_of, kind_of_choice
 from demi.fuzzer.plan import pick_choice
-from demi.scheduler.plans.roles import string_arguments
+from demi.scheduler.clusters.roles import string_arguments
 from demi.scheduler.strategies.base import Draws
 
 STORM_SECONDS = 1.0, 10.0

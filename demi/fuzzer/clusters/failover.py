@@ -9,13 +9,13 @@ from __future__ import annotations
 from dataclasses import replace
 from weakref import WeakKeyDictionary
 
-from demi.core.cues import StepKind
+from demi.core.clusters.cues import StepKind
 from demi.core.errors import DemiError
 from demi.core.events import Program, Wait
 from demi.core.phase import in_phase
 from demi.core.target import Profile, Target
 from demi.core.world import World
-from demi.faults.load import WRITE
+from demi.faults.clusters.load import WRITE
 from demi.fuzzer.clusters.chain_faults import ChainFaults, DeclaredFaults
 from demi.fuzzer.clusters.chains import (
     ChainTurn,
@@ -27,16 +27,16 @@ from demi.fuzzer.clusters.chains import (
 )
 from demi.fuzzer.clusters.episodes import Episodes
 from demi.fuzzer.clusters.plain_scripts import waits_until_ready
+from demi.fuzzer.clusters.scenario_turns import find_turn
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.recipe import is_allowed
-from demi.fuzzer.scenario_turns import find_turn
 from demi.fuzzer.share import count_system_calls
 from demi.fuzzer.tactics import CHAIN
 from demi.fuzzer.warm_up import execute_from_start, keeping_start_rule, start_of
 from demi.history.workloads.legacy import NEWEST_VERSION, VERSION, legacy_of
+from demi.scheduler.clusters.orders import ONE_STEP, Orders
 from demi.scheduler.execute import Subject
 from demi.scheduler.outcome import Observer
-from demi.scheduler.plans.orders import ONE_STEP, Orders
 from demi.scheduler.session import Session
 
 LEAST_SERVERS = 3

@@ -5,12 +5,12 @@ The clients rest meanwhile, since idle time costs far fewer steps.
 
 from __future__ import annotations
 
-from demi.core.client_lines import WORKS
+from demi.core.clusters.client_lines import WORKS
 from demi.core.events import External
 from demi.core.target import SteadyClients
 from demi.fuzzer.clusters.waits import FINAL_SECONDS, LONGEST_SIMULATED_SECONDS, wait_for_lease
-from demi.scheduler.plans.executor import PlanExecutor
-from demi.scheduler.plans.orders import Inject, Orders, Proceed, Recover
+from demi.scheduler.clusters.executor import PlanExecutor
+from demi.scheduler.clusters.orders import Inject, Orders, Proceed, Recover
 
 WORK_SECONDS = 3.0
 """The clients work for so long after a rest, since a queue may look for expired leases only when used."""

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from demi.core.client_lines import RENEW, RENEWAL_END
+from demi.core.clusters.client_lines import RENEW, RENEWAL_END
 from demi.core.target import SteadyClients
-from demi.faults.load import make_client_order
+from demi.faults.clusters.load import make_client_order
 from demi.fuzzer.clusters.cluster_run import recovery_patience
 from demi.fuzzer.clusters.redelivery import await_recovery
-from demi.scheduler.plans.executor import PlanExecutor
-from demi.scheduler.plans.orders import Inject, Orders, Proceed, Recover
+from demi.scheduler.clusters.executor import PlanExecutor
+from demi.scheduler.clusters.orders import Inject, Orders, Proceed, Recover
 
 
 def renew_clients(executor: PlanExecutor, clients: SteadyClients) -> Orders[None]:

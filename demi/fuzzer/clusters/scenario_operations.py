@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from typing import NamedTuple
 
-from demi.core.client_lines import (
+from demi.core.clusters.client_lines import (
     FIRST_GIVEN_VALUE,
     FIRST_REQUEST_CLIENT,
     GENERATED,
@@ -13,14 +13,14 @@ from demi.core.client_lines import (
     REQUEST_CLIENTS,
     SECOND,
 )
+from demi.core.clusters.operations import list_scalars
 from demi.core.errors import TargetError, nearest
-from demi.core.operations import list_scalars
 from demi.core.target import SteadyClients
-from demi.faults.load import ListedOperation, delay_messages, switch_load
-from demi.faults.roles import Message
+from demi.faults.clusters.load import ListedOperation, delay_messages, switch_load
+from demi.faults.clusters.roles import Message
 from demi.fuzzer.clusters.cluster_run import ClusterRun
-from demi.scheduler.plans.given_calls import RESPONSE_SECONDS, GivenCall, GivenCalls
-from demi.scheduler.plans.orders import Inject, Orders, Proceed
+from demi.scheduler.clusters.given_calls import RESPONSE_SECONDS, GivenCall, GivenCalls
+from demi.scheduler.clusters.orders import Inject, Orders, Proceed
 
 MAX_CLIENTS = FIRST_REQUEST_CLIENT + REQUEST_CLIENTS
 """An exported scenario can name every client that a search has used on a server."""

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections import defaultdict
 from typing import NamedTuple
 
-from demi.core.client_lines import OK
-from demi.faults.load import ListedOperation
+from demi.core.clusters.client_lines import OK
+from demi.faults.clusters.load import ListedOperation
 from demi.interpose.notices import add_notice
-from demi.scheduler.plans.given_calls import GivenCall, GivenCalls
+from demi.scheduler.clusters.given_calls import GivenCall, GivenCalls
 from demi.scheduler.session import Session
 
 

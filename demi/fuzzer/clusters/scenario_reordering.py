@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from demi.core.client_lines import server_of
+from demi.core.clusters.client_lines import server_of
 from demi.core.events import External
-from demi.faults.load import ListedOperation, let_overtake, shuffle_backlogs
+from demi.faults.clusters.load import ListedOperation, let_overtake, shuffle_backlogs
+from demi.faults.clusters.roles import Message
 from demi.faults.recognize import RELEASING_KINDS, kind_of
-from demi.faults.roles import Message
 from demi.fuzzer.clusters.cluster_run import ClusterRun
 from demi.fuzzer.clusters.scenario_operations import ClientStep, ScenarioOperations
-from demi.scheduler.plans.orders import Inject, Orders, Proceed
+from demi.scheduler.clusters.orders import Inject, Orders, Proceed
 
 MAX_HEAD_START_STEPS, HEAD_START_SECONDS = 8, 0.1
 """An operation may get so far before the next one begins, or else to its end. Both are guesses."""

@@ -22,7 +22,7 @@ from demi.fuzzer.clusters.plain_scripts import (
 )
 from demi.fuzzer.deck import deal
 from demi.machine.synced import WRITE_BACK_SECONDS
-from demi.scheduler.plans.orders import (
+from demi.scheduler.clusters.orders import (
     ONE_STEP,
     Inject,
     Orders,

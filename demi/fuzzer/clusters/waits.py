@@ -12,9 +12,9 @@ from math import inf
 
 from demi.core.target import SteadyClients
 from demi.faults import kinds
-from demi.faults.load import set_alarm
-from demi.scheduler.plans.executor import PlanExecutor
-from demi.scheduler.plans.orders import Inject, Orders, Proceed
+from demi.faults.clusters.load import set_alarm
+from demi.scheduler.clusters.executor import PlanExecutor
+from demi.scheduler.clusters.orders import Inject, Orders, Proceed
 
 LONGEST_SIMULATED_SECONDS = 900.0
 """A longer lease mostly passes while all nodes stand still, since each poll would cost a step."""

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import replace
 
-from demi.core.client_lines import OK
-from demi.core.evidence import OUTAGE
+from demi.core.clusters.client_lines import OK
+from demi.core.clusters.evidence import OUTAGE
+from demi.core.clusters.operations import Call
 from demi.core.invariant import Detail
 from demi.core.locations import WORKLOAD_CLIENT
-from demi.core.operations import Call
 
 CLIENT_STUCK, CLIENT_STALE = "client stuck", "client stale"
 _ADVICE = (

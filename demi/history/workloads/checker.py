@@ -10,13 +10,13 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
-from demi.core.client_lines import FAILS, OK
-from demi.core.evidence import (
+from demi.core.clusters.client_lines import FAILS, OK
+from demi.core.clusters.evidence import (
     WRONG_RESULT,
     cite,
 )
+from demi.core.clusters.operations import Call
 from demi.core.invariant import Detail
-from demi.core.operations import Call
 from demi.history.workloads.ledger import Ledger
 
 

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Sequence
 
-from demi.core.client_lines import OK
-from demi.core.evidence import (
+from demi.core.clusters.client_lines import OK
+from demi.core.clusters.evidence import (
     DISAGREEMENT,
     MISSING,
 )
+from demi.core.clusters.operations import Call
 from demi.core.invariant import MISSING_ON_A_SERVER, NEVER_READ, READ_THEN_LOST, Detail
-from demi.core.operations import Call
 from demi.history.workloads.checker import Promises, ValueChecker
 
 

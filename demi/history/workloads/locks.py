@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from demi.core.client_lines import OK, UNKNOWN
-from demi.core.evidence import (
+from demi.core.clusters.client_lines import OK, UNKNOWN
+from demi.core.clusters.evidence import (
     OUTAGE,
     WRONG_RESULT,
     cite,
 )
+from demi.core.clusters.operations import Call
 from demi.core.invariant import Detail
-from demi.core.operations import Call
 from demi.history.workloads.checker import Checker, Promises
 
 

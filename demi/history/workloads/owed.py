@@ -9,8 +9,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from demi.core.client_lines import FAILS, UNKNOWN
-from demi.core.operations import Call
+from demi.core.clusters.client_lines import FAILS, UNKNOWN
+from demi.core.clusters.operations import Call
 
 ANY_SERVER = ""
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from math import inf
 
-from demi.core.client_lines import BURST_BEGINNING, BURST_END, QUIET_BEGINNING, QUIET_END
+from demi.core.clusters.client_lines import BURST_BEGINNING, BURST_END, QUIET_BEGINNING, QUIET_END
 from demi.core.invariant import Detail
 
 

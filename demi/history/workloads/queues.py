@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
-from demi.core.client_lines import OK, UNKNOWN, is_fresh
-from demi.core.evidence import (
+from demi.core.clusters.client_lines import OK, UNKNOWN, is_fresh
+from demi.core.clusters.evidence import (
     MISSING,
     OUTAGE,
     Evidence,
 )
+from demi.core.clusters.operations import Call
 from demi.core.invariant import DUPLICATE, NEVER_READ, Detail
-from demi.core.operations import Call
 from demi.history.workloads.checker import Promises, ValueChecker
 
 

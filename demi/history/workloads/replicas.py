@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 
-from demi.core.client_lines import BEGINS, COMPARISON, ENDS, OK, OMITS, RESTED
+from demi.core.clusters.client_lines import BEGINS, COMPARISON, ENDS, OK, OMITS, RESTED
 from demi.core.invariant import Detail, Violation
 from demi.history.workloads.deadlines import Debt
 

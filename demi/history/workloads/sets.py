@@ -7,15 +7,15 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
-from demi.core.client_lines import FAILS, OK, UNKNOWN, from_ranges
-from demi.core.evidence import (
+from demi.core.clusters.client_lines import FAILS, OK, UNKNOWN, from_ranges
+from demi.core.clusters.evidence import (
     MISSING,
     REVIVED,
     WRONG_RESULT,
     cite,
 )
+from demi.core.clusters.operations import Call
 from demi.core.invariant import DUPLICATE, MISSING_ON_A_SERVER, NEVER_READ, READ_THEN_LOST, Detail
-from demi.core.operations import Call
 from demi.history.workloads.checker import Promises, ValueChecker
 from demi.history.workloads.relapses import RelapseWatch
 

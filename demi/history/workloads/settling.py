@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections import defaultdict
 from typing import Any
 
-from demi.core.client_lines import OK, WRITERS_RESTED, is_read_only
+from demi.core.clusters.client_lines import OK, WRITERS_RESTED, is_read_only
+from demi.core.clusters.operations import Call
 from demi.core.invariant import Detail
-from demi.core.operations import Call
 from demi.history.workloads.functions import FunctionChecker
 from demi.history.workloads.relapses import SETTLING_READS
 

@@ -7,13 +7,13 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
-from demi.core.client_lines import OK, UNKNOWN, format_ranges
-from demi.core.evidence import (
+from demi.core.clusters.client_lines import OK, UNKNOWN, format_ranges
+from demi.core.clusters.evidence import (
     ISOLATION,
     cite,
 )
+from demi.core.clusters.operations import Call
 from demi.core.invariant import Detail
-from demi.core.operations import Call
 from demi.history import operations as history
 from demi.history.anomaly_report import report_anomaly
 from demi.history.list_monitor import ListMonitor

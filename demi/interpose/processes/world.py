@@ -11,10 +11,10 @@ from math import inf
 from pathlib import Path
 from typing import Any
 
+from demi.core.clusters.membership import Standing
 from demi.core.errors import TargetError
 from demi.core.events import NEXT_TURN, Event, Kind
 from demi.core.locations import IMAGES
-from demi.core.membership import Standing
 from demi.core.secrets import Redactor, remember_secrets
 from demi.core.world import (
     CALLS,

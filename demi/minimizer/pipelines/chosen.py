@@ -43,6 +43,25 @@ from demi.minimizer.certificate import (
     positions_without,
     summarize_removal,
 )
+from demi.minimizer.clusters.best_run import (
+    is_listed,
+    is_scripted,
+    make_candidate_settings,
+)
+from demi.minimizer.clusters.candidate import (
+    CandidateRun,
+    injections_of,
+    repeat_to_end,
+    repeat_without,
+)
+from demi.minimizer.clusters.groups import groups_of
+from demi.minimizer.clusters.operations import (
+    confirm_or_repeat,
+    minimize_operations,
+    minimize_reordered,
+    retry_operations,
+)
+from demi.minimizer.clusters.rebuild import rebuild_episodes
 from demi.minimizer.engine import (
     Asking,
     Pass,
@@ -53,25 +72,6 @@ from demi.minimizer.engine import (
     propose_single_removals,
     smaller_than,
 )
-from demi.minimizer.episodes.best_run import (
-    is_listed,
-    is_scripted,
-    make_candidate_settings,
-)
-from demi.minimizer.episodes.candidate import (
-    CandidateRun,
-    injections_of,
-    repeat_to_end,
-    repeat_without,
-)
-from demi.minimizer.episodes.groups import groups_of
-from demi.minimizer.episodes.operations import (
-    confirm_or_repeat,
-    minimize_operations,
-    minimize_reordered,
-    retry_operations,
-)
-from demi.minimizer.episodes.rebuild import rebuild_episodes
 from demi.minimizer.model import Candidate, End, ShorterRun, States
 from demi.minimizer.passes.clusters import ask_sooner, leave_out
 from demi.minimizer.passes.inputs import Positions, atoms, external_ddmin, simplify
@@ -79,11 +79,11 @@ from demi.minimizer.passes.internals import remove_chunks
 from demi.minimizer.pipelines.default import Pipeline, Whys, certified
 from demi.minimizer.problem import Problem
 from demi.scheduler.candidate import RequestedEvent
-from demi.scheduler.execute import Scripted, execute
-from demi.scheduler.lenient import Lenient
-from demi.scheduler.plans.orders import (
+from demi.scheduler.clusters.orders import (
     Order,
 )
+from demi.scheduler.execute import Scripted, execute
+from demi.scheduler.lenient import Lenient
 from demi.scheduler.strategies.deviate import Chosen, Deviations, Scheduled
 from demi.scheduler.strategies.published import FifoOrder
 

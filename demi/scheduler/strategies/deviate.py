@@ -21,14 +21,14 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from heapq import heapify, heappop, heappush
 
-from demi.core.client_lines import BURST_BEGINNING, BURST_END
+from demi.core.clusters.client_lines import BURST_BEGINNING, BURST_END
 from demi.core.events import BURST, FIRST_EXTERNAL, REST, Event, External, Kind
 from demi.core.log_lines import kind_of_line
 from demi.core.target import Profile
 from demi.core.world import Step, World, due_of, now_of
-from demi.faults.load import read_backlog_order, read_delayed, read_shuffling
+from demi.faults.clusters.load import read_backlog_order, read_delayed, read_shuffling
+from demi.faults.clusters.roles import Message
 from demi.faults.recognize import RELEASING_KINDS, kind_of
-from demi.faults.roles import Message
 from demi.machine.lanes import LANE_BITS
 from demi.scheduler.lenient import Lenient
 from demi.scheduler.record import Namer, Taken

@@ -13,8 +13,8 @@ from typing import NamedTuple
 from demi.core.events import External
 from demi.core.target import Choice, offer
 from demi.faults.arguments import is_assumed
+from demi.faults.clusters.upgrades import changes_command
 from demi.faults.recognize import is_disturbance, is_repair, stops_node
-from demi.faults.upgrades import changes_command
 from demi.scheduler.strategies.base import Draws
 
 SAMPLES_PER_CHOICE = 64

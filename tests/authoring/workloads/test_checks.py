@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from demi.authoring.workloads.client.results import CommandOutput, to_values
 from demi.authoring.workloads.kinds import KINDS
-from demi.core.client_lines import format_ranges, from_ranges
+from demi.core.clusters.client_lines import format_ranges, from_ranges
 from demi.history.workloads.checker import Promises
 
 FAULT = "fault"

@@ -7,11 +7,11 @@ from pathlib import Path
 import pytest
 
 import demi
-from demi.core.client_lines import FIRST_VALUE
+from demi.core.clusters.client_lines import FIRST_VALUE
 from demi.core.exercise import MIN_RUNS_FOR_VERDICT, Gap
 from demi.fuzzer.clusters import slow_recovery
-from demi.render.chart.model import chart_of
-from demi.render.chart.story import tell_story
+from demi.render.clusters.chart.model import chart_of
+from demi.render.clusters.chart.story import tell_story
 
 TARGETS = Path(__file__).parent / "cases" / "targets.py"
 pytestmark = [pytest.mark.slow, pytest.mark.needs("ptrace")]

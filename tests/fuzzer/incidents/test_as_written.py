@@ -10,12 +10,12 @@ import textwrap
 import pytest
 from small_cluster import SmallCluster
 
-from demi.core.client_lines import BEGINS
-from demi.core.operations import parse_events
+from demi.core.clusters.client_lines import BEGINS
+from demi.core.clusters.operations import parse_events
 from demi.faults.recognize import kind_of_entry
 from demi.fuzzer.clusters.scenario_faults import Mutation
-from demi.render.chart.model import chart_of
-from demi.render.chart.story import shorten_story, tell_story
+from demi.render.clusters.chart.model import chart_of
+from demi.render.clusters.chart.story import shorten_story, tell_story
 from demi.scheduler.strategies.base import Draws
 from demi.trace.codec import load
 

@@ -10,9 +10,9 @@ from small_cluster import SERVERS, SmallCluster
 
 import demi
 from demi.faults import kinds
+from demi.faults.clusters.roles import RoleTracker
+from demi.faults.clusters.upgrades import UpgradeOrder
 from demi.faults.recognize import kind_of_entry
-from demi.faults.roles import RoleTracker
-from demi.faults.upgrades import UpgradeOrder
 from demi.servers.toml_targets import read_target
 from demi.trace.codec import load
 from tests.needs import require

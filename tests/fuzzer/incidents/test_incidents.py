@@ -9,7 +9,7 @@ from small_cluster import SERVERS, SmallCluster
 import demi
 from demi.core.events import REST
 from demi.core.target import Profile, Scenario
-from demi.fuzzer.scenario_turns import find_turn, first_scenario_seed
+from demi.fuzzer.clusters.scenario_turns import find_turn, first_scenario_seed
 from demi.servers.toml_scenarios import read_scenario
 from demi.trace.codec import load
 

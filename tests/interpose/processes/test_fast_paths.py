@@ -19,11 +19,11 @@ from demi.core.events import External, Kind
 from demi.core.invariant import View
 from demi.core.target import configure
 from demi.core.world import World
-from demi.engine.hunt import run_hunt
-from demi.engine.minimize import minimize_trace
+from demi.engine.loading.project import Project
+from demi.engine.loading.settings import NOWHERE, RANDOM, Settings
 from demi.engine.prepare import prepare_hunt
-from demi.engine.project import Project
-from demi.engine.settings import NOWHERE, RANDOM, Settings
+from demi.engine.searching.hunt import run_hunt
+from demi.engine.searching.minimize import minimize_trace
 from demi.fuzzer.plan import make_plan
 from demi.fuzzer.record import record_run
 from demi.fuzzer.run import one_run

@@ -17,7 +17,7 @@ import demi
 from demi.core.events import Program, number
 from demi.core.target import configure
 from demi.engine.api import Run
-from demi.engine.applications import load_compose_file
+from demi.engine.loading.applications import load_compose_file
 from demi.faults import kinds
 from demi.scheduler.execute import Recording, Subject, execute
 from demi.scheduler.strategies.deviate import Deviate

@@ -8,11 +8,11 @@ from starter import run_demi
 
 from demi.cli.main import perform
 from demi.console.messages import describe_reduction
-from demi.engine import scenarios
-from demi.engine.cluster_recheck import Calibration
+from demi.engine.clusters import scenarios
+from demi.engine.clusters.cluster_recheck import Calibration
 from demi.engine.events import MinimizeProgress, StoryConfirmed
-from demi.engine.minimize import minimize_trace
-from demi.engine.project import Project
+from demi.engine.loading.project import Project
+from demi.engine.searching.minimize import minimize_trace
 from demi.minimizer.model import Budget
 from demi.render.headline import describe_needs
 from demi.scheduler.execute import Subject

@@ -5,9 +5,9 @@ from dataclasses import replace
 import pytest
 from small_cluster import SmallCluster
 
-from demi.render.chart.model import chart_of
-from demi.render.chart.story import Rank, tell_story
-from demi.render.messages.lines import describe_messages
+from demi.render.clusters.chart.model import chart_of
+from demi.render.clusters.chart.story import Rank, tell_story
+from demi.render.clusters.messages.lines import describe_messages
 from demi.trace.model import Entry
 from tests.minimizer.reproducers.journal_cluster import load_result
 from tests.render.test_chart import run

@@ -7,15 +7,15 @@ import pytest
 from small_cluster import SmallCluster
 
 from demi.core.events import External
-from demi.engine import cluster_recheck
-from demi.engine.project import Project
-from demi.engine.recheck_request import RecheckRequest
-from demi.faults.load import read_delayed
-from demi.history.late_messages import find_late_messages
-from demi.history.reproducer import reproducer_of
+from demi.engine.clusters import cluster_recheck
+from demi.engine.loading.project import Project
+from demi.engine.rechecking.recheck_request import RecheckRequest
+from demi.faults.clusters.load import read_delayed
+from demi.history.clusters.late_messages import find_late_messages
+from demi.history.clusters.reproducer import reproducer_of
 from demi.minimizer.driver import first_run, minimize
-from demi.render.chart.model import chart_of
-from demi.render.chart.story import tell_story
+from demi.render.clusters.chart.model import chart_of
+from demi.render.clusters.chart.story import tell_story
 from demi.render.headline import describe_needs
 from demi.scheduler.execute import Subject, record
 from demi.store.findings import GONE, STILL, UNCLEAR

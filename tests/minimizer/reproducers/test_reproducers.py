@@ -4,11 +4,11 @@ import json
 
 import pytest
 
-from demi.history.reproducer import operations_result_of, reproducer_of
-from demi.render.chart.model import chart_of
-from demi.render.chart.story import format_story, tell_story
+from demi.history.clusters.reproducer import operations_result_of, reproducer_of
+from demi.render.clusters.chart.model import chart_of
+from demi.render.clusters.chart.story import format_story, tell_story
 from demi.render.headline import describe_needs
-from demi.trace.calls import read_operations
+from demi.trace.clusters.calls import read_operations
 from demi.trace.codec import load
 from tests.minimizer.reproducers.journal_cluster import PAUSE, RESTART, WORK, load_result, search
 from tests.verdicts.matrix import Project

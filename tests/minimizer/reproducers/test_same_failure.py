@@ -3,9 +3,9 @@
 import pytest
 from small_cluster import SmallCluster
 
-from demi.history.reproducer import operations_result_of, reproducer_of
-from demi.render.chart.model import chart_of
-from demi.render.chart.story import tell_story
+from demi.history.clusters.reproducer import operations_result_of, reproducer_of
+from demi.render.clusters.chart.model import chart_of
+from demi.render.clusters.chart.story import tell_story
 from tests.minimizer.reproducers.journal_cluster import PAUSE, RESTART, WORK, load_result, search
 
 pytestmark = [pytest.mark.needs("ptrace"), pytest.mark.slow]

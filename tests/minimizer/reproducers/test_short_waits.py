@@ -8,22 +8,22 @@ import pytest
 
 from demi.core.branching import AFTER_BOOT, SharedStart
 from demi.core.exercise import NOTICED
-from demi.engine.cluster_recheck import calibrate, recheck_cluster
-from demi.engine.minimize import minimize_trace
-from demi.engine.project import Project
-from demi.engine.recheck_request import RecheckRequest
+from demi.engine.clusters.cluster_recheck import calibrate, recheck_cluster
+from demi.engine.loading.project import Project
+from demi.engine.rechecking.recheck_request import RecheckRequest
+from demi.engine.searching.minimize import minimize_trace
 from demi.faults import kinds
 from demi.fuzzer import warm_up
 from demi.fuzzer.clusters import trials
 from demi.fuzzer.clusters.control import weigh_chosen_runs
-from demi.history.reproducer import operations_result_of
+from demi.history.clusters.reproducer import operations_result_of
 from demi.minimizer import driver
-from demi.minimizer.episodes import operations
-from demi.minimizer.episodes.candidate import CandidateRun, CandidateSettings
+from demi.minimizer.clusters import operations
+from demi.minimizer.clusters.candidate import CandidateRun, CandidateSettings
 from demi.minimizer.model import Budget
+from demi.scheduler.clusters.orders import Inject, Proceed, Recover
+from demi.scheduler.clusters.roles import describe_cluster
 from demi.scheduler.execute import Subject, execute
-from demi.scheduler.plans.orders import Inject, Proceed, Recover
-from demi.scheduler.plans.roles import describe_cluster
 from demi.trace.model import VARIATIONS
 from tests.minimizer.reproducers.journal_cluster import RESTART, WORK, load_result, search
 

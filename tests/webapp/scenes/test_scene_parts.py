@@ -11,7 +11,7 @@ from demi.core.errors import TargetError
 from demi.core.exercise import Gap
 from demi.databases.model import POSTGRES, SQLITE, Address, Snapshot
 from demi.databases.sqlite import WHOLE_FILE, SqliteCopy
-from demi.engine.races import exercise_of
+from demi.engine.suites.races import exercise_of
 from demi.webapp.exceptions import describe_exception, raised_as
 from demi.webapp.scenes import replay
 from demi.webapp.scenes.capture.call_sites import describe_frames, is_project_file, select_frames

@@ -24,7 +24,7 @@ from starter import run_python
 
 from demi.confinement.child import available_enforcement
 from demi.core.errors import UsageError
-from demi.engine.python_runners import make_runnable, with_races
+from demi.engine.suites.python_runners import make_runnable, with_races
 
 HERE = Path(__file__).parent
 EXAMPLES = HERE.parents[2] / "examples"

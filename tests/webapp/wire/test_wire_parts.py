@@ -13,7 +13,7 @@ import pytest
 
 from demi.confinement.policy import NAME_LOOKUP
 from demi.core.errors import TargetError, UsageError
-from demi.engine.python_runners import DJANGO_RUNNER, with_races
+from demi.engine.suites.python_runners import DJANGO_RUNNER, with_races
 from demi.servers.databases import database_kind
 from demi.webapp.outside.stub import Stub
 from demi.webapp.scenes.messages import RaceOptions, Request

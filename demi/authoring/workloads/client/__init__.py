@@ -1,9 +1,9 @@
 """The client of a workload, which runs as a node of the system under test.
 
-`generators` choose operations, `schedule` decides when and logs them, and `threads` performs them through
-the user's `functions`. `bundle.py` in the parent package joins these modules into one program, so they
-import only each other, `core/client_lines.py`, `core/membership.py`, `history/workloads/legacy.py` and the
-standard library.
+`generators` choose operations, `schedule` decides when and logs them, and `threads` performs them through the
+user's `functions`. `bundle.py` in the parent package joins these modules into one program, so they import
+only each other, `core/clusters/client_lines.py`, `core/clusters/membership.py`, `history/workloads/legacy.py`
+and the standard library.
 
 Stored traces contain the client's timers and lines. A change to either needs a new version of the workloads.
 """

@@ -19,7 +19,7 @@ from collections.abc import Iterable
 
 from demi.authoring.workloads.client.functions import describe_error
 from demi.authoring.workloads.client.threads import Extension, Performer
-from demi.core.client_lines import (
+from demi.core.clusters.client_lines import (
     ADMIN,
     BEGINS,
     LEFT_OUT,
@@ -27,7 +27,7 @@ from demi.core.client_lines import (
     OPERATOR,
     UNKNOWN,
 )
-from demi.core.membership import SERVER_DISKS, Standing
+from demi.core.clusters.membership import SERVER_DISKS, Standing
 
 
 class Operator(Extension):

@@ -17,7 +17,7 @@ import time
 from demi.authoring.workloads.client.schedule import has_fault, read_clock
 from demi.authoring.workloads.client.side_clients import SideClient
 from demi.authoring.workloads.client.threads import Performer
-from demi.core.client_lines import BEGINS, COMPARISON, ENDS, OK, OMITS, RESTED, STATE
+from demi.core.clusters.client_lines import BEGINS, COMPARISON, ENDS, OK, OMITS, RESTED, STATE
 
 STATE_CHARACTERS = 120
 """A longer state is logged with its beginning and a digest."""

@@ -16,7 +16,15 @@ from typing import NamedTuple
 from demi.authoring.workloads.client.rounds import Invocation, Result
 from demi.authoring.workloads.client.schedule import Life, LogicalClient, has_fault, read_clock
 from demi.authoring.workloads.client.threads import Extension, Performer
-from demi.core.client_lines import ENDS, FRESH, RENEW, RENEWAL, from_ranges, is_read_only, server_of
+from demi.core.clusters.client_lines import (
+    ENDS,
+    FRESH,
+    RENEW,
+    RENEWAL,
+    from_ranges,
+    is_read_only,
+    server_of,
+)
 
 FIRST_VISIT_PERIODS, VISITS_PER_LIMIT = 3, 4
 """A fresh client comes once trouble has lasted so long, and so often within a deadline. Both are guesses."""

@@ -6,7 +6,7 @@ import json
 from collections.abc import Callable
 from typing import Any
 
-from demi.core.client_lines import (
+from demi.core.clusters.client_lines import (
     format_ranges,
 )
 

@@ -17,7 +17,7 @@ from typing import Any
 from demi.authoring.workloads.client.functions import describe_error
 from demi.authoring.workloads.client.sessions import ServerSession
 from demi.authoring.workloads.client.threads import Extension, Performer
-from demi.core.client_lines import (
+from demi.core.clusters.client_lines import (
     BACKGROUND,
     IN_BACKGROUND,
     OK,

@@ -11,7 +11,7 @@ from collections import defaultdict
 from demi.authoring.workloads.client.keys import KeysInTurn, read_keys
 from demi.authoring.workloads.client.rounds import Invocation, Result, Round, Steps, schedule_of
 from demi.authoring.workloads.client.schedule import read_clock
-from demi.core.client_lines import WRITE, server_of
+from demi.core.clusters.client_lines import WRITE, server_of
 
 MAX_UNSETTLED_READS = 24
 """A round reads up to so many keys that are new or differ between servers, beside those whose turn it is."""

@@ -9,7 +9,7 @@ import contextlib
 
 from demi.authoring.workloads.client.schedule import has_fault, read_clock
 from demi.authoring.workloads.client.threads import Extension, Performer
-from demi.core.client_lines import WRITERS_RESTED, is_read_only
+from demi.core.clusters.client_lines import WRITERS_RESTED, is_read_only
 
 PERIODS_BEFORE_REST = 3
 """Writes are what makes a fault harmful, so they go on for so long after a wrong read. It is a guess."""

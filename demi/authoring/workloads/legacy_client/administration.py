@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING
 
 if TYPE_CHECKING or __package__:
     from demi.authoring.workloads.legacy_client import client
-    from demi.core.membership import SERVER_DISKS, Standing
+    from demi.core.clusters.membership import SERVER_DISKS, Standing
 else:
     from demi_membership import SERVER_DISKS, Standing
 

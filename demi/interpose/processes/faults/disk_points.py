@@ -10,8 +10,8 @@ import os
 from dataclasses import replace
 
 from demi.core.errors import EndlessStepError
-from demi.faults.point_remarks import CUT, REACHED
-from demi.faults.points import FIRST_START, KILL, NO_SPACE, AtDiskCall, list_facts
+from demi.faults.clusters.point_remarks import CUT, REACHED
+from demi.faults.clusters.points import FIRST_START, KILL, NO_SPACE, AtDiskCall, list_facts
 from demi.interpose.processes.faults.callers import CallerReader
 from demi.interpose.processes.faults.points import FRAMES_SHOWN, NodePoint, Stage
 from demi.interpose.processes.faults.services import ServiceManager

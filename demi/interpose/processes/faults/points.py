@@ -6,9 +6,9 @@ from collections.abc import Callable, Collection
 from dataclasses import replace
 from enum import Enum, auto
 
+from demi.core.clusters.membership import RESTART_SECONDS
 from demi.core.invariant import Violation
-from demi.core.membership import RESTART_SECONDS
-from demi.faults.point_remarks import OVER
+from demi.faults.clusters.point_remarks import OVER
 from demi.interpose.network.nodes import NodeSocket
 from demi.interpose.processes.faults.services import ServiceManager, kill_processes
 from demi.interpose.processes.kernel.node import Delay, ProcessNode

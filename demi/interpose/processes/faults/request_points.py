@@ -12,8 +12,8 @@ from typing import NamedTuple, Protocol
 from demi.core.events import Event
 from demi.core.locations import WORKLOAD_CLIENT
 from demi.core.world import Step
-from demi.faults.point_remarks import OVER, REACHED
-from demi.faults.points import KILL, LOST_RESPONSE, PAUSE, AtRequest, list_facts
+from demi.faults.clusters.point_remarks import OVER, REACHED
+from demi.faults.clusters.points import KILL, LOST_RESPONSE, PAUSE, AtRequest, list_facts
 from demi.interpose.framing.request_names import UNKNOWN_REQUEST, name_request
 from demi.interpose.network.nodes import NodeSocket
 from demi.interpose.processes.faults.points import FRAMES_SHOWN, NodePoint, Stage

@@ -10,8 +10,8 @@ from typing import Any
 
 from demi.core.events import UNDECLARED_DEPARTURE, Event, External
 from demi.faults import kinds
-from demi.faults.actions import is_offline
-from demi.faults.points import parse_point
+from demi.faults.clusters.actions import is_offline
+from demi.faults.clusters.points import parse_point
 from demi.faults.recognize import is_interrupt, kind_of
 from demi.interpose.network.connection_faults import ConnectionFaults
 from demi.interpose.network.ports import Ports

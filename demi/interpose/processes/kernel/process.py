@@ -135,7 +135,7 @@ class Process:
         session: Its virtual session.
     """
 
-    def __init__(  # noqa: PLR0915 - one line for each field
+    def __init__(
         self, pid: int, number: int, memory: int, host: NodeHost, parent: Process | None = None
     ) -> None:
         """Register a process with its real `pid`, its virtual pid `number` and a descriptor of its memory."""

@@ -5,13 +5,13 @@ from __future__ import annotations
 import re
 import signal
 
+from demi.core.clusters.membership import Standing
 from demi.core.error_lines import without_colours
 from demi.core.errors import EndlessStepError, TargetError
 from demi.core.events import Kind
 from demi.core.invariant import Failure
-from demi.core.membership import Standing
 from demi.core.secrets import mask_text
-from demi.faults.point_remarks import ENDLESS_LOOP
+from demi.faults.clusters.point_remarks import ENDLESS_LOOP
 from demi.interpose.processes.kernel.node import ProcessNode
 from demi.interpose.processes.nodes.commands import NodeCommands
 from demi.interpose.processes.output.exits import (

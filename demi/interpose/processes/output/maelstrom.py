@@ -15,7 +15,7 @@ from collections.abc import Sequence
 from math import ceil, sqrt
 from typing import NamedTuple
 
-from demi.core.client_lines import BURST_CLIENTS, FIRST_BURST_ADDRESS, REQUEST_CLIENTS
+from demi.core.clusters.client_lines import BURST_CLIENTS, FIRST_BURST_ADDRESS, REQUEST_CLIENTS
 from demi.core.locations import WORKLOAD_CLIENT
 from demi.interpose.framing.base import FramedMessage, json_or_text
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 import os
 
 from demi.confinement.policy import is_inside
-from demi.core.membership import SERVER_DISKS
+from demi.core.clusters.membership import SERVER_DISKS
 from demi.interpose.processes.images.root import ImageRoot
 from demi.interpose.processes.kernel.process import Thread
 from demi.interpose.processes.syscalls.basic import node_of

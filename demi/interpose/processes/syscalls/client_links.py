@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import errno
 
-from demi.core.client_lines import FAULT_LINK, SEED_LINK
+from demi.core.clusters.client_lines import FAULT_LINK, SEED_LINK
 from demi.interpose.processes.kernel.process import Thread
 from demi.interpose.processes.syscalls.basic import node_of, number
 from demi.linux.calls import NUMBERS, numbers_of

@@ -15,9 +15,9 @@ from demi.authoring.workloads.client.rounds import Result
 from demi.authoring.workloads.client.schedule import Schedule
 from demi.authoring.workloads.kinds import KINDS
 from demi.authoring.workloads.workload import describe_kinds
-from demi.core.client_lines import LISTED, NO_NEW_KEYS, OK, PROBES
-from demi.faults.load import ListedOperation, switch_load
-from demi.trace.calls import read_operations
+from demi.core.clusters.client_lines import LISTED, NO_NEW_KEYS, OK, PROBES
+from demi.faults.clusters.load import ListedOperation, switch_load
+from demi.trace.clusters.calls import read_operations
 from demi.trace.codec import load
 
 HERE = Path(__file__).parent

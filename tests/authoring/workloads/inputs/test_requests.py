@@ -10,13 +10,13 @@ from demi.authoring.workloads.client import schedule as scheduling
 from demi.authoring.workloads.client.rounds import Result
 from demi.authoring.workloads.kinds import KINDS, make_checker
 from demi.authoring.workloads.workload import describe_kinds
-from demi.core.client_lines import FAILS, NO_NEW_KEYS, OK, UNKNOWN
-from demi.faults.load import READ, WRITE, quiet_clients, request_operation
+from demi.core.clusters.client_lines import FAILS, NO_NEW_KEYS, OK, UNKNOWN
+from demi.faults.clusters.load import READ, WRITE, quiet_clients, request_operation
 from demi.history.workloads.checker import Promises
 from demi.history.workloads.deadlines import advance_clocks
 from demi.history.workloads.legacy import NEWEST_VERSION
 from demi.history.workloads.recovery import list_debts
-from demi.scheduler.plans.roles import rename_nodes
+from demi.scheduler.clusters.roles import rename_nodes
 from demi.targets.maelstrom.kinds import KINDS as MAELSTROM_KINDS
 
 SERVERS = "n1", "n2", "n3"

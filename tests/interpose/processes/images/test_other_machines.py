@@ -6,10 +6,10 @@ import signal
 
 import pytest
 
-from demi.cluster import files
-from demi.cluster.command import Remote, _versions
 from demi.core.errors import UsageError
-from demi.engine.loader import load_code
+from demi.engine.loading.loader import load_code
+from demi.remote import files
+from demi.remote.command import Remote, _versions
 from tests.test_cluster import answer, begun
 
 from .conftest import archive_of, pack

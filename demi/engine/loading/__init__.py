@@ -1,0 +1,1 @@
+"""Find a target and its settings."""

@@ -1,0 +1,1 @@
+"""Run a search, and process what it finds."""

@@ -1,0 +1,394 @@
+"""Record, save and minimize the violations of a search, and sort out those that count."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Generator, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from demi.core.errors import ContractError, DemiError, DivergenceError, TargetError
+from demi.core.invariant import Severity, worst_first
+from demi.core.target import EPISODES
+from demi.engine.drivers import driver_for
+from demi.engine.events import (
+    AdvisoryReported,
+    ConfirmProgress,
+    FindingMatch,
+    FindingNotSaved,
+    FindingReported,
+    HuntEvent,
+    KnownFindingSkipped,
+    Listener,
+    MinimizedViolation,
+    Notice,
+    SearchStopped,
+    ViolationSeen,
+)
+from demi.engine.prepare import HuntJob
+from demi.fuzzer.results import (
+    Advisory,
+    FoundRun,
+    HuntResult,
+    RefusedRuns,
+    merge_advisories,
+    merge_refused,
+)
+from demi.fuzzer.run import ends_process
+
+if TYPE_CHECKING:
+    from demi.engine.clusters.triage import Triage
+    from demi.trace.model import Trace
+
+MAX_SAVED_ADVISORIES = 10
+MAX_MINIMIZED_ADVISORIES = 3
+"""Limits for the advisories at the end of a search. The others are listed without a trace."""
+
+POSTPONED_EVENTS = 2000
+"""A possible violation in so long a run of a cluster is minimized only after the search. That can take
+minutes, in which the runs could have found a certain one. The number is a guess."""
+
+STILL_RECORDING = "the violation is still being recorded; press Ctrl-C again to give it up"
+NOT_CONFIRMED = (
+    "the following violation is saved, but Ctrl-C came before a cold start had confirmed it;"
+    " demi replay does that"
+)
+
+
+Minimize = Callable[[Path, "Trace", bool], MinimizedViolation]
+"""Processes a saved trace. The last argument says whether to run the minimizer on it."""
+
+
+def _as_recorded(found: FoundRun, trace: Trace) -> FoundRun:
+    """Return a run with the violation of its trace, if a retry has made that one certain."""
+    seen = trace.violation
+    if seen is None or seen.severity is found.violation.severity:
+        return found
+    return replace(found, violation=seen, steps=len(trace))
+
+
+class FindingCollector:
+    """Records, saves and minimizes the violations of one search, and sorts out those that count."""
+
+    def __init__(
+        self,
+        job: HuntJob,
+        minimize: Minimize,
+        save: Callable[[Trace], Path],
+        listener: Listener,
+        triage: Triage | None = None,
+    ) -> None:
+        """Collect the violations of `job`, using the callbacks `save` to write a trace and `minimize` to
+        reduce it.
+        """
+        self.job = job
+        self._minimize = minimize
+        self._save = save
+        self._listener = listener
+        self._already_minimal = driver_for(job.subject.target).minimizes_findings
+        self.counted: list[FoundRun] = []
+        self._postponed: list[tuple[FoundRun, Path, Trace]] = []
+        self.findings: list[MinimizedViolation] = []
+        self.advisories: list[MinimizedViolation] = []
+        self.known: list[FindingMatch] = []
+        self.errors: list[DemiError] = []
+        self.reported: set[str] = set()  # fingerprints of the possible violations shown so far
+        self.skipped = 0  # violations that paused the runs, but do not count
+        self.interrupted = False
+        self.uncompared: list[FoundRun] = []
+        self.unsorted: list[FindingMatch] = []
+        self.new_seconds = 0.0
+        self._triage = triage
+        self._saved_early: dict[int, tuple[Path, Trace]] = {}
+        self._odd_runs: list[RefusedRuns] = []
+
+    def receive(self, runs: Sequence[FoundRun]) -> Generator[HuntEvent]:
+        """Deal with violating runs while the search goes on."""
+        for found in runs:
+            if self.job.plan.streams_failures:
+                yield from self._handle([found], [])
+            elif self.job.plan.fails(found.violation) and not self._already_minimal:
+                with suppress(DemiError):  # `collect` meets it again, and reports it.
+                    self._saved_early[found.number] = self._record(found)
+
+    def restore_postponed(self, runs: Sequence[FoundRun]) -> Generator[HuntEvent]:
+        """Handle the possible violations that a killed search had saved, but not yet processed.
+
+        The result from which the search resumes has already counted these runs.
+        """
+        yield from self._handle(runs, [])
+
+    def keep_followed(self, runs: Sequence[FoundRun], save: Callable[[Trace], Path]) -> None:
+        """Name and save the runs of which it is not known whether they recover."""
+        from demi.fuzzer.record import draft_found
+
+        for found in runs:
+            text = (
+                f"seed {found.seed} showed {found.violation.fingerprint}, and the search ended before"
+                " it was known whether that run recovers later"
+            )
+            self._listener(Notice(text, "unconfirmed", is_warning=True, data={"seed": found.seed}))
+        with suppress(KeyboardInterrupt, DemiError):
+            for found in runs:
+                path = str(save(draft_found(self.job.subject, self.job.plan, found)))
+                self._listener(Notice(path, "saved", is_warning=True, data={"saved": path}))
+
+    def collect(self, result: HuntResult) -> Generator[HuntEvent, None, HuntResult]:
+        """Process the new violations of a result, and return it with only those that count."""
+        self.interrupted |= result.interrupted
+        self.errors += [result.error] if result.error else []
+        yield from self._emit(SearchStopped(self.job, result))
+        if self.job.plan.streams_failures:
+            yield from self.receive(result.unsettled)
+            return self._update(result, result.advisories)
+        new = result.found[len(self.counted) :]
+        if any(self.job.plan.fails(found.violation) for found in new):
+            # The failure comes last, on the screen and as the finding that `demi view` opens.
+            result = yield from self.process_postponed(result, minimize=False)
+        advisories = list(result.advisories)
+        yield from self._handle(new, advisories)
+        return self._update(result, advisories)
+
+    def _handle(self, new: Sequence[FoundRun], advisories: list[Advisory]) -> Generator[HuntEvent]:
+        """Save some violating runs, and then process them. Those that do not fail go to `advisories`."""
+        saved = []
+        began = time.monotonic()
+        for found in sorted(new, key=lambda found: worst_first(found.violation)):
+            is_passed_over = self._is_passed_over(found)
+            if not self.job.plan.fails(found.violation):
+                is_repeat = found.violation.fingerprint in self.reported
+                self.reported.add(found.violation.fingerprint)
+                if is_repeat or is_passed_over:
+                    advisories.append(Advisory(found))
+                    self.skipped += 1
+                    continue
+            if is_passed_over:
+                self.uncompared.append(replace(found, schedule=None, draft=None))
+                self.skipped += 1
+                continue
+            try:
+                is_saved = found.number in self._saved_early
+                path, trace = (
+                    self._saved_early.pop(found.number) if is_saved else self._record(found)
+                )
+                saved.append((_as_recorded(found, trace), path, trace))
+            except DemiError as error:
+                if self._is_odd(error):
+                    self._odd_runs.append(RefusedRuns(error, 1, found.number))
+                    self.skipped += 1
+                    text = f"seed {found.seed} is passed over: {error.what}"
+                    self._listener(Notice(text, "odd", is_warning=True, data={"seed": found.seed}))
+                elif self.job.plan.fails(found.violation):
+                    self.errors.append(error)
+                    yield from self._emit(FindingNotSaved(self.job, found, error))
+                else:  # what is merely possible must not turn a passing search into an error
+                    advisories.append(Advisory(found))
+                    self.skipped += 1
+                    yield from self._emit(AdvisoryReported(self.job, Advisory(found), None))
+        for found, path, trace in saved:
+            if self._postpone(found, path, trace):
+                advisories.append(Advisory(found))
+                continue
+            finding = self._process(path, trace, minimize=True)
+            event = self._classify(found, finding)
+            seconds, began = time.monotonic() - began, time.monotonic()
+            if self._triage and (isinstance(event, KnownFindingSkipped) or finding.is_unsorted):
+                self._triage.charge(seconds, was_minimized=finding.report is not None)
+            else:
+                self.new_seconds += seconds
+            advisories += [event.advisory] if isinstance(event, AdvisoryReported) else []
+            yield from self._emit(event)
+
+    def _is_passed_over(self, found: FoundRun) -> bool:
+        if self._triage is None or found.number in self._saved_early:
+            return False
+        return self._triage.skip_if_known(found)
+
+    def _is_odd(self, error: DemiError) -> bool:
+        """Return whether a search for new findings goes on after a failure that it cannot repeat."""
+        is_of_run = isinstance(error, DivergenceError | TargetError | ContractError)
+        return is_of_run and self._triage is not None and self.job.new_only
+
+    def _postpone(self, found: FoundRun, path: Path, trace: Trace) -> bool:
+        """Postpone a possible violation that is costly to minimize, and return whether this is one."""
+        job, violation = self.job, found.violation
+        is_costly = (
+            job.minimize and job.plan.strategy == EPISODES and len(trace) >= POSTPONED_EVENTS
+        )
+        if (
+            not is_costly
+            or violation.severity is not Severity.POSSIBLE
+            or job.plan.fails(violation)
+        ):
+            return False
+        self._postponed.append((found, path, trace))
+        self.skipped += 1
+        text = (
+            f"{path}; it is only possible, so the search goes on, and minimizes it if no run fails"
+        )
+        self._listener(Notice(text, "postponed", data={"saved": str(path)}))
+        return True
+
+    def process_postponed(
+        self, result: HuntResult, *, minimize: bool
+    ) -> Generator[HuntEvent, None, HuntResult]:
+        """Report the postponed violations. One becomes a failure if it does not need its assumption."""
+        advisories = list(result.advisories)
+        while self._postponed:
+            found, path, trace = self._postponed.pop(0)
+            event = self._classify(found, self._process(path, trace, minimize=minimize))
+            if not isinstance(event, AdvisoryReported):
+                advisories = [one for one in advisories if one.first.kind != found.kind]
+            yield from self._emit(event)
+        return self._update(result, advisories)
+
+    def _update(self, result: HuntResult, advisories: Sequence[Advisory]) -> HuntResult:
+        odd_runs, self._odd_runs = self._odd_runs, []
+        return replace(
+            result,
+            refused=merge_refused([*result.refused, *odd_runs]),
+            found=tuple(sorted(self.counted, key=lambda found: found.number)),
+            advisories=merge_advisories(advisories),
+            interrupted=self.interrupted,
+        )
+
+    def _classify(self, found: FoundRun, finding: MinimizedViolation) -> HuntEvent:
+        """File a processed violation as known, as an advisory or as a failure."""
+        match, triage = finding.match, self._triage
+        if match is not None and finding.is_unsorted:
+            self.unsorted.append(match)
+            self.skipped += 1
+            text = (
+                f"seed {found.seed} has a known symptom, and is kept as finding {match.finding.id}"
+            )
+            return Notice(text, "unsorted", is_warning=True, data={"id": match.finding.id})
+        if match is not None:
+            if triage.is_known(match) if triage else self.job.new_only and not match.is_new:
+                self.known.append(match)
+                self.skipped += 1
+                return KnownFindingSkipped(finding, match)
+            if triage is not None:
+                triage.note_reported(match)
+        if not self.job.plan.fails(finding.violation):
+            self.advisories.append(finding)
+            self.skipped += 1
+            return AdvisoryReported(self.job, Advisory(found), finding)
+        self.counted.append(found)
+        self.findings.append(finding)
+        return FindingReported(self.job, finding)
+
+    def report_advisories(self, result: HuntResult) -> Generator[HuntEvent]:
+        """Report the advisories that were not shown during the search. Accepted ones never are."""
+        pending = [
+            advisory
+            for advisory in result.advisories
+            if advisory.first.violation.severity is Severity.NOTE
+            or (
+                advisory.first.violation.severity is not Severity.ACCEPTED
+                and advisory.first.violation.fingerprint not in self.reported
+            )
+        ]
+        for index, advisory in enumerate(pending):
+            finding = None
+            # Workers that minimize their findings are also the only ones that can record them.
+            can_record = advisory.first.trace is not None or not self._already_minimal
+            if can_record and index < MAX_SAVED_ADVISORIES and not self.interrupted:
+                worth_it = index < MAX_MINIMIZED_ADVISORIES and not self.findings
+                try:
+                    path, trace = self._record(advisory.first, minimize=worth_it)
+                except DemiError:
+                    pass  # it is reported all the same, without a trace
+                else:
+                    finding = self._process(path, trace, minimize=worth_it)
+                    self.advisories.append(finding)
+            yield from self._emit(AdvisoryReported(self.job, advisory, finding))
+
+    def _record(self, found: FoundRun, *, minimize: bool = True) -> tuple[Path, Trace]:
+        """Record, confirm and save a violating run. Ctrl-C gives up only the confirmation."""
+        from demi.fuzzer.record import (
+            draft_found,
+            record_found,
+            record_schedule,
+            records_in_workers,
+        )
+
+        subject, plan, trace = self.job.subject, self.job.plan, found.draft
+        has_draft = records_in_workers(subject) and not (
+            found.trace or ends_process(found.violation)
+        )
+        is_minimized = minimize and self.job.minimize and not self._already_minimal
+        record = partial(draft_found, is_minimized=is_minimized) if has_draft else record_found
+        try:
+            if found.trace is None:
+                self._listener(ViolationSeen(found))
+            if has_draft and is_minimized and trace is None:
+                trace = record_schedule(
+                    subject,
+                    plan,
+                    found,
+                    lambda step: self._listener(ConfirmProgress(step, found.steps)),
+                )
+                has_draft = trace is None
+            trace = trace or record(subject, plan, found)
+        except KeyboardInterrupt:
+            self.interrupted = True
+            if trace is None:
+                self._listener(Notice(STILL_RECORDING, is_warning=True))
+                trace = record(subject, plan, found)
+        if certain := self._retry_with_crashes(trace):
+            trace, has_draft = certain, True
+        if has_draft:
+            self._confirm(trace, is_minimized)
+        try:
+            return self._save(trace), trace
+        except KeyboardInterrupt:  # Saving twice does no harm.
+            self.interrupted = True
+            return self._save(trace), trace
+
+    def _retry_with_crashes(self, trace: Trace) -> Trace | None:
+        if self.job.plan.strategy != EPISODES or self.interrupted:
+            return None
+        from demi.engine.clusters.plain_crashes import retry_with_crashes
+
+        try:
+            return retry_with_crashes(self.job.subject, trace)
+        except KeyboardInterrupt:
+            self.interrupted = True
+            return None
+
+    def _confirm(self, draft: Trace, is_minimized: bool) -> None:
+        """Replay a new trace from a cold start, unless the user interrupts. Raise DivergenceError."""
+        from demi.fuzzer.record import confirm_draft
+
+        def report(step: int) -> None:
+            """Tell the listener how far the replay has come."""
+            self._listener(ConfirmProgress(step, len(draft)))
+
+        try:
+            if not self.interrupted:
+                report(0)
+                confirm_draft(self.job.subject, draft, report, is_minimized=is_minimized)
+                return
+        except KeyboardInterrupt:
+            self.interrupted = True
+        self._listener(Notice(NOT_CONFIRMED, "unconfirmed", is_warning=True))
+
+    def _process(self, path: Path, trace: Trace, *, minimize: bool) -> MinimizedViolation:
+        """Process a saved violation, minimizing it if that is wanted and still possible."""
+        wanted = minimize and self.job.minimize and not (self.interrupted or self._already_minimal)
+        finding = self._minimize(path, trace, wanted)
+        self.interrupted |= finding.interrupted
+        if finding.error is not None and self.job.plan.streams_failures:
+            self._listener(Notice(f"{path} was not minimized: {finding.error}", is_warning=True))
+            return replace(finding, error=None)
+        return finding
+
+    def _emit(self, event: HuntEvent) -> Generator[HuntEvent]:
+        """Yield an event, and note if Ctrl-C arrives while it is being shown."""
+        try:
+            yield event
+        except KeyboardInterrupt:
+            self.interrupted = True

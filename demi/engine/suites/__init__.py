@@ -1,0 +1,1 @@
+"""Search the tests of a user's project."""

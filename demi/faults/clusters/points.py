@@ -1,0 +1,180 @@
+"""Define the fault point: a fault at one call that changes a server's disk, or at one request of a worker.
+
+A point is a single external event, which sets it. The machine does the rest when the call comes, including
+the server's restart, so no part of it can be removed or moved alone. It logs both moments.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Sequence
+from dataclasses import asdict, dataclass, field
+from typing import ClassVar
+
+from demi.core.errors import TargetError
+from demi.core.events import External
+from demi.core.invariant import Fault
+from demi.faults import kinds
+from demi.faults.clusters.point_remarks import OVER, REACHED, has_remark
+from demi.faults.recognize import StoredEvent, kind_of, kind_of_entry
+
+KILL, IO_ERROR, NO_SPACE = "kill", "EIO", "ENOSPC"
+KILL_AFTER, LOST_RESPONSE, PAUSE = "kill after", "lost response", "pause"
+_AT_DISK_CALL = {KILL: "is killed before", IO_ERROR: "gets EIO from", NO_SPACE: "gets ENOSPC from"}
+_AT_REQUEST = {
+    KILL: "is killed before",
+    KILL_AFTER: "is killed after",
+    LOST_RESPONSE: "loses the response to",
+    PAUSE: "is paused before",
+}
+FIRST_START = "the first start"
+FACT_LABELS = "point", "callers", "waiting", "follows", "precedes"
+AFTER_ERROR_SECONDS = 3.0
+"""For so long a server goes on after an error, and may acknowledge writes that its restart will lose."""
+EARLY_STOP_SECONDS = 0.1
+LATEST_STOP_SECONDS = 30.0
+"""For so long after an error, a kill waits for the call that it is to precede. It is a guess."""
+MAX_SECONDS = 60.0
+"""A point suspends deadlines for at most so long. Only a pause lasts longer, and never beyond a deadline."""
+
+
+@dataclass(frozen=True, slots=True)
+class AtDiskCall:
+    """The arguments of a point at a disk. It names no address or line, so it fits a rebuilt program.
+
+    Saved explorations have a digest of its `repr`, so a new field must stay out of that.
+
+    Attributes:
+        call: The kind of call and the pattern of its file, such as `rename log.# to old`.
+        nth: Which of the next such calls is meant.
+        phase: What the server did at that call in the survey.
+        starts_anew: The server begins its first start once more, since that precedes every event. Its
+            random names then change, so `nth` counts all calls of the kind.
+        assumed: The target has not declared this error.
+        stops_early: The server is killed right after the error, before later work can cover its damage.
+        before: The calls that preceded it in the survey.
+        after: Those that followed it there.
+        stops_at_change: If positive, the kill after the error precedes this one of the later changes of
+            the disk, and so does not depend on the program's speed.
+    """
+
+    call: str
+    effect: str = KILL
+    nth: int = 1
+    phase: str = ""
+    starts_anew: bool = False
+    assumed: bool = False
+    stops_early: bool = False
+    before: tuple[str, ...] = ()
+    after: tuple[str, ...] = ()
+    stops_at_change: int = field(default=0, repr=False)
+
+    @property
+    def seconds_after_error(self) -> float:
+        if self.stops_at_change:
+            return LATEST_STOP_SECONDS
+        return EARLY_STOP_SECONDS if self.stops_early else AFTER_ERROR_SECONDS
+
+    def at(self, node: str) -> External:
+        return kinds.DISK_POINT.at(node, args=_to_arguments(self))
+
+    def describe(self, node: str, call: str = "") -> str:
+        return f"{node} {_AT_DISK_CALL[self.effect]} `{call or self.call}`"
+
+
+@dataclass(frozen=True, slots=True)
+class AtRequest:
+    """The arguments of a point at a request, such as `INSERT charges`. A pause lasts for `seconds`.
+
+    The other fields mean what they do in `AtDiskCall`.
+    """
+
+    call: str
+    effect: str = KILL
+    nth: int = 1
+    phase: str = ""
+    before: tuple[str, ...] = ()
+    after: tuple[str, ...] = ()
+    seconds: float = 0.0
+    starts_anew: ClassVar[bool] = False
+    assumed: ClassVar[bool] = False
+
+    def at(self, node: str) -> External:
+        return kinds.REQUEST_POINT.at(node, args=_to_arguments(self))
+
+    def describe(self, node: str) -> str:
+        return f"{node} {_AT_REQUEST[self.effect]} `{self.call}`"
+
+
+FaultPoint = AtDiskCall | AtRequest
+
+
+def _to_arguments(point: FaultPoint) -> dict[str, object]:
+    fields = asdict(point) | {"before": [*point.before], "after": [*point.after]}
+    return {key: one for key, one in fields.items() if one}
+
+
+def list_facts(point: FaultPoint, stack: Sequence[str], waiting: Sequence[str] = ()) -> list[str]:
+    """Return the lines, each with one of `FACT_LABELS`, that the advice of a violation gets."""
+    call = f"{point.call}, during {point.phase}" if point.phase else point.call
+    texts = call, " < ".join(stack), *map("; ".join, (waiting, point.before, point.after))
+    return [f"{label}: {text}" for label, text in zip(FACT_LABELS, texts, strict=True) if text]
+
+
+def parse_point(event: External) -> FaultPoint:
+    """Return the arguments of a fault point. Raises TargetError if they are invalid."""
+    import msgspec  # Every target imports this module.
+
+    remedy = "let demi explore find the point again"
+    is_request = kind_of(event) is kinds.REQUEST_POINT
+    try:
+        point = (
+            msgspec.convert(event.args, AtRequest)
+            if is_request
+            else msgspec.convert(event.args, AtDiskCall)
+        )
+    except msgspec.ValidationError as error:
+        raise TargetError(f"invalid fault point: {error}", where=event.id, remedy=remedy) from None
+    effects = _AT_REQUEST if is_request else _AT_DISK_CALL
+    if point.effect not in effects or point.nth < 1:
+        what = f"a fault point needs a positive nth, and one of the effects {', '.join(effects)}"
+        raise TargetError(what, where=event.id, remedy=remedy)
+    if isinstance(point, AtRequest) and not 0 <= point.seconds < 1e9:
+        raise TargetError(f"a pause of {point.seconds} seconds", where=event.id, remedy=remedy)
+    return point
+
+
+def find_point(entries: Iterable[StoredEvent]) -> FaultPoint | None:
+    """Return the fault point of a trace, if it has one."""
+    events = (one.external() for one in entries if kind_of_entry(one) in kinds.POINTS)
+    return next(map(parse_point, events), None)
+
+
+def read_fact(line: str) -> tuple[str, str] | None:
+    """Return the label and the text of a line of advice, if it comes from `list_facts`."""
+    label, _, text = line.partition(": ")
+    return (label, text) if label in FACT_LABELS else None
+
+
+def read_callers(advice: str) -> list[tuple[str, int, str]]:
+    """Return the file, line and function of those callers of a point that have a line, innermost first."""
+    facts = dict(filter(None, map(read_fact, advice.splitlines())))
+    frames = re.findall(r"(\S+) \((\S+):(\d+)\)", facts.get("waiting") or facts.get("callers", ""))
+    return [(file, int(line), function) for function, file, line in frames]
+
+
+def is_under_way(faults: Iterable[Fault]) -> bool:
+    """Return whether a point has been reached, and is not over. Both kinds are in force under one name."""
+    return any(fault.kind == kinds.DISK_POINT.name for fault in faults)
+
+
+def faults_after_remarks(
+    faults: tuple[Fault, ...], node: str, remarks: Sequence[str], now: float
+) -> tuple[Fault, ...]:
+    """Return the faults that are in force after a step in which the machine has logged these lines."""
+    name = kinds.DISK_POINT.name
+    if has_remark(remarks, OVER):
+        return tuple(one for one in faults if (one.kind, one.nodes) != (name, (node,)))
+    if has_remark(remarks, REACHED):
+        return *faults, Fault(name, (node,), now + MAX_SECONDS)
+    return faults

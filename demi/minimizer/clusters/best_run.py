@@ -1,0 +1,89 @@
+"""Say what sort of run the best one of a cluster is, and confirm it if it was ended early."""
+
+from __future__ import annotations
+
+from demi.core.clusters.cues import After
+from demi.core.events import External, Kind, parse_id
+from demi.core.target import EPISODES, Profile
+from demi.faults.clusters.load import follows_list
+from demi.faults.recognize import is_disturbance, is_interrupt
+from demi.minimizer.clusters.candidate import (
+    CandidateRun,
+    CandidateSettings,
+    injections_of,
+)
+from demi.minimizer.model import ShorterRun
+from demi.minimizer.problem import Problem
+from demi.scheduler.clusters.orders import (
+    Recover,
+    Until,
+    exactly,
+)
+from demi.scheduler.clusters.roles import describe_cluster
+
+EXTRA_STEPS = 3000
+"""A candidate may take so many steps more than twice the original."""
+
+
+def make_candidate_settings(problem: Problem) -> CandidateSettings:
+    """Return what the scripts of a minimization have in common."""
+    profile = profile_of(problem)
+    cluster, clients = (
+        describe_cluster(profile, problem.subject.world.names),
+        profile.steady_clients,
+    )
+    least_seconds = clients.least_fault_seconds if clients else 0.0
+    return CandidateSettings(cluster, 2 * len(problem.first.plan) + EXTRA_STEPS, least_seconds)
+
+
+def profile_of(problem: Problem) -> Profile:
+    return problem.subject.target.profile(problem.subject.config)
+
+
+def is_scripted(problem: Problem) -> bool:
+    """Return whether the best run is one in episodes that needs only inputs and faults, and no other
+    order of messages or threads.
+    """
+    best = problem.best
+    if best.chosen is None or profile_of(problem).strategy != EPISODES:
+        return False
+    return all(
+        injection.external and not _is_preemption(injection.external) for injection in best.moments
+    )
+
+
+def is_reordered(problem: Problem) -> bool:
+    """Return whether the best run would be scripted, if some of its messages did not come out of turn."""
+    best = problem.best
+    if best.chosen is None or profile_of(problem).strategy != EPISODES:
+        return False
+    kinds = {parse_id(one.name).kind for one in best.moments if one.external is None}
+    is_preempted = any(_is_preemption(one.external) for one in injections_of(best.moments))
+    return kinds == {Kind.DELIVER} and not is_preempted
+
+
+def is_listed(run: ShorterRun) -> bool:
+    """Return whether the clients of a run perform a list of operations."""
+    return follows_list(one.external for one in injections_of(run.moments))
+
+
+def _is_preemption(external: External) -> bool:
+    return is_interrupt(external) and not is_disturbance(external)
+
+
+def confirm_best(problem: Problem) -> bool:
+    """Let a best run that was ended early go on to its verdict, and return whether it still fails.
+
+    Otherwise the last confirmed run becomes the best again, and no later candidate is ended early.
+    """
+    if not problem.best.waited_seconds:
+        return True
+    injections = injections_of(problem.best.moments)
+    orders = [*exactly(injections), Until(After(problem.best.course.plan.end)), Recover(0.0)]
+    with problem.without_budget():
+        run = problem.evaluate(CandidateRun(orders, make_candidate_settings(problem))).run
+    if run is None:
+        problem.return_to_confirmed()
+    else:
+        problem.better(run)
+    return run is not None

@@ -1,0 +1,84 @@
+"""Group the inputs and faults of a run into the parts that are removed together."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import replace
+from typing import TypeVar
+
+from demi.faults.clusters.plan import Injection
+from demi.faults.recognize import kind_of
+from demi.scheduler.strategies.deviate import Chosen
+
+Group = tuple[Injection, ...]
+"""Events that are removed together: a fault and its repair, or one event alone."""
+_Event = TypeVar("_Event", Chosen, Injection)
+
+
+def groups_of(events: Sequence[_Event]) -> list[tuple[_Event, ...]]:
+    """Partition events into their atomic groups, such as a fault and its repair, ordered by each group's
+    first event.
+    """
+    groups: dict[str, list[_Event]] = {}
+    for event in events:
+        group = event.external.group if event.external is not None else ""
+        groups.setdefault(group or event.name, []).append(event)
+    return [tuple(group) for group in groups.values()]
+
+
+def list_halves(split: Callable[[], list[Group]]) -> Iterator[tuple[list[Group], list[Group]]]:
+    """Yield halves of some parts, then quarters and so on, late ones first. Each comes with the other parts.
+
+    `split` returns the present parts, which become fewer whenever the caller has removed some.
+    """
+    length = len(split())
+    while length > 1:
+        length = (length + 1) // 2
+        end = len(split())
+        while end > 0 and len(parts := split()) > length:
+            end = min(end, len(parts))
+            start = max(0, end - length)
+            yield parts[start:end], [*parts[:start], *parts[end:]]
+            end = start
+
+
+def pair_faults(events: Sequence[Injection]) -> list[Group]:
+    """Partition events so that each fault is with its own repair alone, as one link of a partition is."""
+    pairs: list[list[Injection]] = []
+    in_force: dict[tuple[object, ...], list[Injection]] = {}  # by the repair that each awaits
+    for event in events:
+        external = event.external
+        kind = kind_of(external)
+        if begun := in_force.pop((kind, external.nodes), None):
+            begun.append(event)
+        else:
+            pairs.append([event])
+            if kind is not None and kind.repair is not None:
+                in_force[kind.repair, external.nodes] = pairs[-1]
+    return [tuple(pair) for pair in pairs]
+
+
+def group_repeats(events: Sequence[Injection]) -> list[Group]:
+    """Partition events so that all repeats of one action are together."""
+    repeats: dict[str, list[Injection]] = {}
+    for group in groups_of(events):
+        action = [(event.external.stem, event.external.args) for event in group]
+        repeats.setdefault(repr(action), []).extend(group)
+    return [tuple(group) for group in repeats.values()]
+
+
+def join_repeats(events: Sequence[Injection]) -> list[Injection]:
+    """Return the events with each fault held from its first beginning to its last repair."""
+    joined: list[Injection] = []
+    repeats: dict[str, list[Injection]] = {}
+    for pair in pair_faults(events):
+        if len(pair) == 1:
+            joined += pair
+        else:
+            repeats.setdefault(pair[0].name.rpartition("#")[0], []).extend(pair)
+    for fault, *_, repair in repeats.values():
+        joined += (
+            fault,
+            replace(repair, external=replace(repair.external, group=fault.external.group)),
+        )
+    return joined

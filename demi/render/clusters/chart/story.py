@@ -1,0 +1,443 @@
+"""Tell a cluster's failure in a few timed sentences. None of the text is escaped yet."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
+from enum import IntEnum
+from itertools import count, groupby
+from textwrap import wrap
+from typing import NamedTuple
+
+from demi.core.clusters.client_lines import FAILS, OK
+from demi.core.clusters.cues import AtStep
+from demi.core.clusters.evidence import ISOLATION, CitedCall, Evidence
+from demi.core.clusters.operations import Call
+from demi.core.error_lines import find_first_error
+from demi.core.formatting import plural
+from demi.core.invariant import CRASH
+from demi.core.log_lines import classify_line
+from demi.faults.clusters.plan_recorder import RARE_COUNT
+from demi.faults.clusters.point_remarks import REMARK
+from demi.faults.clusters.step_kinds import describe_step
+from demi.faults.kinds import Role
+from demi.faults.recognize import kind_of_entry
+from demi.faults.sentences import describe
+from demi.history.workloads import announcements
+from demi.render.cells import Row, clip, join_rows, safe, styled_row
+from demi.render.clusters.chart.faults import FaultPeriod, join_words
+from demi.render.clusters.chart.jobs import follow_job
+from demi.render.clusters.chart.listed_steps import ListedSteps, Sentence
+from demi.render.clusters.chart.model import Chart
+from demi.render.clusters.chart.points import PROGRAM_ENDED
+from demi.render.clusters.log_messages import message_of
+from demi.render.clusters.messages.story_rows import (
+    describe_fault_messages,
+    describe_late_messages,
+    has_chosen_order,
+)
+from demi.render.clusters.value_story import find_unsynced
+from demi.trace.clusters.sequence import sequence_of
+
+NEAR_SECONDS = 0.5
+TIME_CELLS = 10
+ERROR_CELLS, ERROR_ROWS = 70, 3
+TRANSACTION_CELLS = 64
+MAX_WRITES = 3
+_OTHER_WORKER = "another worker reads it"
+"""The machine adds this remark to a server's log, also after each restart."""
+
+
+class Rank(IntEnum):
+    """A short screen keeps the events of the lowest ranks."""
+
+    NEEDED = -2
+    """A fault or an input of a minimized run, which no screen leaves out."""
+    TRANSACTION = -1
+    FAILURE = 0
+    WRITE = 1
+    FAULT = 2
+    MESSAGE = 3
+    LEADER = 4
+    CLUE = 5
+    CONTEXT = 6
+
+
+class StoryEvent(NamedTuple):
+    """A sentence about a step, which may go on in further lines."""
+
+    step: int
+    rank: Rank
+    text: str
+    more: Sequence[str] = ()
+    number: int = 0
+    """Which step of a reproducer it is, if any. The text then begins with that."""
+
+
+class _LogLine(NamedTuple):
+    step: int
+    text: str
+
+
+def tell_story(chart: Chart) -> list[StoryEvent]:
+    """Return the faults, inputs, changes of leader, writes at issue and the failure, in their order."""
+    assert chart.trace.violation is not None
+    if chart.reproducer is not None:
+        return _tell_reproducer(chart, ListedSteps(chart, chart.reproducer))
+    wrong = chart.wrong and chart.wrong.operation
+    writes = [one for one in chart.causes if one is not wrong][-MAX_WRITES:]
+    events = [
+        *_describe_leaders(chart),
+        *_describe_used_servers(chart),
+        *(StoryEvent(step, Rank.WRITE, text) for step, text in follow_job(chart)),
+        *_describe_faults(chart),
+        *_describe_inputs(chart),
+        *_describe_announcement(chart),
+        *_describe_clues(chart, writes),
+    ]
+    if chart.trace.header.parent:
+        messages = describe_fault_messages(chart)
+        events += (StoryEvent(step, Rank.MESSAGE, text) for step, text in messages)
+        events += *_describe_cues(chart), *_describe_late_messages(chart)
+    detail = chart.trace.violation.detail
+    if detail.evidence is not None and detail.evidence.symptom == ISOLATION:
+        events += _describe_transactions(chart, detail.evidence, detail.rows)
+    else:
+        events += [*(_describe_write(chart, write) for write in writes), _describe_failure(chart)]
+    return sorted(events, key=lambda event: event.step)
+
+
+def _tell_reproducer(chart: Chart, listed: ListedSteps) -> list[StoryEvent]:
+    """Return the start, the numbered steps with the clues between them, and the confirmation."""
+
+    def as_needed(sentences: Iterable[Sentence]) -> list[StoryEvent]:
+        return [StoryEvent(step, Rank.NEEDED, text) for step, text in sentences]
+
+    assert chart.trace.violation is not None
+    detail = chart.trace.violation.detail
+    anomaly = detail.evidence if detail.evidence and detail.evidence.symptom == ISOLATION else None
+    events = [
+        *(StoryEvent(step, Rank.WRITE, text) for step, text in follow_job(chart)),
+        *_describe_faults(chart, listed),
+        *_describe_inputs(chart),
+        *as_needed(listed.describe_operations(with_cited=anomaly is None)),
+        *as_needed(listed.describe_waits()),
+        *_describe_late_messages(chart),
+        *_describe_announcement(chart),
+    ]
+    if anomaly is None:
+        events.append(_describe_failure(chart))
+    else:
+        events += _describe_transactions(chart, anomaly, detail.rows)
+    start, elections = listed.describe_start(), {event.step for event in events}
+    roles = *_describe_leaders(chart), *_describe_used_servers(chart)
+    events += (one for one in roles if one.step > start.step and one.step not in elections)
+    events += (one for one in _describe_clues(chart, chart.causes[-1:]) if one.step > start.step)
+    messages = describe_fault_messages(chart)
+    events += (StoryEvent(step, Rank.MESSAGE, text) for step, text in messages if step > start.step)
+    numbers, told = count(1), as_needed([start])
+    for event in sorted(events, key=lambda event: event.step):
+        is_step = event.rank < Rank.FAILURE or (event.rank is Rank.FAILURE and anomaly is None)
+        number = next(numbers) if is_step else 0
+        label = f"{number}. " if number else "   "
+        more = [" " * len(label) + listed.shorten(line) for line in event.more]
+        text = label + (event.text if event.rank is Rank.MESSAGE else listed.shorten(event.text))
+        told.append(event._replace(text=text, more=more, number=number))
+    return sorted([*told, *as_needed(listed.describe_confirmation())], key=lambda one: one.step)
+
+
+def _describe_late_messages(chart: Chart) -> Iterator[StoryEvent]:
+    rank = Rank.NEEDED if has_chosen_order(chart) else Rank.MESSAGE
+    return (StoryEvent(step, rank, text) for step, text in describe_late_messages(chart))
+
+
+def _describe_cues(chart: Chart) -> Iterator[StoryEvent]:
+    """Yield the steps of the servers for which faults and inputs have waited."""
+    previous = None
+    for step, entry in enumerate(chart.trace.entries):
+        cue = entry.external().cue if entry.is_external else None
+        if cue is not None and isinstance(cue.after, AtStep) and cue.step != previous:
+            yield StoryEvent(
+                step, Rank.NEEDED, describe_step(cue.after.kind, cue.actor, cue.source)
+            )
+            previous = cue.step
+
+
+def _describe_announcement(chart: Chart) -> Iterator[StoryEvent]:
+    """Yield the line that the last one contradicts, if an `Agreement` is violated."""
+    assert chart.trace.violation is not None
+    for label, server, text in chart.trace.violation.detail.rows:
+        if label != announcements.FIRST:
+            continue
+        for step, entry in enumerate(chart.trace.entries, 1):
+            if entry.name.node == server and any(text in line for line in entry.log):
+                yield StoryEvent(step, Rank.NEEDED, f'{server} logs "{text}"')
+                return
+
+
+def _describe_clues(chart: Chart, writes: Sequence[Call]) -> Iterator[StoryEvent]:
+    yield from (StoryEvent(step, Rank.CLUE, text) for step, text in find_unsynced(chart.trace))
+    yield from _describe_rare_line(chart, writes)
+    yield from _describe_repeated_line(chart)
+
+
+def _describe_leaders(chart: Chart) -> Iterator[StoryEvent]:
+    first_fault = min((fault.step for fault in chart.faults), default=chart.failing_step)
+    have_led, last_evidence = set(), ""
+    for term in chart.terms:
+        step = term.first + 1
+        if term.end + 1 < first_fault or chart.times[step] > chart.window.end:
+            continue
+        text = f"{term.node} leads again" if term.node in have_led else f"{term.node} leads"
+        if rivals := [one.node for one in chart.terms if one.first < term.first < one.end]:
+            text += f", and so does {rivals[0]}"
+        have_led.add(term.node)
+        evidence = ", by its log" if term.evidence.startswith("logs ") else f": it {term.evidence}"
+        is_context = step < first_fault or step > chart.failing_step
+        # A short screen drops the first leader, so the next one repeats how it is known.
+        text += evidence if evidence != last_evidence else ""
+        last_evidence = "" if is_context else evidence
+        yield StoryEvent(step, Rank.CONTEXT if is_context else Rank.LEADER, text)
+
+
+def _describe_used_servers(chart: Chart) -> Iterator[StoryEvent]:
+    for term in chart.used:
+        if chart.times[term.first + 1] <= chart.window.end:
+            rank = Rank.LEADER if term.first < chart.failing_step else Rank.CONTEXT
+            yield StoryEvent(term.first + 1, rank, f"{term.node} {term.evidence}")
+
+
+def _name_with_role(chart: Chart, node: str, step: int, *, names_followers: bool) -> str:
+    leaders = chart.list_leaders(step)
+    if any(term.node == node and term.first < step - 1 <= term.end for term in chart.used):
+        return f"{node} (used by the clients)"
+    if node in leaders:
+        return f"{node} (leader)"
+    if node in chart.list_leaders(step, with_doubtful=True):
+        return f"{node} (last leader)"
+    is_member = any(one.server == node for one in chart.operations)
+    return f"{node} (follower)" if leaders and is_member and names_followers else node
+
+
+def _duration_of(chart: Chart, fault: FaultPeriod) -> str:
+    if not fault.repair_step:
+        return ""
+    seconds = chart.times[fault.repair_step] - chart.times[fault.step]
+    if fault.kind.needs_restart:
+        return f", down for {seconds:.1f} s" if seconds >= 0.05 else ", and restarts at once"
+    return f" for {seconds:.1f} s" if seconds >= 0.05 else " for an instant"
+
+
+def _describe_repair(chart: Chart, fault: FaultPeriod, others: Sequence[str]) -> StoryEvent:
+    entry = chart.trace.entries[fault.repair_step - 1]
+    kind = kind_of_entry(entry)
+    text = describe(kind, entry.external()) if kind and entry.name.nodes == fault.nodes else ""
+    text = text or f"the {fault.noun} of {join_words(fault.nodes)} ends"
+    text += f"; {join_words(others)} too" if others else ""
+    return StoryEvent(fault.repair_step, Rank.NEEDED, text)
+
+
+def _describe_faults(chart: Chart, listed: ListedSteps | None = None) -> Iterator[StoryEvent]:
+    def likeness(fault: FaultPeriod) -> tuple[str, float, str, tuple[str, ...]]:
+        link = fault.nodes if len(fault.nodes) > 1 else ()
+        return fault.noun, chart.times[fault.step], _duration_of(chart, fault), link
+
+    for _, group in groupby(chart.faults, likeness):
+        fault, *same = group
+        text = fault.sentence
+        for node in fault.nodes:
+            is_alone = len(fault.nodes) == 1 and not same
+            name = _name_with_role(chart, node, fault.step, names_followers=is_alone)
+            text = name.join(re.split(rf"(?<![\w-]){re.escape(node)}(?![\w-])", text, maxsplit=1))
+        nodes = dict.fromkeys(node for one in same for node in one.nodes if node not in fault.nodes)
+        if listed is not None and listed.has_own_repair(fault):
+            yield _describe_repair(chart, fault, [*nodes])
+        else:
+            text += _duration_of(chart, fault)
+        if others := [
+            _name_with_role(chart, node, fault.step, names_followers=False) for node in nodes
+        ]:
+            text += f"; {join_words(others)} too"
+        is_idle = fault.kind.role is Role.SCHEDULING or fault.step > chart.failing_step
+        is_context = is_idle and not chart.trace.header.parent
+        rank = (
+            Rank.NEEDED if chart.trace.header.parent else Rank.CONTEXT if is_context else Rank.FAULT
+        )
+        remarks = dict.fromkeys(f"  {one.remark}" for one in (fault, *same) if one.remark)
+        yield StoryEvent(fault.step, rank, text, [*remarks])
+
+
+def _describe_inputs(chart: Chart) -> Iterator[StoryEvent]:
+    """Yield the inputs that the failure needs. The same one at the same server in a row is told once."""
+    for sentence, group in groupby(chart.inputs, lambda one: one.sentence):
+        first, *same = group
+        name = _name_with_role(chart, first.node, first.step, names_followers=True)
+        text = name + sentence.removeprefix(first.node) if first.node in chart.servers else sentence
+        if same:
+            text += f" {len(same) + 1} times, until {chart.times[same[-1].step]:.1f} s"
+        yield StoryEvent(first.step, Rank.NEEDED, text)
+
+
+def _describe_write(chart: Chart, write: Call) -> StoryEvent:
+    outcome = "is refused" if write.status == FAILS else "has an unknown outcome"
+    text = f"{write.text} at {write.server} {outcome}"
+    if write.status == OK:
+        verb = "grants" if write.name == "acquire" else "acknowledges"
+        text = f"{chart.find_responder(write)} {verb} {write.text}"
+    if chart.wrong is not None and (read := chart.wrong.last_right) is not None:
+        text += f"; {chart.find_responder(read)} still reads it at {chart.times[read.step]:.1f} s"
+    return StoryEvent(write.step, Rank.WRITE, text)
+
+
+def _describe_transactions(
+    chart: Chart, evidence: Evidence, rows: Sequence[tuple[str, str, str]]
+) -> Iterator[StoryEvent]:
+    """Yield each transaction of an anomaly at its end, and then the reasons why they cannot all be right."""
+    ends = {CitedCall.of(call): call.step for call in chart.causes}
+    for cited, (name, client, steps) in zip(evidence.causes, rows, strict=False):
+        first, *more = _wrap_row(f"{name} by {client}: {steps}")
+        yield StoryEvent(ends.get(cited, chart.failing_step), Rank.TRANSACTION, first, more)
+    reasons = [
+        line
+        for order, sentence, _ in rows[len(evidence.causes) :]
+        for line in _wrap_row(f"{order}: {sentence}" if order else sentence)
+    ]
+    if reasons:
+        yield StoryEvent(chart.failing_step, Rank.FAILURE, reasons[0], reasons[1:])
+
+
+def _wrap_row(text: str) -> list[str]:
+    return wrap(text, TRANSACTION_CELLS, subsequent_indent="   ")
+
+
+def _describe_rare_line(chart: Chart, writes: Sequence[Call]) -> Iterator[StoryEvent]:
+    """Yield the line nearest to the last write, or else to the failure, that a healthy cluster lacks."""
+    entries, times = chart.trace.entries, chart.times
+    anchor = writes[-1].step if writes else chart.failing_step
+    logged = [
+        (step, message_of(line))
+        for step, entry in enumerate(entries, 1)
+        if entry.log and entry.name.node in chart.servers
+        for line in entry.log
+        if not line.startswith((_OTHER_WORKER, REMARK, PROGRAM_ENDED))
+    ]
+    kinds = {line: classify_line(line) for _, line in logged}
+    counts = Counter(kinds[line] for _, line in logged)
+    calm_until = min([times[anchor] - NEAR_SECONDS, *(times[one.step] for one in chart.faults)])
+    routine = {kinds[line] for step, line in logged if times[step] < calm_until}
+    told = {term.first + 1 for term in chart.terms}
+    rare = [
+        _LogLine(step, line)
+        for step, line in logged
+        if abs(times[step] - times[anchor]) <= NEAR_SECONDS
+        and not (step in told or entries[step - 1].is_external or entries[step - 1].fail)
+        and kinds[line] not in routine
+        and counts[kinds[line]] <= RARE_COUNT
+    ]
+    if rare:
+        step, line = min(rare, key=lambda one: abs(one.step - anchor))
+        yield StoryEvent(step, Rank.CLUE, f"{entries[step - 1].name.node} logs: {line}")
+
+
+def _describe_repeated_line(chart: Chart) -> Iterator[StoryEvent]:
+    """Yield what a server keeps logging until the end, and preferably an error."""
+    sequence = sequence_of(chart.trace)
+    repeated = [
+        (row, entry.name.node, line)
+        for row in (sequence.rows if sequence else ())
+        if row.repeats and (entry := chart.trace.entries[row.step - 1]).name.node in chart.servers
+        for number, line in enumerate(entry.log)
+        if number in row.lines
+    ]
+    errors = [(row, node, line) for row, node, line in repeated if find_first_error([line])]
+    for row, node, line in (errors or repeated)[:1]:
+        yield StoryEvent(
+            row.step, Rank.CLUE, f"{node} logs {row.repeats} times: {message_of(line)}"
+        )
+
+
+def _describe_failure(chart: Chart) -> StoryEvent:
+    violation, step = chart.trace.violation, chart.failing_step
+    assert violation is not None
+    if chart.wrong is not None:
+        operation = chart.wrong.operation
+        first, *others = chart.wrong.difference
+        call = f"{operation.server} {operation.text}"
+        if not first.startswith(("- ", "+ ")):
+            error = wrap(" ".join(others), ERROR_CELLS, max_lines=ERROR_ROWS, placeholder=" ...")
+            return StoryEvent(step, Rank.FAILURE, f"{call} {first}", error)
+        indented = [" " * len(f"{call}: ") + line for line in others]
+        return StoryEvent(step, Rank.FAILURE, f"{call}: {first}", indented)
+    if violation.invariant == CRASH:
+        names = [
+            _name_with_role(chart, node, step, names_followers=True)
+            for node in violation.detail.nodes
+        ]
+        return StoryEvent(step, Rank.FAILURE, f"{join_words(names) or 'a program'} fails by itself")
+    for label, server, text in violation.detail.rows:
+        if label == announcements.SECOND:
+            return StoryEvent(step, Rank.FAILURE, f'{server} logs "{text}"')
+    rows = ["  ".join(row) for row in violation.detail.rows[-ERROR_ROWS:]]
+    return StoryEvent(step, Rank.FAILURE, f"{violation.invariant} is violated", rows)
+
+
+def shorten_story(events: Sequence[StoryEvent], rows: int) -> tuple[list[StoryEvent], str]:
+    """Return the events that fit some rows, and a sentence on the faults that are left out, if any."""
+
+    def choose(room: int) -> list[StoryEvent]:
+        chosen = []
+        for event in sorted(events, key=lambda event: (event.rank, -event.step)):
+            room -= 1 + len(event.more)
+            if room >= 0 or event.rank <= Rank.FAILURE:
+                chosen.append(event)
+        return [event for event in events if event in chosen]
+
+    faults = [event for event in events if event.rank is Rank.FAULT]
+    kept = choose(rows)
+    if all(fault in kept for fault in faults):
+        return kept, ""
+    kept = choose(rows - 1)
+    hidden = [fault for fault in faults if fault not in kept]
+    return kept, f"(after {plural(len(hidden), 'earlier row')} of faults)"
+
+
+def _pack_steps(events: Sequence[StoryEvent], cells: int) -> list[StoryEvent]:
+    """Put as many numbered steps into each row as fit."""
+    packed: list[StoryEvent] = []
+    for event in events:
+        last = packed[-1] if packed else None
+        may_join = last and last.number and event.number and last.rank == event.rank
+        if (
+            last
+            and may_join
+            and not last.more
+            and len(text := f"{last.text}   {event.text}") <= cells
+        ):
+            packed[-1] = last._replace(text=text, more=event.more)
+        else:
+            packed.append(event)
+    return packed
+
+
+def format_story(chart: Chart, cells: int, rows: int, plain: bool = False) -> list[Row]:
+    """Return the story in at most so many escaped rows, each after its time."""
+    events, omission = shorten_story(tell_story(chart), rows)
+    if sum(1 + len(event.more) for event in events) > rows:
+        events = _pack_steps(events, cells - TIME_CELLS)
+    formatted = [styled_row(" " * TIME_CELLS + omission, "dim")] if omission else []
+    for event in events:
+        time = f"{chart.times[event.step]:6.1f} s"
+        for line in (event.text, *event.more):
+            text = clip(safe(line, plain), max(1, cells - TIME_CELLS), "~" if plain else "…")
+            style = "bad" if event.rank is Rank.FAILURE else ""
+            formatted.append(
+                join_rows(styled_row(time.ljust(TIME_CELLS), "dim"), styled_row(text, style))
+            )
+            time = ""
+    return formatted
+
+
+def format_with_chart(chart: Chart, drawn: Sequence[Row], story: Sequence[Row]) -> list[Row]:
+    """A story that is the whole reproducer comes first. Any other one comments on the chart."""
+    return [*story, *drawn] if chart.reproducer else [*drawn, *story]

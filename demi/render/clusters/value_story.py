@@ -1,0 +1,195 @@
+"""Follow the value that a violation names through a run: who wrote it, and which messages carried it."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Iterator
+
+from demi.core.events import Kind
+from demi.core.invariant import AVAILABLE, list_cited_values
+from demi.core.locations import WORKLOAD_CLIENT
+from demi.core.log_lines import without_prefix
+from demi.faults.clusters.roles import is_leading_role
+from demi.faults.kinds import Role
+from demi.faults.recognize import kind_of_entry
+from demi.machine.tcp import ACCEPTED, CONNECT, RESET
+from demi.render.client_story import describe_fault
+from demi.trace.clusters.sequence import sequence_of
+from demi.trace.model import UNSYNCED, Entry, Trace
+
+LINES_PER_NODE = 2
+"""For the writer of a value, those are the request and its acknowledgement."""
+FAULTS_MAX = 8
+ELECTIONS_MAX = 4
+POWER_LOSSES_MAX = 3
+_LEADER = r"\b(?:leader|primary|master)\b"
+_ELECTION = re.compile(rf"(?i)\b(?:new|became|becoming|elected|entering)\b.{{0,40}}{_LEADER}")
+
+
+def cited_values(trace: Trace) -> set[str]:
+    """Return the distinctive values that the violation cites, such as a written value or a hash."""
+    return list_cited_values(trace.violation.detail) if trace.violation else set()
+
+
+def has_value_story(trace: Trace) -> bool:
+    """Return whether the violation lists what became of a value that the nodes have logged."""
+    return bool(trace.violation and trace.violation.detail.rows and find_writer(trace))
+
+
+def find_writer(trace: Trace) -> str:
+    """Return the node that has logged a cited value first, or "" if none has."""
+    cited = cited_values(trace)
+    logged = ((entry.name.node, line) for entry in trace for line in entry.log)
+    return next((node for node, line in logged if any(value in line for value in cited)), "")
+
+
+def follow_values(trace: Trace) -> Iterator[tuple[int, str]]:
+    """Yield the steps that tell the story of the cited values, each with a description.
+
+    Those are each node's first log lines with a value, its first delivery on each link, and the last
+    delivery to a node before a fault hits it while the value is in the system.
+    """
+    cited = sorted(cited_values(trace))
+    lines, links = Counter[str](), set[tuple[str, str, str]]()
+    last_deliveries: dict[str, int] = {}
+    for step, entry in enumerate(trace, 1):
+        name = entry.name
+        if name.kind == Kind.DELIVER and not entry.fell and entry.msg is not None:
+            last_deliveries[name.node] = step
+            for value in (value for value in cited if value in str(entry.msg)):
+                if (name.peer, name.node, value) not in links:
+                    links.add((name.peer, name.node, value))
+                    yield step, f"{name.peer} to {name.node}: {name.label} carries {value}"
+        elif _is_fault(entry) and (links or lines) and name.node in last_deliveries:
+            before = last_deliveries.pop(name.node)
+            last = trace.entries[before - 1].name
+            yield before, f"{last.node} last hears {last.label} from {last.peer}"
+        for line in entry.log:
+            if lines[name.node] < LINES_PER_NODE and any(value in line for value in cited):
+                lines[name.node] += 1
+                yield step, f"{name.node}: {line}"
+
+
+def summarize_story(trace: Trace) -> list[tuple[int, str]]:
+    """Return the steps that explain a lost write, a stale read or an outage, each with one sentence.
+
+    Those are the faults, the acknowledgement of each cited value, its arrival at each server, the
+    changes of leader, and the servers that the affected one no longer hears from.
+    The list is empty for any other violation.
+    """
+    violation, entries = trace.violation, trace.entries
+    is_outage = violation is not None and violation.invariant == AVAILABLE and violation.detail.rows
+    if not (is_outage or has_value_story(trace)):
+        return []
+    steps = (step for step, entry in enumerate(entries, 1) if _is_fault(entry))
+    faults = [(step, text) for step in steps if (text := describe_fault(entries, step))]
+    if (earlier := len(faults) - FAULTS_MAX) > 1:
+        faults[:earlier] = [(faults[0][0], f"{earlier} faults that are not listed here begin")]
+    # A causal sequence shows the elections that matter, so there is no need to guess.
+    guesses = faults and sequence_of(trace) is None
+    elections = _find_elections(trace, faults[0][0])[-ELECTIONS_MAX:] if guesses else []
+    story = [
+        *faults,
+        *find_unsynced(trace),
+        *elections,
+        *_trace_values(trace),
+        *_find_silences(trace),
+    ]
+    if violation is not None and is_outage:  # The table of rows cuts a long error off.
+        story.append(
+            (len(trace), f"the client last logs: {' '.join(violation.detail.rows[-1][1:])}")
+        )
+    return sorted(story, key=lambda one: one[0])
+
+
+def find_unsynced(trace: Trace) -> list[tuple[int, str]]:
+    """Return what the last power losses have taken from the disks."""
+    return [
+        (step, f"{entry.name.node} had not synced {', '.join(map(str, lost))}")
+        for step, entry in enumerate(trace, 1)
+        if isinstance(lost := entry.extra.get(UNSYNCED), list)
+    ][-POWER_LOSSES_MAX:]
+
+
+def _find_silences(trace: Trace) -> Iterator[tuple[int, str]]:
+    """Yield the servers from which the node of the violation has got no data since the cited values were
+    written, or else since the last fault.
+    """
+    cited, entries = cited_values(trace), [*enumerate(trace.entries, 1)]
+    begun = {value: step for step, e in entries[::-1] for value in cited if value in "".join(e.log)}
+    faults = (step for step, entry in entries if _is_fault(entry))
+    since = max(begun.values()) if begun else max(faults, default=0)
+    for node in trace.violation.detail.nodes[:1] if trace.violation else ():
+        heard = {
+            entry.name.peer: step
+            for step, entry in entries
+            if entry.name.kind == Kind.DELIVER and entry.name.node == node and not entry.fell
+            if entry.name.label not in (CONNECT, ACCEPTED, RESET)
+            and entry.name.peer != WORKLOAD_CLIENT
+        }
+        for peer, step in sorted(heard.items()):
+            if step < since:
+                yield len(trace), f"{node} has got no data from {peer} since step {step}"
+                if _has_half_open_connection(trace, node, peer):
+                    why = "whose power loss closed none"
+                    yield len(trace), f"{node} has opened no new connection to {peer}, {why}"
+
+
+def _has_half_open_connection(trace: Trace, node: str, peer: str) -> bool:
+    """Return whether a node has connected to a peer, but not since the peer last lost power."""
+    has_connected = is_half_open = False
+    for entry in trace:
+        name = entry.name
+        if (name.peer, name.node, name.label) == (node, peer, CONNECT):
+            has_connected, is_half_open = True, False
+        elif name.node == peer and (kind := kind_of_entry(entry)) and kind.loses_power:
+            is_half_open = has_connected
+    return is_half_open
+
+
+def _trace_values(trace: Trace) -> Iterator[tuple[int, str]]:
+    """Yield the outcome of the write of each cited value, and its first arrival at each server."""
+    writer = find_writer(trace)
+    readers = trace.violation.detail.nodes if trace.violation else ()
+    for value in sorted(cited_values(trace)):
+        logged, reached, is_relayed = 0, set[str](), False
+        for step, entry in enumerate(trace, 1):
+            name = entry.name
+            is_delivery = name.kind == Kind.DELIVER and not entry.fell and name.node != writer
+            if is_delivery and name.node not in reached and value in str(entry.msg):
+                reached |= {name.node, name.peer}
+                if name.peer != writer:
+                    is_relayed = True
+                    yield (
+                        step,
+                        f"{value} first reaches {name.node}, in {name.label} from {name.peer}",
+                    )
+            for line in entry.log if name.node == writer else ():
+                if value not in line:
+                    continue
+                logged += 1
+                if logged == LINES_PER_NODE:
+                    yield step, f"the client logs: {line}"
+        # Where no server is seen to pass it on, the protocol encodes values, and absence means nothing.
+        if is_relayed and (missed := [node for node in readers if node not in reached]):
+            yield len(trace), f"no message has visibly carried {value} to {' or '.join(missed)}"
+
+
+def _find_elections(trace: Trace, first_step: int) -> list[tuple[int, str]]:
+    """Return the changes of leader from a step on, by the nodes' observed state or else by their logs."""
+    observed, logged, previous = [], [], ""
+    for step, entry in enumerate(trace.entries[first_step:], first_step + 1):
+        node = entry.name.node
+        if is_leading_role(role := str(entry.delta.get("role", ""))):
+            observed.append((step, f"{node} becomes {role.lower()}"))
+        for line in filter(_ELECTION.search, entry.log):
+            if (text := without_prefix(line)) != previous:  # Each follower may repeat it.
+                logged.append((step, f"{node} logs: {text}"))
+            previous = text
+    return observed or logged
+
+
+def _is_fault(entry: Entry) -> bool:
+    kind = kind_of_entry(entry)
+    return kind is not None and kind.role is not Role.REPAIR

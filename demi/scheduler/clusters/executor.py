@@ -1,0 +1,398 @@
+"""Carry out the orders for one run of a cluster, and record its fault plan."""
+
+from __future__ import annotations
+
+from collections import Counter, deque
+from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
+
+from demi.core.branching import leave_shared_path, mark_branch_point
+from demi.core.clusters.cues import After, AtStep
+from demi.core.events import FIRST_EXTERNAL, Event, External, Kind, Program
+from demi.core.locations import WORKLOAD_CLIENT
+from demi.core.world import Step, World, due_of, now_of
+from demi.faults.clusters.actions import ActionTracker
+from demi.faults.clusters.plan_recorder import PlanRecorder, awaits_repair
+from demi.faults.clusters.points import is_under_way
+from demi.faults.clusters.roles import Message
+from demi.faults.clusters.upgrades import UpgradeOrder, changes_command
+from demi.faults.recognize import is_repair
+from demi.scheduler.clusters.orders import (
+    AssignRoles,
+    AwaitEvent,
+    Branch,
+    FollowItems,
+    FollowSteps,
+    Inject,
+    Order,
+    Orders,
+    Proceed,
+    Recover,
+    TakeSteps,
+    Until,
+    await_cue,
+)
+from demi.scheduler.clusters.roles import Cluster, RoleMap, find_renamings, rename_nodes
+from demi.scheduler.clusters.step_runner import StepRunner, StepsTaken
+from demi.scheduler.clusters.triggers import TriggerWatch
+from demi.scheduler.script import NEVER, Script
+from demi.scheduler.session import Session
+from demi.scheduler.shutdown import awaits_shutdown
+from demi.scheduler.strategies.deviate import OrdinaryOrder
+
+BRANCH_POINT_STEPS = 200
+"""Fewer steps are repeated faster than a checkpoint is taken."""
+LEADER_SECONDS = 10.0
+"""For so long, an episode that knows a leader waits for the run to show one."""
+
+_Events = Generator[Event, None, bool]
+
+
+class PlanExecutor:
+    """Turns orders into the events of one run. `choose` is that of a strategy.
+
+    Attributes:
+        recorder: Has the present moment, the leader and the plan so far.
+        triggers: Recognizes the events that injections wait for, and records them as cues.
+        last_step: The step that has just been executed.
+        injected_steps: Those of the inputs and faults, since somebody has last emptied this list.
+        last_message: What that step has delivered, if anything.
+        last_payload: The content of that message, while `reads_payloads` is set.
+        last_healthy: The last time at which no obligation was open.
+        last_disturbed: When a fault has last begun or ended, or else when this executor began.
+        renewed_step: The step in which the clients have last been renewed, or -1.
+        is_finished: Whether all orders have been carried out.
+        steps_taken: What has become of the order `FollowSteps`.
+        missed_leader: The faults that were meant for the leader, and could not be aimed at it.
+    """
+
+    def __init__(self, session: Session, boot: Step, cluster: Cluster) -> None:
+        """`boot` lists the pending messages and timers, of a run that may already be under way."""
+        world = session.world
+        self.session, self._world, self._cluster = session, world, cluster
+        self.recorder = PlanRecorder(
+            {*world.names} - {WORKLOAD_CLIENT}, cluster.fixed, now_of(world)
+        )
+        _, _, output = session.log.read_since(None)
+        for node, lines, _ in output:
+            self.recorder.tracker.note_output(world.names[node], lines, self.seconds)
+        self.last_step, self.last_healthy, self.is_finished = boot, self.seconds, False
+        self.last_disturbed, self._fault_step = self.seconds, session.log.entry.last_fault_step
+        self.renewed_step = -1
+        self.actions = ActionTracker()
+        self.upgrades = UpgradeOrder(cluster.upgradable, self.recorder.tracker)
+        self.injected_steps: list[Step] = []
+        for node in range(len(world.names)):
+            self._note_role(node)
+        self.last_message: Message | None = None
+        self.steps_taken = StepsTaken()
+        self.reads_payloads = False
+        self.last_payload: object = None
+        self.missed_leader: list[External] = []
+        self.obligations = [
+            position
+            for position, check in enumerate(session.invariants)
+            if hasattr(check, "deferred_verdict")
+        ]
+        self._order = OrdinaryOrder(world, boot)
+        self._counts = Counter(name.rpartition("#")[0] for name in cluster.fixed)
+        self.triggers = TriggerWatch(session, self.recorder)
+        self._roles = RoleMap(cluster, world.names)
+        self._shift, self._branched_at = 0.0, -BRANCH_POINT_STEPS
+        self._events: Iterator[Event] = iter(())
+
+    @property
+    def seconds(self) -> float:
+        """The virtual time."""
+        return self.recorder.moment.seconds
+
+    def is_healthy(self) -> bool:
+        """Return whether the target's obligations are met, and no fault point still awaits its restart."""
+        memory, faults = self.session.memory, self.session.log.entry.faults
+        if faults and is_under_way(faults):
+            return False
+        return all(memory[position] is None for position in self.obligations)
+
+    def awaits_repair(self) -> bool:
+        return awaits_repair(self.session.log.entry.faults)
+
+    def has_recovered(self) -> bool:
+        """Return whether all faults are repaired and all obligations met. This alone defines a recovery."""
+        return self.is_healthy() and not self.awaits_repair()
+
+    def has_delayed(self, kind: Message) -> bool:
+        return kind in self._order.met_delays
+
+    def is_delayed_message_next(self) -> bool:
+        event = self._next_in_order()
+        return event is not None and self._order.is_delayed(event)
+
+    def follow(self, orders: Orders[None]) -> None:
+        """Make these the orders of the run."""
+        self._events = self._execute_all(orders)
+
+    def cancel(self) -> None:
+        """Drop the remaining orders."""
+        self._events, self.is_finished = iter(()), True
+
+    def choose(self, last: Step | None) -> Event | None:
+        """Note the last step, and return the next event, or None when the orders have ended."""
+        world, recorder = self._world, self.recorder
+        if last is not None:
+            self.last_step, is_healthy = last, self.is_healthy()
+            self._order.note(last)
+            if last.event[0] >= FIRST_EXTERNAL:
+                self.injected_steps.append(last)
+            if last.log and world.names[last.event[1]] == WORKLOAD_CLIENT:
+                self.actions.note_lines(last.log)
+            elif last.log:
+                self._note_role(last.event[1])
+            recorder.end_step(world.names[last.event[1]], last.log, now_of(world), is_healthy)
+            self.triggers.note_step(last, self.last_message)
+            if is_healthy:
+                self.last_healthy = self.seconds
+            if (fault_step := self.session.log.entry.last_fault_step) != self._fault_step:
+                self.last_disturbed, self._fault_step = self.seconds, fault_step
+        if (event := next(self._events, None)) is None:
+            return None
+        kind, node, sender, _ = event
+        self.last_message = None
+        if kind == Kind.DELIVER:
+            self.last_message = Message(world.names[sender], world.names[node], world.label(event))
+            self.last_payload = world.payload(event) if self.reads_payloads else None
+            recorder.begin_message(self.last_message)
+        elif kind == Kind.TIMER:
+            recorder.begin_timer()
+        else:
+            recorder.begin_injection(external := world.external(event))
+            self.actions.note_external(external)
+            self.upgrades.note_external(external)
+        return event
+
+    def _note_role(self, node: int) -> None:
+        if isinstance(state := self.session.view.state(node), Mapping):
+            self.recorder.tracker.shown.note_fields(self._world.names[node], state)
+
+    def _must_wait(self, external: External) -> bool:
+        """Return whether an event has to wait for a shutdown or an action."""
+        return self.actions.holds_up(external) or awaits_shutdown(self.session, external)
+
+    # ---- the orders
+
+    def _execute_all(self, orders: Orders[None]) -> Iterator[Event]:
+        yield from self._execute_each(orders)
+        self.is_finished = True
+
+    def _execute_each(self, orders: Orders[None]) -> Iterator[Event]:
+        with suppress(StopIteration):
+            order = next(orders)
+            while True:
+                order = orders.send((yield from self._execute(order)))
+
+    def _execute(self, order: Order) -> _Events:
+        match order:
+            case Proceed(seconds, until, is_limit):
+                return (yield from self._advance(After(self.seconds + seconds), until, is_limit))
+            case Inject():
+                return (yield from self._inject(order))
+            case Until(moment, is_limit):
+                # A shifted time is rounded, and counts other events.
+                moment = After(moment.seconds + self._shift - 1e-9) if self._shift else moment
+                yield from self._advance(moment, is_limit=is_limit)
+            case TakeSteps(count):
+                end = After(self.seconds, self.recorder.moment.events + count)
+                yield from self._advance(end, is_limit=True)
+            case AwaitEvent():
+                return (yield from self._await_event(order))
+            case Recover(seconds, patience):
+                self.triggers.forget()
+                yield from self._advance(After(self.seconds + seconds))
+                if not (self.is_healthy() or self.awaits_repair()):
+                    yield from self._advance(After(self.seconds + patience), self.is_healthy)
+                return self.has_recovered()
+            case AssignRoles():
+                yield from self._assign_roles(order)
+            case FollowItems():
+                yield from self._follow_items(order)
+            case FollowSteps():
+                yield from self._follow_steps(order)
+            case Branch(is_last):
+                self._branch(is_last)
+        return True
+
+    def _next_in_order(self) -> Event | None:
+        enabled = self._world.enabled()
+        if len(enabled) == 1 and enabled[0][0] < FIRST_EXTERNAL:  # So it is in most steps.
+            return enabled[0]
+        return self._order.first(
+            [event for event in enabled if event[0] == Kind.DELIVER],
+            [event for event in enabled if event[0] == Kind.TIMER],
+        )
+
+    def _advance(
+        self, end: After, until: Callable[[], bool] = bool, is_limit: bool = False
+    ) -> _Events:
+        """Follow the default schedule up to a moment. Return True if `until` became true before that."""
+        while self.recorder.moment < end and (event := self._next_in_order()) is not None:
+            if is_limit and event[0] == Kind.TIMER and due_of(self._world, event) > end.seconds:
+                break
+            yield event
+            if until():
+                return True
+        return False
+
+    def _inject(self, order: Inject) -> _Events:
+        external = order.external
+        is_fixed = order.is_recorded and external.id in self._cluster.fixed
+        if not is_fixed:
+            external = self._rename(order) if order.is_recorded else external
+            external = replace(external, nth=self._counts[external.stem] + 1)
+        while self._must_wait(external) and (event := self._next_in_order()):
+            yield event
+        if not (is_fixed or self.upgrades.allows(external)):
+            return False
+        end, sender = After(self.seconds + order.patience), external.nodes[:1]
+
+        def has_sent() -> bool:
+            step = self.last_step
+            return bool(step.sent) and self._world.names[step.event[1]] in sender
+
+        while (event := self.session.offered(self.triggers.with_cue(external))) is None:
+            if not (order.patience and (yield from self._advance(end, has_sent))):
+                return False
+        if not is_fixed:
+            self._counts[external.stem] += 1
+        yield event
+        return True
+
+    def _rename(self, order: Inject) -> External:
+        """Return a recorded injection for the servers that have its roles now."""
+        external = order.external
+        if not self._roles.knows_group(external.group):
+            if order.leader and not is_repair(external):
+                self._follow_leader(order)
+            if changes_command(external):
+                self._follow_upgrades(rename_nodes(external, self._roles.names))
+        return self._roles.rename(external)
+
+    def _follow_leader(self, order: Inject) -> None:
+        """Give the role of the leader to the server that has become it during the episode."""
+        cue = order.external.cue
+        if cue is not None and isinstance(cue.after, AtStep):
+            return  # The step has given the roles, and the last leader may be long deposed.
+        actual = self.recorder.tracker.leader_name
+        faulty = {node for fault in self.session.log.faults() for node in fault.nodes}
+        # The victims of faults keep their roles, or a second fault could meet the first.
+        if not faulty.isdisjoint((self._roles[order.leader], actual)):
+            return
+        if not self._roles.give(order.leader, actual) and order.leader in order.external.nodes:
+            self.missed_leader.append(order.external)
+
+    def _follow_upgrades(self, upgrade: External) -> None:
+        """Give the role of a server whose turn it is not to a replica whose turn it is."""
+        node = upgrade.nodes[0]
+        replicas = [name for name in self._world.names if self._cluster.can_swap(name, node)]
+        self._roles.swap(node, self.upgrades.choose_server(upgrade, replicas))
+
+    def _await_event(self, order: AwaitEvent) -> _Events:
+        for earlier in order.cue.earlier if order.cue else ():
+            yield from self._await_event(await_cue(earlier, order.seconds))
+        trigger = order.trigger
+        end = After(self.seconds + self.triggers.extend_patience(trigger, order.patience))
+        self.triggers.begin_wait()
+        has_come = partial(self.triggers.has_come, trigger, self._roles)
+        was_triggered = yield from self._advance(end, has_come)
+        if order.cue is not None and was_triggered:
+            seen = self.triggers.mark(trigger)
+            self._roles.follow_cue(order.cue, seen.actor, seen.source)
+        elif order.cue is not None:
+            self.triggers.mark_absent()
+        if was_triggered and trigger.delay.seconds:
+            yield from self._advance(After(self.seconds + trigger.delay.seconds - 1e-9))
+        elif was_triggered:
+            yield from self._execute(TakeSteps(trigger.delay.events))
+        self._shift = self.seconds - order.seconds
+        return was_triggered
+
+    def _assign_roles(self, order: AssignRoles) -> Iterator[Event]:
+        episode, tracker = order.episode, self.recorder.tracker
+        # Multiples of the golden ratio spread evenly, and share no period with the programs' timers.
+        yield from self._advance(After(self.seconds + order.attempt * 0.618 % 1 * 2))
+        if episode.roles.leader and tracker.leader is None:
+            end = After(self.seconds + LEADER_SECONDS)
+            yield from self._advance(end, lambda: tracker.leader is not None)
+        self._shift = self.seconds - episode.start
+        fitting = find_renamings(
+            self._cluster.replicas, episode.roles, tracker.roles(), self._roles.names
+        )
+        self._roles.assign(fitting[order.attempt % len(fitting)])
+
+    def _follow_items(self, order: FollowItems) -> Iterator[Event]:
+        session = self.session
+        script = Script(Program(tuple(order.items)), self._world, order.target)
+        while True:
+            if session.steps >= script.due or (script.condition and script.condition(session.view)):
+                event = script.advance(session.steps)
+            elif offered := [one for one in self._world.enabled() if one[0] >= FIRST_EXTERNAL]:
+                event = min(offered, key=lambda one: one[2])
+            elif script.due == NEVER:
+                return
+            elif (event := self._next_in_order()) is None:
+                script.due = session.steps  # Quiescence ends every wait.
+            if event is not None:
+                yield event
+
+    def _follow_steps(self, order: FollowSteps) -> Iterator[Event]:
+        runner = StepRunner(self, self._cluster, order.reproducer)
+        self.steps_taken = runner.taken
+        yield from self._execute_each(runner.follow(keeps_rounds=order.keeps_rounds))
+
+    def _branch(self, is_last: bool) -> None:
+        if is_last:
+            leave_shared_path(self._world)
+        elif self.session.steps - self._branched_at >= BRANCH_POINT_STEPS:
+            self._branched_at = self.session.steps
+            mark_branch_point(self._world)
+
+
+class PlanStrategy:
+    """The base of the strategies that give orders to an executor."""
+
+    name = "plan"
+    offers = True
+    executor: PlanExecutor
+
+    def __init__(self, session: Session, cluster: Cluster) -> None:
+        self._session, self._cluster = session, cluster
+
+    def orders(self) -> Orders[None]:
+        """Yield the orders of the run."""
+        raise NotImplementedError
+
+    def begin(self, world: World, seed: int, boot: Step) -> bool:
+        self.executor = PlanExecutor(self._session, boot, self._cluster)
+        self.executor.follow(self.orders())
+        return True
+
+    def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
+        return self.executor.choose(last)
+
+    def draw(self, kind: str, bound: int) -> int:
+        return 0
+
+
+class FixedOrders(PlanStrategy):
+    """Follows a list of orders for one run, and keeps those that have `failed` or are `unfinished`."""
+
+    def __init__(self, session: Session, cluster: Cluster, orders: Sequence[Order]) -> None:
+        super().__init__(session, cluster)
+        self.unfinished = deque(orders)
+        self.failed: list[Order] = []
+
+    def orders(self) -> Orders[None]:
+        while self.unfinished:
+            if not (yield self.unfinished[0]):
+                self.failed.append(self.unfinished[0])
+            self.unfinished.popleft()

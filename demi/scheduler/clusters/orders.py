@@ -1,0 +1,148 @@
+"""Define the orders that `PlanExecutor` carries out. Between them, a run follows the default schedule."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Generator, Iterable, Sequence
+from dataclasses import dataclass
+from math import inf
+from typing import TypeVar
+
+from demi.core.clusters.cues import After, Cue, Trigger
+from demi.core.events import External, Item
+from demi.core.target import Target
+from demi.faults.clusters.plan import Episode, Injection
+from demi.history.clusters.reproducer import Reproducer
+
+
+@dataclass(frozen=True, slots=True)
+class Inject:
+    """Inject an input or fault. It fails if that is impossible now.
+
+    Attributes:
+        is_recorded: It comes from a plan, and so goes to the nodes that have its roles in this run.
+        leader: The name under which the plan knows the server that leads at this moment, if it matters.
+        patience: For how many seconds the fault of a message waits until its sender has sent one.
+    """
+
+    external: External
+    is_recorded: bool = False
+    leader: str = ""
+    patience: float = 0.0
+
+
+@dataclass(frozen=True, slots=True)
+class Until:
+    """Go on until a recorded moment, shifted by the last `AssignRoles` or `AwaitEvent`."""
+
+    moment: After
+    is_limit: bool = False
+    """Stop before a timer that would take the clock beyond it."""
+
+
+@dataclass(frozen=True, slots=True)
+class Proceed:
+    """Go on for so many virtual seconds. It succeeds as soon as a step has made `until` true."""
+
+    seconds: float = inf
+    until: Callable[[], bool] = bool
+    is_limit: bool = False
+
+
+ONE_STEP = Proceed(until=lambda: True)
+"""It fails only if nothing can happen."""
+
+
+@dataclass(frozen=True, slots=True)
+class TakeSteps:
+    """Go on for so many events, or for fewer if time would pass."""
+
+    count: int
+
+
+@dataclass(frozen=True, slots=True)
+class AwaitEvent:
+    """Go on until a trigger's event and its delay. It fails if the event does not come within `patience`.
+
+    The moment at which it ends then stands for the recorded time `seconds`. If the trigger is that of a
+    `cue`, the servers of the event get the roles of the cue, and the next injections record theirs.
+    """
+
+    trigger: Trigger
+    patience: float
+    seconds: float
+    cue: Cue | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Recover:
+    """Go on for at least so long, and then until the cluster has recovered or `patience` is used up."""
+
+    seconds: float
+    patience: float = inf
+
+
+@dataclass(frozen=True, slots=True)
+class AssignRoles:
+    """Begin an episode: shift its times to now, and give its roles to the nodes that have them now."""
+
+    episode: Episode
+    attempt: int = 0
+    """Selects a delay of up to two seconds, and one of the assignments that fit."""
+
+
+@dataclass(frozen=True, slots=True)
+class FollowItems:
+    """Execute the events and waits that a target prescribes, each event as soon as it is possible."""
+
+    items: Sequence[Item]
+    target: Target
+
+
+@dataclass(frozen=True, slots=True)
+class FollowSteps:
+    """Stop the steady clients, and follow a reproducer up to its confirmation.
+
+    With `keeps_rounds`, the run notes if a result differs on which a later operation may depend.
+    """
+
+    reproducer: Reproducer
+    keeps_rounds: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Branch:
+    """Announce that other runs are the same up to here."""
+
+    is_last: bool = False
+    """No run will repeat what follows."""
+
+
+Order = (
+    Inject
+    | Until
+    | Proceed
+    | TakeSteps
+    | AwaitEvent
+    | Recover
+    | AssignRoles
+    | FollowItems
+    | FollowSteps
+    | Branch
+)
+_Result = TypeVar("_Result")
+Orders = Generator[Order, bool, _Result]
+"""A generator that reacts to its run. It is sent whether each order has succeeded."""
+
+
+def await_cue(cue: Cue, seconds: float, factor: float = 1.0) -> AwaitEvent:
+    """Return the wait for the cue of an injection at a recorded time, with its delay times a factor."""
+    delay = cue.after.delay._replace(seconds=cue.after.delay.seconds * factor)
+    return AwaitEvent(cue.after._replace(delay=delay), cue.patience, seconds, cue)
+
+
+def exactly(injections: Iterable[Injection]) -> list[Order]:
+    """Return the orders that repeat injections at their moments."""
+    orders: list[Order] = []
+    for injection in injections:
+        orders += Until(injection.moment), Inject(injection.external, is_recorded=True)
+    return orders

@@ -1,0 +1,376 @@
+"""Turn the steps of a reproducer into orders, in a run that may go differently than the recorded one.
+
+A step comes at its time, but after the operations that had succeeded before it. A wait moves all later steps
+to its event, and an election gives the recorded winner's steps to the actual one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+from typing import Protocol
+
+from demi.core import world
+from demi.core.clusters.checks import list_workload_checks
+from demi.core.clusters.client_lines import LISTED, OK, PROBES, READS, REREADS
+from demi.core.clusters.cues import AtStep, Cue
+from demi.core.clusters.operations import Call
+from demi.core.events import External
+from demi.core.log_lines import classify_line, has_line
+from demi.faults.clusters.load import (
+    delay_messages,
+    describe_delayed,
+    let_overtake,
+    order_backlog,
+    set_alarm,
+    switch_load,
+)
+from demi.faults.clusters.plan_recorder import PlanRecorder
+from demi.faults.clusters.roles import Message
+from demi.faults.recognize import is_fault, is_repair
+from demi.history.clusters.reproducer import (
+    INSTANT_SECONDS,
+    InjectionStep,
+    OperationStep,
+    Reproducer,
+    Step,
+    WaitStep,
+    classify_event,
+)
+from demi.scheduler.clusters.given_calls import RESPONSE_SECONDS, GivenCall, GivenCalls
+from demi.scheduler.clusters.orders import Branch, Inject, Orders, Proceed
+from demi.scheduler.clusters.roles import Cluster, RoleMap
+from demi.scheduler.clusters.triggers import TriggerWatch
+from demi.scheduler.session import Session
+
+LEAST_ALARM_SECONDS = 1e-4
+LASTING_SECONDS, INTACT_SECONDS, MAX_REREADING_SECONDS = 2.0, 3.0, 60.0
+"""Reads alone go on until they have shown a loss, or all data, for so long. The numbers are guesses."""
+
+
+class RunInProgress(Protocol):
+    """What the runner reads of the `PlanExecutor` that carries out its orders."""
+
+    session: Session
+    recorder: PlanRecorder
+    triggers: TriggerWatch
+    last_step: world.Step
+    last_message: Message | None
+
+    @property
+    def seconds(self) -> float: ...
+
+    def has_delayed(self, kind: Message) -> bool: ...
+
+    def is_delayed_message_next(self) -> bool: ...
+
+
+@dataclass(slots=True)
+class StepsTaken:
+    """How a run has followed a reproducer.
+
+    Attributes:
+        positions: For the index of each step that has happened, the number of the run's steps before it.
+        lost_election: The group of the first fault after which a server with another past was elected.
+        missed: The events of cues that have not come.
+        vain_waits: The groups of the steps that have waited for those.
+        has_other_course: The generator might never have chosen these operations, so a failure means nothing.
+        has_read_no_loss: Reads alone have shown no loss, so any later one is due to the confirmation.
+    """
+
+    positions: dict[int, int] = field(default_factory=dict)
+    lost_election: str = ""
+    missed: list[str] = field(default_factory=list)
+    vain_waits: list[str] = field(default_factory=list)
+    has_other_course: bool = False
+    has_read_no_loss: bool = False
+
+
+def _is_same_fault(earlier: Step, later: Step) -> bool:
+    """The cuts of an isolation stay together, also if a message has set the first one off a little early."""
+    if not isinstance(later, InjectionStep) or later.follows is not None:
+        return False
+    is_injection = isinstance(earlier, InjectionStep)
+    return is_injection and (earlier.group, earlier.seconds) == (later.group, later.seconds)
+
+
+class StepRunner:
+    """Follows a reproducer in a cluster that is ready."""
+
+    def __init__(self, executor: RunInProgress, cluster: Cluster, reproducer: Reproducer) -> None:
+        self._executor, self._reproducer = executor, reproducer
+        self._tracker = executor.recorder.tracker
+        self.taken = StepsTaken()
+        self._roles = RoleMap(cluster, executor.session.world.names)
+        self._has_roles_from_steps = False
+        self._shift = executor.seconds - reproducer.start.seconds
+        self._clients = GivenCalls(executor.session)
+        self._calls: dict[Call, GivenCall] = {}
+        """What has become of each recorded call."""
+        self._leader, self._hit = self._tracker.elected, set[str]()
+        self._repaired: set[str] = set()
+        self._delayed: list[Message] = []
+        self._first_group = next((step.group for step in reproducer.injections), "")
+        self._elections: list[tuple[float, str]] = []
+        self._lines: list[tuple[float, str]] = []
+        self._events: list[tuple[float, Message | None]] = []
+
+    def follow(self, *, keeps_rounds: bool) -> Orders[None]:
+        """Yield the orders up to the confirmation."""
+        reproducer = self._reproducer
+        self._swap(reproducer.start.leader, self._tracker.leader_name)
+        yield from self._inject(switch_load(LISTED))
+        if reproducer.keeps_reading:
+            yield from self._inject(switch_load(READS))
+        if reproducer.overtaking is not None:
+            yield from self._inject(let_overtake(reproducer.overtaking))
+        yield from self._delay(reproducer.late)
+        for index, step in enumerate(reproducer.steps):
+            if isinstance(step, WaitStep):
+                yield from self._wait(step)
+                continue
+            if isinstance(step, InjectionStep):
+                yield Branch()
+            if not (index and _is_same_fault(reproducer.steps[index - 1], step)):
+                yield from self._reach(step)
+            self.taken.has_other_course = keeps_rounds and self._has_other_course()
+            self.taken.positions[index] = -1  # It stays so if the run fails in this very step.
+            if (yield from self._perform(step)):
+                self.taken.positions[index] = self._executor.session.steps - 1
+            else:
+                del self.taken.positions[index]
+            self._events.clear()
+        yield from self._reach(reproducer.end)
+        yield from self._proceed(RESPONSE_SECONDS, lambda: all(map(self._has_ended, self._calls)))
+        self._note_delays()
+        yield from self._delay(())
+        self.taken.has_other_course = keeps_rounds and self._has_other_course()
+        if reproducer.has_confirmation:
+            if reproducer.rereads:
+                self.taken.has_read_no_loss = not (yield from self._reread())
+            yield from self._inject(switch_load(PROBES))
+
+    def _reread(self) -> Orders[bool]:
+        """Let the clients only read, and return whether that shows a lasting loss."""
+        session = self._executor.session
+        checks = list_workload_checks(session.invariants)
+
+        def is_lost() -> bool:
+            return any(check.sees_loss(session.view) for check in checks)
+
+        def has_result() -> bool:
+            return is_lost() or all(check.has_read_everything(session.view) for check in checks)
+
+        yield from self._inject(switch_load(REREADS))
+        end = self._executor.seconds + MAX_REREADING_SECONDS
+        while (left := end - self._executor.seconds) > 0:
+            if not (yield from self._proceed(left, has_result)):
+                break
+            if not (yield from self._proceed(INTACT_SECONDS, is_lost)):
+                break
+            if not (yield from self._proceed(LASTING_SECONDS, lambda: not is_lost())):
+                return True
+        return False
+
+    def _has_other_course(self) -> bool:
+        """Return whether a result differs after which the generator might have chosen other operations."""
+        operations = self._reproducer.operations
+        last_of_round = {step.round: step for step in operations}
+        for step in operations:
+            recorded, given = step.call, self._calls.get(step.call)
+            call = given and given.call
+            # A refusal may be what has ended its round.
+            matters = last_of_round[step.round] is not step or recorded.result is False
+            if not (call and call.ended and recorded.ended):
+                continue
+            if call.status != recorded.status or (matters and call.result != recorded.result):
+                return True
+        return False
+
+    # ---- performing
+
+    def _perform(self, step: Step) -> Orders[bool]:
+        leader = self._tracker.leader
+        # Without steady writes, only a log line can show that the leader has changed.
+        is_certain = leader and (leader.is_claimed or not self._has_had_fault())
+        if leader and is_certain and not self._has_roles_from_steps:
+            self._swap(step.leader, leader.node)
+        yield from self._delay(self._reproducer.late)
+        if isinstance(step, OperationStep):
+            operation = step.operation.renamed(self._roles.names)
+            if (given := self._clients.give(operation)) is None:
+                return False
+            self._calls[step.call] = given
+            return (yield from self._inject(operation.to_input()))
+        assert isinstance(step, InjectionStep)
+        self._lines.clear()
+        if is_fault(step.external):
+            self._elections.clear()
+        if step.backlog is not None:
+            links = ((self._roles[sender], self._roles[node]) for sender, node in step.backlog)
+            yield from self._inject(order_backlog(links))
+        if is_repair(step.external) and step.group not in self._repaired:
+            self._repaired.add(step.group)
+            self._hit |= self._find_victims()
+        return (yield from self._inject(self._roles.rename(step.external)))
+
+    def _delay(self, kinds: Sequence[Message]) -> Orders[None]:
+        """Delay some kinds of messages between the servers that have their roles now."""
+        roles = self._roles
+        renamed = [Message(roles[one.sender], roles[one.receiver], one.label) for one in kinds]
+        if renamed != self._delayed:
+            self._delayed = renamed
+            yield from self._inject(delay_messages(renamed))
+
+    def _note_delays(self) -> None:
+        """A message that is never sent counts like a trigger that never comes."""
+        for kind in self._delayed:
+            if self._executor.has_delayed(kind):
+                self._executor.triggers.met_events[describe_delayed(kind)] = None
+            else:
+                self.taken.missed.append(describe_delayed(kind))
+
+    def _has_had_fault(self) -> bool:
+        return bool(self._hit or self._find_victims())
+
+    def _find_victims(self) -> set[str]:
+        """The victim of several cuts is the server at the end of each."""
+        faults = [{*fault.nodes} for fault in self._executor.session.log.faults()]
+        return (set.intersection(*faults) or set.union(*faults)) if faults else set()
+
+    def _inject(self, external: External) -> Orders[bool]:
+        has_happened = yield Inject(external)
+        self._read_output()
+        return has_happened
+
+    def _swap(self, recorded: str, actual: str) -> None:
+        self._roles.give(recorded, actual, keeping=self._find_victims())
+
+    # ---- waiting
+
+    def _has_ended(self, recorded: Call) -> bool:
+        return self._calls[recorded].has_ended
+
+    def _seconds_until(self, step: Step) -> float:
+        return step.seconds + self._shift - self._executor.seconds
+
+    def _reach(self, step: Step) -> Orders[None]:
+        """Go on until a step is due."""
+        if isinstance(step, InjectionStep) and step.follows is not None:
+            sender, node, label = step.follows
+            wanted = Message(self._roles[sender], self._roles[node], label)
+            since, count = step.seconds + self._shift - INSTANT_SECONDS, step.count
+
+            def has_come() -> bool:
+                events = self._events
+                is_near = bool(events) and events[-1][0] >= since
+                return is_near and sum(at >= since and one == wanted for at, one in events) >= count
+
+            yield from self._sleep(
+                max(0.0, self._seconds_until(step)) + INSTANT_SECONDS / 2, has_come
+            )
+        elif self._delayed and self._seconds_until(step) < INSTANT_SECONDS:
+            # No time can pass before a delayed message has arrived.
+            yield from self._sleep(
+                self._seconds_until(step), self._executor.is_delayed_message_next
+            )
+        else:
+            yield from self._sleep(self._seconds_until(step))
+        earlier = [one for one in self._calls if one.status == OK and one.step <= step.position]
+        yield from self._proceed(RESPONSE_SECONDS, lambda: all(map(self._has_ended, earlier)))
+        if (late := -self._seconds_until(step)) > INSTANT_SECONDS:
+            self._shift += late
+
+    def _await_cue(self, step: WaitStep, cue: Cue) -> Orders[None]:
+        if cue.pause:
+            yield from self._sleep(self._seconds_until(step) - cue.waited)
+        for earlier in cue.earlier:
+            yield from self._await_trigger(earlier, earlier.patience)
+            yield from self._sleep(earlier.after.delay.seconds)
+        if not (yield from self._await_trigger(cue, step.patience)):
+            self.taken.vain_waits.append(step.group)
+        self._shift = self._executor.seconds - step.seconds
+
+    def _await_trigger(self, cue: Cue, seconds: float) -> Orders[bool]:
+        triggers = self._executor.triggers
+        triggers.begin_wait()
+        steps_before = self._executor.session.steps
+
+        def has_come() -> bool:
+            is_new = self._executor.session.steps > steps_before
+            return is_new and triggers.has_come(cue.after, self._roles)
+
+        patience = triggers.extend_patience(cue.after, seconds)
+        if was_met := (yield from self._proceed(patience, has_come)):
+            seen = triggers.mark(cue.after)
+            rivals = {self._roles[cue.actor], seen.actor}
+            if len(rivals) > 1 and rivals & (self._hit | self._find_victims()):
+                self.taken.lost_election = self.taken.lost_election or self._first_group
+            self._roles.follow_cue(cue, seen.actor, seen.source)
+            self._has_roles_from_steps |= isinstance(cue.after, AtStep)
+        else:
+            triggers.mark_absent()
+            self.taken.missed.append(str(cue.after))
+        return was_met
+
+    def _wait(self, step: WaitStep) -> Orders[None]:
+        if step.cue is not None:
+            yield from self._await_cue(step, step.cue)
+            return
+        patience = max(0.0, self._seconds_until(step)) + step.patience
+        if (event := step.event) is None:
+            if (yield from self._sleep(patience, lambda: bool(self._elections))):
+                seconds, winner = self._elections.pop(0)
+                self._shift = seconds - step.seconds
+                rivals = {winner, self._roles[step.leader]}
+                if len(rivals) > 1 and rivals & self._hit:
+                    self.taken.lost_election = self.taken.lost_election or step.group
+                self._swap(step.leader, winner)
+            return
+
+        def is_logged() -> bool:
+            self._lines[:] = [
+                one for one in self._lines if has_line([classify_line(one[1])], event.kind)
+            ]
+            return bool(self._lines)
+
+        if (yield from self._sleep(patience, is_logged)):
+            self._shift = self._lines[0][0] - step.seconds
+
+    def _sleep(self, seconds: float, until: Callable[[], bool] = bool) -> Orders[bool]:
+        """Go on for exactly so long, even if no program has a timer then, or until a condition holds."""
+        end = self._executor.seconds + seconds
+        if seconds < LEAST_ALARM_SECONDS:
+            return until()
+        if (yield from self._proceed(seconds, until, is_limit=True)):
+            return True
+        if (rest := end - self._executor.seconds) < LEAST_ALARM_SECONDS:
+            return False
+        yield from self._inject(set_alarm(rest))
+        return (yield from self._proceed(rest - LEAST_ALARM_SECONDS / 10, until))
+
+    def _proceed(
+        self, seconds: float, until: Callable[[], bool], *, is_limit: bool = False
+    ) -> Orders[bool]:
+        def note_step() -> bool:
+            self._note_step()
+            return until()
+
+        return until() or (yield Proceed(seconds, note_step, is_limit))
+
+    # ---- observing
+
+    def _note_step(self) -> None:
+        executor = self._executor
+        kind, node, _, _ = executor.last_step.event
+        message = executor.last_message or Message("", executor.session.world.names[node], "")
+        self._events.append((executor.seconds, classify_event(kind, *message)))
+        if executor.last_step.log:
+            self._read_output()
+
+    def _read_output(self) -> None:
+        now = self._executor.seconds
+        self._lines += [(now, line) for line in self._clients.read_output()]
+        if (leader := self._tracker.elected) != self._leader and leader and leader.is_claimed:
+            self._elections.append((now, leader.node))
+        self._leader = leader
