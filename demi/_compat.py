@@ -53,7 +53,8 @@ def today(module: str) -> str:
     """Return the current name of a module of an earlier release, or "" if there was no such module."""
     if module in MODULES:
         return MODULES[module]
-    above, below = module, ""
+    above = module
+    below = ""
     while above not in TODAY:
         above, dot, last = above.rpartition(".")
         if not dot:
@@ -89,7 +90,8 @@ class _Alias(Loader):
 
     def exec_module(self, module: ModuleType) -> None:
         """Make the old module look up each attribute in the new one."""
-        new, was = import_module(self._new), TODAY.get(module.__name__, module.__name__)
+        new = import_module(self._new)
+        was = TODAY.get(module.__name__, module.__name__)
         vars(module).update(
             __doc__=new.__doc__,
             __getattr__=lambda name: (

@@ -61,7 +61,8 @@ def check_target(target: Target | TargetBuilder, *, bug: str = "", runs: int = R
     config = configure(resolved, bug)
     profile = resolved.profile(config)
     plan = FuzzPlan(profile, profile.strategy, seed=1, steps=profile.steps)
-    subject, again = Subject(resolved, config), Subject(resolved, config)
+    subject = Subject(resolved, config)
+    again = Subject(resolved, config)
     try:
         for number in range(runs):
             trace = record_run(subject, plan, number)
@@ -195,7 +196,8 @@ class _Stock(Node):
     """A sample stock service with a check-then-act race, which can sell its one unit twice."""
 
     def __init__(self) -> None:
-        self.left, self.sold = 1, 0
+        self.left = 1
+        self.sold = 0
 
     def on_message(self, ctx: Context, sender: str, msg: str) -> None:
         """Answer an availability query, or sell a unit."""

@@ -272,7 +272,8 @@ def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> None:
     from demi.testing import error_text, replay_as_test
 
     path = Path(str(pyfuncitem.callspec.params[_TRACE]))
-    target, expect = mark.kwargs.get("target", ""), mark.kwargs.get("expect", "passed")
+    target = mark.kwargs.get("target", "")
+    expect = mark.kwargs.get("expect", "passed")
     try:
         failed = replay_as_test(path, _options(pyfuncitem.config), target, expect)
     except DemiError as error:

@@ -165,7 +165,8 @@ class RacePlugin:
 
     def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> None:
         """Print the summary of the races."""
-        lines, self._lines = self._lines, []
+        lines = self._lines
+        self._lines = []
         if lines:
             terminalreporter.section("demi: races")
             for line in lines:

@@ -472,7 +472,8 @@ def _check_reproduces(target: Target, trace: Trace, update: Path | None) -> Fail
         if divergence is None:
             return None
         replayed = follow(subject, trace)[0] if update is not None else trace
-    wanted, seen = trace.violation, replayed.violation
+    wanted = trace.violation
+    seen = replayed.violation
     if update is not None and wanted and seen and same_bug(wanted.fingerprint, seen.fingerprint):
         save(replayed, update)
         return None

@@ -31,7 +31,8 @@ class Agreement:
 
     def __init__(self, name: str, pattern: str) -> None:
         _validate(name, pattern)
-        self.name, self.pattern = name, pattern
+        self.name = name
+        self.pattern = pattern
         self._mark: object = None
         self._seen = Announcements(pattern)
 
@@ -63,10 +64,8 @@ class Agreement:
 
 def _validate(name: object, pattern: str) -> None:
     if not (isinstance(name, str) and name.isidentifier()):
-        what, remedy = (
-            f"an invariant cannot be called {name!r}",
-            "use letters, digits and underscores",
-        )
+        what = f"an invariant cannot be called {name!r}"
+        remedy = "use letters, digits and underscores"
         raise TargetError(what[:200], where=user_line(), remedy=remedy)
     try:
         groups = re.compile(pattern + "").groups

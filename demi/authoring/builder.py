@@ -212,7 +212,8 @@ class TargetBuilder:
         def declare(function: F) -> F:
             """Register the function as a generator of external events, and return it unchanged."""
             bind(function, (), "the function of external events", 1)
-            label, place = name_of(function), place_of(function)
+            label = name_of(function)
+            place = place_of(function)
             self._add_choice(
                 label,
                 share,

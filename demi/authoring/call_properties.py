@@ -235,7 +235,8 @@ class OneEffect:
         shown = [*seen] if seen else [None] * len(view.names)
         detail = None
         for node in view.touched:
-            before, now = shown[node], view.state(node)
+            before = shown[node]
+            now = view.state(node)
             if before is now and now is not None and not Freezer().immutable(now):
                 raise TargetError(
                     f"{self.name} cannot compare the state of {view.names[node]} before and after"

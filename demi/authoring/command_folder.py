@@ -31,7 +31,8 @@ from demi.interpose.processes.assertions import OUTPUT_FILE, OUTPUT_VARIABLE
 from demi.interpose.processes.programs.containers import IN_IMAGE, files_of_image
 from demi.interpose.processes.programs.program import Server
 
-SERVICE, CLIENTS = "service", ("c1", "c2", "c3")
+SERVICE = "service"
+CLIENTS = ("c1", "c2", "c3")
 FAULTS = ("cut", "pause", "crash", "stall")
 START_SECONDS = 2
 """How long a service that does not call `setup_complete` is given to start."""
@@ -211,7 +212,8 @@ def _profile(plain: Target, labels: Sequence[str], beside: Path, config: Config)
             raise TargetError(
                 f"--faults names {word!r}, which is unknown", remedy=nearest(word, FAULTS)
             )
-    profile, server = plain.profile(config), Server(config["serve"])
+    profile = plain.profile(config)
+    server = Server(config["serve"])
     faults = [choice for choice in profile.choices if choice.name in wanted and server.words]
     start = Wait(seconds=START_SECONDS)
     if announces_setup(files_of(server, beside)):

@@ -269,7 +269,8 @@ def declare_input(
         offered: The names of settings and of values that the world provides.
         taken: The names of the other inputs.
     """
-    label, place = name_of(function), place_of(function)
+    label = name_of(function)
+    place = place_of(function)
     if label == "<lambda>":
         raise TargetError(
             "an input cannot be a lambda, because it is named after its function",

@@ -192,7 +192,8 @@ def _swap(
             if place[row[i]] > place[row[i + 1]]:
                 row[i], row[i + 1] = row[i + 1], row[i]
                 way.append(tuple(row))
-    same, other = 0, len(way) - 1
+    same = 0
+    other = len(way) - 1
     while other - same > 1:
         middle = (same + other) // 2
         if shown(way[middle]) == usual:
@@ -212,5 +213,6 @@ def _minimize_orders(
             for order in (first, second)
         )
         if a != b and shown(a) != shown(b):
-            first, second = a, b
+            first = a
+            second = b
     return first, second

@@ -44,7 +44,8 @@ def measure_stall(before: Stall | None, text: str, run: RunFacts, counts_events:
     if before and is_reset and has_fault and not counts_events and _awaits_repair(run):
         return before
     now = run.now()
-    runnable, next_due = [], inf
+    runnable = []
+    next_due = inf
     is_idle = True
     for event in run.enabled():
         if event[0] >= FIRST_EXTERNAL:

@@ -185,7 +185,8 @@ class Transition(PropertyInvariant):
         for node in view.touched:
             if node < 0:
                 continue
-            before, now = seen[node], view.state(node)
+            before = seen[node]
+            now = view.state(node)
             if now is None and self.restarts:
                 continue
             seen[node] = now

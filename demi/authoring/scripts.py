@@ -88,10 +88,8 @@ def script(
     if ready:
         options["shows"] = {**options.get("shows", {}), READY: ready}
     if loading := with_agent(split_command(command)):
-        command, options["files"] = (
-            loading,
-            {**options.get("files", {}), AGENT_FILE: agent_source()},
-        )
+        command = loading
+        options["files"] = {**options.get("files", {}), AGENT_FILE: agent_source()}
     return ClientScript(command, ends=True, within=within, **options)
 
 

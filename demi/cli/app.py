@@ -188,7 +188,9 @@ def options(
     session.writer = make_writer(
         json=json, color=color, quiet=quiet, verbose=verbose, masker=session.writer.masker
     )
-    session.quiet, session.verbose, session.color = quiet, verbose, color
+    session.quiet = quiet
+    session.verbose = verbose
+    session.color = color
     session.profile = profile
     if allow_escape:
         allow(allow_escape)

@@ -36,7 +36,8 @@ def explore_outcomes(
     full_screen: bool,
 ) -> int:
     """Search, print the outcomes, the findings and the summary, and return the exit code."""
-    name, began = loaded.target.name, time.monotonic()
+    name = loaded.target.name
+    began = time.monotonic()
     rest = resume or trace_path(settings, f"{name}-{exploration.pattern}").with_suffix(".rest.json")
     exploration.fails = lambda outcome: outcome.ending.severity.fails(settings.strict)
     keeper = _Keeper(session, settings, exploration, rest)
@@ -73,13 +74,17 @@ class _Keeper:
         exploration: OutcomeExploration,
         rest: Path,
     ) -> None:
-        self._session, self._settings = session, settings
-        self._exploration, self._rest = exploration, rest
+        self._session = session
+        self._settings = settings
+        self._exploration = exploration
+        self._rest = rest
         self.findings: dict[str, Trace] = {}
-        self.has_saved, self._saved_at = False, time.monotonic()
+        self.has_saved = False
+        self._saved_at = time.monotonic()
 
     def search(self, title: str, full_screen: bool) -> None:
-        exploration, messages = self._exploration, []
+        exploration = self._exploration
+        messages = []
         try:
             with self._session.search_progress(title, full_screen) as line:
 

@@ -66,14 +66,16 @@ def explore_points(
 
     Return None if the target works, but has no fault points.
     """
-    name, began = loaded.target.name, time.monotonic()
+    name = loaded.target.name
+    began = time.monotonic()
     exploration = PointExploration(subject, chosen, settings.seed, procedure)
     if len(exploration.clients.servers) > 1 and not exploration.clients.workers:
         session.writer.note(notice("hint", _ONE_SERVER_FIRST))
     rest = resume or Path(settings.out) / f"{name}.rest.json"
     keeper = _Keeper(session, loaded, subject, settings, exploration, rest)
     keeper.search(procedure, full_screen)
-    seconds, is_interrupted = time.monotonic() - began, exploration.end is SearchEnd.INTERRUPTED
+    seconds = time.monotonic() - began
+    is_interrupted = exploration.end is SearchEnd.INTERRUPTED
     if exploration.lacks_points and not (is_interrupted or exploration.has_idle_workers()):
         why = exploration.explain_nothing()
         session.writer.emit(notice("points", f"none, so orders are explored instead: {why}"))
@@ -144,19 +146,24 @@ class _Keeper:
                 self._enter(finding)
 
     def _follow(self, ticks: Iterator[None], full_screen: bool) -> None:
-        exploration, title = self.exploration, f"explore {self.loaded.target.name}"
-        saved_results, saved_at = 0, 0.0
+        exploration = self.exploration
+        title = f"explore {self.loaded.target.name}"
+        saved_results = 0
+        saved_at = 0.0
         with self.session.search_progress(title, full_screen) as line:
             for _ in ticks:
-                new, results = exploration.findings[self._recorded :], exploration.count_results()
+                new = exploration.findings[self._recorded :]
+                results = exploration.count_results()
                 if new or (results > saved_results and line.elapsed > saved_at + SAVE_SECONDS):
                     self._save()
-                    saved_results, saved_at = results, line.elapsed
+                    saved_results = results
+                    saved_at = line.elapsed
                 for finding in new:
                     line.update(f"recording {finding.cause.violation.fingerprint}")
                     self._enter(finding)
                     line.remark(Line("seen", describe_cause(finding.cause), "warn"))
-                counts, goals = {"trials": results}, {"trials": exploration.count_trials()}
+                counts = {"trials": results}
+                goals = {"trials": exploration.count_trials()}
                 line.publish(ProgressStats(line.elapsed, counts, goals, ("trials",)))
                 line.update(f"{title}  {describe_progress(exploration)}  {line.elapsed:.0f} s")
 
@@ -165,7 +172,8 @@ class _Keeper:
             self.exploration.save(self.rest)
 
     def _enter(self, finding: PointFinding) -> None:
-        session, settings = self.session, self.settings
+        session = self.session
+        settings = self.settings
         try:
             trace = self.exploration.record(finding, locate=not settings.minimize)
         except DivergenceError as error:  # The other findings are still reported.
@@ -180,7 +188,8 @@ class _Keeper:
 
     def report(self, settings: Settings) -> list[Cause]:
         """Print the worst finding in full, and a line for each other. Return those that fail the command."""
-        session, found = self.session, list[tuple[Cause, MinimizedViolation]]()
+        session = self.session
+        found = list[tuple[Cause, MinimizedViolation]]()
         # Which of several findings comes first is known only once all are matched with the stored ones.
         reporter = MinimizeReporter(session, prints_story=len(self._entered) == 1)
         for cause, entered in sorted(self._entered, key=lambda one: worst_first(one[0].violation)):

@@ -71,7 +71,8 @@ def select_story_steps(question: Question, story: Sequence[StoryStep], text: str
 
 def check_question(question: Question, trace: Trace, story_steps: str) -> None:
     """Raise UsageError if the options contradict each other or the trace."""
-    first, last = question.first_step, question.last_step
+    first = question.first_step
+    last = question.last_step
     if question.follows_writes and len(question.expressions) != 1:
         raise UsageError("--writes follows one expression", remedy="name a field, as in r.term")
     if story_steps and (first or last):
@@ -85,7 +86,8 @@ def check_question(question: Question, trace: Trace, story_steps: str) -> None:
 
 def print_lines(job: ReplayJob, local: LocalRun, question: Question, story_steps: str) -> int:
     """Answer a question, if need be on another run of the same failure, and return the exit code."""
-    session, other_outputs = job.session, []
+    session = job.session
+    other_outputs = []
 
     def warn(other: OtherOutput) -> None:
         other_outputs.append(other)
@@ -94,7 +96,8 @@ def print_lines(job: ReplayJob, local: LocalRun, question: Question, story_steps
         session.writer.emit(Message("note", {"about": "differs", **other._asdict()}, lines))
 
     def ask() -> tuple[list[StoryStep], Answer]:
-        story, world = list_story(local.trace), processes(local.subject.world)
+        story = list_story(local.trace)
+        world = processes(local.subject.world)
         assert world is not None
         asked = select_story_steps(question, story, story_steps) if story_steps else question
         other_outputs.clear()
@@ -143,7 +146,8 @@ def _story_message(told: StoryStep) -> Message:
 
 
 def _row_message(trace: Trace, log: HitLog, row: Row, time: int) -> Message:
-    question, hit = log.question, row.hit
+    question = log.question
+    hit = row.hit
     values = dict(zip(question.expressions, hit.values, strict=True))
     parts = [f"{hit.seconds:6.1f} s     step {hit.step}", hit.node]
     if row.lines and not (question.place.is_one_line and values):
@@ -185,7 +189,8 @@ def _list_remarks(log: HitLog) -> Iterator[Message]:
 
 
 def _summarize(answer: Answer, has_same_output: bool) -> Message:
-    log, place = answer.log, answer.log.question.place
+    log = answer.log
+    place = answer.log.question.place
     data = {"hits": len(log.hits), "complete": answer.is_complete, "same_output": has_same_output}
     if not answer.is_complete:
         text = (

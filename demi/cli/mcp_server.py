@@ -101,9 +101,11 @@ async def _execute(context: Context, *arguments: object) -> tuple[list[bytes], s
 
 async def _forward_progress(context: Context, stream: asyncio.StreamReader) -> str:
     """Report each line of a command's stderr as progress, and return the last one."""
-    last, count = "", 0
+    last = ""
+    count = 0
     async for line in stream:
-        last, count = line.decode("utf-8", "replace").strip() or last, count + 1
+        last = line.decode("utf-8", "replace").strip() or last
+        count = count + 1
         await context.report_progress(count, message=last)
     return last
 

@@ -60,7 +60,8 @@ class Rechecker(NamedTuple):
 
     def try_other_orders(self, stop: int, orders: int, least: int) -> Replayed:
         """Run the inputs of the first `stop` steps in other orders, of which an answer needs `least`."""
-        driver, timed_out = driver_for(self.loaded.target), False
+        driver = driver_for(self.loaded.target)
+        timed_out = False
         heartbeat = _Heartbeat(self.session)
         with self.session.progress() as progress:
 
@@ -79,7 +80,8 @@ class Rechecker(NamedTuple):
 
             trace = replace(self.trace, entries=self.trace.entries[:stop])
             result = driver.recheck(self.subject, trace, orders, keep_going, least)
-        seen, tried = result.violation, result.attempts
+        seen = result.violation
+        tried = result.attempts
         others = f"{plural(tried, 'other order')} of its inputs"
         if driver.recheck_replaces_replay:
             others = f"{plural(tried, 'order')} of its requests"
@@ -111,7 +113,8 @@ class Rechecker(NamedTuple):
         """Run variations of a cluster's fault plan."""
         from demi.engine.clusters.fault_recheck import recheck_faults
 
-        writer, has_estimated = self.session.writer, False
+        writer = self.session.writer
+        has_estimated = False
         heartbeat = _Heartbeat(self.session)
         with self.session.progress() as progress:
 

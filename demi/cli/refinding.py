@@ -56,8 +56,11 @@ class LocalRun:
     def __init__(
         self, session: CommandSession, loaded: LoadedTarget, subject: Subject, trace: Trace
     ) -> None:
-        self._session, self._loaded, self._original = session, loaded, trace
-        self.subject, self.trace = subject, trace
+        self._session = session
+        self._loaded = loaded
+        self._original = trace
+        self.subject = subject
+        self.trace = trace
         self.path: Path | None = None
 
     def __enter__(self) -> LocalRun:
@@ -96,7 +99,8 @@ class LocalRun:
         if not self._reuse_saved():
             self._search(found, seconds)
         if self.path is not None:
-            session.reference, session.trace = TraceReference(self.path), str(self.path)
+            session.reference = TraceReference(self.path)
+            session.trace = str(self.path)
         recorded, own = (
             [entry.id for entry in one.entries[:step]] for one in (self._original, self.trace)
         )
@@ -113,7 +117,8 @@ class LocalRun:
             )
 
     def _search(self, found: Divergence, seconds: float) -> None:
-        session, made = self._session, 0
+        session = self._session
+        made = 0
         with session.progress() as progress:
 
             def keep_going(runs: int, planned: int) -> bool:
@@ -158,10 +163,8 @@ class LocalRun:
         return False
 
     def _list_saved(self) -> Iterator[tuple[Path, Trace]]:
-        folder, origin = (
-            Path(self._session.settings(self._loaded.spec, {}).out),
-            digest(self._original),
-        )
+        folder = Path(self._session.settings(self._loaded.spec, {}).out)
+        origin = digest(self._original)
         config = configure_recorded(self._loaded.target, self._original.header.config)
         for path in sorted(folder.glob(f"*.{_TAG}.jsonl")):
             with suppress(DemiError):
@@ -174,7 +177,8 @@ class LocalRun:
 
     def _switch_to(self, run: Trace) -> None:
         """Make a run the current one, with a new world if it has other rules or settings."""
-        old, new = self.trace.header, run.header
+        old = self.trace.header
+        new = run.header
         if old.machine != new.machine or new.config not in (old.config, self.subject.config):
             self.subject.__exit__()
             self.subject = make_recorded_subject(as_recorded(self._loaded.target, new), run, {})

@@ -103,7 +103,8 @@ def _answer(request: bytes) -> bytes:
 
 def _store(descriptor: int, data: bytes) -> None:
     """Write a message with its length in front; truncating the file would be an audited event."""
-    data, written = struct.pack("Q", len(data)) + data, 0
+    data = struct.pack("Q", len(data)) + data
+    written = 0
     while written < len(data):
         written += posix.pwrite(descriptor, data[written:], written)
 

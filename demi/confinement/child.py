@@ -224,7 +224,8 @@ def _restrict(policy: Policy, writable: list[str], handover: int) -> int:
             found += seccomp.file_rules(abi, supervised=supervised)
         return found
 
-    listener, connections = -1, policy.restrict_connections
+    listener = -1
+    connections = policy.restrict_connections
     if seccomp.can_supervise():
         with contextlib.suppress(OSError):  # A process can have only one supervisor.
             listener = seccomp.install(rules(True, connections), supervised=True)
@@ -294,7 +295,8 @@ def allow_endpoint(endpoint: Endpoint) -> None:
         return
     channel.call_outside(_allow_endpoint, endpoint)
     if isinstance(endpoint, tuple):
-        host, resolve = endpoint[0], socket.getaddrinfo
+        host = endpoint[0]
+        resolve = socket.getaddrinfo
 
         def getaddrinfo(name: Any, *args: Any, **kwargs: Any) -> object:
             """Have the supervisor look up this one name, since name servers are out of reach."""

@@ -65,7 +65,8 @@ def _imports(image: mmap.mmap, name: bytes) -> bool:
     """Return whether a 64-bit ELF file has an undefined dynamic symbol of this name."""
     if image[:5] != b"\x7fELF\x02":
         return False
-    (table,), (count,) = struct.unpack_from("<Q", image, 40), struct.unpack_from("<H", image, 60)
+    (table,) = struct.unpack_from("<Q", image, 40)
+    (count,) = struct.unpack_from("<H", image, 60)
     sections = list(_SECTION.iter_unpack(image[table : table + count * _SECTION.size]))
     for _, kind, _, _, start, size, link, *_ in sections:
         if kind == _DYNAMIC_SYMBOLS:

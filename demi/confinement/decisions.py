@@ -112,7 +112,8 @@ class Referee:
         """Allow the process with the pid `root` to write to `writable` and to connect to `endpoints`. The
         other arguments are those of `Policy`.
         """
-        self._route, self._only_routes = route, only_routes
+        self._route = route
+        self._only_routes = only_routes
         self._root = root
         self._writable = writable
         self._endpoints: set[Endpoint] = set()
@@ -155,7 +156,8 @@ class Referee:
     def _decide_change(self, call: Call) -> Decision:
         """Allow a change of a file's metadata only inside the writable folders."""
         (named,) = CALLS[call.name].paths
-        folder_index, path_index = named.folder, named.argument
+        folder_index = named.folder
+        path_index = named.argument
         folder = AT_FDCWD if folder_index is None else call.signed(folder_index)
         path = ""
         if path_index is not None and call.arguments[path_index]:

@@ -100,5 +100,6 @@ def _make_mappings_private(writable: Sequence[str]) -> None:
         if name and _is_protected(name[0], writable) and os.path.isfile(name[0]):
             start, end = (int(address, 16) for address in addresses.split("-"))
             with open(name[0], "rb") as mapped:
-                rights, flags = mmap.PROT_READ | mmap.PROT_WRITE, mmap.MAP_PRIVATE | MAP_FIXED
+                rights = mmap.PROT_READ | mmap.PROT_WRITE
+                flags = mmap.MAP_PRIVATE | MAP_FIXED
                 syscall("mmap", start, end - start, rights, flags, mapped.fileno(), int(offset, 16))

@@ -20,7 +20,8 @@ ABI_TRUNCATE = 3
 ABI_SIGNALS = 6
 
 _WRITE_FILE = 1 << 1
-_READ_FILE, _READ_FOLDER = 1 << 2, 1 << 3
+_READ_FILE = 1 << 2
+_READ_FOLDER = 1 << 3
 _REMOVE_FILE = 1 << 5
 _MAKE_FILE = 1 << 8
 _CHANGE_ENTRIES = sum(1 << bit for bit in range(4, 13))  # remove and create entries of every type

@@ -213,7 +213,8 @@ def _confine_application(escapes: Iterable[str]) -> tuple[bool, Restart | None]:
     from demi.confinement import child
 
     allowed = {*escapes, *_process.allowed}
-    enforced, available = child.current_enforcement(), child.available_enforcement()
+    enforced = child.current_enforcement()
+    available = child.available_enforcement()
     policy = Policy(
         restrict_files="file" not in allowed, restrict_connections="socket" not in allowed
     )
@@ -341,7 +342,8 @@ def _continue_in_child(policy: Policy) -> Restart | None:
     ended = child.fork_confined(policy, (signal.SIGINT,) if call else child.ENDING_SIGNALS)
     if ended is None:
         if call is not None:
-            call.child, call.runs_in_caller = os.getpid(), False
+            call.child = os.getpid()
+            call.runs_in_caller = False
             _serve_caller()
         return None
     message = None if ended.message is None else _Unpickler(ended.message, call).load()
@@ -482,7 +484,8 @@ def call_separately(function: Callable[..., Result], *args: object) -> Result:
 @contextmanager
 def refusing_to_fork() -> Iterator[None]:
     """Raise ChildNeeded where a target needs confinement, for callers whose result cannot be pickled."""
-    before, _thread.call = _thread.call, _Call(may_fork=False)
+    before = _thread.call
+    _thread.call = _Call(may_fork=False)
     try:
         yield
     finally:

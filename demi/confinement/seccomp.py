@@ -47,7 +47,8 @@ _FILE_IOCTLS = FS_IOC_SETFLAGS, FS_IOC_FSSETXATTR  # as in `chattr`
 _PROBE = 0x64656D69
 """An option of `prctl` that does not exist. The filter answers it, which shows that it is installed."""
 _PROBE_ANSWER = errno.EDOM
-PROBE_CONNECTIONS, PROBE_FILES = 1, 2
+PROBE_CONNECTIONS = 1
+PROBE_FILES = 2
 
 SERVER_CALLS = ("bind", "listen")
 """These are always allowed. They show the supervisor which servers are inside."""

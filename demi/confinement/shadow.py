@@ -202,7 +202,10 @@ class Shadow:
         the resolution passed through the private copies, so that the kernel could not resolve the
         original path correctly.
         """
-        pending, current, links, passed_shadow = path.split("/")[::-1], "", 0, False
+        pending = path.split("/")[::-1]
+        current = ""
+        links = 0
+        passed_shadow = False
         while pending:
             name = pending.pop()
             if name in ("", "."):
@@ -219,7 +222,8 @@ class Shadow:
                 candidate = f"/proc/{pid}"
             physical = self._physical(candidate)
             if physical == self._root:  # The program has learned a physical path, as from `getcwd`.
-                current, passed_shadow = "", True
+                current = ""
+                passed_shadow = True
                 continue
             target = link_target(physical) if (follow or any(pending)) and links < LINKS_MAX else ""
             if not target or (candidate.startswith("/proc/") and self._is_nameless(target)):
@@ -239,7 +243,8 @@ class Shadow:
     def _prepare(self, path: str, access: Access) -> None:
         """Give the shadow its own version of a file that is about to be changed."""
         if not self._is_shadowed(path):
-            parent, exists = os.path.dirname(path), os.path.lexists(self._lower + path)
+            parent = os.path.dirname(path)
+            exists = os.path.lexists(self._lower + path)
             if not os.path.isdir(self._lower + parent) or (exists and access is Access.CREATE):
                 return  # The call fails without changing anything.
             is_for_services = parent in _SERVICE_FOLDERS and not (exists or self._is_crude)
@@ -308,7 +313,8 @@ class Shadow:
 
     def _make_placeholder(self, path: str) -> None:
         """Make an empty entry of the same type, which is all that a listing shows."""
-        placeholder, real = self._root + path, self._lower + path
+        placeholder = self._root + path
+        real = self._lower + path
         if os.path.islink(real):
             os.symlink(os.readlink(real), placeholder)
         elif os.path.isdir(real):
@@ -319,8 +325,10 @@ class Shadow:
 
     def _copy_up(self, path: str, *, with_content: bool) -> None:
         """Replace a placeholder by a copy of the real entry."""
-        real, copy = self._lower + path, self._root + path
-        status, links = os.lstat(real), list[str]()
+        real = self._lower + path
+        copy = self._root + path
+        status = os.lstat(real)
+        links = list[str]()
         if stat.S_ISDIR(status.st_mode):
             self._merge(path, always=True)
             return

@@ -92,7 +92,8 @@ def activity_lines(result: HuntResult) -> list[Line]:
     if stats.combinations:
         lines.append(Line("faults", COMBINATIONS_TRIED.format(**stats.combinations)))
     if stats.packets:
-        sent, delivered = count(stats.packets["sent"]), count(stats.packets["delivered"])
+        sent = count(stats.packets["sent"])
+        delivered = count(stats.packets["delivered"])
         sample = "" if stats.runs == result.runs else f" in {_describe_sample(result)}"
         text = f"{sent} sent by hosts and {delivered} delivered{sample}"
         if 0 < stats.packets["delivered"] < _FEW_DELIVERED * stats.packets["sent"]:

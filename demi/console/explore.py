@@ -59,7 +59,8 @@ class ExplorationProgress:
         """Report on `line` the exploration of a target, whose time limit is `seconds`. If
         `bounds` limits neither steps nor timers, a warning about endless runs may follow.
         """
-        self._title, self._subject = f"explore {subject.target.name}", subject
+        self._title = f"explore {subject.target.name}"
+        self._subject = subject
         self._seconds = seconds
         self._line = line
         self._may_be_endless = (bounds.steps, bounds.timers, bounds.timers_per_node) == (None,) * 3
@@ -83,7 +84,8 @@ class ExplorationProgress:
 
     def _show_parallel(self, progress: ParallelProgress) -> None:
         """Show the progress of an exploration that runs in several processes."""
-        total, done = progress.total, progress.finished_subtrees
+        total = progress.total
+        done = progress.finished_subtrees
         self._warn_if_endless(total.executions, total.cut)
         counts = {"executions": total.executions, "blocked": total.blocked, "subtrees": done}
         goals = {"subtrees": progress.subtrees}
@@ -262,7 +264,8 @@ class ExplorationSummary:
 
     def _conclude_without_failure(self) -> tuple[list[Line], list[str]]:
         """Return the verdict and the next commands of an exploration that found no failure."""
-        result, target = self.result, (self.job.loaded.spec, *self.options)
+        result = self.result
+        target = (self.job.loaded.spec, *self.options)
         if result.violations:
             text = (
                 "no failure was found in what was explored, but a run ends at a possible violation"

@@ -23,7 +23,10 @@ from demi.interpose.processes.holds.model import is_in_project, portable_name
 from demi.render.cause import fault_lines
 from demi.trace.masking import mask_trace
 
-MAX_HOLDS, MAX_STACKS, MAX_FRAMES, MAX_TESTS = 6, 12, 4, 10
+MAX_HOLDS = 6
+MAX_STACKS = 12
+MAX_FRAMES = 4
+MAX_TESTS = 10
 MAX_FOREIGN_STACKS = 3
 _COUNTED = {
     Status.FLAKY: "flaky",
@@ -109,7 +112,8 @@ def _stack_lines(stacks: Sequence[Stack], project: str) -> list[Line]:
 
 def _schedule_lines(finding: Finding) -> list[Line]:
     """List what the failure needs, and the sleeps that stand for it."""
-    run, lines = finding.run, []
+    run = finding.run
+    lines = []
     for taken in run.taken[:MAX_HOLDS]:
         lines += [Line("hold", taken.describe()), *_source_lines(taken.visit.path, taken.hold.line)]
     if len(run.taken) > MAX_HOLDS:
@@ -137,7 +141,8 @@ def _schedule_lines(finding: Finding) -> list[Line]:
 
 def _commands(search: SuiteSearch, group: Group) -> list[str]:
     """Return the commands that view and replay a finding, if its trace could be kept."""
-    number, path = group.kept.number, group.kept.path
+    number = group.kept.number
+    path = group.kept.path
     if number is not None:
         return [command("view", number), command("replay", number)]
     if path is None:
@@ -147,8 +152,10 @@ def _commands(search: SuiteSearch, group: Group) -> list[str]:
 
 def finding_message(search: SuiteSearch, group: Group) -> Message:
     """Report a finding with everything that a maintainer needs to check it."""
-    finding, project = group.finding, str(search.suite.folder)
-    run, outcome = finding.run, finding.run.outcome
+    finding = group.finding
+    project = str(search.suite.folder)
+    run = finding.run
+    outcome = finding.run.outcome
     assert run.violation is not None
     is_default = finding.found_in == 1
     head = finding.severity.label

@@ -88,11 +88,13 @@ def _read_recording(text: str) -> _RequestRecording:
     from demi.importers.har import read_archive
 
     history, begun = read_archive(text)
-    parts, unanswered = parts_of(history), ""
+    parts = parts_of(history)
+    unanswered = ""
     for index, part in enumerate(parts):
         silent = [request for request in (*part.at_once, *part.then) if not request.answer.answered]
         if silent:
-            parts, unanswered = parts[:index], silent[0].answer.asked[:200]
+            parts = parts[:index]
+            unanswered = silent[0].answer.asked[:200]
             break
         if len(part.at_once) > AT_ONCE_MAX:
             asked = part.at_once[0].answer.asked[:200]

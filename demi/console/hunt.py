@@ -100,7 +100,9 @@ class HuntReporter:
         """Print one event of the search, or update the progress display for it."""
         self._close_other_displays(event)
         self._minimizing(event)  # which also prints notices
-        session, loaded, subject = self._session, self._prepared.loaded, self._prepared.subject
+        session = self._session
+        loaded = self._prepared.loaded
+        subject = self._prepared.subject
         printed = self._minimizing.printed
         match event:
             case HuntStarted():
@@ -144,7 +146,8 @@ class HuntReporter:
 
     def _show_start(self, prepared: PreparedHunt) -> None:
         """Announce the search with its target, strategy and seed."""
-        target, settings = prepared.loaded.target, prepared.settings
+        target = prepared.loaded.target
+        settings = prepared.settings
         self._session.writer.note(
             search_started_message(
                 target.name,
@@ -167,7 +170,8 @@ class HuntReporter:
             self._prepared.loaded.target.name, job.plan, job.workers, cluster, self._uses_seed
         )
         display = self._session.search_progress(title, self._full_screen)
-        self._progress, self._job = self._display.enter_context(display), job
+        self._progress = self._display.enter_context(display)
+        self._job = job
         # Each violation closes the display, so frequent ones would put off its first text for ever.
         if self._search_line is not None:
             self._progress.take_over(self._search_line)
@@ -240,7 +244,8 @@ class HuntReporter:
 
     def _show_stop(self, event: SearchStopped) -> None:
         """Close the progress display, and print the search's notices and new kinds of errors."""
-        session, result = self._session, event.result
+        session = self._session
+        result = event.result
         session.show_notices(result.notices)
         for group in result.refused[:MAX_ERROR_KINDS_SHOWN]:
             key = group.error.kind, group.error.where
@@ -257,7 +262,9 @@ class HuntReporter:
         """Report a violation that could not be saved or did not recur, and set the follow-up commands
         that the final error message suggests.
         """
-        session, found, spec = self._session, event.found, self._prepared.loaded.spec
+        session = self._session
+        found = event.found
+        spec = self._prepared.loaded.spec
         is_reproducible = not isinstance(event.error, DivergenceError)
         if is_reproducible:
             text = f"{found.violation.fingerprint} with seed {found.seed}, but cannot save it"
@@ -286,7 +293,9 @@ def unconfirmed_message(found: FoundRun) -> Message:
 
 def retried_message(event: OldFailuresRetried) -> Message:
     """Say whether one of the failures of earlier searches has occurred again."""
-    seeds, traces, seed = event.seed_count, event.trace_count, event.failing_seed
+    seeds = event.seed_count
+    traces = event.trace_count
+    seed = event.failing_seed
     if seed is None:
         text = f"retried {plural(seeds + traces, 'run')} that failed before: no violation now"
         return notice("first", text, seeds=seeds, runs=traces)

@@ -81,7 +81,9 @@ def describe_strategy(plan: FuzzPlan) -> str:
 
 def summarize(prepared: PreparedHunt, finished: HuntFinished) -> Message:
     """Return the summary of a finished search."""
-    result, plan, verdict = finished.result, finished.job.plan, verdict_of(finished)
+    result = finished.result
+    plan = finished.job.plan
+    verdict = verdict_of(finished)
     uses_seed = driver_for(prepared.loaded.target).seeds_select_runs
     inconclusive = decide_result(result).gap
     lines = [
@@ -270,7 +272,8 @@ def _other_violation_lines(plan: FuzzPlan, result: HuntResult) -> list[Line]:
 
 def _known_lines(finished: HuntFinished) -> list[Line]:
     """Count the runs that showed stored findings, which `--new-only` skips."""
-    known, plan = finished.known, finished.job.plan
+    known = finished.known
+    plan = finished.job.plan
     sightings = Counter((match.finding.id, match.finding.fingerprint) for match in known)
     lines = [
         Line("known", f"{plural(runs, 'run')} showed finding {number} ({name})")
@@ -304,7 +307,8 @@ def _known_lines(finished: HuntFinished) -> list[Line]:
 
 def _coverage_lines(prepared: PreparedHunt, finished: HuntFinished) -> list[Line]:
     """Say what the runs have tried, and under which assumptions."""
-    plan, result = finished.job.plan, finished.result
+    plan = finished.job.plan
+    result = finished.result
     driver = driver_for(prepared.loaded.target)
     rows = {
         "tried": driver.describe_coverage(prepared.config, plan, result, finished.job.runs),
@@ -360,7 +364,8 @@ def _next_commands(
     prepared: PreparedHunt, finished: HuntFinished, verdict: HuntVerdict
 ) -> list[str]:
     """Return the commands that examine the worst finding, or else the searches that may find one."""
-    loaded, subject = prepared.loaded, prepared.subject
+    loaded = prepared.loaded
+    subject = prepared.subject
     if finished.result.found:
         return next_commands(loaded, subject, finished.findings[0])
     if finished.returned:
@@ -413,7 +418,9 @@ def _suggest_follow_ups(
         base: The arguments that repeat it, without its strategy, seed and budget.
         same: Its `--strategy` and `--on`.
     """
-    result, plan, runs = finished.result, finished.job.plan, prepared.settings.runs
+    result = finished.result
+    plan = finished.job.plan
+    runs = prepared.settings.runs
     if result.refused:
         seed = plan.seed + result.refused[0].number
         yield [*base, "--strategy", plan.strategy, "--seed", seed, "-n", 1]
@@ -453,8 +460,10 @@ def _wider_searches(
     Where a setting is what is missing, more runs cannot help and are not suggested. More steps are
     suggested only if every run was cut off.
     """
-    can, runs = prepared.subject.world.capabilities, prepared.settings.runs
-    plan, result = finished.job.plan, finished.result
+    can = prepared.subject.world.capabilities
+    runs = prepared.settings.runs
+    plan = finished.job.plan
+    result = finished.result
     missing = _missing_options(prepared, finished)
     yield from ([*base, *same, "--set", option, "-n", format_runs(runs)] for option in missing)
     can_be_free = can.timers != FREE_TIMERS and can.how not in _SHARED_CLOCK
@@ -494,8 +503,11 @@ def _close_gap(
     prepared: PreparedHunt, finished: HuntFinished, base: Sequence[str], same: Sequence[str]
 ) -> list[object]:
     """Return the command after an inconclusive search: one that can reach more, or else a look at a run."""
-    spec, options, plan = prepared.loaded.spec, prepared.options, finished.job.plan
-    inconclusive, runs = decide_result(finished.result).gap, prepared.settings.runs
+    spec = prepared.loaded.spec
+    options = prepared.options
+    plan = finished.job.plan
+    inconclusive = decide_result(finished.result).gap
+    runs = prepared.settings.runs
     assert inconclusive is not None
     if inconclusive.seed is not None:
         return [*base, *same, "--seed", inconclusive.seed, "-n", 1]

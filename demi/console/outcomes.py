@@ -87,7 +87,8 @@ def _abbreviate(request: str) -> str:
 
 def _list_step_lines(explored: ScenarioOutcomes) -> Iterator[Line]:
     assert explored.summary is not None
-    outcomes, index = explored.search.list_outcomes(), 0
+    outcomes = explored.search.list_outcomes()
+    index = 0
     for step in explored.summary.steps:
         text = f"then {step.text}" if step.is_final else step.text
         if not step.name:
@@ -131,10 +132,13 @@ def _list_outcome_lines(
 def outcomes_message(explored: ScenarioOutcomes, paths: Mapping[Node, Path]) -> Message:
     """List the outcomes of a scenario. `paths` has the traces of their simplest orders."""
     assert explored.summary is not None
-    search, steps = explored.search, explored.summary.operations
-    lines, entries = [Line("scenario", explored.name), *_list_step_lines(explored)], []
+    search = explored.search
+    steps = explored.summary.operations
+    lines = [Line("scenario", explored.name), *_list_step_lines(explored)]
+    entries = []
     for number, outcome in enumerate(search.list_outcomes(), 1):
-        ending, path = outcome.ending, paths.get(outcome.simplest)
+        ending = outcome.ending
+        path = paths.get(outcome.simplest)
         lines += _list_outcome_lines(steps, outcome, number, path)
         entries.append(
             {
@@ -192,8 +196,10 @@ class OutcomeSummary:
         return decide([True] * self.has_failure, evidence, is_interrupted=is_interrupted)
 
     def message(self) -> Message:
-        exploration, decision = self.exploration, self.decision
-        omissions, gap = exploration.list_omissions(), exploration.find_gap()
+        exploration = self.exploration
+        decision = self.decision
+        omissions = exploration.list_omissions()
+        gap = exploration.find_gap()
         lines = [Line("assumes", "; ".join(ASSUMPTIONS)), Line("left out", "; ".join(omissions))]
         commands = []
         if exploration.end in _ENDS:

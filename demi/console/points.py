@@ -49,7 +49,8 @@ def is_accepted(cause: Cause, finding: MinimizedViolation) -> bool:
 
 def brief_message(cause: Cause, finding: MinimizedViolation) -> Message:
     """Return the one line of a finding that is not the worst. It has no data."""
-    trial, violation = cause.task.trial, finding.violation
+    trial = cause.task.trial
+    violation = finding.violation
     name = f"finding {finding.match.finding.id}" if finding.match else str(finding.path)
     where = f" if {trial.point.describe(trial.node)}" if trial and cause.needs_point else ""
     label = (
@@ -66,7 +67,8 @@ def brief_message(cause: Cause, finding: MinimizedViolation) -> Message:
 
 def cause_message(cause: Cause, commands: Sequence[str]) -> Message:
     """Say what the further runs of a finding have shown."""
-    result, trial = cause.result, cause.task.trial
+    result = cause.result
+    trial = cause.task.trial
     lines = [Line("control", cause.describe_controls())]
     if second_start := cause.describe_second_start():
         lines.append(Line("restart", second_start))
@@ -110,11 +112,9 @@ class PointSummary:
 
     def message(self) -> Message:
         exploration = self.exploration
-        flaws, judged, trials = (
-            exploration.count_flaws(),
-            exploration.count_judged(),
-            exploration.count_trials(),
-        )
+        flaws = exploration.count_flaws()
+        judged = exploration.count_judged()
+        trials = exploration.count_trials()
         unseen = [*describe_omissions(self.record), *exploration.list_blind_spots()]
         points = sum(search.count_points() for search in exploration.searches)
         tried = sum(search.count_tried_points() for search in exploration.searches)

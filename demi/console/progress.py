@@ -191,7 +191,8 @@ def describe_search(name: str, seed: int | None, stats: ProgressStats, phase: st
     `seed` is the search's first seed, or None if its runs do not depend on a seed. `phase` says what it
     is doing if it is not making runs.
     """
-    runs, steps = stats.counts["runs"], stats.counts["steps"]
+    runs = stats.counts["runs"]
+    steps = stats.counts["steps"]
     if phase.startswith(f"{STARTING},"):  # It needs the whole line.
         return f"fuzz {clock(stats.seconds)} {phase}"
     if phase or not runs:
@@ -287,7 +288,8 @@ class Screen(ProgressLine):
 
     def _leave(self) -> None:
         """Close the screen and restore the terminal, even if the screen's process has crashed."""
-        process, self._process = self._process, None
+        process = self._process
+        self._process = None
         if process is None:
             return
         self._send(b"\n")

@@ -24,7 +24,11 @@ if TYPE_CHECKING:
     from demi.webapp.scenes.handover import RunnerReport
     from demi.webapp.scenes.messages import SceneReport
 
-MAX_REPORTS, MAX_LISTED, MAX_NOTES, MAX_REASONS, MAX_OPERATIONS = 3, 10, 3, 4, 3
+MAX_REPORTS = 3
+MAX_LISTED = 10
+MAX_NOTES = 3
+MAX_REASONS = 4
+MAX_OPERATIONS = 3
 """How much is shown without `-v`, so that the summary below the reports fits on one screen."""
 
 
@@ -83,7 +87,8 @@ def report_lines(result: RaceResult, verbose: bool) -> list[str]:
 
 def _describe_result(result: RaceResult) -> Iterator[str]:
     """Yield the closing lines of a session that has not done all of its work."""
-    report, (verdict, gap) = result.report, result.decision
+    report = result.report
+    verdict, gap = result.decision
     if verdict is HuntVerdict.FAILED and report.tests:
         yield from _labelled("tests", "the command has failed; its output above says why")
     if verdict is HuntVerdict.INTERRUPTED:

@@ -77,7 +77,8 @@ def late_lines(chart: Chart, printed: PrintedStory) -> list[Line]:
 
 
 def _lead_lines(chart: Chart) -> list[Line]:
-    deciding, lead = find_sites_and_step(chart.trace).deciding, []
+    deciding = find_sites_and_step(chart.trace).deciding
+    lead = []
     if deciding is not None and (text := describe_lead(chart, deciding)):
         lead.append(Line(deciding.label, text))
         if deciding.line is not None and deciding.line.text:

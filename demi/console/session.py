@@ -202,7 +202,8 @@ class CommandSession:
                 where=self.trace,
                 remedy="generate a target from its services and calls",
             )
-        self.target_option, self.recorded_versions = given, trace.header.versions
+        self.target_option = given
+        self.recorded_versions = trace.header.versions
         loaded = self.project.load_recorded(trace.header, self.stored_target(given))
         self.target = loaded.spec
         chosen = parse_sets(loaded.target, sets)
@@ -230,7 +231,8 @@ class CommandSession:
 
     def warn_of_other_version(self, trace: Trace, subject: Subject) -> None:
         """Print a warning if another version of the target recorded the trace."""
-        header, installed = trace.header, subject.target.version(subject.config)
+        header = trace.header
+        installed = subject.target.version(subject.config)
         if header.target_version != installed:
             text = (
                 f"the trace was recorded with {header.target}"

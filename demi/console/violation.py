@@ -149,7 +149,8 @@ def write_finding(
         show_commands: Print the commands now, because no summary will.
         printed: The story that a `MinimizeReporter` has printed already.
     """
-    original, report = finding.original, finding.report
+    original = finding.original
+    report = finding.report
     for index, finished_stage in enumerate(report.stages if report else ()):
         writer.detail(minimizer_pass_message(finished_stage, with_heading=index == 0))
     can = subject.world.capabilities
@@ -239,7 +240,8 @@ class MinimizeReporter:
         """Show a progress event on the progress line. Any other event removes that line."""
         if isinstance(event, MinimizeProgress):
             if not self._is_showing:
-                self._progress, self._is_showing = self._session.progress().__enter__(), True
+                self._progress = self._session.progress().__enter__()
+                self._is_showing = True
             self._progress.update(
                 f"minimize {event.stage}  {count(event.original_size)} -> {plural(event.size, 'event')}"
                 f"  {plural(event.replays, 'replay')}  {self._progress.elapsed:.0f} s"

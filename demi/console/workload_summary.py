@@ -49,7 +49,8 @@ def _rank(head: str) -> int:
 def _describe_elections(record: Exercise) -> Iterator[Line]:
     """Only a cluster that has had chains is known to elect. In any other, routine work may look like that."""
     if record.elections and CHAIN.name in record.tactics:
-        seen, interrupted = record.elections["seen"], record.elections["interrupted"]
+        seen = record.elections["seen"]
+        interrupted = record.elections["interrupted"]
         yield Line("elections", f"{count(seen)}, of which a fault interrupted {count(interrupted)}")
 
 

@@ -90,7 +90,9 @@ class DetailWriter:
     """Passes results on as details, which programs get, and people only with `--verbose`."""
 
     def __init__(self, writer: Writer) -> None:
-        self.masker, self.fail, self.finish = writer.masker, writer.fail, writer.finish
+        self.masker = writer.masker
+        self.fail = writer.fail
+        self.finish = writer.finish
         self.emit = self.note = self.detail = writer.detail
 
 
@@ -208,7 +210,8 @@ def make_writer(*, json: bool, color: str, quiet: bool, verbose: bool, masker: M
     """Return the writer of this process. With `json`, the target's own output goes to stderr."""
     if not json:
         return HumanWriter(sys.stdout, sys.stderr, color, quiet, verbose, masker)
-    out, sys.stdout = sys.stdout, sys.stderr
+    out = sys.stdout
+    sys.stdout = sys.stderr
     return JsonWriter(out, sys.stderr, color, masker)
 
 

@@ -17,9 +17,13 @@ from typing import Any, NamedTuple, Protocol
 
 from demi.core.errors import TargetError, user_line
 
-SENT, ARRIVED, LOST = "sent", "arrived", "lost"
-REFUSED, BROKEN = "refused", "broken"
-REQUEST, RESPONSE = "request", "response"
+SENT = "sent"
+ARRIVED = "arrived"
+LOST = "lost"
+REFUSED = "refused"
+BROKEN = "broken"
+REQUEST = "request"
+RESPONSE = "response"
 SERVER_ERROR = 500
 GRPC = {
     "OK": 200,
@@ -145,7 +149,8 @@ class Call:
         self, message: CallMessage, caller: str, server: str, parent: Call | None, read: Read
     ) -> None:
         self.id = message.call
-        self.caller, self.server = caller, server
+        self.caller = caller
+        self.server = server
         label = message.label
         if is_answer(label):  # a recording may begin in the middle
             label = label.removeprefix("part of ").partition(" ")[2]
@@ -156,7 +161,8 @@ class Call:
         self.answers: list[tuple[int, int]] = []
         self.reply: object = None
         self.faults: list[str] = []
-        self._message, self._read = message, read
+        self._message = message
+        self._read = read
         self._said: Any = None
 
     @property
@@ -191,7 +197,8 @@ class Call:
 
     def __getitem__(self, name: str) -> Any:
         """Return the value with this name from the request's body, query string or headers, or None."""
-        said, body = self.said, self.body
+        said = self.said
+        body = self.body
         if isinstance(body, dict) and name in body:
             return body[name]
         path = str(said.get("path", ""))
@@ -337,7 +344,9 @@ def root(call: Call) -> str:
 @lru_cache(maxsize=256)
 def _parse_pattern(which: str) -> tuple[str, str, re.Pattern[str] | None]:
     """Parse a pattern such as `shop POST /buy` into server, method and path. Omitted parts are empty."""
-    server, method, path = "", "", None
+    server = ""
+    method = ""
+    path = None
     for word in which.split():
         if "/" in word and path is None:
             path = re.compile("[^/]*".join(map(re.escape, word.split("*"))))
@@ -380,7 +389,8 @@ class CallTree(Calls):
         """
         self.working = working
         self.notes: list[tuple[str, int, int, Any]] = []
-        self.names, self._read = names, read
+        self.names = names
+        self._read = read
         self._by_id: dict[str, Call] = {}
         self._all: list[Call] = []
         self.moment = 0
@@ -451,7 +461,9 @@ class CallTree(Calls):
             call = self._add_call(message, receiver, sender)
         if what == SENT:
             if status and not call.given:  # a fault may send another one
-                call.given, call.reply, call.replied = status, message, self.moment
+                call.given = status
+                call.reply = message
+                call.replied = self.moment
         elif what == ARRIVED:
             if status:
                 call.answers.append((self.moment, status))

@@ -296,7 +296,8 @@ def suggest_keyword(error: BaseException) -> str:
     match = re.match(_KEYWORD, str(error.args[0])) if error.args else None
     if match is None:
         return ""
-    (first, *rest), word = match[1].split("."), match[2]
+    first, *rest = match[1].split(".")
+    word = match[2]
     callers = [frame.f_globals for frame, _ in traceback.walk_tb(error.__traceback__)][-1:]
     own = [vars(sys.modules[name]) for name in sorted(sys.modules) if name.startswith("demi.")]
     for names in (*callers, *own):
@@ -356,7 +357,8 @@ def raised_by_user(error: BaseException) -> bool:
 
 def raised_at(error: BaseException) -> str:
     """Return ` (KeyError at file.py:12)` for the innermost user frame of an error, or "" if it has none."""
-    found, trace = "", error.__traceback__
+    found = ""
+    trace = error.__traceback__
     while trace is not None:
         file = trace.tb_frame.f_code.co_filename
         if is_user_file(file):
@@ -367,7 +369,8 @@ def raised_at(error: BaseException) -> str:
 
 def raised_line(error: BaseException) -> str:
     """Return the source text of the innermost user frame of an error, or "" if it has none."""
-    found, trace = "", error.__traceback__
+    found = ""
+    trace = error.__traceback__
     while trace is not None:
         file = trace.tb_frame.f_code.co_filename
         if is_user_file(file):
@@ -385,7 +388,8 @@ def line_mark(error: BaseException) -> str:
     It covers the function's name, the text of the line, and the number of identical lines above it
     in that function, so edits elsewhere do not change it.
     """
-    found, trace = None, error.__traceback__
+    found = None
+    trace = error.__traceback__
     while trace is not None:
         code = trace.tb_frame.f_code
         if is_user_file(code.co_filename):

@@ -62,7 +62,8 @@ class Orphans:
             import ctypes
 
             ctypes.CDLL(None).prctl(_PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
-            self._adopter, self._expected = os.getpid(), {}
+            self._adopter = os.getpid()
+            self._expected = {}
 
     def expect(self, pid: int) -> None:
         """Note a process that has ended or is about to, unless it is gone already."""

@@ -11,7 +11,8 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
 _SIZE = 256
-_shared, _costs = mmap.mmap(-1, _SIZE), mmap.mmap(-1, _SIZE)
+_shared = mmap.mmap(-1, _SIZE)
+_costs = mmap.mmap(-1, _SIZE)
 CONTROL = "making the control, which erases the data"
 """The phase that follows the runs of a search, and so their progress line."""
 STARTING = "starting"

@@ -75,7 +75,8 @@ def decode_length_prefixed(message: object) -> object:
         return message
     data = bytes.fromhex(message)
     for size in _LENGTH_PREFIX_SIZES:
-        head, body = data[:size], data[size:]
+        head = data[:size]
+        body = data[size:]
         counts = {int.from_bytes(head, "big"), int.from_bytes(head, "little")}
         if body and not counts.isdisjoint((len(body), len(data))):
             try:

@@ -5,8 +5,11 @@ A native export has a copy of this file, so it imports only the standard library
 
 from __future__ import annotations
 
-FIRST_RESTART_NS, STEADY_NS = 100_000_000, 10**10  # as in Docker
-RESTARTS_MAX, DOUBLINGS_MAX = 8, 9
+# as in Docker
+FIRST_RESTART_NS = 100_000_000
+STEADY_NS = 10**10
+RESTARTS_MAX = 8
+DOUBLINGS_MAX = 9
 """A program that has ended so often in a row without any fault, for 25 seconds, is not started again."""
 AT_ONCE_NS = 10**9
 """A program that exits with 0 any later may have done a job of its own. It is a guess."""

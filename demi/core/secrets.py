@@ -403,7 +403,8 @@ class Masker:
         if self._short_passwords:
             forms = {form for secret in self._short_passwords for form in _encoded_forms(secret)}
             rules.append((rf"""(?<=["'=])(?:{_any_of(forms)})(?=\\*["']|&|$)""", MASK))
-        headers, fields = _any_of(self._headers), _any_of(self._fields)
+        headers = _any_of(self._headers)
+        fields = _any_of(self._fields)
         scheme = rf"(?:{_AUTH_SCHEME.pattern})?"
         rules += [
             # A header line of a raw request, or an argument of curl.

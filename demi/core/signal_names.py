@@ -5,7 +5,8 @@ from __future__ import annotations
 import re
 import signal
 
-_FIRST_REAL_TIME, _LAST_SIGNAL = 34, 64
+_FIRST_REAL_TIME = 34
+_LAST_SIGNAL = 64
 
 
 def parse_signal(given: object) -> int:

@@ -130,9 +130,11 @@ def _read_error(path: Path, error: Exception, kind: type[DemiError]) -> DemiErro
 
 def lines_of(text: str) -> Iterator[tuple[int, str]]:
     """Yield each line without its newline, with its number from 1. This is lazy, since logs can be long."""
-    start, number = 0, 1
+    start = 0
+    number = 1
     while start < len(text):
         end = text.find("\n", start)
         end = len(text) if end < 0 else end
         yield number, text[start:end]
-        start, number = end + 1, number + 1
+        start = end + 1
+        number = number + 1

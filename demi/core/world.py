@@ -19,7 +19,9 @@ from demi.core.events import Event, External, valid_node_name
 from demi.core.invariant import Failure, View, Violation
 from demi.core.secrets import Redactor
 
-LOOP, STATEMENTS, CALLS = "turns of the event loop", "statements", "system calls"
+LOOP = "turns of the event loop"
+STATEMENTS = "statements"
+CALLS = "system calls"
 """The values of `Capabilities.turns`. Traces store them."""
 
 
@@ -183,7 +185,8 @@ class World(Protocol):
 
 # ---- what a world reports at the end of a run
 
-BY_INPUT, BY_STATE = "input", "state"
+BY_INPUT = "input"
+BY_STATE = "state"
 """The values of `Reply.cause`."""
 
 
@@ -307,7 +310,11 @@ class SupportsTurns(Protocol):
         """
 
 
-AT_PLACE, VISIT, TURNS, SECONDS, FUNCTION = "at", "visit", "turns", "seconds", "function"
+AT_PLACE = "at"
+VISIT = "visit"
+TURNS = "turns"
+SECONDS = "seconds"
+FUNCTION = "function"
 """The arguments of the input `interrupt`.
 
 `at` and `visit` set a breakpoint. `seconds` lets the timers that are due within that time overtake
@@ -333,7 +340,9 @@ SAME_TURN = "same_turn"
 input follows it in the same turn, as if a second timer had called it.
 """
 
-COLLECT, LOG, FAIL = "collect", "log", "fail"
+COLLECT = "collect"
+LOG = "log"
+FAIL = "fail"
 """Another argument of `interrupt`, and its values. An asyncio service collects its garbage, and so logs
 the errors of tasks that nobody awaits. With `fail`, an unhandled error of the program then ends it.
 """

@@ -339,7 +339,9 @@ def view(site: Site, request: Request) -> Response:
 
 def instead(site: Site, request: Request, given: Form) -> Response:
     """List the events that could replace a step. Given one, run it and return the comparison's URL."""
-    name, step, event = given.get("run", ""), given.get("step", ""), given.get("event", "")
+    name = given.get("run", "")
+    step = given.get("step", "")
+    event = given.get("event", "")
     path, target = site.run(name)
     if not (step.isascii() and step.isdigit()):
         raise UsageError(

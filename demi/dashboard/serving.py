@@ -59,7 +59,8 @@ def serve(
     token = "" if host in LOOPBACK else secrets.token_urlsafe(16)
     live = make_folder(store) / FOLDER
     live.mkdir(exist_ok=True)
-    hunts, asker = Hunts(root, names), WhatIfRunner(root)
+    hunts = Hunts(root, names)
+    asker = WhatIfRunner(root)
     site = Site(root, store, traces, hunts, SearchMonitor(store), asker, token)
     config = uvicorn.Config(
         Guard(create(site), token),

@@ -86,7 +86,8 @@ def read_clauses(sql: str) -> Clauses:
 
 def _depths(tokens: Sequence[str]) -> list[int]:
     """Return within how many parentheses each token lies. A shortened statement may lack some."""
-    depths, depth = [], 0
+    depths = []
+    depth = 0
     for token in tokens:
         depth = max(0, depth + (token == "(") - (token == ")"))
         depths.append(depth)

@@ -140,7 +140,8 @@ class ServerCopy(DatabaseCopy):
         """Return the present content. Only the tables that changed since the last one are read."""
         present = self._signatures()
         changed = [t for t in self.tables if present[t] != self._restored_signatures.get(t)]
-        self._restored, self._restored_signatures = self.capture(self._restored, changed), present
+        self._restored = self.capture(self._restored, changed)
+        self._restored_signatures = present
         return self._restored
 
     def reload(self) -> bool:

@@ -42,7 +42,8 @@ class Janitor:
             with suppress(BrokenPipeError):
                 os.write(self._held, b"!")
             os.close(self._held)
-            pid, self._pid = self._pid, 0
+            pid = self._pid
+            self._pid = 0
             if os.waitpid(pid, 0)[1]:  # Somebody has killed it.
                 with suppress(Exception):
                     self._action()

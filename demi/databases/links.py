@@ -59,7 +59,8 @@ class ProxyLink(Link):
         self, database: DatabaseCopy, client: socket.socket, server: socket.socket
     ) -> None:
         super().__init__(database)
-        self.client, self.server = client, server
+        self.client = client
+        self.server = server
         self.queue: deque[tuple[Statement | None, bytes]] = deque()
         """What the client has sent and the server has not seen. Only statements are held."""
         self.has_open_transaction = False

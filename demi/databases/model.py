@@ -9,7 +9,10 @@ from msgspec import Struct
 
 from demi.core.errors import TargetError
 
-SQLITE, POSTGRES, MYSQL, REDIS = "SQLite", "PostgreSQL", "MySQL", "Redis"
+SQLITE = "SQLite"
+POSTGRES = "PostgreSQL"
+MYSQL = "MySQL"
+REDIS = "Redis"
 Row = dict[str, Any]
 Query = Callable[[str], list[tuple[Any, ...]]]
 """Executes one statement without parameters and returns its rows."""

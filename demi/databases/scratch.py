@@ -26,7 +26,9 @@ class _LazyConnection:
     """A connection of demi's own that is opened when it is used, and again after an error."""
 
     def __init__(self, address: Address, database: str, settings: Sequence[str] = ()) -> None:
-        self._address, self._database, self._settings = address, database, settings
+        self._address = address
+        self._database = database
+        self._settings = settings
         self._open: OwnConnection | None = None
 
     def query(self, sql: str) -> list[tuple[Any, ...]]:
@@ -74,7 +76,8 @@ class ScratchPostgres(PostgresCopy):
 
     def for_login(self, user: str, database: str) -> Self:
         """Create the role and the database unless they exist, and return that database."""
-        first, ask = self._first, self._first._connection.retrying
+        first = self._first
+        ask = self._first._connection.retrying
         known = ask(
             "select true, rolname::text from pg_roles union all select false, datname from pg_database"
         )
@@ -102,7 +105,9 @@ class ScratchPostgres(PostgresCopy):
         """Load the catalog. Materialized views cannot be filled with rows, so they are only refreshed."""
         self.isolation = self.isolation or "read committed"
         super()._read_catalog()
-        self._refreshed, self._views, self._unpopulated = sorted(self._views), {}, []
+        self._refreshed = sorted(self._views)
+        self._views = {}
+        self._unpopulated = []
         # What applies only at the origin does not apply to a replica.
         self._obstacles = defaultdict(
             list,
@@ -145,7 +150,9 @@ class ScratchMysql(MysqlCopy):
         ServerCopy.__init__(self, address)
         self.name, self._first = address.database, first or self
         self._others: dict[str, Self] = {self.name: self}
-        self._objects, self._columns, self._sequences = [], {}, []
+        self._objects = []
+        self._columns = {}
+        self._sequences = []
         settings = "set foreign_key_checks = 0, lock_wait_timeout = 20", RESTORE_MODE
         self._connection = _LazyConnection(address, self.name, settings)
         self.query = self._in_copy = self._connection.query
@@ -197,7 +204,8 @@ class ScratchRedis(RedisCopy):
 
     def __init__(self, address: Address, others: dict[str, Any] | None = None) -> None:
         ServerCopy.__init__(self, address)
-        self.socket_path, self.client = address.host, connect_redis(address)
+        self.socket_path = address.host
+        self.client = connect_redis(address)
         self._others: dict[str, Any] = {} if others is None else others
         self._others[address.database] = self
 

@@ -48,7 +48,8 @@ def parse_tables(text: str) -> Tables | None:
         dialects.insert(0, dialects.pop(1 if "`" in text else 2))
     # sqlglot warns of what it does not know, and the log belongs to the user's tests.
     logger = logging.getLogger("sqlglot")
-    was_disabled, logger.disabled = logger.disabled, True
+    was_disabled = logger.disabled
+    logger.disabled = True
     try:
         # A placeholder is not allowed wherever a value is, and PostgreSQL also has an operator `?`.
         for variant in (text, text.replace("?", "'0'")):
@@ -72,7 +73,8 @@ def _tables_in(tree: Any, is_replace: bool) -> Tables:
     temporary = {clause.alias.lower() for clause in tree.find_all(exp.CTE)}
     found: list[tuple[str, str]] = []
     for table in tree.find_all(exp.Table):
-        name, verb = table.name.lower(), targets.get(id(table), "")
+        name = table.name.lower()
+        verb = targets.get(id(table), "")
         # These only refer to a table that the statement names elsewhere.
         is_reference = isinstance(table.parent, exp.Lock | exp.Into) or table.arg_key == "tables"
         is_system = table.db.lower() in _SYSTEM_SCHEMAS or _SYSTEM_TABLE.match(name)

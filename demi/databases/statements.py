@@ -142,7 +142,8 @@ def _parse_statement(text: str) -> Statement:
         return plain
     if verb in _WITHOUT_ROWS:
         return _describe(verb, text, [], [])
-    reads, writes = guess_reads(text), guess_writes(text)
+    reads = guess_reads(text)
+    writes = guess_writes(text)
     if tables := parse_tables(text):
         # The first table labels events, so their order must not depend on the parser's version.
         named = [*(table for _, table in writes), *reads]
@@ -227,7 +228,9 @@ def redis_table(key: str) -> str:
 
 def parse_redis(commands: Sequence[Sequence[str]]) -> Statement:
     """Describe one Redis command, or all commands of a MULTI block."""
-    reads, writes, texts = [], [], []
+    reads = []
+    writes = []
+    texts = []
     for name, *arguments in commands:
         verb = name.upper()
         keys = arguments[:1]

@@ -11,7 +11,9 @@ from typing import Protocol
 
 SplitPostgres = Callable[[bytes | bytearray], Iterable[tuple[int, bytes, int]]]
 """Yields the type, the body and the end offset of each complete message in a buffer."""
-POSTGRES_CANCEL, POSTGRES_TLS, POSTGRES_GSS = 80877102, 80877103, 80877104
+POSTGRES_CANCEL = 80877102
+POSTGRES_TLS = 80877103
+POSTGRES_GSS = 80877104
 """The codes of the first messages that are no login."""
 
 

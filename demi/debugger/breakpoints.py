@@ -33,7 +33,8 @@ class WatchedBytes(NamedTuple):
 
 def watched_parts(address: int, size: int, reads: bool) -> list[WatchedBytes]:
     """Split a range of memory into the aligned parts that the processor can watch."""
-    parts, end = [], address + size
+    parts = []
+    end = address + size
     while address < end:
         fitting = next(n for n in (8, 4, 2, 1) if address % n == 0 and address + n <= end)
         parts.append(WatchedBytes(address, fitting, reads))
@@ -121,7 +122,8 @@ class TracedProgram:
 
     def on_thread_created(self, thread: Thread) -> None:
         """Note a new thread, which may be the first of a forked process."""
-        process, parent = thread.process, thread.process.parent
+        process = thread.process
+        parent = thread.process.parent
         if process not in self._placed and parent in self._placed:
             self._placed[process] = self._placed[parent].copy()
         if process in self._placed:
@@ -129,9 +131,12 @@ class TracedProgram:
 
     def for_child(self, thread: Thread) -> TracedProgram:
         """Return a copy that has only the new process of a thread, with what that has inherited."""
-        child, process = TracedProgram(self.node), thread.process
+        child = TracedProgram(self.node)
+        process = thread.process
         assert process.parent is not None
-        child.path, child.points, child.watched = self.path, {*self.points}, [*self.watched]
+        child.path = self.path
+        child.points = {*self.points}
+        child.watched = [*self.watched]
         child._placed[process] = self._placed.get(process.parent, {}).copy()
         child.on_thread_created(thread)
         return child
@@ -195,7 +200,8 @@ class TracedProgram:
 
     def pass_over(self, thread: Thread) -> int:
         """Execute the instruction under a thread's breakpoint, and return the status of its next stop."""
-        process, address = thread.process, thread.tracee.pc
+        process = thread.process
+        address = thread.tracee.pc
         before = self._placed[process].get(address)
         if before is None:
             return thread.tracee.go_on()
@@ -277,7 +283,8 @@ class TracedProgram:
 
     def cause(self, thread: Thread) -> tuple[Cause, int]:
         """Return why a thread got SIGTRAP, and the address. After a breakpoint, rewind the thread to it."""
-        tracee, info = thread.tracee, ctypes.create_string_buffer(128)
+        tracee = thread.tracee
+        info = ctypes.create_string_buffer(128)
         libc().ptrace(PTRACE_GETSIGINFO, thread.tracee.tid, None, ctypes.addressof(info))
         if int.from_bytes(info.raw[8:12], "little") == abi.BREAKPOINT_CODE:
             address = tracee.breakpoint_address

@@ -132,7 +132,8 @@ def _watches_of(
 
 def _last_read(frame: FrameType, name: str) -> CodePoint | None:
     """Return the last line that loads a variable or attribute on a way to where a frame stands."""
-    code, last = frame.f_code, name.rpartition(".")[2]
+    code = frame.f_code
+    last = name.rpartition(".")[2]
     for instruction in reversed([*dis.get_instructions(code)]):
         if (
             instruction.offset < frame.f_lasti
@@ -166,7 +167,8 @@ def _leads_to(code: CodeType, start: int, goal: int) -> bool:
         if following is not None and not instruction.opname.startswith(_NO_FALL_THROUGH):
             targets.append(following.offset)
         successors[offset] = targets
-    reached, pending = {start}, [start]
+    reached = {start}
+    pending = [start]
     while pending:
         new = {target for target in successors[pending.pop()] if target > start} - reached
         reached |= new
@@ -220,7 +222,9 @@ class _ChangeTracer:
         is_traced: Callable[[str], bool],
     ) -> None:
         """Prepare to trace a replay of `trace`, in the files for which `is_traced` is true."""
-        self._trace, self._nodes, self._choose_frames = trace, nodes, choose_frames
+        self._trace = trace
+        self._nodes = nodes
+        self._choose_frames = choose_frames
         self._is_traced = cache(is_traced)
         self._tracing = Tracing(
             lambda code: self._is_traced(code.co_filename), self._on_trace_event
@@ -239,12 +243,15 @@ class _ChangeTracer:
         """Before a step runs, choose the variables to watch on its node, record their values, and start
         tracing if there are any.
         """
-        names, name = self._trace.header.nodes, self._trace.entries[step - 1].name.node
+        names = self._trace.header.nodes
+        name = self._trace.entries[step - 1].name.node
         if name not in names:
             return
         node = names.index(name)
         self._watches = [*islice(self._watches_in(step, node), WATCHES_MAX)]
-        self._step, self._checks, self._last_steps[node] = step, 0, step
+        self._step = step
+        self._checks = 0
+        self._last_steps[node] = step
         self._values = [watch.read() for watch in self._watches]
         self._outer_frames = set(stack_from(sys._getframe()))
         if self._watches:
@@ -276,7 +283,9 @@ class _ChangeTracer:
         """Stop watching, and let go of the program's objects."""
         self._tracing.pause()
         self._check()
-        self._watches, self._line, self._outer_frames = [], None, set()
+        self._watches = []
+        self._line = None
+        self._outer_frames = set()
 
     def end(self) -> None:
         """Remove the tracer."""
@@ -306,7 +315,8 @@ class _ChangeTracer:
         """Attribute any change of a watched object to the line that has just run."""
         self._checks += 1
         for rank, watch in enumerate(self._watches):
-            old, new = self._values[rank], watch.read()
+            old = self._values[rank]
+            new = watch.read()
             self._values[rank] = new
             if new == old or self._line is None:
                 continue
@@ -479,7 +489,9 @@ def with_step_lines(subject: Subject, trace: Trace) -> Trace:
 
 def _with_findings(trace: Trace, findings: Iterable[_Finding]) -> Trace:
     """Return a trace with further locations."""
-    entries, files, names = [*trace.entries], SourceFiles(), trace.header.nodes
+    entries = [*trace.entries]
+    files = SourceFiles()
+    names = trace.header.nodes
     for step, kind, name, stack in findings:
         entry = entries[step - 1]
         (location,) = files.encode(

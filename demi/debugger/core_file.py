@@ -17,13 +17,20 @@ from demi.interpose.processes.kernel.process import Mapping, Process, mapped
 from demi.interpose.processes.tracer.processor import abi
 from demi.interpose.processes.tracer.register_sets import read_set
 
-_PAGE, _PART = 4096, 1 << 20
+_PAGE = 4096
+_PART = 1 << 20
 _HEADER = struct.Struct("<4sBBBB8xHHIQQQIHHHHHH")
 _SEGMENT = struct.Struct("<IIQQQQQQ")
-_LOADED, _NOTES, _CORE = 1, 4, 4
+_LOADED = 1
+_NOTES = 4
+_CORE = 4
 _STATUS = struct.Struct(f"<3ih2x2Q4i64x{abi.GENERAL_REGISTERS_BYTES}si4x")
 _PROGRAM = struct.Struct("<bcbb4xQ2I4i16s80s")
-_STATUS_NOTE, _FLOATS, _PROGRAM_NOTE, _AUXILIARY, _FILES = 1, 2, 3, 6, 0x46494C45
+_STATUS_NOTE = 1
+_FLOATS = 2
+_PROGRAM_NOTE = 3
+_AUXILIARY = 6
+_FILES = 0x46494C45
 _OF_KERNEL = "[vvar]", "[vvar_vclock]", "[vsyscall]"
 
 
@@ -99,7 +106,8 @@ def _modified_mappings(pid: int) -> set[int]:
 
     This includes those that are read-only by now, such as relocated data.
     """
-    found, first = set(), 0
+    found = set()
+    first = 0
     with open(f"/proc/{pid}/smaps", encoding="utf-8") as file:
         for line in file:
             word, *rest = line.split()
@@ -134,7 +142,8 @@ def _pack_note(kind: int, data: bytes, owner: bytes = b"CORE") -> bytes:
 
 def _pack_notes(process: Process, files: list[Mapping]) -> bytes:
     """Encode the core file's notes: each thread's registers, and the process's name, auxv and files."""
-    number, parent = process.number, process.parent.number if process.parent is not None else 1
+    number = process.number
+    parent = process.parent.number if process.parent is not None else 1
     found = []
     for thread in sorted(process.threads.values(), key=lambda thread: thread.number):
         if not thread.gone:

@@ -82,7 +82,9 @@ class WatchSet:
         """Split `words` into fields that the trace records and expressions, which are compiled. Raise
         UsageError, located at `where`, for an expression that is invalid or names no node.
         """
-        self._trace, self._words, self._where = trace, words, where
+        self._trace = trace
+        self._words = words
+        self._where = where
         self._shown = shown_fields(trace)
         self.expressions = {
             word: compile_expression(word, where) for word in words if word not in self._shown
@@ -112,7 +114,8 @@ class WatchSet:
 
     def run(self, subject: Subject, nodes: Inside, until: int | None = None) -> Replayed:
         """Replay the trace, and evaluate the expressions after each step."""
-        self._found, self._last = [], {}
+        self._found = []
+        self._last = {}
 
         def evaluate_all(step: int) -> None:
             """Evaluate each expression after a step, and record the values that have changed."""
@@ -198,7 +201,8 @@ def watch_line(
 ) -> Replayed:
     """Replay a trace, and call `tell` with the values of some expressions at each visit to a line."""
     codes = {word: compile_expression(word) for word in words}
-    now, names = 0, subject.world.names
+    now = 0
+    names = subject.world.names
 
     def on_line(frame: FrameType) -> None:
         """Evaluate the expressions in the frame that has reached the line, and report their values."""

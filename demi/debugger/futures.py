@@ -30,9 +30,11 @@ from demi.scheduler.session import Session, SessionMark
 from demi.scheduler.strategies.base import Strategy, make_strategy
 from demi.trace.model import DECIDES, Trace
 
-FIRST, AGAIN = 24, 72
+FIRST = 24
+AGAIN = 72
 """How many futures are sampled for a step, and how many on each side of a jump to confirm it."""
-SLOW_FIRST, SLOW_AGAIN = 4, 8
+SLOW_FIRST = 4
+SLOW_AGAIN = 8
 """The same for targets whose runs take seconds. Only the steps around faults are sampled there."""
 JUMP = 0.15
 """The smallest change of the failure rate that counts. 72 futures could not confirm a smaller one."""
@@ -89,7 +91,9 @@ class EagerInputStrategy:
     offers = False
 
     def __init__(self, inner: Strategy) -> None:
-        self._inner, self.name, self.draw = inner, inner.name, inner.draw
+        self._inner = inner
+        self.name = inner.name
+        self.draw = inner.draw
 
     def begin(self, world: World, seed: int, boot: Step) -> bool:
         """Start a run by initializing the inner strategy."""
@@ -115,7 +119,9 @@ class Sampler:
         seen = replay(subject, trace)
         if seen.divergence is not None:
             raise DivergenceError(seen.divergence.brief(), remedy=seen.divergence.causes)
-        self._subject, self._trace, self._choices = subject, trace, seen.choices
+        self._subject = subject
+        self._trace = trace
+        self._choices = seen.choices
         self._wanted = seen.outcome.violation
         self._profile = subject.target.profile(subject.config)
         usual = self._profile.strategy
@@ -133,7 +139,8 @@ class Sampler:
         return the failure rate of these new ones.
         """
         hits = sum(self._fails(step, self.rate(step).tries + attempt) for attempt in range(count))
-        new, old = Rate(hits, count), self.rate(step)
+        new = Rate(hits, count)
+        old = self.rate(step)
         self.found.rates[step] = Rate(old.hits + hits, old.tries + count)
         self.found.runs += count
         return new
@@ -216,7 +223,8 @@ def explain(
     asked: set[int] = set()
     while found.complete and (step := _next_change(sampler, asked)):
         asked.add(step)
-        before, after = sample_step(step - 1, again), sample_step(step, again)
+        before = sample_step(step - 1, again)
+        after = sample_step(step, again)
         if before.tries and after.tries and are_disjoint(before, after):
             found.turns.append(DecidingStep(step, trace.entries[step - 1].id, before, after))
     # "Every order fails" needs more evidence than the few samples of a slow target.
@@ -237,7 +245,8 @@ def _next_change(sampler: Sampler, asked: set[int]) -> int:
     changes = [(0.0, 0)]
     for step, behind in pairwise(sorted(sampler.found.rates)):
         if behind - step == 1 and behind not in asked:
-            before, after = _share(sampler.rate(step)), _share(sampler.rate(behind))
+            before = _share(sampler.rate(step))
+            after = _share(sampler.rate(behind))
             if abs(after - before) >= JUMP or before < after == 1:
                 changes.append((abs(after - before), behind))
     return max(changes)[1]
@@ -245,7 +254,8 @@ def _next_change(sampler: Sampler, asked: set[int]) -> int:
 
 def are_disjoint(rate: Rate, other: Rate) -> bool:
     """Return whether the confidence intervals of two rates are disjoint."""
-    (low, high), (lowest, highest) = rate.interval, other.interval
+    low, high = rate.interval
+    lowest, highest = other.interval
     return high < lowest or highest < low
 
 

@@ -30,7 +30,8 @@ class PacketSocket:
                 return INTERRUPT
             end = self._read.find(b"#", start)
             if 0 <= start < end and len(self._read) >= end + 3:
-                found, self._read = self._read[start + 1 : end], self._read[end + 3 :]
+                found = self._read[start + 1 : end]
+                self._read = self._read[end + 3 :]
                 if self._acknowledges:
                     self._send_bytes(b"+")
                 return found.decode("latin-1")

@@ -27,7 +27,8 @@ _NUMBERS: dict[int, int] = {
     signal.SIGSYS: 12,
 }
 """The signals for which gdb's protocol has other numbers than Linux."""
-_OK, _ERROR = "OK", "E01"
+_OK = "OK"
+_ERROR = "E01"
 _SUPPORTED = (
     f"PacketSize={PACKET_MAX - 1:x};qXfer:features:read+;qXfer:auxv:read+;qXfer:threads:read+;"
     "swbreak+;ReverseContinue+;ReverseStep+;vContSupported+;QStartNoAckMode+"
@@ -53,7 +54,9 @@ class GdbServer:
     def __init__(
         self, program: TracedProgram, answers: ReplayCommands, connect: Callable[[], PacketSocket]
     ) -> None:
-        self._program, self._answers, self._connect = program, answers, connect
+        self._program = program
+        self._answers = answers
+        self._connect = connect
         self._wire: PacketSocket | None = None
         self._chosen: Thread
         self._stopped: StopEvent
@@ -65,11 +68,14 @@ class GdbServer:
         """Report a stop, after printing `text`, and serve gdb until it resumes. Raise VisitOver if it
         exits.
         """
-        self._stopped, self._chosen = stopped, stopped.thread
-        self._past, self._shown = [*stopped.past], None
+        self._stopped = stopped
+        self._chosen = stopped.thread
+        self._past = [*stopped.past]
+        self._shown = None
         if stopped.shows:
             self._shown = self._past.pop()
-        packet, self._left = self._left, ""
+        packet = self._left
+        self._left = ""
         if self._wire is None:
             self._wire = self._connect()
         elif not packet:
@@ -147,7 +153,8 @@ class GdbServer:
 
     def _handle_packet(self, packet: str) -> str | bytes | ResumeCommand:
         """Dispatch one packet from gdb. Return the reply, or the command with which to resume the run."""
-        word, rest = packet[:1], packet[1:]
+        word = packet[:1]
+        rest = packet[1:]
         if word in "vcsbDk" and word:
             return self._handle_resume(packet)
         if word in "qQ":
@@ -272,7 +279,9 @@ class GdbServer:
             return _OK
         if not packet.startswith("vCont;"):
             return ""
-        passes, stepped, span = False, None, range(0)
+        passes = False
+        stepped = None
+        span = range(0)
         for action in packet.split(";")[1:]:
             how, _, whom = action.partition(":")
             passes = passes or how[0] in "CS"
@@ -296,7 +305,9 @@ class ReadOnlyServer(GdbServer):
 
     def show(self, program: TracedProgram, stopped: StopEvent) -> None:
         """Answer for this thread from now on."""
-        self._program, self._stopped, self._chosen = program, stopped, stopped.thread
+        self._program = program
+        self._stopped = stopped
+        self._chosen = stopped.thread
 
     def answer_next(self, wire: PacketSocket) -> None:
         """Answer one packet. Raise VisitOver if gdb has left."""

@@ -33,13 +33,15 @@ class HttpQuestion:
                 where="--ask",
                 remedy="as in --ask 'GET http://web:8000/cart'",
             )
-        self.host, self._port = url.hostname, url.port or 80
+        self.host = url.hostname
+        self._port = url.port or 80
         body = words[2].encode() if len(words) > 2 else b""
         path = (url.path or "/") + (f"?{url.query}" if url.query else "")
         kind = "Content-Type: application/json\r\n" if body[:1] in (b"{", b"[") else ""
         head = f"{words[0].upper()} {path} HTTP/1.1\r\nHost: {url.netloc}\r\nConnection: close\r\n{kind}"
         self._sent = f"{head}Content-Length: {len(body)}\r\n\r\n".encode() + body
-        self.status, self.body = 0, ""
+        self.status = 0
+        self.body = ""
 
     async def __call__(self, host: object, args: object) -> None:
         """Send the request and read the response. This runs as an input of an asyncio node."""

@@ -52,7 +52,8 @@ _SETTINGS = (
     "alias at = monitor at",
 )
 _REFUSED = "@demi break"  # is printed before what gdb says of it
-ASKED_WRITES, ASKED_STEP = "@demi watches", "@demi step "
+ASKED_WRITES = "@demi watches"
+ASKED_STEP = "@demi step "
 """The replies to `monitor watched` and `monitor told`, which demi's own gdb scripts use."""
 _GO_BACKTRACE = """\
 define backtrace
@@ -169,9 +170,13 @@ class GdbVisit:
                 f"{subject.target.name} runs in real time, where no program can be stopped",
                 remedy="on Linux with ptrace, leave out black_box=True",
             )
-        self._world, self._trace, self._node = world, trace, node
-        self._commands, self._output = [("-ex", command) for command in commands], output
-        self._is_batch, self._before_gdb = output is not None, before_gdb
+        self._world = world
+        self._trace = trace
+        self._node = node
+        self._commands = [("-ex", command) for command in commands]
+        self._output = output
+        self._is_batch = output is not None
+        self._before_gdb = before_gdb
         self._folder = tempfile.mkdtemp(prefix="demi-gdb-")
         if script:
             path = os.path.join(self._folder, "script")
@@ -204,7 +209,8 @@ class GdbVisit:
         if self._process is None:  # gdb cannot print it yet
             self._before_gdb(stopped)
             program = self._world.found_outside(self.visit.program.path, self._node)
-            name, is_stripped = os.path.basename(program), not has_symbols(program)
+            name = os.path.basename(program)
+            is_stripped = not has_symbols(program)
             is_go = isinstance(runtime_of(stopped.thread.process), GoRuntime)
             self._is_stripped_go = is_stripped and is_go
             if self._is_stripped_go:
@@ -254,7 +260,8 @@ class GdbVisit:
 
     def _start(self) -> PacketSocket:
         """Start gdb on the program, and return its connection."""
-        path, program = os.path.join(self._folder, "gdb"), self.visit.program.path
+        path = os.path.join(self._folder, "gdb")
+        program = self.visit.program.path
         settings = library_settings(self._world, self.visit.program.node, self._folder)
         words = gdb_command(settings, is_batch=self._is_batch)
         words += ["-ex", f"target remote {path}"]

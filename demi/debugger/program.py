@@ -26,7 +26,9 @@ class ProgramFiles:
 
     def __init__(self, target: Target, nodes: Inside, wide: bool = False) -> None:
         """Find the folders of the target's code; `wide` includes all installed packages."""
-        self._target, self._nodes, self.wide = target, nodes, wide
+        self._target = target
+        self._nodes = nodes
+        self.wide = wide
         names = target.code or nodes.packages()
         self._folders = tuple(folder for name in names for folder in _folders(name))
         self._known: dict[str, bool] = {}

@@ -51,7 +51,8 @@ _TOO_FAR = (
     " call; set a breakpoint, and use reverse-continue"
 )
 _STEPPED = signal.SIGTRAP << 8 | 0x7F  # the status of a thread behind one instruction
-_BEGIN, _END = "replaylog:begin;", "replaylog:end;"
+_BEGIN = "replaylog:begin;"
+_END = "replaylog:end;"
 
 
 class ResumeCommand(NamedTuple):
@@ -213,12 +214,17 @@ class ProgramVisit:
     ) -> None:
         world = processes(subject.world)
         assert world is not None  # else there are no programs to stop
-        self._subject, self._trace = subject, trace
-        self._tell, self._interrupted, self._lenient = tell, interrupted, lenient
-        self._kernel, self._name = world.kernel, node
+        self._subject = subject
+        self._trace = trace
+        self._tell = tell
+        self._interrupted = interrupted
+        self._lenient = lenient
+        self._kernel = world.kernel
+        self._name = node
         self._node = world.kernel.hosts[world.index[node]]
         self.program = TracedProgram(self._node)
-        self.step, self.changed = 0, False
+        self.step = 0
+        self.changed = False
         self._goal: Goal | LastBefore | Instruction | None = None  # None: every stop is told
         self._counted: Instruction | None = None  # where the last stop is, if it was reached so
         self._found: ProgramMoment | None = None  # the last stop on the way to a moment
@@ -286,7 +292,8 @@ class ProgramVisit:
         self._attach_step = self._first_step_to_see()
         self._node.debugger = None if self._attach_step else self
         self._first = self._kernel.traps
-        self.step, self._seen_at = 0, -1
+        self.step = 0
+        self._seen_at = -1
         self._arriving = self._ending = False
         self._stopped = self._aside = self._found = self._counting = None
         self._kernel.watch = None
@@ -359,7 +366,8 @@ class ProgramVisit:
         if isinstance(self._goal, LastBefore):
             self._turn_back()
         if isinstance(self._goal, Instruction):
-            self._goal, self._obstacle = self._goal.here, _BLOCKED
+            self._goal = self._goal.here
+            self._obstacle = _BLOCKED
             raise _RestartReplay
         if self.only_writes:
             if done.divergence is not None:  # what was written is not known of the recorded run
@@ -390,12 +398,15 @@ class ProgramVisit:
                 "the run does not repeat: the program does not end at the same point again",
                 remedy="run demi check TARGET to find out why",
             )
-        self._goal, self._seeks_end = self._last, True
+        self._goal = self._last
+        self._seeks_end = True
         self._difference = text if done.divergence is not None else ""
 
     def _describe_end(self, done: Replayed) -> str:
         """Describe how a replay has ended: its violation, and whether it differed from the recording."""
-        seen, known, away = done.outcome.violation, self._trace.violation, done.divergence
+        seen = done.outcome.violation
+        known = self._trace.violation
+        away = done.divergence
         ended = seen.fingerprint if seen else "no violation"
         if away is None:
             return f"the run has ended{f': {ended}' if seen else ''}"
@@ -441,7 +452,8 @@ class ProgramVisit:
         thread.begun = False
         self._node.ready(thread)
         self._kernel.settle(self._node)
-        self._aside, self._kernel.traps = None, traps
+        self._aside = None
+        self._kernel.traps = traps
 
     # ---- what the node tells
 
@@ -470,7 +482,8 @@ class ProgramVisit:
 
     def trapped(self, thread: Thread) -> int:
         """Report or skip a SIGTRAP, and return the status of the thread's next stop."""
-        tracee, program = thread.tracee, self.program
+        tracee = thread.tracee
+        program = self.program
         if thread is self._counting:
             return self._step_to_instruction(thread)
         if not program.includes(thread.process):
@@ -494,7 +507,8 @@ class ProgramVisit:
             self._stop(StopEvent(thread, 0 if is_arrived else signal.SIGTRAP))
             return self._resume(thread)
         program.insert_breakpoints()
-        moment, is_back = self._moment(thread), isinstance(self._goal, ProgramMoment)
+        moment = self._moment(thread)
+        is_back = isinstance(self._goal, ProgramMoment)
         if cause is Cause.WATCHED:
             is_nothing = not program.has_watched_value_changed(
                 thread.process, address
@@ -542,7 +556,8 @@ class ProgramVisit:
             self._last = moment = self._moment(leaving[0])
             self._note_end(moment)
             if not isinstance(self._goal, LastBefore) and self._is_due(moment):
-                self._here, self._ending = moment, True
+                self._here = moment
+                self._ending = True
                 self._stop(StopEvent(leaving[0]), f"{self._name} ends here: exit {status >> 8}")
                 self._ending = False
         self.program.on_process_exit(process)
@@ -553,7 +568,8 @@ class ProgramVisit:
         moment = self._moment(thread)
         if self._goal == InStep(self.step, is_at_point=True) or self._is_due(moment):
             # The thread has entered its call, so it cannot run a function for gdb.
-            self._here, self._ending = moment, True
+            self._here = moment
+            self._ending = True
             self._stop(StopEvent(thread), remark)
             self._ending = False
 
@@ -583,12 +599,16 @@ class ProgramVisit:
 
     def _step_to_instruction(self, thread: Thread) -> int:
         """Single-step to the wanted instruction, and return the status of the thread's next stop."""
-        goal, tracee, past = self._goal, thread.tracee, deque[EarlierState](maxlen=_PAST_MAX)
+        goal = self._goal
+        tracee = thread.tracee
+        past = deque[EarlierState](maxlen=_PAST_MAX)
         assert isinstance(goal, Instruction)
-        status, made = _STEPPED, 0
+        status = _STEPPED
+        made = 0
         while status == _STEPPED and not self._has_reached(thread, goal, made):
             if made == _COUNTED_MAX:
-                self._goal, self._obstacle = goal.here, _TOO_FAR
+                self._goal = goal.here
+                self._obstacle = _TOO_FAR
                 raise _RestartReplay
             below = tracee.sp - abi.RED_ZONE
             stack = os.pread(thread.process.memory, _PAST_STACK, below)
@@ -634,7 +654,8 @@ class ProgramVisit:
 
         If `is_seen` is true, this counts as a visit to that state.
         """
-        tracee, calls = thread.tracee, self._kernel.traps - self._first
+        tracee = thread.tracee
+        calls = self._kernel.traps - self._first
         if calls != self._seen_at:
             self._seen.clear()
             self._seen_at = calls
@@ -687,8 +708,10 @@ class ProgramVisit:
         user goes to an earlier moment.
         """
         at_start = self._goal == ProgramMoment(1) and not text
-        counted, self._counted = self._counted, None
-        self._goal, self._stopped = None, stopped.thread
+        counted = self._counted
+        self._counted = None
+        self._goal = None
+        self._stopped = stopped.thread
         self._seeks_end = self._is_kept = False
         self._remove_hidden_breakpoint()
         if at_start:
@@ -699,7 +722,8 @@ class ProgramVisit:
             lines.append(f"{self._name} gets {signal.Signals(stopped.number).name} here")
         if self.step != self._announced_step and self.step <= len(self._trace):
             lines.insert(0, title(self._trace, self.step))
-        self._announced_step, self._has_stopped = self.step, True
+        self._announced_step = self.step
+        self._has_stopped = True
         if self._command.stepped is not None and not self._command.stepped.gone:
             self._command.stepped.tracee.step_singly(False)
         if self._obstacle:
@@ -708,7 +732,8 @@ class ProgramVisit:
         order = self._tell(stopped, "\n".join(lines))
         while order.instruction and not self._here.state:
             order = self._tell(StopEvent(stopped.thread, 0, _BEGIN), _BLOCKED)
-        self._command, self._obstacle = order, ""
+        self._command = order
+        self._obstacle = ""
         self._stopped = None
         self.program.show_earlier(False)
         if order.there is not None and counted is not None:
@@ -754,7 +779,8 @@ class ProgramVisit:
         for n, before in enumerate(self._called):
             if before.registers == registers:
                 gdb.put_extended(thread.tracee, before.others)
-                self._kernel.traps, self._here = before.traps, before.here
+                self._kernel.traps = before.traps
+                self._here = before.here
                 del self._called[n:]
                 self._is_kept = False
                 break

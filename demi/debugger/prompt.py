@@ -146,9 +146,14 @@ class StepDebugger(pdb.Pdb):
         self.stdin: Any = self.typed
         self.use_rawinput = typed is None and os.isatty(0)
         self.prompt = PROMPT if self.use_rawinput else ""
-        self._files, self._nodes, self._names = files, nodes, names
-        self._title, self._go, self._back = title, go, back
-        self._restart, self._leave = restart, leave
+        self._files = files
+        self._nodes = nodes
+        self._names = names
+        self._title = title
+        self._go = go
+        self._back = back
+        self._restart = restart
+        self._leave = leave
         self._announced = ""
         self._here = os.getcwd() + os.sep
         self._wanted = 0
@@ -174,7 +179,9 @@ class StepDebugger(pdb.Pdb):
 
     def enter(self, step: int, node: int, wanted: int = 0) -> None:
         """Note that a step begins. If `wanted` is not 0, stop at that line of it."""
-        self._step, self._node, self.lines = step, node, 0
+        self._step = step
+        self._node = node
+        self.lines = 0
         if wanted:
             self._wanted = wanted
             self.armed = True
@@ -183,7 +190,9 @@ class StepDebugger(pdb.Pdb):
 
     def aim_at(self, file: str, line: int, nth: int) -> None:
         """Stop in this step when it reaches a line for the `nth` time, in place of the wanted one."""
-        self._goal, self._visits_left, self._wanted = (f"/{file}", line), nth, -1
+        self._goal = (f"/{file}", line)
+        self._visits_left = nth
+        self._wanted = -1
 
     def _count_visit(self, frame: FrameType) -> None:
         """Make the line that is about to run the wanted one, if it is the awaited visit of the goal."""
@@ -244,10 +253,12 @@ class StepDebugger(pdb.Pdb):
 
     def _stack_of(self, frame: FrameType | None) -> tuple[int, int]:
         """Return a number that identifies the program's outermost frame, and the depth of its stack."""
-        first, depth = 0, 0
+        first = 0
+        depth = 0
         while frame is not None and not _is_demi_frame(frame):
             if self._files.has(frame.f_code.co_filename):
-                first, depth = id(frame), depth + 1
+                first = id(frame)
+                depth = depth + 1
             frame = frame.f_back
         if first not in self._lives:  # another frame may have had the same id
             self._count += 1

@@ -26,7 +26,8 @@ REPLY_BYTES = 8192
 """The room that the agent leaves for a reply."""
 _HIDE, _MEASURE, _REVEAL = range(3)
 """The requests without a buffer. The time from `_MEASURE` to `_REVEAL` is also taken off before `_HIDE`."""
-_EXECVE, _WORD = NUMBERS["execve"], 8
+_EXECVE = NUMBERS["execve"]
+_WORD = 8
 _FLAG_MARK = b"\xfe demi\xfe"
 """Follows the flag in an agent's memory, so that it is never written anywhere else."""
 _LAUNCHERS = re.compile(r"python[\d.]*|(ba|da)?sh|env|uv|uwsgi")
@@ -71,7 +72,9 @@ class PythonAgents:
     """The connection to the agents. `answer` takes a thread, the kind of its request and the text."""
 
     def __init__(self, world: ProcessWorld, answer: Callable[[Thread, str, str], str]) -> None:
-        self._world, self._kernel, self._answer = world, world.kernel, answer
+        self._world = world
+        self._kernel = world.kernel
+        self._answer = answer
         self._saved: _Counters | None = None
         self._measured_from: int | None = None
         self._is_armed = False
@@ -89,21 +92,24 @@ class PythonAgents:
 
         Only runs with an equal `setup` share checkpoints, and with None there are none.
         """
-        world, kernel = self._world, self._kernel
+        world = self._world
+        kernel = self._kernel
         environments = {node: world.environment_of_node(node) for node in nodes}
         for node, environment in environments.items():
             extended = with_agent(environment, DEBUGGER)
             if _WITHOUT_SITE.search(" ".join(world.command_of_node(node))):
                 extended = without_site(extended)
             world.set_environment(node, extended)
-        kernel.watch, kernel.has_debugger_agents = self._serve, True
+        kernel.watch = self._serve
+        kernel.has_debugger_agents = True
         self._is_armed = False
         for host in kernel.hosts:
             host.debug_setup = setup
         try:
             yield
         finally:
-            kernel.watch, kernel.has_debugger_agents = None, False
+            kernel.watch = None
+            kernel.has_debugger_agents = False
             kernel.hidden_thread = self._saved = self._measured_from = None
             for host in kernel.hosts:
                 host.debug_setup = None
@@ -132,7 +138,8 @@ class PythonAgents:
 
         They would move its memory, and OpenSSL mixes addresses into its random numbers.
         """
-        process, tracee = thread.process, thread.tracee
+        process = thread.process
+        tracee = thread.tracee
         path = process.text(path_at)
         # In an image, demi has already given the call other arguments.
         if process.root or not vector_at or _LAUNCHERS.fullmatch(os.path.basename(path)):
@@ -144,7 +151,8 @@ class PythonAgents:
         pointers = {process.text(at): at for at in read_vector(process, vector_at)}
         given = dict(variable.partition("=")[::2] for variable in pointers)
         # The new vector goes below the stack, since after `vfork` the old one is the parent's too.
-        top, vector = tracee.sp - abi.RED_ZONE, []
+        top = tracee.sp - abi.RED_ZONE
+        vector = []
         for variable in map("=".join, without_agent(given, DEBUGGER).items()):
             if variable not in pointers:
                 data = os.fsencode(variable) + b"\0"
@@ -162,15 +170,19 @@ class PythonAgents:
             return
         node = self._kernel.hosts[thread.process.host.index]
         self._saved = _Counters(node, node.time.now, node.stop, node.calls, node.uncounted)
-        node.stop, self._kernel.hidden_thread = 0, thread
+        node.stop = 0
+        self._kernel.hidden_thread = thread
 
     def reveal(self) -> None:
         """Let the run go on from where `hide` was called."""
         if self._saved is None:
             return
         saved = self._saved
-        node, now = saved.node, saved.now
-        node.stop, node.calls, node.uncounted = saved.stop, saved.calls, saved.uncounted
+        node = saved.node
+        now = saved.now
+        node.stop = saved.stop
+        node.calls = saved.calls
+        node.uncounted = saved.uncounted
         if self._measured_from is not None:
             now -= node.time.now - self._measured_from
         node.time.now = now

@@ -118,7 +118,8 @@ def default_goal(world: ProcessWorld, trace: Trace, start: Start) -> Goal | None
         if str(held_place(entry).get("file")).endswith(".py"):
             hold = parse_hold(entry.external())
             return Goal((entry.name.node,), step, hold.file, hold.line, hold.visit or 1)
-    deciding, line = find_cause(trace).deciding, start.line
+    deciding = find_cause(trace).deciding
+    line = start.line
     is_exit = deciding is None or deciding.basis in ("raised", "stopped", "waits") or line is None
     if violation is not None and violation.invariant == CRASH and is_exit:
         node = trace.entries[violation.step].name.node
@@ -181,8 +182,11 @@ class PythonProcessDebugger:
         write: Callable[[str], object],
     ) -> None:
         """Prepare a session on `trace`. `read` returns the user's next command, and `write` shows output."""
-        self._subject, self._world, self._trace = subject, world, trace
-        self._read, self._show = read, write
+        self._subject = subject
+        self._world = world
+        self._trace = trace
+        self._read = read
+        self._show = write
         self._history: list[str] = []  # the commands that pdb has got since the goal
         self._repeated: deque[str] = deque()  # those to type again, silently, after a restart
         self._has_stopped = False
@@ -200,22 +204,28 @@ class PythonProcessDebugger:
         Raises DivergenceError if the user has chosen the goal's step, and that does not happen. With
         `is_strict`, any divergence before the first stop does so.
         """
-        self._goal, self._is_step_chosen, self._is_strict = goal, is_step_chosen, is_strict
+        self._goal = goal
+        self._is_step_chosen = is_step_chosen
+        self._is_strict = is_strict
         while True:
             try:
                 ended = self._replay()
                 if self._way_back is None:
                     return ended
                 self._show(f"*** no line of the project runs from step {self._goal.step} on\n")
-                (self._goal, self._repeated), self._way_back = self._way_back, None
+                self._goal, self._repeated = self._way_back
+                self._way_back = None
             except _Restart:
-                self._repeated, self._history = deque(self._history), []
+                self._repeated = deque(self._history)
+                self._history = []
             except VisitOver:
                 return VisitEnd(left=True)
 
     def _replay(self) -> VisitEnd:
         """Replay the trace once with the pdb agent installed, and return how the run ended."""
-        self._step, self._announced_step, self._hits = 0, -1, 0
+        self._step = 0
+        self._announced_step = -1
+        self._hits = 0
         self._earlier_hits = 0
         self._attach_step, self._skipped_hits = (
             (self._goal.step, 0) if self._goal.step else self._first_stops.get(self._goal, (0, 0))
@@ -277,7 +287,8 @@ class PythonProcessDebugger:
 
     def _handle_agent_request(self, thread: Thread, kind: str, text: str) -> str:
         """Return the reply to one request of the agent, such as `hello`, `hit`, `read` or `write`."""
-        goal, host = self._goal, self._kernel.hosts[thread.process.host.index]
+        goal = self._goal
+        host = self._kernel.hosts[thread.process.host.index]
         if kind == "hello":
             self.has_seen_python = True
             return f"{goal.mode} {goal.line} {goal.file}"
@@ -374,7 +385,8 @@ class PythonProcessDebugger:
         if goal is None:
             self._show(f"*** no Python program runs in step {number}\n")
             return
-        self._way_back, self._goal = (self._goal, deque(self._history)), goal
+        self._way_back = (self._goal, deque(self._history))
+        self._goal = goal
         self._history.clear()
         raise _Restart
 

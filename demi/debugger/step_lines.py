@@ -29,7 +29,9 @@ class _LineTracer:
     """Notes the last line of each function in a step, and where the exception of a step was raised."""
 
     def __init__(self, trace: Trace, nodes: Inside, files: ProgramFiles) -> None:
-        self._trace, self._nodes, self._files = trace, nodes, files
+        self._trace = trace
+        self._nodes = nodes
+        self._files = files
         self.tracing = Tracing(lambda code: files.has(code.co_filename), self._on_trace_event)
         self.found: list[StepLine] = []
 

@@ -95,7 +95,8 @@ class StoppedSystem:
 
     def __init__(self, subject: Subject, trace: Trace, step: int) -> None:
         """Replay a trace up to `step`, and leave its nodes stopped there."""
-        self._subject, self._order = subject, list[OrdinaryOrder]()
+        self._subject = subject
+        self._order = list[OrdinaryOrder]()
         done = replay(subject, trace, until=step, before=self._before_step, after=self._after_step)
         if done.divergence is not None:
             raise DivergenceError(done.divergence.brief(), remedy=done.divergence.causes)
@@ -133,7 +134,8 @@ class StoppedSystem:
         """Copy the files that a node has written, or a process's whole folder. Raises TargetError without
         any.
         """
-        world, programs = self._subject.world, processes(self._subject.world)
+        world = self._subject.world
+        programs = processes(self._subject.world)
         if programs is not None:
             programs.copy_files_of(node, to)
             return
@@ -168,7 +170,8 @@ class StoppedSystem:
         """
         if isinstance(self._subject.world, SupportsNewInputs):
             return self._send_http_request(self._subject.world, node, HttpQuestion(question), told)
-        world, words = self.world, split_command(question)
+        world = self.world
+        words = split_command(question)
         names = unknown_names(words, world.names)
         if names:
             remedy = nearest(names[0], world.names)
@@ -210,10 +213,13 @@ class StoppedSystem:
         at the chosen step. Only if the question cannot proceed, as when it waits for a lock, are
         such events released, one at a time.
         """
-        world, order = self._subject.world, self._order[0]
+        world = self._subject.world
+        order = self._order[0]
         order.note(start)
         own = {*start.sent, *start.armed}
-        taken, released, failures = 0, 0, []
+        taken = 0
+        released = 0
+        failures = []
         while not is_answered() and taken < EVENTS_MAX:
             enabled = [event for event in world.enabled() if event[0] < FIRST_EXTERNAL]
             event = self._choose_next_event([event for event in enabled if event in own], enabled)

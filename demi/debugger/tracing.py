@@ -30,7 +30,8 @@ class Tracing:
     """
 
     def __init__(self, owns: Callable[[CodeType], bool], trace: Trace) -> None:
-        self._owns, self._trace = owns, trace
+        self._owns = owns
+        self._trace = trace
         self._on = False
         greenlet.settrace(self._on_greenlet_switch)
         _settrace(_ignore_event)
@@ -74,11 +75,15 @@ class LineTracing:
         reached: Callable[[FrameType], None],
     ) -> None:
         """Prepare to call `reached` whenever a node is about to run this line of this file."""
-        self._file, self._line = os.path.realpath(file), line
-        self._running, self._reached = running, reached
+        self._file = os.path.realpath(file)
+        self._line = line
+        self._running = running
+        self._reached = reached
         self._known: dict[CodeType, bool] = {}
         tracing = Tracing(self._contains_line, self._on_trace_event)
-        self.begin, self.rest, self.end = tracing.begin, tracing.pause, tracing.end
+        self.begin = tracing.begin
+        self.rest = tracing.pause
+        self.end = tracing.end
 
     def _contains_line(self, code: CodeType) -> bool:
         """Return whether a code object contains the watched line. The result is cached."""

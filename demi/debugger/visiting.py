@@ -31,7 +31,9 @@ from demi.scheduler.replay import Divergence, replay
 from demi.scheduler.workers import RemoteError
 from demi.trace.model import Trace
 
-_exit, _write = posix._exit, posix.write  # Those of `os` may already be a program's substitutes.
+# Those of `os` may already be a program's substitutes.
+_exit = posix._exit
+_write = posix.write
 DESCRIPTOR = 200  # of our pipe: what a program opens has the same numbers as in the recorded run
 HISTORY_MAX = 100  # lines of the prompt that the next visit knows
 
@@ -191,7 +193,10 @@ class _VisitRunner:
         """Create the pdb for this replay, and restore the breakpoints and command history from `visit`.
         `end_visit` sends a result to the parent and exits this process.
         """
-        self._subject, self._trace, self._visit, self._end_visit = subject, trace, visit, end_visit
+        self._subject = subject
+        self._trace = trace
+        self._visit = visit
+        self._end_visit = end_visit
         self._now = 0
         files = ProgramFiles(subject.target, nodes, visit.wide)
         self._debugger = debugger = StepDebugger(

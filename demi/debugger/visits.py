@@ -82,7 +82,8 @@ def starting_point(trace: Trace) -> Start:
     if deciding is None or not deciding.step:
         return _last_step_of_program(trace)
     entry = trace.entries[deciding.step - 1]
-    node, line = deciding.node or entry.name.node, deciding.line
+    node = deciding.node or entry.name.node
+    line = deciding.line
     steps = {earlier.id: step for step, earlier in enumerate(trace.entries, 1)}
     is_resumed = deciding.basis == "race" and entry.is_timer and not location_of(entry, CHANGES)
     if (

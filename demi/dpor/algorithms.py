@@ -47,7 +47,8 @@ def on_race_source(frame: SearchFrame, history: Execution, f: int, e: int) -> No
     At `frame`, the node before `f`, plan an initial of v = notdep(f, e) . e unless one is already
     planned.
     """
-    events, planned = history.events, frame.planned
+    events = history.events
+    planned = frame.planned
     before = 0 if e == f + 1 else history.not_after(f, e)
     if not before:
         event = events[e]
@@ -82,7 +83,8 @@ def on_race_classic(frame: SearchFrame, history: Execution, f: int, e: int) -> N
     At `frame`, the node before `f`, plan an initial that is `e` or happens before it, unless one is
     planned.
     """
-    events, before = history.events, history.not_after(f, e)
+    events = history.events
+    before = history.not_after(f, e)
     # e may have another footprint without f; see `on_race_source`.
     dynamic = history.relation.dynamic
     if dynamic and not before and events[e] in frame.enabled:
@@ -180,7 +182,8 @@ class DelayWalk:
             enabled = space.enabled()
             if not enabled or len(path) >= space.steps_max:
                 return path
-            left, known = dict.fromkeys(enabled), []
+            left = dict.fromkeys(enabled)
+            known = []
             for event in queue:
                 if event in left:
                     del left[event]
@@ -199,12 +202,14 @@ class DelayWalk:
         """Execute the event at `index` in a node's order, which costs `index` delays. Return the queue of
         the remaining events and the total delays used.
         """
-        space, order = self.space, turn.order
+        space = self.space
+        order = turn.order
         turn.at = index
         space.advance(order[index])
         if space.violation is not None:
             self.tally.record_violation(space)
-        ahead, behind = order[:index], order[index + 1 :]
+        ahead = order[:index]
+        behind = order[index + 1 :]
         return (behind + ahead if self._rotating else ahead + behind), turn.spent + index
 
     def _count_run(self, path: list[Turn]) -> None:

@@ -10,7 +10,9 @@ from demi.core.errors import UsageError
 from demi.core.events import Event, Kind
 from demi.dpor.dependence import kind_of
 
-TIMER, CRASH, DROP = int(Kind.TIMER), int(Kind.CRASH), int(Kind.DROP)
+TIMER = int(Kind.TIMER)
+CRASH = int(Kind.CRASH)
+DROP = int(Kind.DROP)
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,7 +120,8 @@ class Gate:
 
     def count_event(self, event: Event) -> None:
         """Count an executed event against its bounds."""
-        kind, node = kind_of(event), event[1]
+        kind = kind_of(event)
+        node = event[1]
         if kind in self._counts:
             self._counts[kind] += 1
         if kind == TIMER and self._per_node is not None:

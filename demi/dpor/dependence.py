@@ -26,8 +26,12 @@ from demi.interpose.actors.faults import is_delay
 from demi.interpose.actors.world import actors
 from demi.interpose.network.model import is_continuation
 
-DELIVER, TIMER, INJECT = int(Kind.DELIVER), int(Kind.TIMER), int(Kind.INJECT)
-CRASH, DROP, DUPLICATE = int(Kind.CRASH), int(Kind.DROP), int(Kind.DUPLICATE)
+DELIVER = int(Kind.DELIVER)
+TIMER = int(Kind.TIMER)
+INJECT = int(Kind.INJECT)
+CRASH = int(Kind.CRASH)
+DROP = int(Kind.DROP)
+DUPLICATE = int(Kind.DUPLICATE)
 GOES_ON = -1
 NODE_PARTS = 8
 LINKS = (int(Kind.CUT), int(Kind.HEAL))
@@ -197,9 +201,12 @@ class Relation:
         # Resource bits, in order: nodes; link, head and tail of each channel; each node's inbox; the
         # rest.
         pairs = count * count
-        self._link0, self._head0, self._tail0 = count, count + pairs, count + 2 * pairs
+        self._link0 = count
+        self._head0 = count + pairs
+        self._tail0 = count + 2 * pairs
         inbox0 = count + 3 * pairs
-        self._inbox0, self._budget0 = inbox0, inbox0 + count
+        self._inbox0 = inbox0
+        self._budget0 = inbox0 + count
         self._view = 1 << (self._budget0 + 16)
         self._global = 1 << (self._budget0 + 17)
         self._part0 = self._budget0 + 18
@@ -238,7 +245,8 @@ class Relation:
         A step that begins or ends with a file lock held conflicts with all others. That covers the steps
         that merely try the lock, which cannot be seen.
         """
-        locks, node = self._locks, event[1]
+        locks = self._locks
+        node = event[1]
         if locks is None or node < 0:
             return self._world.take(event)
         had_lock = locks.holds_file_lock(node)
@@ -323,7 +331,8 @@ class Relation:
     def _kind_footprint(self, event: Event) -> tuple[int, int]:
         """Return the resources that an event writes and reads by its kind, regardless of its handler."""
         kind, node, peer, _ = event
-        writes, reads = 1 << node, 0
+        writes = 1 << node
+        reads = 0
         if kind == DELIVER:
             channel = node * self._nodes + peer
             if self._links:
@@ -438,7 +447,8 @@ class Relation:
     def ask_commutes_hook(self, a: int, b: int) -> bool:
         """Return whether the `commutes` hook accepts two contents in both orders, and cache the answer."""
         assert self.hook is not None
-        (label_a, msg_a), (label_b, msg_b) = self._known[a], self._known[b]
+        label_a, msg_a = self._known[a]
+        label_b, msg_b = self._known[b]
         commute = bool(self.hook(label_a, msg_a, label_b, msg_b)) and bool(
             self.hook(label_b, msg_b, label_a, msg_a)
         )

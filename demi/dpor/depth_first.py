@@ -181,7 +181,9 @@ class Walk:
         if not self.frames:
             self.tally.start(self.space)
             self._enter(self.space.enabled(), {}, NO_EVENT, NO_FOOTPRINT)
-        frames, space, base = self.frames, self.space, self.base
+        frames = self.frames
+        space = self.space
+        base = self.base
         history = space.history
         while len(frames) > base:
             frame = frames[-1]
@@ -344,7 +346,8 @@ class Walk:
 
     def reverse(self, races: list[int]) -> None:
         """Plan the reversal of each race of the newest event."""
-        history, frames = self.space.history, self.frames
+        history = self.space.history
+        frames = self.frames
         newest = len(history.events) - 1
         assert self._on_race is not None
         for f in races:

@@ -110,7 +110,8 @@ class Execution:
         else:
             past, races = self._predecessors(footprint, cover)
         if self._sends is not None:
-            order, events = self._sends, self.events
+            order = self._sends
+            events = self.events
             here_too = event[1]  # Causal delivery orders only messages to the same node.
             races = [
                 f
@@ -153,14 +154,13 @@ class Execution:
         with. `cover` is the bit set of steps already known to precede it.
         """
         races = []
-        footprints, past = self.footprints, self.past
+        footprints = self.footprints
+        past = self.past
         dependent = self.relation.dependent
         rest = ((1 << len(footprints)) - 1) & ~cover
-        process, writes, touched = (
-            footprint.process,
-            footprint.writes,
-            footprint.writes | footprint.reads,
-        )
+        process = footprint.process
+        writes = footprint.writes
+        touched = footprint.writes | footprint.reads
         while rest:
             # Newest first: the past of a dependent step is ordered through that step, so it is no race.
             earlier = rest.bit_length() - 1
@@ -216,10 +216,13 @@ class Execution:
             if event != before:
                 break
             same += 1
-        numbers, sums, past = self._numbers, self._sums, self.past
+        numbers = self._numbers
+        sums = self._sums
+        past = self.past
         del numbers[same:], sums[same:]
         for position in range(same, len(self.events)):
-            below, rest = 0, past[position]
+            below = 0
+            rest = past[position]
             if rest:  # Reuse the sum of the newest event in the past, which covers most of it.
                 newest = rest.bit_length() - 1
                 below = sums[newest] + numbers[newest]

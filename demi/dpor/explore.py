@@ -71,8 +71,11 @@ from demi.scheduler.workers import TaskEngine
 
 # Above this fraction of blocked runs, optimal DPOR's costlier race analysis pays off.
 BLOCKED_SHARE_MAX = 0.5
-TRY_RUNS, TRY_STATES = 3_000, 30_000  # Each trial takes a second or two.
-SECOND_PASS_RUNS, SECOND_PASS_FACTOR = 100, 4
+# Each trial takes a second or two.
+TRY_RUNS = 3_000
+TRY_STATES = 30_000
+SECOND_PASS_RUNS = 100
+SECOND_PASS_FACTOR = 4
 """The pass that checks every moment gets so many runs, or so many times those of the first pass."""
 EVERY_ORDER = "an invariant may compare several nodes at one moment, so their steps are dependent"
 COMPARED = "an invariant may compare several nodes at one moment, so every state must be visited"
@@ -346,7 +349,8 @@ def _search(
     """Run one DPOR search, restarting it if the algorithm or the dependence relation proves too narrow."""
     tails = resume is not None and bool(resume.get("tails"))
     while True:
-        space, tally = Space(setup, tails), make_tally()
+        space = Space(setup, tails)
+        tally = make_tally()
         if on_begin is not None and resume is None:
             on_begin()
         if resume is not None:
@@ -357,10 +361,12 @@ def _search(
                 load(resume, walk)
             walk.run()
         except NeedWider:
-            tails, resume = True, None
+            tails = True
+            resume = None
             continue
         except NeedSource:
-            name, why = "source", CUT_RUNS
+            name = "source"
+            why = CUT_RUNS
             continue
         except Stop:
             pass
@@ -452,7 +458,8 @@ def explore_processes(
 
     tally = ExecutionTally()
     space = Space(setup_of(subject))
-    before, left = Part(), None
+    before = Part()
+    left = None
     if resume is not None:
         check(resume, space, "source")
         before, left = load_tasks(resume, space)
@@ -469,9 +476,13 @@ def explore_processes(
     whole.add(before)
     space.total = whole.steps
     space.gate.bit |= whole.bit
-    tally.executions, tally.blocked, tally.cut = whole.executions, whole.blocked, whole.cut
+    tally.executions = whole.executions
+    tally.blocked = whole.blocked
+    tally.cut = whole.cut
     tally.classes = whole.executions + whole.cut
-    tally.depth, tally.ended, tally.violations = whole.depth, whole.ended, whole.violations
+    tally.depth = whole.depth
+    tally.ended = whole.ended
+    tally.violations = whole.violations
     result = result_of(space, tally, "source", f"over {workers} processes")
     if whole.ended in (SearchEnd.SECONDS, SearchEnd.INTERRUPTED, SearchEnd.GONE):
         return replace(result, resume=save_tasks(space, whole, left))
@@ -502,7 +513,8 @@ def search_each_division(
         found = replace(
             found, seeds={violation.fingerprint: order for violation, _ in found.violations}
         )
-        before, whole = whole, found if whole is None else merge_results(whole, found)
+        before = whole
+        whole = found if whole is None else merge_results(whole, found)
         if found.ended not in (SearchEnd.DONE, SearchEnd.VIOLATION):
             return replace(whole, resume=save_shares(found, number, before))
         if keep and len(whole.violations) >= keep:
@@ -524,7 +536,8 @@ def _search_states(
     """Run a stateful search, restarting it if a node turns out to read its clock."""
     found: States | None = None
     while found is None:
-        space, tally = Space(setup), ExecutionTally()
+        space = Space(setup)
+        tally = ExecutionTally()
         if resume is not None:
             check(resume, space, STATEFUL)
             known = actors(space.world)
@@ -536,12 +549,15 @@ def _search_states(
                 load_states(resume, search)
             found = search.run(keep=keep, max_states=max_states, seconds=seconds, progress=progress)
         except ClockRead:  # The search starts over, with the clocks as part of the state.
-            setup, resume = replace(setup, rules=RULES), None
+            setup = replace(setup, rules=RULES)
+            resume = None
     if not keep or len(found.violations) < keep:
         loops = tuple(search.livelocks().values())
         ended = SearchEnd.VIOLATION if keep and loops else found.ended
         found = replace(found, violations=(*found.violations, *loops), ended=ended)
-    tally.ended, tally.cut, tally.depth = found.ended, found.cut, found.depth
+    tally.ended = found.ended
+    tally.cut = found.cut
+    tally.depth = found.depth
     tally.violations = {
         violation.fingerprint: (violation, run) for violation, run in found.violations
     }

@@ -65,7 +65,8 @@ class Sequence:
         self.members = members
         self.where = {}
         writes = reads = 0
-        events, footprints = history.events, history.footprints
+        events = history.events
+        footprints = history.footprints
         rest = members
         while rest:
             low = rest & -rest
@@ -91,7 +92,8 @@ class Sequence:
             return -2 if history.past[position] & members else position
         if not (footprint[0] & (self.writes | self.reads) or footprint[1] & self.writes):
             return -1
-        dependent, footprints = history.relation.dependent, history.footprints
+        dependent = history.relation.dependent
+        footprints = history.footprints
         rest = members
         while rest:
             low = rest & -rest
@@ -124,7 +126,8 @@ def insert(v: Sequence, level: list[WakeupBranch]) -> bool:
 
 def _append(v: Sequence, level: list[WakeupBranch]) -> None:
     """Add the remaining events of a continuation as a new branch of a wakeup tree."""
-    history, rest = v.history, v.members
+    history = v.history
+    rest = v.members
     while rest:
         low = rest & -rest
         position = low.bit_length() - 1
@@ -311,7 +314,8 @@ class OptimalWalk:
         """Plan the reversal of every race in the finished run."""
         history = self.space.history
         end = len(history)
-        frames, past = self.frames, history.past
+        frames = self.frames
+        past = history.past
         dynamic = history.relation.dynamic
         for e in range(end):
             for f in frames[e].races:
@@ -387,7 +391,8 @@ class OptimalWalk:
         """Add the steps in the bit set `members`, followed by an event that is not in the history, to the
         wakeup tree of the node before position `f`. `past` has that event's happens-before predecessors.
         """
-        history, end = self.space.history, len(self.space.history)
+        history = self.space.history
+        end = len(self.space.history)
         history.events.append(event)  # Temporarily treat the event as the last of the history.
         history.footprints.append(footprint)
         history.past.append(past)
@@ -398,7 +403,9 @@ class OptimalWalk:
         """Return an event's footprint after running `v` from the node before `f`, or None if it is
         disabled.
         """
-        space, node, history = self.space, self.frames[f], self.space.history
+        space = self.space
+        node = self.frames[f]
+        history = self.space.history
         before = [
             history.events[position] for position in range(f, len(history)) if v >> position & 1
         ]

@@ -27,7 +27,9 @@ from demi.scheduler.execute import Subject
 from demi.scheduler.record import Taken
 from demi.scheduler.workers import Killed, TaskEngine, Workers
 
-RUNS_FIRST, RUNS_MAX = 16, 4096  # The run limits of a single task.
+# The run limits of a single task.
+RUNS_FIRST = 16
+RUNS_MAX = 4096
 # Each generation of tasks may make this many times more runs, because splitting wastes runs.
 GROWTH = 4
 TICK_SECONDS = 0.2
@@ -115,7 +117,9 @@ def split_remaining_work(walk: Walk, task: SubtreeTask) -> list[SubtreeTask]:
 
     This changes the world's state.
     """
-    space, frames, stack = walk.space, walk.frames, walk.stack
+    space = walk.space
+    frames = walk.frames
+    stack = walk.stack
     events = tuple(space.history.events)
     if not _has_work_left(frames[walk.base : -1]):
         return []
@@ -200,8 +204,12 @@ def explore_task(
         part.need_wider = True
     except DemiError as error:
         part.error = error
-    part.executions, part.blocked, part.cut = tally.executions, tally.blocked, tally.cut
-    part.depth, part.steps, part.bit = tally.depth, space.total, set(space.gate.bit)
+    part.executions = tally.executions
+    part.blocked = tally.blocked
+    part.cut = tally.cut
+    part.depth = tally.depth
+    part.steps = space.total
+    part.bit = set(space.gate.bit)
     part.violations = tally.violations
     part.ended = SearchEnd.DONE if tally.ended is SearchEnd.EXECUTIONS else tally.ended
     return part
@@ -242,7 +250,8 @@ def explore_parallel(
             whole, left = _gather(_TaskQueue(pool, tasks, make), keep, progress)
         if not whole.need_wider:
             return whole, RemainingTasks(tails, left)
-        tails, resume = True, None
+        tails = True
+        resume = None
 
 
 def _pool(
@@ -327,7 +336,9 @@ def _gather(
 
     The fixed order makes the first violation the same in every search.
     """
-    whole, left, done = Part(), [], 0
+    whole = Part()
+    left = []
+    done = 0
     try:
         while order.left:
             order.wait()

@@ -134,7 +134,8 @@ def livelocks(setup: Setup, ways: Iterable[tuple[Sequence[Event], Sequence[Edge]
     """
     found: Violations = {}
     for stem, loop in ways:
-        space, taken = Space(setup), list(stem)
+        space = Space(setup)
+        taken = list(stem)
         world = actors(space.world)
         assert world is not None  # Only actor worlds can recognize loops.
         space.start()
@@ -203,7 +204,8 @@ def induct(
             f"{subject.target.name} is not an actor system",
             remedy="use an actor target: demi can put only actors into an arbitrary state",
         )
-    start, session = empty_checkpoint(world), subject.session(0)
+    start = empty_checkpoint(world)
+    session = subject.session(0)
     session.start()
     at_start = _first_violated(session, conjectures)
     if at_start is not None:
@@ -320,7 +322,8 @@ def _find_breaking_step(
     outside: Sequence[Sequence[External]],
 ) -> Counterexample | None:
     """Try every step from the session's current state, and return the first counterexample or None."""
-    world, here = session.world, session.mark()
+    world = session.world
+    here = session.mark()
     inside = [(event,) for event in world.enabled()]
     for events in chain(inside, (world.offer(externals) for externals in outside)):
         taken = []

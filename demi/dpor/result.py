@@ -128,8 +128,10 @@ def draws_numbers(world: World) -> bool:
 
 def _unexplored_choices(space: Space) -> tuple[str, list[str]]:
     """Summarize the choices inside nodes that were not explored, and return notes that explain them."""
-    can, interrupted = space.world.capabilities, space.setup.interruptions
-    given, notes = [can.given], []
+    can = space.world.capabilities
+    interrupted = space.setup.interruptions
+    given = [can.given]
+    notes = []
     if interrupted:
         given = [
             "sets of tasks in two orders"

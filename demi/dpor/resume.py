@@ -86,7 +86,8 @@ def can_resume(walk: object) -> bool:
 
 def save(walk: Searches, algorithm: str) -> dict[str, object]:
     """Return the state of an interrupted depth-first search as JSON."""
-    space, tally = walk.space, walk.tally
+    space = walk.space
+    tally = walk.tally
     place: dict[str, object]
     if isinstance(walk, DelayWalk):
         place = {"last": walk.last, "classes": sorted(walk.classes)}
@@ -126,7 +127,8 @@ def save_tasks(space: Space, part: Part, left: RemainingTasks) -> dict[str, obje
 
 def save_states(search: StateSearch, algorithm: str) -> dict[str, object]:
     """Return the state of an interrupted stateful search as JSON."""
-    space, (expanded, states, _, _) = search.space, search.done
+    space = search.space
+    expanded, states, _, _ = search.done
     edges = [] if search.graph is None else search.graph.steps[:expanded]
     return {
         **header(space, algorithm),
@@ -192,7 +194,8 @@ def check(saved: Saved, space: Space, algorithm: str) -> None:
         if algorithm not in EVERY_MOMENT and not space.relation.is_total:
             raise start_over_error("the order of client operations")
         now["global"] = False  # It has skipped no order anyway.
-    since, config = to_json(dict(space.setup.subject.target.since)), saved.get("config")
+    since = to_json(dict(space.setup.subject.target.since))
+    config = saved.get("config")
     if isinstance(config, dict):  # Settings that are newer than the search have their old meaning.
         saved = {**saved, "config": {**since, **config}}
         now["config"] = {**since, **to_json(dict(space.setup.subject.config))}
@@ -212,7 +215,8 @@ def _version(saved: Saved) -> str:
 
 def load(saved: Saved, walk: Searches) -> None:
     """Restore a depth-first search from its saved state. Raises UsageError if that is damaged."""
-    space, tally = walk.space, walk.tally
+    space = walk.space
+    tally = walk.tally
     if "tasks" in saved:
         raise UsageError(
             "cannot resume: the exploration was saved by several worker processes",
@@ -236,7 +240,10 @@ def load(saved: Saved, walk: Searches) -> None:
         raise _damaged_error(error) from error
     again()
     tally.violations.update(violations)
-    tally.executions, tally.blocked, tally.cut, tally.depth = executions, blocked, cut, depth
+    tally.executions = executions
+    tally.blocked = blocked
+    tally.cut = cut
+    tally.depth = depth
     space.total = steps
     if isinstance(walk, DelayWalk) and walk.last:
         space.total -= len(walk.last)  # The last run is replayed, and must not be counted twice.

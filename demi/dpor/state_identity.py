@@ -113,7 +113,8 @@ class ActorKey:
 
     def __call__(self) -> bytes:
         """Return a 16-byte hash of the current state, minimized over symmetric renamings."""
-        parts, numbers = self._world.anatomy(), self._numbers
+        parts = self._world.anatomy()
+        numbers = self._numbers
         nodes = self._nodes(parts)
         kept = numbers.kept
         flight = []
@@ -138,7 +139,8 @@ class ActorKey:
 
     def _nodes(self, parts: Anatomy) -> list[int]:
         """Return the interned number of each node's state."""
-        numbers, world = self._numbers, self._world
+        numbers = self._numbers
+        world = self._world
         nodes = []
         for node, saved in enumerate(parts.saved):
             known = None if saved is None else numbers.kept.get(id(saved))
@@ -154,7 +156,8 @@ class ActorKey:
         self, parts: Anatomy, nodes: list[int], flight: list[Flight], memory: list[int]
     ) -> tuple[Any, ...]:
         """Return the whole state as nested numbers, so that equal states serialize to equal bytes."""
-        numbers, space = self._numbers, self._space
+        numbers = self._numbers
+        space = self._space
         return (
             nodes,
             [(dst, src, *[number for number, _ in packets]) for dst, src, packets in flight],
@@ -177,7 +180,9 @@ class ActorKey:
         memory: list[int],
     ) -> tuple[Any, ...]:
         """Return the state as `_numbered_state` does, but with the nodes renamed by `where`."""
-        numbers, space, names = self._numbers, self._space, self._names(where)
+        numbers = self._numbers
+        space = self._space
+        names = self._names(where)
         known = numbers.renaming_cache(where)
         moved = [0] * len(where)
         for node, position in enumerate(where):
@@ -223,7 +228,8 @@ class ActorKey:
 
         Raises ContractError if it uses randomness.
         """
-        actor, context = parts.nodes[node], parts.contexts[node]
+        actor = parts.nodes[node]
+        context = parts.contexts[node]
         assert self._portrait is not None
         if actor is not None and context.drawn() is not None:
             raise ContractError(

@@ -35,13 +35,16 @@ def as_schedule(space: Space) -> tuple[Taken, ...]:
     """
     if not space.setup.interruptions:
         return space.choices()
-    here, violation, events = space.save(), space.violation, list(space.history.events)
+    here = space.save()
+    violation = space.violation
+    events = list(space.history.events)
     stopped = _replay_stops(space, events)
     taken = [
         space.world.external(event) if event[0] >= FIRST_EXTERNAL else event for event in events
     ]
     known = [item for item in (*space.prefix, *space.externals) if isinstance(item, External)]
-    subject, seed = space.setup.subject, space.setup.seed
+    subject = space.setup.subject
+    seed = space.setup.seed
     names = space.world.names
     for rows in (_merge_turns(events, stopped), _separate_turns(events, stopped)):
         number = Counter([external.stem for external in known])
@@ -73,13 +76,15 @@ def _merge_turns(events: Sequence[Event], stopped: Sequence[bool]) -> Rows:
     for index, event in enumerate(events):
         if kind_of(event) == GOES_ON:
             continue
-        turns, last = 1, index
+        turns = 1
+        last = index
         for later in range(index + 1, len(events)):
             if events[later][1] != event[1]:
                 continue
             if kind_of(events[later]) != GOES_ON:
                 break
-            turns, last = turns + 1, later
+            turns = turns + 1
+            last = later
         yield index, turns if stopped[last] else 0
 
 
@@ -278,7 +283,8 @@ class ExecutionTally:
 
 def share_of(path: Sequence[tuple[int, int]]) -> float:
     """Estimate the explored fraction of a tree from (children done, children known) at each level."""
-    behind, here = 0.0, 1.0
+    behind = 0.0
+    here = 1.0
     for done, known in path:
         if known:
             behind += here * done / known

@@ -138,7 +138,8 @@ def fuzz(
     )
     if errors and not violations:
         raise errors[0]
-    result, gap = finished.result, None if violations else decide_result(finished.result).gap
+    result = finished.result
+    gap = None if violations else decide_result(finished.result).gap
     return Hunt(
         result.runs,
         result.steps,
@@ -463,7 +464,8 @@ def _load_trace_and_target(run: Recorded, target: Targets | None) -> tuple[Trace
     from demi.trace.codec import loads
 
     if isinstance(run, Run):
-        trace, target = run.trace, target or run.target
+        trace = run.trace
+        target = target or run.target
     elif isinstance(run, Trace):
         trace = run
     elif isinstance(run, str | Path):
@@ -496,7 +498,8 @@ def _make_found(target: Target, trace: Trace, minimized: Trace | None) -> Found:
     """Wrap a violating trace and its minimized form, if any, as a `Found`."""
     from demi.minimizer.certificate import minimality
 
-    run, seed = Run(trace, target), trace.header.seed
+    run = Run(trace, target)
+    seed = trace.header.seed
     if minimized is None:
         return Found(run, None, seed)
     return Found(run, Run(minimized, target), seed, minimality(minimized))
@@ -514,7 +517,8 @@ def _minimize(
     from demi.engine.searching.minimize import minimize_trace
     from demi.minimizer.model import Budget
 
-    budget, listener = Budget(max_replays, seconds), _forward_progress(progress)
+    budget = Budget(max_replays, seconds)
+    listener = _forward_progress(progress)
     return minimize_trace(subject, trace, None, budget, listener, pipeline=pipeline).report.trace
 
 

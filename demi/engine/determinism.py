@@ -218,7 +218,9 @@ def _wait_for_stderr(process: subprocess.Popen[str], request: str, target: str) 
     """
     import psutil
 
-    child, last_progress, before = psutil.Process(process.pid), time.monotonic(), 0.0
+    child = psutil.Process(process.pid)
+    last_progress = time.monotonic()
+    before = 0.0
     given: str | None = request
     while True:
         try:
@@ -227,7 +229,8 @@ def _wait_for_stderr(process: subprocess.Popen[str], request: str, target: str) 
             given = None  # it has been sent
             used = sum(child.cpu_times()[:2])  # of demi; programs that it intercepts have their own
             if used >= before + 0.1:
-                last_progress, before = time.monotonic(), used
+                last_progress = time.monotonic()
+                before = used
             is_idle = time.monotonic() - last_progress > MAX_IDLE_SECONDS
             if is_idle or used > MAX_CPU_SECONDS:
                 process.kill()
@@ -258,12 +261,14 @@ def first_program(profile: Profile, names: Sequence[str], seed: int) -> tuple[in
     """
     from demi.fuzzer.plan import generate
 
-    found, most = (seed, generate(profile, names, seed)), 0
+    found = (seed, generate(profile, names, seed))
+    most = 0
     for candidate in range(seed, seed + MAX_SEEDS_TRIED):
         program = generate(profile, names, candidate)
         inputs = sum(item.kind == Kind.INJECT for item in program.externals())
         if inputs > most:
-            found, most = (candidate, program), inputs
+            found = (candidate, program)
+            most = inputs
         if most and seed != DEFAULT_SEED:
             break
     return found

@@ -93,7 +93,8 @@ class MinimizedViolation:
 
         Minimization can remove the condition of a possible violation, which makes it a failure.
         """
-        original, minimized = self.original.violation, self.trace.violation
+        original = self.original.violation
+        minimized = self.trace.violation
         assert original is not None  # the search found it, and the recording repeated it
         if minimized is None or worst_first(minimized)[0] > worst_first(original)[0]:
             return original

@@ -40,7 +40,8 @@ DEFAULT_SECONDS = 120.0
 MIN_CLUSTER_WORKERS = 8
 """An exploration on a cluster is split for at least this many workers."""
 
-MIN_INPUTS, MAX_INPUTS = 2, 4
+MIN_INPUTS = 2
+MAX_INPUTS = 4
 """The default number of inputs. One alone races with nothing, and each multiplies the orders."""
 
 INPUT_SETS = 4
@@ -344,8 +345,10 @@ def run_exploration(
             progress=on_progress,
             **common,
         )
-    target, config = job.loaded.target, job.subject.config
-    workers, cluster = procedure.workers, None
+    target = job.loaded.target
+    config = job.subject.config
+    workers = procedure.workers
+    cluster = None
     if procedure.cluster:
         connect = load_entry_point("demi.engines", "explore")
         cluster = partial(connect, procedure.cluster, job.loaded, job.subject)

@@ -200,7 +200,8 @@ class HuntStore:
 
         def add(store: Store) -> FindingMatch:
             retried = seed if violation.severity.fails() else None
-            hunt_id, entered = self._ensure_hunt(store), self._entered.pop(seed, 0)
+            hunt_id = self._ensure_hunt(store)
+            entered = self._entered.pop(seed, 0)
             found = add_sighting(store, known.id, hunt_id, retried, timestamp(), entered)
             return FindingMatch(found, known)
 
@@ -213,7 +214,8 @@ class HuntStore:
         from demi.store.findings import findings_of_symptom
 
         def read(store: Store) -> list[Finding]:
-            hunt_id, target = self._ensure_hunt(store), self._purpose.target
+            hunt_id = self._ensure_hunt(store)
+            target = self._purpose.target
             return findings_of_symptom(
                 store, hunt_id, target, violation.fingerprints, self._programs
             )
@@ -274,7 +276,8 @@ class HuntStore:
         from demi.store.database import find_unfinished
 
         # The checkpoint of an earlier release lacks the settings that were added since.
-        target, given = self._prepared.loaded.target, self._purpose.config
+        target = self._prepared.loaded.target
+        given = self._purpose.config
         newer = {name for name in target.since if given.get(name) == target.defaults.get(name)}
         config = {name: value for name, value in given.items() if name not in newer}
         earlier = replace(self._purpose, config=config)
@@ -306,7 +309,8 @@ class HuntStore:
                 where="--resume",
                 remedy="leave out --resume",
             )
-        self._hunt_id, self._is_resumed = found.campaign, True
+        self._hunt_id = found.campaign
+        self._is_resumed = True
         return found.seed, from_data(data)
 
     def finish(self, result: HuntResult, verdict: str) -> bool:

@@ -10,7 +10,12 @@ from demi.render.cells import clip, safe
 from demi.render.clusters.chart.drawing import list_ticks
 from demi.render.clusters.chart.model import Chart, Span, State
 
-WIDTH, LEFT, RIGHT, TOP, LANE, BAR = 720, 78, 20, 20, 36, 16
+WIDTH = 720
+LEFT = 78
+RIGHT = 20
+TOP = 20
+LANE = 36
+BAR = 16
 CHARACTER_WIDTH = 6.5
 MAX_TICKS = 10
 _SIGNS = {OK: "•", "unknown": "?", "fails": "x"}
@@ -73,7 +78,8 @@ class _Picture:
                 )
 
     def _draw_bar(self, span: Span) -> str:
-        x, top = self._x(span.start), self._tops[span.node]
+        x = self._x(span.start)
+        top = self._tops[span.node]
         length = max(3, self._x(span.end) - x)
         # A server can lead during such a fault, so the bar of its term stays visible around it.
         inset = 3 if span.state in (State.CUT, State.DISTURBED) else 0
@@ -91,7 +97,8 @@ class _Picture:
             if self._start <= chart.times[one.step] <= self._end and one.server in self._tops
         }
         for one in visible.values():
-            x, y = self._x(chart.times[one.step]), self._tops[one.server] + BAR + 12
+            x = self._x(chart.times[one.step])
+            y = self._tops[one.server] + BAR + 12
             sign = f'<text x="{x}" y="{y}" text-anchor="middle">{_SIGNS[one.status]}</text>'
             yield self._link(
                 one.step, one.status, f"{one.text} {one.status} {one.response[:100]}", sign

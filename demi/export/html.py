@@ -91,7 +91,8 @@ def write(source: Source) -> str:
 
 def compare(left: Source, right: Source) -> str:
     """Return the HTML page that compares two runs of one target."""
-    sources, traces = (left, right), (left.trace, right.trace)
+    sources = (left, right)
+    traces = (left.trace, right.trace)
     runs = one_run(left.trace, steps(left.trace)), one_run(right.trace, steps(right.trace))
     marks = "".join(f'<span class="differs {kind}">{text}</span>' for kind, text in DIFFERS.items())
     return _page(
@@ -134,7 +135,8 @@ def _format_facts(listed: Sequence[Fact]) -> str:
 
 def _chart_head(explanation: Explanation, chart: Chart) -> str:
     """Return the HTML for a cluster's verdict, its chart and its story, with all else folded."""
-    trace, (sentence, *summary) = chart.trace, explanation.summary
+    trace = chart.trace
+    sentence, *summary = explanation.summary
     assert trace.violation is not None
     events, omission = shorten_story(tell_story(chart), STORY_ROWS)
     story = f"<dt></dt><dd>{omission}</dd>" if omission else ""
@@ -267,7 +269,11 @@ def _script(data: Data) -> str:
 # ---- the picture
 
 
-ROW, LANE, TOP, LEFT = 26, 190, 46, 60  # pixels: a step down, a lane right, the margins
+# pixels: a step down, a lane right, the margins
+ROW = 26
+LANE = 190
+TOP = 46
+LEFT = 60
 MARK = 7  # pixels: radius of an event's mark
 LABEL_MAX = 22  # characters beside a mark; the lane is not wider
 
@@ -276,7 +282,8 @@ def diagram(shown: list[ExportedStep], names: tuple[str, ...], trace: Trace) -> 
     """Return a space-time diagram as an `svg` element, with one row per step."""
     column = {name: LEFT + index * LANE for index, name in enumerate(names)}
     row = {step.number: TOP + index * ROW + ROW // 2 for index, step in enumerate(shown)}
-    width, height = LEFT + len(names) * LANE, TOP + len(shown) * ROW + ROW
+    width = LEFT + len(names) * LANE
+    height = TOP + len(shown) * ROW + ROW
     guilty = trace.violation.detail.nodes if trace.violation else ()
     parts = [
         f'<svg id="diagram" viewBox="0 0 {width} {height}" width="{width}" height="{height}" '
@@ -299,7 +306,8 @@ def _event(
     step: ExportedStep, column: dict[str, int], row: dict[int, int], nodes: dict[int, str]
 ) -> str:
     """Return the SVG for one step: its number, mark, label, and the line of its message."""
-    x, y = column[step.node], row[step.number]
+    x = column[step.node]
+    y = row[step.number]
     flight = ""
     if step.sender:
         sent = 0 if step.sent is None else step.sent + 1
@@ -380,7 +388,9 @@ def write_small(trace: Trace) -> str:
         *(f'<line class="lane" x1="{x}" y1="0" x2="{x}" y2="{height}"/>' for x in column.values()),
     ]
     for index, step in enumerate(shown):
-        x, y, bad = column[step.node], 4 * index + 6, ' class="bad"' if step.violates else ""
+        x = column[step.node]
+        y = 4 * index + 6
+        bad = ' class="bad"' if step.violates else ""
         if step.sender in column and step.sender != step.node:
             parts.append(f'<line{bad} x1="{column[step.sender]}" y1="{y}" x2="{x}" y2="{y}"/>')
         parts.append(f'<circle{bad} cx="{x}" cy="{y}" r="{3 if bad else 1.7}"/>')

@@ -27,7 +27,9 @@ from demi.trace.model import Entry, Trace
 
 STEP_NS = 1_000_000  # one step is one logical millisecond
 SLICE_NS = 900_000
-INTERNAL, SERVER, CLIENT = 1, 2, 3
+INTERNAL = 1
+SERVER = 2
+CLIENT = 3
 STATUS_ERROR = 2
 CLIENT_ERROR = 400
 Span = dict[str, Any]
@@ -71,7 +73,8 @@ def _step(
     source: Source,
 ) -> Span:
     """Return the span for one step, with links to its causes."""
-    start, call = step.number * STEP_NS, call_of(entry)
+    start = step.number * STEP_NS
+    call = call_of(entry)
     facts = {
         "demi.id": step.id,
         "demi.kind": step.kind.name.lower(),

@@ -47,7 +47,9 @@ def one_run(trace: Trace, shown: Sequence[ExportedStep]) -> Data:
     found = trace.violation
     story = story_of(trace)
     first = {place[node]: _fields(story.state_after(0), node) for node in trace.header.nodes}
-    down, paused, cuts = _Spans(), _Spans(), _Spans()
+    down = _Spans()
+    paused = _Spans()
+    cuts = _Spans()
     rows = []
     for step, entry in zip(shown, trace.entries, strict=True):
         fold = story.state_after(step.number)
@@ -309,7 +311,8 @@ def _join_runs(
     runs: tuple[Data, Data], places: tuple[list[int], list[int]], steps: list[Data]
 ) -> Data:
     """Join the page data of two runs, renumbering their steps and nodes."""
-    split, count = len(runs[0]["nodes"]), len(steps)
+    split = len(runs[0]["nodes"])
+    count = len(steps)
     whole: Data = {
         "steps": steps,
         "split": split,
@@ -332,7 +335,8 @@ def _join_runs(
         )
     }
     for side, run in enumerate(runs):
-        place, shift = places[side], split * side
+        place = places[side]
+        shift = split * side
 
         def joined_index(index: int, place: list[int] = place) -> int:
             """Translate a step index of one run to its index in the joined data."""

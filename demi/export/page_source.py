@@ -15,15 +15,18 @@ from demi.render.timeline import story_of
 from demi.trace.locations import SourceLine
 from demi.trace.model import Entry
 
-LINES_BEFORE, LINES_AFTER = 9, 5
+LINES_BEFORE = 9
+LINES_AFTER = 5
 EXCERPTS_MAX = 300
 NETWORK_STEPS_MAX = 2000
-NETWORK_CELLS, ENTRIES_MAX = 56, 30
+NETWORK_CELLS = 56
+ENTRIES_MAX = 30
 
 
 def _pieces(row: Row) -> list[list[str]]:
     """Return a row as pairs of a text and its style."""
-    pieces, offset = [], 0
+    pieces = []
+    offset = 0
     for span in row.spans:
         pieces += [
             [row.text[offset : span.start], ""],
@@ -49,7 +52,8 @@ def _excerpt(reader: SourceReader, frame: SourceLine) -> dict[str, Any]:
 
 def source_data(explanation: Explanation, masker: Masker) -> dict[str, Any]:
     """Return the excerpts of the source, and for each step's frames an excerpt, a caption and a flag."""
-    trace, reader = explanation.trace, SourceReader(masker)
+    trace = explanation.trace
+    reader = SourceReader(masker)
     effects: defaultdict[str, list[Entry]] = defaultdict(list)
     for entry in trace.entries:
         effects[entry.cause].append(entry)
@@ -74,14 +78,16 @@ def source_data(explanation: Explanation, masker: Masker) -> dict[str, Any]:
 
 def network_data(explanation: Explanation) -> dict[str, Any]:
     """Return the distinct drawings of the network, and by step its drawing and its switch's flow table."""
-    trace, topology = explanation.trace, explanation.topology
+    trace = explanation.trace
+    topology = explanation.topology
     if topology is None:
         return {}
     story = story_of(trace)
     drawings: dict[tuple[Row, ...], int] = {}
     networks = {}
     for step in range(max(1, len(trace) - NETWORK_STEPS_MAX), len(trace) + 1):
-        state, name = story.state_after(step), trace.entries[step - 1].name
+        state = story.state_after(step)
+        name = trace.entries[step - 1].name
         rows = tuple(draw_network(topology, trace.header.nodes, state, NETWORK_CELLS, False))
         switch = next((node for node in (name.node, name.peer) if node in topology.switches), "")
         table = flow_table(state, switch, step)[-ENTRIES_MAX:]

@@ -61,7 +61,8 @@ def scenario_test(
 
 def write_title(trace: Trace) -> str:
     """Return the first line of the docstring of a generated file."""
-    violation, target = trace.violation, trace.header.target
+    violation = trace.violation
+    target = trace.header.target
     if violation is None:
         return _sanitize(f"A run of {target}.")
     return _sanitize(f"{violation.fingerprint} in {target}: {violation.detail.text}")

@@ -80,7 +80,8 @@ def summary(sources: Sequence[Source], target: str = "") -> str:
     counted = [plural(counts[grade], noun) for grade, noun in _NOUNS.items() if counts[grade]]
     told = [f"### demi: {', '.join(counted)}"]
     for source in bad:
-        trace, found = source.trace, source.trace.violation
+        trace = source.trace
+        found = source.trace.violation
         assert found is not None  # they were chosen for it
         head = f"<b>{markup(found.group)}</b> in {markup(trace.header.target)}"
         if found.severity is not Severity.FAILURE:
@@ -122,7 +123,8 @@ def _table(head: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
 def _row(source: Source) -> Sequence[str]:
     """Return a trace's row in the overview table."""
     trace = source.trace
-    system, result = markdown(trace.header.target), markdown(_result(trace))
+    system = markdown(trace.header.target)
+    result = markdown(_result(trace))
     result += " (known)" if source.is_known else ""
     return markdown(source.name), system, result, str(len(trace))
 
@@ -162,7 +164,8 @@ def _part(source: Source, target: str) -> list[str]:
 
 def _cluster_part(source: Source, chart: Chart, target: str) -> list[str]:
     """Return the paragraphs on a cluster's run, whose thousands of steps would tell a reader nothing."""
-    trace, found = source.trace, source.trace.violation
+    trace = source.trace
+    found = source.trace.violation
     assert found is not None
     deciding = find_cause(trace).deciding
     facts = list_needs_and_lead(chart, deciding)
@@ -319,7 +322,8 @@ def _steps(shown: list[ExportedStep], lines: Outline) -> list[str]:
         marks = "\n".join(f"- {markdown(line)}" for line in lines.legend)
         size = f"The causal sequence of these {len(shown)} steps has {lines.sequence}."
         return [size, _table(("step", "event", "what happens"), told), marks]
-    hidden, repeated = max(0, len(shown) - STEPS_MAX), lines.repeated
+    hidden = max(0, len(shown) - STEPS_MAX)
+    repeated = lines.repeated
     shortened = repeated or lines.connections
     rows = [
         (

@@ -65,7 +65,8 @@ def write_scenario(plan: FaultPlan, watch_seconds: float, marked: Injection | No
     """
     if not plan.episodes:
         return _write_function([], watch_seconds)
-    first, steps = plan.episodes[0], tuple(_list_steps(plan, marked))
+    first = plan.episodes[0]
+    steps = tuple(_list_steps(plan, marked))
     start = Step(_find_beginning(steps[0]), 0, "", first.roles.leader)
     reproducer = Reproducer(start, steps, Step(plan.end, 0, "", ""), has_confirmation=False)
     return write_steps(reproducer, watch_seconds)
@@ -162,7 +163,8 @@ class _EventWriter:
         )
 
     def _write_event(self, event: External) -> str:
-        kind, nodes = kind_of(event), ", ".join(map(self._write_value, event.nodes))
+        kind = kind_of(event)
+        nodes = ", ".join(map(self._write_value, event.nodes))
         if action := action_of(event):
             return f"run.action({_quote(action)}, {nodes})"
         if event.kind in (Kind.CUT, Kind.HEAL):
@@ -185,7 +187,8 @@ class _StepWriter(_EventWriter):
 
     def __init__(self, reproducer: Reproducer) -> None:
         super().__init__()
-        self._reproducer, self._leader = reproducer, ""
+        self._reproducer = reproducer
+        self._leader = ""
         self._former: dict[str, str] = {}
         """The variables that servers had before the roles last changed."""
         self._by_group: dict[str, dict[str, str]] = {}
@@ -194,7 +197,8 @@ class _StepWriter(_EventWriter):
         self._has_roles_from_steps = False
 
     def write(self) -> Iterator[str]:
-        start, steps = self._reproducer.start, self._reproducer.steps
+        start = self._reproducer.start
+        steps = self._reproducer.steps
         # A line or a message may come only once, and a later beginning would miss it.
         awaits_event = isinstance(steps[0], WaitStep) and _is_required(steps[0])
         latest = "" if awaits_event else f", {start.seconds + 2:.3g}"
@@ -205,7 +209,8 @@ class _StepWriter(_EventWriter):
             yield from self._bind_leader(start.leader)
         yield from self._write_delays()
         for index, (earlier, step) in enumerate(pairwise([start, *steps])):
-            gap, later = step.seconds - earlier.seconds, steps[index + 1 :]
+            gap = step.seconds - earlier.seconds
+            later = steps[index + 1 :]
             if isinstance(step, WaitStep) and step.cue is not None:
                 yield from self._write_gap(_find_beginning(step) - earlier.seconds)
                 for cue in step.cue.earlier:
@@ -240,9 +245,12 @@ class _StepWriter(_EventWriter):
 
     def _write_gap(self, seconds: float) -> Iterator[str]:
         if self._reproducer.operations:
-            least, most, shortest = 1.0, STEP_DELAY_FACTOR, INSTANT_SECONDS
+            least = 1.0
+            most = STEP_DELAY_FACTOR
+            shortest = INSTANT_SECONDS
         else:
-            (least, most), shortest = DELAY_FACTORS, TOGETHER_SECONDS
+            least, most = DELAY_FACTORS
+            shortest = TOGETHER_SECONDS
         if seconds > shortest:
             yield f"yield run.seconds({least * seconds:.3g}, {most * seconds:.3g})"
 
@@ -330,7 +338,8 @@ class _StepWriter(_EventWriter):
                 within = INSTANT_SECONDS
         if is_repair(external) and external.group in self._by_group:
             # A repair goes to the servers that got its fault.
-            present, self._variables = self._variables, self._by_group[external.group]
+            present = self._variables
+            self._variables = self._by_group[external.group]
             yield f"yield {self._write_event(external)}"
             self._variables = present
         else:

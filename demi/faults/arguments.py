@@ -55,7 +55,8 @@ def seconds_of(fault: External) -> float:
 
 def duration_of(external: External) -> float | None:
     """Return the seconds after which an event's effect ends by itself, or None if it states none."""
-    kind, seconds = kind_of(external), arguments_of(external).get(SECONDS)
+    kind = kind_of(external)
+    seconds = arguments_of(external).get(SECONDS)
     is_timed = kind is not None and kind.is_timed
     return seconds if is_timed and isinstance(seconds, int | float) else None
 
@@ -82,7 +83,8 @@ def status_of(fault: External) -> int:
 
 def damage_of(fault: External) -> tuple[str, int]:
     """Return one of `DAMAGES`, and the number that selects the file and the place in it."""
-    how, choice = arguments_of(fault).get("how"), arguments_of(fault).get("choice", 0)
+    how = arguments_of(fault).get("how")
+    choice = arguments_of(fault).get("choice", 0)
     if how not in DAMAGES or type(choice) is not int or choice < 0:
         remedy = 'as in demi.damage_file("n1", "truncate", choice=7)'
         raise TargetError("invalid arguments", where=fault.id, remedy=remedy)

@@ -48,7 +48,8 @@ def kind_in_force(fault: Fault) -> FaultKind:
 
 def faults_after(faults: tuple[Fault, ...], external: External, now: float) -> tuple[Fault, ...]:
     """Return the faults that are in force after an event."""
-    kind, nodes = kind_of(external), external.nodes
+    kind = kind_of(external)
+    nodes = external.nodes
     if kind is None:
         return faults
     left = tuple(one for one in faults if not ends(kind, nodes, kind_in_force(one), one.nodes))
@@ -85,7 +86,8 @@ def group_long_stops(items: Sequence[Item]) -> tuple[Item, ...]:
 
     Alone, it would count as final, and the time until its restart as an outage.
     """
-    grouped, last_wait = [*items], -1
+    grouped = [*items]
+    last_wait = -1
     stops: dict[tuple[str, ...], tuple[int, External]] = {}
     for position, item in enumerate(items):
         if not isinstance(item, External):

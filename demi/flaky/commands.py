@@ -227,12 +227,14 @@ def _find_program(word: str, folder: Path) -> str:
 
 def _recognize_python(whole: Program) -> Program | None:
     """Return the program for pytest, unittest or a script, or None for any other command."""
-    words, names = whole.words, [os.path.basename(word) for word in whole.words]
+    words = whole.words
+    names = [os.path.basename(word) for word in whole.words]
     is_python = _PYTHON.fullmatch(names[0])
     index = 1
     while is_python and index < len(words) and re.fullmatch(r"-[^mc-].*", words[index]):
         index += 2 if words[index] in ("-W", "-X") else 1
-    python, rest = words[:index], words[index:]
+    python = words[:index]
+    rest = words[index:]
     is_launcher = names[0] in ("uv", "poetry", "pdm", "hatch", "pipenv", "env", "coverage")
     is_pytest = names[0] in ("pytest", "py.test") or (is_python and rest[:2] == ("-m", "pytest"))
     if is_python and any(re.fullmatch(r"-[a-z]*[IES]\w*", option) for option in python[1:]):
@@ -262,7 +264,8 @@ def _with_limit_of(lines: ProgramLines | None, program: Program) -> Program:
 
 def _recognize_binary(whole: Program, is_named_by_path: bool) -> Program:
     """Return the program for a test binary of Go or Rust, or else one that is a single test."""
-    path, name = whole.words[0], os.path.basename(whole.words[0])
+    path = whole.words[0]
+    name = os.path.basename(whole.words[0])
     is_own = is_named_by_path and not re.fullmatch(r"java|node|(ba|da)?sh|python[\d.]*t?", name)
     lines = read_program(path, whole.folder) if is_own else None
     if lines is None:
@@ -422,7 +425,8 @@ def _build_rust(whole: Program) -> list[Program]:
     built = [one for one in messages if one.get("executable") in starts]
     programs = []
     for one in sorted(built, key=lambda one: (one["target"]["name"], one["target"]["kind"])):
-        start, target = starts[one["executable"]], one["target"]
+        start = starts[one["executable"]]
+        target = one["target"]
         added = {
             name: value
             for name, value in start.environment.items()

@@ -51,7 +51,8 @@ class SuiteDriver(DefaultDriver):
 
         def on_run(count: int) -> None:
             nonlocal runs
-            is_new, runs = count > runs, count
+            is_new = count > runs
+            runs = count
             if is_new and count > 1 and not keep_going(count - 1):
                 raise _Enough
 

@@ -74,15 +74,19 @@ class FaultSearch(HoldSearch):
         if self._budget.runs == 1:  # This run only shows which tests are worth more.
             return by_order
         combinations = self._combinations = FaultCombinations(first.moments, first.end, seed)
-        first_round, later = combinations.first_round(), combinations.later_rounds()
-        self._moments, self._first_round = first.moments, set(first_round)
+        first_round = combinations.first_round()
+        later = combinations.later_rounds()
+        self._moments = first.moments
+        self._first_round = set(first_round)
         self._result.faults.first_round = len(first_round)
         self._result.faults.known = len(first_round) + len(later)
-        budget, cpu_before = self._budget, self._cpu_used()
+        budget = self._budget
+        cpu_before = self._cpu_used()
         self._budget = replace(budget, cost=0.0)
         self._try(_as_schedules(iter(first_round)), 1.0)
         # What follows has the whole default budget.
-        self._budget, self._cost = budget, 0.0
+        self._budget = budget
+        self._cost = 0.0
         self._cpu_of_first_round = self._cpu_used() - cpu_before
         self._cpu_before += self._cpu_of_first_round
         resets, *others = self._recoveries
@@ -100,7 +104,8 @@ class FaultSearch(HoldSearch):
         self, schedule: HoldSchedule, survey: Survey | None = None, records: bool = False
     ) -> Run:
         """Make a run. One that fails only under a doubt is set aside, and passes for now."""
-        limit, budget = self._cpu_limit, self._budget
+        limit = self._cpu_limit
+        budget = self._budget
         for fault in schedule.faults:
             is_restart = fault.effect.stops_server
             self._cpu_limit += RESTART_CPU_SECONDS if is_restart else LASTING_CPU_SECONDS
@@ -109,7 +114,8 @@ class FaultSearch(HoldSearch):
         try:
             run = super()._run(schedule, survey, records)
         finally:
-            self._cpu_limit, self._budget = limit, budget
+            self._cpu_limit = limit
+            self._budget = budget
         if not schedule.faults or records or self._keeps_doubts:
             return run
         self._count(run)
@@ -140,7 +146,8 @@ class FaultSearch(HoldSearch):
 
     def _count(self, run: Run) -> None:
         """Note what a run with faults has tried, and which second faults it has shown to be possible."""
-        faults, tally = run.schedule.faults, self._result.faults
+        faults = run.schedule.faults
+        tally = self._result.faults
         if run.outcome.ending is Ending.UNFINISHED:
             self._unfinished[faults[-1].effect] = run.outcome.message
         elif run.injected == len(faults) and faults not in tally.tried:

@@ -67,7 +67,8 @@ class FaultWorld(SuiteWorld):
 
         V8 must count from the start of the program, so the shared start is made anew.
         """
-        servers, starts_early = self._servers, self._starts_early
+        servers = self._servers
+        starts_early = self._starts_early
         if not self._has_agent(0):
             yield False
             return
@@ -78,7 +79,8 @@ class FaultWorld(SuiteWorld):
             yield True
         finally:
             self._drop_checkpoint()
-            self._servers, self._starts_early = servers, starts_early
+            self._servers = servers
+            self._starts_early = starts_early
 
     def reset(self, seed: int) -> Step:
         step = super().reset(seed)
@@ -100,7 +102,8 @@ class FaultWorld(SuiteWorld):
 
     def _launch(self, host: ProcessNode, command: Command, startup: StartupState | None) -> Process:
         if self._has_agent(host.index):
-            folder, agents = f"{self.workspace.seen_as}/{NODE}", self._servers[0].files
+            folder = f"{self.workspace.seen_as}/{NODE}"
+            agents = self._servers[0].files
             required = " ".join(f'--require "{folder}/{agent}"' for agent in agents)
             options = f"{required} {command.environment.get('NODE_OPTIONS', '')}"
             command = replace(command, environment={**command.environment, "NODE_OPTIONS": options})

@@ -32,7 +32,8 @@ def uses_in(text: str) -> Iterator[tuple[str, Use]]:
     code = _LITERAL_OR_COMMENT.sub("", text)
     for path in _PATH.finditer(code):
         parts = re.split(r"\.|->", path[0].rstrip("(="))
-        before, after = code[: path.start()], code[path.end() :]
+        before = code[: path.start()]
+        after = code[path.end() :]
         use = Use.READS
         if path["next"] == "(":
             parts.pop()

@@ -9,7 +9,8 @@ from demi.flaky.commands import Program
 from demi.flaky.outcomes import Ending, parse_output
 from demi.interpose.processes.agent.demi_holds import NATIVE_RESULT, NATIVE_TEST
 
-_LEAST_SECONDS, _MOST_SECONDS = 20.0 * SLOWDOWN, 120.0 * SLOWDOWN
+_LEAST_SECONDS = 20.0 * SLOWDOWN
+_MOST_SECONDS = 120.0 * SLOWDOWN
 
 
 def passes_natively(program: Program, test: str, project: str, virtual_seconds: float) -> bool:

@@ -23,8 +23,10 @@ from demi.interpose.processes.languages.stacks import is_standard_library
 from demi.trace.locations import SourceFiles
 from demi.trace.reaction import ReactingFunction, Reaction
 
-LINES_MAX, CALLERS_MAX = 2, 6
-FUNCTIONS_MIN, FUNCTIONS_MAX = 4, 8
+LINES_MAX = 2
+CALLERS_MAX = 6
+FUNCTIONS_MIN = 4
+FUNCTIONS_MAX = 8
 """Functions that only compute something fill a list up to the first number."""
 Stacks = Mapping[CodePoint, Sequence[CodePoint]]
 """Lines in the order in which they first ran, each with its callers."""

@@ -45,8 +45,11 @@ class Reduction:
         may_go_on: Callable[[], bool],
         project: str,
     ) -> None:
-        self.best, self.is_complete = failure, True
-        self._run, self._may_go_on, self._project = run, may_go_on, project
+        self.best = failure
+        self.is_complete = True
+        self._run = run
+        self._may_go_on = may_go_on
+        self._project = project
         self._tried: set[HoldSchedule] = set()
 
     def _fails(self, schedule: HoldSchedule) -> bool:
@@ -128,7 +131,8 @@ class Reduction:
             self._fails_with(own)
         size = max(1, len(self._holds) // 2)
         while self._holds and self.is_complete:
-            start, count = 0, len(self._holds)
+            start = 0
+            count = len(self._holds)
             while start < len(holds := self._holds):
                 is_removed = self._fails_with(holds[:start] + holds[start + size :])
                 start += 0 if is_removed and len(self._holds) < len(holds) else size
@@ -175,10 +179,8 @@ class Reduction:
             own = [
                 visit for visit in visits if visit.who == taken.visit.who and self._is_own(visit)
             ]
-            keys, key = (
-                [(visit.place, visit.nth) for visit in own],
-                (taken.visit.place, taken.visit.nth),
-            )
+            keys = [(visit.place, visit.nth) for visit in own]
+            key = (taken.visit.place, taken.visit.nth)
             if key not in keys or not is_misplaced(taken.visit):
                 continue
             later = (one for one in own[keys.index(key) :] if is_suitable(one))

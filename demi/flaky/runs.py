@@ -34,7 +34,8 @@ from demi.scheduler.strategies.client_faults import ClientFault, FaultFollower, 
 from demi.trace.model import Trace
 
 STRATEGY = "holds"
-_WATCH_SECONDS, _SILENT_CPU_SECONDS = 0.1 * SLOWDOWN, 0.5 * SLOWDOWN
+_WATCH_SECONDS = 0.1 * SLOWDOWN
+_SILENT_CPU_SECONDS = 0.5 * SLOWDOWN
 _BLOCKED_LOOKS = 50
 """A run is given up if this many checks in a row find a thread blocked in a real system call."""
 
@@ -145,12 +146,14 @@ class Runner:
 
     def __init__(self, subject: Subject) -> None:
         assert isinstance(subject.world, SuiteWorld)
-        self.subject, self.world = subject, subject.world
+        self.subject = subject
+        self.world = subject.world
         self.world.shared.is_wanted = True
         self._ended_cpu_seconds = 0.0
         self.looks_for_spin_loops = self._is_silent = self._is_blocked = False
         self._cpu_limit: float | None = None
-        self._lock, self._is_closed = threading.Lock(), threading.Event()
+        self._lock = threading.Lock()
+        self._is_closed = threading.Event()
         self._watcher = threading.Thread(target=self._watch, name="demi-budget", daemon=True)
         count = self._count_ended
         for host in self.world.kernel.hosts:
@@ -178,14 +181,18 @@ class Runner:
         return time.process_time() + self._ended_cpu_seconds + running
 
     def _watch(self) -> None:
-        calls, since, looks = -1, 0.0, 0
+        calls = -1
+        since = 0.0
+        looks = 0
         while not self._is_closed.wait(_WATCH_SECONDS):
             with self._lock:
                 now = self.cpu_seconds()
                 # The time in which demi reads sources is no sign that a program spins.
                 of_programs = now - time.process_time()
                 if self._cpu_limit is None or calls != self.world.kernel.traps:
-                    calls, since, looks = self.world.kernel.traps, of_programs, 0
+                    calls = self.world.kernel.traps
+                    since = of_programs
+                    looks = 0
                 else:
                     looks = looks + 1 if any(map(_sleeps_in_kernel, self._processes())) else 0
                 self._is_silent = of_programs - since > _SILENT_CPU_SECONDS
@@ -239,11 +246,14 @@ class Runner:
         records: bool = False,
     ) -> Run:
         """Run a test. Raises TargetError if its program does not start."""
-        world, trace, violation = self.world, None, None
+        world = self.world
+        trace = None
+        violation = None
         run = msgspec.structs.replace(
             limits, seed=schedule.seed, chance=schedule.chance, since=schedule.since
         )
-        strategy, session = _FollowSchedule(schedule, run, survey), self.subject.session(WORLD_SEED)
+        strategy = _FollowSchedule(schedule, run, survey)
+        session = self.subject.session(WORLD_SEED)
         follower = FaultFollower(strategy, [NODE], world.names[1:], schedule.faults)
         chooser = follower if len(world.names) > 1 else strategy
         recording = Recording(self.subject) if records else None
@@ -253,7 +263,8 @@ class Runner:
             if recording is not None:
                 recording.began(boot)
             self._limit(cpu_seconds)
-            problem, spin_loop = "", None
+            problem = ""
+            spin_loop = None
             try:
                 ended = execute(
                     self.subject, chooser, WORLD_SEED, observer=recording, session=session

@@ -45,16 +45,21 @@ from demi.scheduler.strategies.holding import MIX
 from demi.trace.model import DISCOVERY, THREADS, Trace, with_footer_key
 
 FIRST_RUN_CPU_SECONDS = 10.0 * SLOWDOWN
-_FIXTURES_CPU_SECONDS, _SAFETY_CPU_SECONDS = 60.0 * SLOWDOWN, 120.0 * SLOWDOWN
+_FIXTURES_CPU_SECONDS = 60.0 * SLOWDOWN
+_SAFETY_CPU_SECONDS = 120.0 * SLOWDOWN
 _ORDER_SHARE = 0.75
 """Changes of order get this share of a budget, and delays the rest."""
-_SEARCH_SHARE, _REDUCTION_SHARE = 0.6, 0.8
+_SEARCH_SHARE = 0.6
+_REDUCTION_SHARE = 0.8
 """The shares of the limit of processor time after which no run begins, so that a failure can be recorded."""
 MIN_RUNS = 8
 """A concurrent test that time has ended after fewer runs has not passed."""
 _REDUCTION_SECONDS = 30.0 * SLOWDOWN
 """A reduction may take this long if the whole search has the time, however small the test's share is."""
-_RUN_COST, _PYTHON_RUN_COST, _CALL_COST, _HOLD_COST = 0.006, 0.03, 60e-6, 200e-6
+_RUN_COST = 0.006
+_PYTHON_RUN_COST = 0.03
+_CALL_COST = 60e-6
+_HOLD_COST = 200e-6
 """Estimates in seconds of processor time. A budget in them ends at the same run on every machine."""
 _MAX_FINDINGS = 3
 _MAX_UNFINISHED_RUNS = 3
@@ -201,10 +206,14 @@ class HoldSearch:
     def __init__(
         self, runner: Runner, test: str, budget: Budget, on_run: Callable[[int], object] = int
     ) -> None:
-        self._runner, self._world, self._budget, self._on_run = runner, runner.world, budget, on_run
+        self._runner = runner
+        self._world = runner.world
+        self._budget = budget
+        self._on_run = on_run
         self._limits = RunInput(test, leaks=None if budget.leaks is Leaks.NONE else ())
         self._cpu_limit = max(budget.seconds, FIRST_RUN_CPU_SECONDS)
-        self._result, self._cost = Result(test), 0.0
+        self._result = Result(test)
+        self._cost = 0.0
         self._first_unfinished: Run | None = None
         self._seen: set[tuple[str, bool]] = set()
         runner.looks_for_spin_loops = True
@@ -219,7 +228,8 @@ class HoldSearch:
         cpu_of_fixtures = self._cpu_used()
         survey = Survey()
         first = self._run_default(survey)
-        self._visits, outcome = survey.visits, first.outcome
+        self._visits = survey.visits
+        outcome = first.outcome
         if self._world.program.harness is Harness.RUST:
             # The generated `main` only waits for the test's thread, which does not make a test concurrent.
             self._visits = [
@@ -228,9 +238,11 @@ class HoldSearch:
         if outcome.ending is Ending.PASSED:
             self._search(first, survey, self._cpu_used() - cpu_of_fixtures)
         elif outcome.ending is Ending.SKIPPED:
-            result.status, result.reason = Status.SKIPPED, outcome.summary
+            result.status = Status.SKIPPED
+            result.reason = outcome.summary
         elif reason := self._find_obstacle(outcome) or self._blame_machine(first):
-            result.status, result.reason = Status.UNTESTED, reason
+            result.status = Status.UNTESTED
+            result.reason = reason
         else:
             result.status = Status.FAILS
             result.limit = "finding"
@@ -338,7 +350,9 @@ class HoldSearch:
 
     def _make_planner(self, first: Run, cpu_seconds: float) -> None:
         """Derive the limits of further runs and their planner from the default run."""
-        budget, result, world = self._budget, self._result, self._world
+        budget = self._budget
+        result = self._result
+        world = self._world
         self._cpu_limit = 1.0 + 5 * min(cpu_seconds, FIRST_RUN_CPU_SECONDS)
         self._limits = msgspec.structs.replace(
             self._limits,
@@ -387,9 +401,11 @@ class HoldSearch:
 
     def _search(self, first: Run, survey: Survey, cpu_seconds: float) -> None:
         """Try other orders, and then delays."""
-        budget, result = self._budget, self._result
+        budget = self._budget
+        result = self._result
         self._make_planner(first, cpu_seconds)
-        planner, seed = self._planner, self._seed
+        planner = self._planner
+        seed = self._seed
         result.is_concurrent = planner.is_concurrent
         result.reads_clock = any(visit.follows_clock for visit in self._visits[1:])
         by_order = self._with_faults(first, seed, self._by_order(first, survey))
@@ -431,7 +447,8 @@ class HoldSearch:
 
     def _describe_busy_runs(self) -> str:
         """Say how many runs demi has given up, and where and after which faults the first was busy."""
-        result, first = self._result, self._first_unfinished
+        result = self._result
+        first = self._first_unfinished
         text = f"demi gave up {result.unfinished} of its {result.runs} runs, which stayed busy"
         if first is not None and (point := first.outcome.point) is not None:
             text += f", the first at {os.path.basename(point.path)}:{point.line}"
@@ -567,7 +584,8 @@ class HoldSearch:
             self._seen.discard((failure.outcome.key, True))
             return
         best = reduction.reduce(self._visits, self._single_faults(failure))
-        limits, cpu_limit = self._limits, self._cpu_limit
+        limits = self._limits
+        cpu_limit = self._cpu_limit
         if best.outcome.ending is Ending.HANG:  # It may only be waiting for a long timeout.
             self._limits = msgspec.structs.replace(
                 limits, seconds=5 * limits.seconds, calls=max(2 * limits.calls, _HANG_CALLS)
@@ -575,11 +593,13 @@ class HoldSearch:
             left = max(0.0, self._budget.cpu_limit - self._cpu_used())
             self._cpu_limit = max(cpu_limit, min(cpu_limit + FIRST_RUN_CPU_SECONDS, left / 2))
         recorded = self._run(best.schedule, records=True)
-        self._limits, self._cpu_limit = limits, cpu_limit
+        self._limits = limits
+        self._cpu_limit = cpu_limit
         if best.outcome.ending is Ending.HANG and recorded.outcome.ending is Ending.UNFINISHED:
             # Its polling is too expensive to follow any further. The report says how long it has hung.
             self._cpu_limit += FIRST_RUN_CPU_SECONDS
-            recorded, self._cpu_limit = self._run(best.schedule, records=True), cpu_limit
+            recorded = self._run(best.schedule, records=True)
+            self._cpu_limit = cpu_limit
         if recorded.outcome.is_failure:
             self._keep(recorded, self._result.runs, reduction.is_complete)
         elif recorded.outcome.ending is not Ending.PASSED or best.outcome.ending is not Ending.HANG:

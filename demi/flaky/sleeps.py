@@ -103,8 +103,11 @@ def _candidates(
 
 def _sleep_for(taken: TakenHold, hold: Hold, place: Place) -> Sleep:
     """Write a hold as a statement in the language of its file."""
-    path, line, nth = taken.visit.path, place.line, hold.visit
-    counter, milliseconds = f"visits{line}_{nth}", round(hold.seconds * 1000)
+    path = taken.visit.path
+    line = place.line
+    nth = hold.visit
+    counter = f"visits{line}_{nth}"
+    milliseconds = round(hold.seconds * 1000)
     if path.endswith(".go"):
         code = f"time.Sleep({milliseconds} * time.Millisecond)"
         if nth:

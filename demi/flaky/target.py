@@ -29,7 +29,9 @@ from demi.scheduler.execute import Subject
 from demi.servers import ready_made
 
 INVARIANT = "test"
-TEST, FOLDER, WITH = "test", "folder", "with"
+TEST = "test"
+FOLDER = "folder"
+WITH = "with"
 RUNNER = "runner"
 """The setting that chooses one of the runners below a wrapper. Without it the wrapper is one test."""
 FAULTS = "faults"
@@ -87,8 +89,10 @@ class Suite:
             (wrapper,) = self.programs
             with self.lister(wrapper.with_runner(0), config) as runner:
                 outcome = runner.run(RunInput(""), HoldSchedule(), cpu_seconds).outcome
-                runners, starts = runner.world.holds.runners, runner.world.holds.tools
-                installers, lost = runner.world.holds.installers, runner.world.holds.lost_runners
+                runners = runner.world.holds.runners
+                starts = runner.world.holds.tools
+                installers = runner.world.holds.installers
+                lost = runner.world.holds.lost_runners
                 is_offline = any(map(NO_NETWORK.search, runner.world.outputs[0].lines))
             # Making an environment can take all the time, before anything is downloaded.
             is_offline |= bool(installers) and outcome.ending is Ending.UNFINISHED
@@ -195,10 +199,12 @@ def grade(outcome: Outcome, taken: Sequence[TakenHold]) -> tuple[Severity, str]:
 def _check(view: View) -> Detail | None:
     """Return the details of a test that has failed, hung or leaked."""
     assert isinstance(view, OutcomeView)
-    world, outcome = view.world, view.world.outcome
+    world = view.world
+    outcome = view.world.outcome
     if outcome is None or not outcome.is_failure:
         return None
-    taken, point = world.holds.taken, outcome.point
+    taken = world.holds.taken
+    point = outcome.point
     severity, condition = grade(outcome, taken)
     place = f" at {portable_name(point.path, world.project)}:{point.line}" if point else ""
     # Tests that fail because of the same held lines have one cause.

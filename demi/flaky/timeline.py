@@ -20,7 +20,9 @@ from demi.trace.locations import SourceFiles, SourceLine
 from demi.trace.threads import ThreadLine
 
 HOLDS_MAX = 4
-BEFORE_MAX, AFTER_MAX, MEANWHILE_MAX = 4, 4, 12
+BEFORE_MAX = 4
+AFTER_MAX = 4
+MEANWHILE_MAX = 12
 """The most lines of the held thread before and after a hold, and of the others during it."""
 NEARBY_MAX = 30
 """The held thread uses the names of so many lines on either side of a hold."""
@@ -61,7 +63,8 @@ class _Timeline:
 
     def uses(self, index: int) -> Uses:
         """Return the names in a line that another thread may also see, and what it does with each."""
-        key, text = self._function(index), self.frame(index).text
+        key = self._function(index)
+        text = self.frame(index).text
         if key not in self._locals:
             self._locals[key] = local_names(
                 *key, lambda owner: len(self._threads.get((key[0], owner), ())) > 1
@@ -104,7 +107,8 @@ class _Timeline:
         """The variables that each compiled function declares in the lines that have run."""
         declared: dict[tuple[str, str], set[str]] = {}
         for index in self._distinct_lines:
-            visit, text = self.moments[index].visit, self.frame(index).text
+            visit = self.moments[index].visit
+            text = self.frame(index).text
             if not text.startswith("return") and (match := DECLARATION.match(text)):
                 names = re.findall(r"\w+", match[1] or match[2])
                 declared.setdefault((visit.path, visit.place.function), set()).update(names)
@@ -205,7 +209,8 @@ def select_lines(moments: Sequence[Moment], project: str) -> list[ThreadLine]:
     for hold in holds[-HOLDS_MAX:]:
         for index, names in timeline.around_hold(hold).items():
             chosen[index] = chosen.get(index) or names
-    lines, previous = [], -1
+    lines = []
+    previous = -1
     for index in sorted(chosen):
         action, visit, nanoseconds, _ = timeline.moments[index]
         seconds = round((nanoseconds - moments[0].nanoseconds) / 1e9, 6)

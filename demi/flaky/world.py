@@ -45,7 +45,8 @@ from demi.interpose.processes.programs.program import Server
 from demi.interpose.processes.syscalls.startup_state import StartupState
 from demi.interpose.processes.world import BOOT, DELIVER, ProcessWorld
 
-NODE, RUN = "test", "run"
+NODE = "test"
+RUN = "run"
 PREPARED = "prepared"
 """The setting that names the test whose lasting fixtures are part of the start."""
 WORLD_SEED = 1
@@ -143,7 +144,8 @@ class SuiteWorld(ProcessWorld):
     ) -> None:
         own = Server(program.words, environment=program.environment, ends=True, private_files=True)
         super().__init__({NODE: own, **servers}, one_machine=True, start_date=start_date)
-        self.program, self.project = program, project
+        self.program = program
+        self.project = project
         self.prepared_test = prepared_test
         self.shared = SharedStart()
         self.outcome: Outcome | None = None
@@ -248,7 +250,8 @@ class SuiteWorld(ProcessWorld):
         said = " / ".join(line.strip(" =!_") for line in lines[-_SHOWN_LINES:])
         title = self.program.title
         if outcome.ending is Ending.HANG:
-            what, said = f"{title} hangs before its first test", str(outcome.point or said)
+            what = f"{title} hangs before its first test"
+            said = str(outcome.point or said)
         elif outcome.ending is Ending.PASSED or outcome.error == "exit 5":
             what = f"{title} collects no tests"
         else:
@@ -444,7 +447,8 @@ class SuiteWorld(ProcessWorld):
             outcome = parse_report(self.holds.result, self.project)
         else:
             self._host.leftover(self._host.processes[0].number if self._host.processes else 0)
-            status, program = format_exit(self._host.ended), traps and traps.program
+            status = format_exit(self._host.ended)
+            program = traps and traps.program
             outcome = parse_output(status, self.outputs[0].lines, self.project, program)
         if getattr(traps, "exit_time", None) is not None:
             if outcome.is_failure:

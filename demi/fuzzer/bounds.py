@@ -44,7 +44,8 @@ def describe_bounds(subject: Subject, plan: FuzzPlan, record: Exercise) -> str:
 
 def _preemption_bound(subject: Subject, plan: FuzzPlan, record: Exercise) -> str:
     """Describe how many preemptions a run can have and where, or return "" if it has none."""
-    turns, most = subject.world.capabilities.turns, plan.profile.interruptions
+    turns = subject.world.capabilities.turns
+    most = plan.profile.interruptions
     if not turns or not most:
         return ""
     if turns == LOOP:
@@ -100,7 +101,8 @@ def missing_settings(subject: Subject, plan: FuzzPlan, stats: Exercise) -> dict[
     """Return the values of `switches` and `timers` to suggest when the current settings leave code or
     timers out of the search's reach.
     """
-    capabilities, settings = subject.world.capabilities, {}
+    capabilities = subject.world.capabilities
+    settings = {}
     modules = [*uninstrumented_modules(subject)]
     if modules and not {*modules} <= {*_tried_packages(subject, plan)}:
         settings["switches"] = ",".join(modules)

@@ -132,7 +132,9 @@ def _read_found_run(data: Mapping[str, Any]) -> FoundRun:
     """Rebuild a `FoundRun` from its JSON data."""
     violation = violation_from_json(data["violation"])
     trace = loads(data["trace"].encode()) if "trace" in data else None
-    number, seed, steps = int(data["number"]), int(data["seed"]), int(data["steps"])
+    number = int(data["number"])
+    seed = int(data["seed"])
+    steps = int(data["steps"])
     return FoundRun(number, seed, violation, steps, trace, is_of_turn=trace is not None)
 
 

@@ -71,7 +71,8 @@ class FaultCombinations:
     ) -> None:
         self._end = end
         self._effects = [effect for effect in Effect if effect in effects]
-        random, counts = Stream(seed), Counter(moment.exchange for moment in moments)
+        random = Stream(seed)
+        counts = Counter(moment.exchange for moment in moments)
         # A request that a client repeats is its work, and one that it sends once mostly its set-up.
         self._moments = sorted(
             moments, key=lambda one: (one.nth, -counts[one.exchange], random.random())

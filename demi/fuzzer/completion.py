@@ -82,7 +82,8 @@ def _steps_to_missed_end(subject: Subject, plan: FuzzPlan, record: Exercise) -> 
     if limit <= plan.steps:
         return 0
     program = without_faults(generate(plan.profile, world.names, plan.seed))
-    strategy, session = Deviate(0, INPUT_SPREAD_STEPS), Session(world, (), plan.seed)
+    strategy = Deviate(0, INPUT_SPREAD_STEPS)
+    session = Session(world, (), plan.seed)
     try:
         with keeping_start_rule(world):
             start = start_of(subject)

@@ -16,7 +16,9 @@ from demi.core.world import (
 )
 from demi.scheduler.record import state_fields
 
-EACH_STEP, THINNED = 300, 16  # steps whose states are looked at; then every 16th
+# steps whose states are looked at; then every 16th
+EACH_STEP = 300
+THINNED = 16
 
 NOTHING = (0,)  # 0, and the length of what is empty, which is unlike any other number
 
@@ -61,7 +63,8 @@ class AbstractStates:
         for node, before in enumerate(self._nodes):
             now = self._view.state(node)
             if now is not before and now != before:
-                self._nodes[node], changed = now, True
+                self._nodes[node] = now
+                changed = True
                 if self._abstract is None:
                     self._rank(node, {} if now is None else state_fields(now))
         if not changed and self._known:
@@ -167,5 +170,6 @@ class Coverage:
     def take_new(self) -> tuple[list[int], list[int]]:
         """Return and clear the hashes of the schedule classes and states that are new since the last call."""
         new = self.classes, self.states
-        self.classes, self.states = [], []
+        self.classes = []
+        self.states = []
         return new

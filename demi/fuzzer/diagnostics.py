@@ -91,7 +91,8 @@ from demi.scheduler.execute import Subject
 
 DENSE_BITS = 4  # Runs 0 to 15 are all in the sample.
 SAID_MAX = 200
-MIN_EXCHANGE_STEPS, EXCHANGE_SHARE = 500, 2 / 3
+MIN_EXCHANGE_STEPS = 500
+EXCHANGE_SHARE = 2 / 3
 _BITS = 0xFFFFFFFF
 
 
@@ -109,8 +110,10 @@ class ActivityWatch:
         self, subject: Subject, program: Program, run: int = 0, profile: Profile | None = None
     ) -> None:
         """Prepare to observe a run. Its goals are those of `profile`, or else of its own `program`."""
-        self._world, self._label = subject.world, subject.world.label
-        self._subject, self._number = subject, run
+        self._world = subject.world
+        self._label = subject.world.label
+        self._subject = subject
+        self._number = run
         self._abstract = subject.target.abstract
         self._kinds: AbstractStates | None = None
         self.activity = Exercise(runs=1)
@@ -129,7 +132,8 @@ class ActivityWatch:
             self.activity.goals = goals_of(profile, self._world.names, resolve)
             self.activity.goals |= fault_goals_of(profile, self._world.names)
             self._final_reads = final_reads_of(profile, program)
-        self._sent_on, self._arrived_on = Counter[tuple[int, int]](), Counter[tuple[int, int]]()
+        self._sent_on = Counter[tuple[int, int]]()
+        self._arrived_on = Counter[tuple[int, int]]()
         self._has_sockets = calls_of(self._world) is not None
         self._premises = {
             invariant.name: premise
@@ -152,7 +156,9 @@ class ActivityWatch:
         self._followed = [*self._owed]
         """The obligations to check after every step. Of the others, only the last state is still needed."""
         self._pending: dict[Event, str] = {}  # -> its label
-        self._steps, self._exchanged = 0, Counter[tuple[int, int]]()  # by the pair of nodes
+        # by the pair of nodes
+        self._steps = 0
+        self._exchanged = Counter[tuple[int, int]]()
         self._sent: dict[str, int] = {}  # label -> how many messages, and so on
         self._arrived: dict[str, int] = {}
         self._armed: dict[str, int] = {}
@@ -186,7 +192,8 @@ class ActivityWatch:
 
     def _note_external(self, external: External, node: int) -> None:
         """Count an input or fault, and note the goals that it reaches."""
-        seen, what = self.activity, _describe_external(external)
+        seen = self.activity
+        what = _describe_external(external)
         add_counts(seen.happened, {what: 1})
         goal = goal_of(external)
         if (kind := kind_of(external)) is not None and kind.role in (Role.FAULT, Role.REPAIR):
@@ -309,7 +316,9 @@ class ActivityWatch:
 
     def _note_progress(self, diagnostics: RunDiagnostics) -> None:
         """Note how far the finished run has come: its messages, time, programs and final reads."""
-        seen, world, names = self.activity, self._world, self._world.names
+        seen = self.activity
+        world = self._world
+        names = self._world.names
         for counts, links in ((seen.sent, self._sent_on), (seen.delivered, self._arrived_on)):
             for (sender, receiver), count in links.items():
                 if count and sender >= 0:

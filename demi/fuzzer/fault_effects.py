@@ -44,14 +44,16 @@ class FaultEffects:
     """
 
     def __init__(self, world: World, record: Exercise) -> None:
-        self._world, self._record = world, record
+        self._world = world
+        self._record = record
         self._new: _Attempt | None = None
         self._in_force: list[_Attempt] = []
         self._cuts: list[_Attempt] = []
 
     def before(self, external: External, goals: Sequence[What]) -> None:
         """Note the external event of the next step, and the goals that it tries to reach as a fault."""
-        kind, nodes = kind_of(external), external.nodes
+        kind = kind_of(external)
+        nodes = external.nodes
         self._in_force = [
             one
             for one in self._in_force

@@ -42,7 +42,9 @@ from demi.scheduler.strategies.deviate import OrdinaryOrder
 WORDS = kinds.REFUSE.name, kinds.FAIL_BEFORE.name, kinds.FAIL_AFTER.name, kinds.DELAY.name
 DELAY_SECONDS = 60.0  # longer than the patience of most clients
 STEPS = 20_000  # servers that look around ten times a second do so during a delay, too
-REST_SECONDS, REST_STEPS = 300.0, 500  # of timers alone: then servers only look around, for ever
+# of timers alone: then servers only look around, for ever
+REST_SECONDS = 300.0
+REST_STEPS = 500
 _TIMERS: Event = (int(Kind.TIMER), -1, -1, -1)
 _OUTSIDE: Event = (int(Kind.START), -1, -1, -1)
 
@@ -142,7 +144,8 @@ class _FaultInjector:
         """Return the default schedule's next event, or the fault that is planned for its message."""
         if last is not None:
             self._order.note(last)
-        timers, outside = bisect_left(enabled, _TIMERS), bisect_left(enabled, _OUTSIDE)
+        timers = bisect_left(enabled, _TIMERS)
+        outside = bisect_left(enabled, _OUTSIDE)
         waiting = enabled[timers:outside]
         ready = [
             timer for timer in waiting if not due_of(self._world, timer)
@@ -195,7 +198,8 @@ class _FaultInjector:
 
     def _note(self, packet: Any, sender: int, receiver: int) -> None:
         """Record a request as a call at which a fault can be injected."""
-        world, names = self._world, self._world.names
+        world = self._world
+        names = self._world.names
         states = [_state(world, node) for node in range(len(names))]
         alike = (*_reasons(self._calling.calls.now(), packet.call), *states, self._delays)
         self.calls[packet.call] = FaultPlace(
@@ -254,7 +258,8 @@ def inject(
     deadline = time.monotonic() + seconds if seconds else float("inf")
     waiting: deque[tuple[Fault, ...]] = deque([()])
     tried: list[FaultTrial] = []
-    tally, known = FaultTally(), set[tuple[object, ...]]()
+    tally = FaultTally()
+    known = set[tuple[object, ...]]()
     while waiting:
         if time.monotonic() >= deadline:
             tally.left = len(waiting)
@@ -313,7 +318,8 @@ def _run(
     subject: Subject, program: Program, faults: tuple[Fault, ...], seed: int, watch: Observer | None
 ) -> FaultTrial:
     """Execute one run with these faults, and return its outcome."""
-    strategy, choices = _FaultInjector(faults), Choices(subject.world)
+    strategy = _FaultInjector(faults)
+    choices = Choices(subject.world)
     observer = Observers(choices, *filter(None, [watch]))
     outcome = execute(subject, strategy, seed, program=program, steps=STEPS, observer=observer)
     calls = tuple(strategy.calls.values())

@@ -25,7 +25,8 @@ from demi.scheduler.strategies.holding import CROSS, GATHER, GIVE_WAY, LAG, MIX,
 
 DELAYS = 0.1, 0.01, 1.0
 """The delays that are tried, in seconds. A long one can hide a failure that a short one shows."""
-_MAX_YIELDING_KINDS, _MAX_YIELDING_THREADS = 6, 4
+_MAX_YIELDING_KINDS = 6
+_MAX_YIELDING_THREADS = 4
 _MAX_DELAYED_GROUPS = 6
 _DRAWS_PER_PLACE = 40
 _SYNCHRONIZING_WEIGHT = 4
@@ -60,8 +61,10 @@ class HoldPlanner:
         has_choices: bool,
         is_endless: bool = False,
     ) -> None:
-        self._visits, self._random = visits, Stream(seed)
-        self._is_compiled, self._has_choices = is_compiled, has_choices
+        self._visits = visits
+        self._random = Stream(seed)
+        self._is_compiled = is_compiled
+        self._has_choices = has_choices
         self._is_endless = is_endless
         self._latest: dict[tuple[Place, str], Visit] = {}
         self.learn(visits)
@@ -108,7 +111,8 @@ class HoldPlanner:
         """Yield the plans in which no time is lost. A cheap finding about timing could hide a better one."""
         if not self.is_concurrent:
             return
-        sweeps, draws = self._sweeps(), self._draws()
+        sweeps = self._sweeps()
+        draws = self._draws()
         yielding = [*self._yielding()]
         yield from yielding[:_MAX_YIELDING_KINDS]
         rest = iter(yielding[_MAX_YIELDING_KINDS:])
@@ -180,7 +184,8 @@ class HoldPlanner:
 
     def _draws(self) -> Iterator[HoldPlan]:
         """Combine holds at random, also at visits that only another hold makes contended."""
-        random, made = self._random, 0
+        random = self._random
+        made = 0
         per_place = _DRAWS_PER_PLACE if self._is_compiled else _DRAWS_PER_PLACE // 10
         while self._is_endless or made < per_place * max(len(self._latest), 1):
             made += 1

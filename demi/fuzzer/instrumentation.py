@@ -79,7 +79,8 @@ def modules_to_try(subject: Subject, plan: FuzzPlan) -> list[str]:
 
 def _smallest(sizes: Mapping[str, int]) -> list[str]:
     """Return the smallest modules that together have at most `SOURCE_BYTES_MAX` of source."""
-    total, chosen = 0, []
+    total = 0
+    chosen = []
     for name in sorted(sizes, key=lambda name: (sizes[name], name)):
         total += sizes[name]
         if total <= SOURCE_BYTES_MAX:
@@ -91,7 +92,9 @@ def _variant_settings(subject: Subject, plan: FuzzPlan) -> dict[str, str]:
     """Return the settings that the variant of a threaded system adds, if it needs one."""
     if not has_variant(subject, plan):
         return {}
-    shape, profile, settings = shape_of(subject, plan), plan.profile, {}
+    shape = shape_of(subject, plan)
+    profile = plan.profile
+    settings = {}
     if modules := modules_to_try(subject, plan):
         settings[TRY_SWITCHES] = ",".join(modules)
         # After an input or a fault, a program may have a good reason to wait or to log an error.

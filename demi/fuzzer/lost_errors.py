@@ -28,7 +28,8 @@ def look_for_lost_errors(
     """
     if outcome.violation is not None:
         return outcome
-    world, args = subject.world, {COLLECT: LOG if session.invariants else FAIL}
+    world = subject.world
+    args = {COLLECT: LOG if session.invariants else FAIL}
     inputs = [
         kinds.GARBAGE_COLLECTION.at(world.names[node], args=args, nth=INPUT_NUMBER)
         for node in cast(SupportsLoopTurns, world).nodes_with_errors(not session.invariants)

@@ -37,10 +37,12 @@ class Overtime:
         step_limit: int,
         is_recovering: Callable[[], bool] = bool,
     ) -> None:
-        self._world, self._is_recovering = world, is_recovering
+        self._world = world
+        self._is_recovering = is_recovering
         self._unread = final_reads_of(profile, program)
         self._readers: set[int] = set()
-        self._active_steps_left, self._ticks = MAX_LENGTH_FACTOR * step_limit, 0
+        self._active_steps_left = MAX_LENGTH_FACTOR * step_limit
+        self._ticks = 0
         self._reads_at_last_grant = -1
         self._reads = 0
 

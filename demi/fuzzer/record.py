@@ -181,7 +181,8 @@ class _ReportingRecording(Recording):
 
     def __init__(self, subject: Subject, report: StepCallback) -> None:
         super().__init__(subject, locate=False)
-        self._report, self._steps = report, count(1)
+        self._report = report
+        self._steps = count(1)
 
     def after(self, step: Step) -> None:
         super().after(step)
@@ -195,7 +196,8 @@ def record_schedule(
 
     This leaves the minimizer's checkpoints. The minimizer replays its own result from a cold start.
     """
-    world, schedule = subject.world, found.schedule
+    world = subject.world
+    schedule = found.schedule
     if schedule is None or schedule.config != subject.config:
         return None
     if not supports(world, SupportsBranching) or needs_hang_limit(subject, found.violation):

@@ -297,7 +297,8 @@ class BlockTally:
         self._first_run: Exercise | None = None
         self.drafts: dict[int, Trace | None] = {}
         """The recordings of violating runs, by run number."""
-        self.keep, self.further_runs = keep, further_runs
+        self.keep = keep
+        self.further_runs = further_runs
         self.late = False
         self._each = each
         self._before = before
@@ -340,7 +341,8 @@ class BlockTally:
             has_violation = any(found.number < runs for found in self._found())
             has_violation |= self._first_failure < runs
             if gap and not has_violation and (gap.hopeless_after or runs + 1) <= runs:
-                self._looks, self._hopeless_after = [], [runs]
+                self._looks = []
+                self._hopeless_after = [runs]
                 self._limit = min(self._limit, runs)
         if block.found or block.error is not None or block.refused:
             needed = runs_needed(self._found(), self.keep, self.further_runs)
@@ -363,7 +365,8 @@ class BlockTally:
         self._first_failure = min([self._first_failure, *(run.number for run in block.failures)])
         for part in block.reach:
             self._reach.merge(part)
-        block.failures, block.reach = [], []
+        block.failures = []
+        block.reach = []
 
     def take_settled(self) -> tuple[FoundRun, ...]:
         """Return the violating runs that have become certain to count since the last call."""
@@ -385,7 +388,8 @@ class BlockTally:
     def so_far(self) -> HuntProgress:
         """Return the progress so far."""
         found = tuple(self._found()[: self.keep])
-        classes, states = len(self._classes), len(self._states)
+        classes = len(self._classes)
+        states = len(self._states)
         return HuntProgress(
             self.ran, self.steps, found, classes, states, self._start_notices, self._first_run
         )

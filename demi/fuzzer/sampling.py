@@ -80,7 +80,8 @@ class _Order:
     offers = True
 
     def __init__(self, prefix: Sequence[Taken], program: Program, draws: Draws | None) -> None:
-        self._prefix, self._draws = Scripted(prefix), draws
+        self._prefix = Scripted(prefix)
+        self._draws = draws
         self._waiting = [*program.externals()]
 
     def begin(self, world: World, seed: int, boot: Step) -> bool:
@@ -96,7 +97,8 @@ class _Order:
             return self._prefix.choose(enabled, last)
         if self._waiting:
             self._world.offer(self._waiting)
-            enabled, self._waiting = self._world.enabled(), []
+            enabled = self._world.enabled()
+            self._waiting = []
         if self._draws is not None:
             return self._draws.choice(enabled) if enabled else None
         timers = bisect_left(enabled, (int(Kind.TIMER),))

@@ -19,7 +19,8 @@ from demi.scheduler.session import Session
 from demi.scheduler.strategies.base import Strategy
 from demi.scheduler.strategies.wrappers import Wrapper
 
-SHOWN_LINES, SHOWN_CHARACTERS = 5, 600
+SHOWN_LINES = 5
+SHOWN_CHARACTERS = 600
 
 
 def is_built_in(invariant: Invariant) -> bool:

@@ -48,7 +48,8 @@ class TaskRelay:
     task_seconds = 0.0
 
     def __init__(self, function: Callable[[Subject, Any], object]) -> None:
-        self.function, self.slots = function, 1
+        self.function = function
+        self.slots = 1
         self.tasks: list[Any] = []
         self.unsent: list[TurnTask] = []
         self.arrived: list[tuple[Any, Any]] = []
@@ -70,7 +71,8 @@ class TaskRelay:
         self.arrived.append((sent.task, block if isinstance(block, Killed) else block.answer))
 
     def answers(self, seconds: float) -> list[tuple[Any, Any]]:
-        arrived, self.arrived = self.arrived, []
+        arrived = self.arrived
+        self.arrived = []
         return arrived
 
 
@@ -82,13 +84,15 @@ class Share:
     """
 
     def __init__(self, relay: TaskRelay, take_turn: Callable[[int, int, ShareState], Turn]) -> None:
-        self.relay, self._take_turn = relay, take_turn
+        self.relay = relay
+        self._take_turn = take_turn
         self._turn: Turn | None = None
         self._declined = -1
 
     def begin(self) -> None:
         """Forget the turn that a pause has interrupted, and send its tasks again."""
-        self._turn, self._declined = None, -1
+        self._turn = None
+        self._declined = -1
         self.relay.send_again()
 
     def has_turn(self, number: int) -> bool:

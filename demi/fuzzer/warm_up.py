@@ -204,7 +204,8 @@ def keeping_start_rule(world: World) -> Iterator[None]:
 
 def _measure_start(subject: Subject, meter: SupportsBranching, observer: Observer | None) -> Start:
     """Make a trial run to measure a system's start-up, and decide how much of it the runs will share."""
-    world, profile = subject.world, subject.target.profile(subject.config)
+    world = subject.world
+    profile = subject.target.profile(subject.config)
     waits = [index for index, item in enumerate(profile.prefix) if isinstance(item, Wait)]
     stated = number(profile.prefix[: waits[-1] + 1]) if waits else ()
     shared = SharedStart(0, sum(isinstance(item, External) for item in stated))
@@ -223,7 +224,9 @@ def _measure_start(subject: Subject, meter: SupportsBranching, observer: Observe
     observers: list[Observer] = [watch, work] if works_alone else [watch]
     trial = _WarmUp(subject, session, Observers(*observers, *filter(None, [observer])))
     if profile.program is not None or profile.beginning is not None:
-        start, calls = Start(), 0  # Such a target draws even its first inputs.
+        # Such a target draws even its first inputs.
+        start = Start()
+        calls = 0
     elif stated:
         # A step limit that nobody has chosen is meant for the work, not for the start of a server.
         is_free = profile.has_default_steps and (
@@ -272,9 +275,11 @@ class _ReadinessWatch:
     """An observer that notes when a new kind of message or of log line last appeared."""
 
     def __init__(self, world: World, meter: SupportsBranching) -> None:
-        self._world, self._meter = world, meter
+        self._world = world
+        self._meter = meter
         self._seen: set[object] = set()
-        self._steps, self._last_new_time = 0, 0.0
+        self._steps = 0
+        self._last_new_time = 0.0
         self.boot_calls = self.calls_until_last_new = 0
 
     def began(self, boot: Step) -> None:
@@ -310,7 +315,9 @@ class _WarmUp:
 
     def __init__(self, subject: Subject, session: Session, observer: Observer | None) -> None:
         """Start the session, and report its start to the observer."""
-        self._subject, self.session, self._observer = subject, session, observer
+        self._subject = subject
+        self.session = session
+        self._observer = observer
         self._boot = session.start()
         if observer is not None:
             observer.began(self._boot)
@@ -318,7 +325,8 @@ class _WarmUp:
 
     def follow(self, items: Sequence[Item], max_steps: int) -> bool:
         """Execute inputs and waits. Return whether their end was reached without a violation."""
-        session, world = self.session, self.session.world
+        session = self.session
+        world = self.session.world
         script = Script(Program(tuple(items)), world, self._subject.target)
         with batched_steps(world):
             while session.violation is None and session.steps < max_steps:
@@ -379,13 +387,15 @@ def execute_from_start(
         observer: Sees the whole run.
         late_observer: Sees, like the strategy, only what follows the shared start.
     """
-    world, seed = subject.world, session.seed
+    world = subject.world
+    seed = session.seed
     both = (
         Observers(observer, late_observer)
         if observer and late_observer
         else observer or late_observer
     )
-    head, rest = program.items[: start.prefix_items], program.items[start.prefix_items :]
+    head = program.items[: start.prefix_items]
+    rest = program.items[start.prefix_items :]
     if head and head != start.warm_up[: start.prefix_items]:  # The caller has replaced the prefix.
         start = Start()
     start = start.for_seed(seed)

@@ -85,7 +85,8 @@ def report_anomaly(anomaly: Anomaly, history: Sequence[Operation]) -> AnomalyRep
             for link in cycle
         ]
     else:
-        keys, values = [anomaly.key], [*anomaly.values]
+        keys = [anomaly.key]
+        values = [*anomaly.values]
         reason = anomaly.reason.format(
             *(names[one] for one in (*anomaly.transactions, *anomaly.witnesses)),
             key=_format_key(anomaly.key),
@@ -117,7 +118,8 @@ def _list_dependencies(anomaly: Anomaly, history: Sequence[Operation]) -> Iterat
     edges = anomaly.edges
     kept = [at for at, edge in enumerate(edges) if not edges[at - 1].kind == edge.kind == RT]
     for at, following in zip(kept, kept[1:] + kept[:1], strict=True):
-        edge, reader = edges[at], None
+        edge = edges[at]
+        reader = None
         if edge.earlier is not None:
             reads = list_reads([*anomaly.transactions, *history], edge.key)
             reader = next(one for one, values in reads if _shows_edge(values, edge))
@@ -154,8 +156,11 @@ def _choose_title(name: str, cycle: Sequence[_Dependency]) -> tuple[str, str]:
 
 
 def _explain_edge(link: _Dependency, names: dict[Operation, str]) -> str:
-    edge, source, target = link.edge, names[link.source], names[link.target]
-    key, value = _format_key(edge.key), brief(edge.value)
+    edge = link.edge
+    source = names[link.source]
+    target = names[link.target]
+    key = _format_key(edge.key)
+    value = brief(edge.value)
     if edge.kind == RW:
         return f"{source} read {key} without {target}'s {value}."
     if edge.kind == WR:
@@ -181,7 +186,8 @@ def _format_steps(
     transaction: Operation, keys: Collection[object], values: Collection[object]
 ) -> str:
     """Return the steps on some keys, and the number of the others."""
-    steps, texts = steps_of(transaction), []
+    steps = steps_of(transaction)
+    texts = []
     for verb, key, value in steps:
         if key not in keys:
             continue

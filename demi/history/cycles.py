@@ -76,7 +76,11 @@ def components(
                     yield sorted(found)
 
 
-WW, WR, RW, RT, TO = "ww", "wr", "rw", "rt", ""
+WW = "ww"
+WR = "wr"
+RW = "rw"
+RT = "rt"
+TO = ""
 LEVELS: dict[str, tuple[str, ...]] = {
     "read-committed": ("G0", "G1c"),
     "snapshot-isolation": ("G0", "G1c", "G-single", "G-nonadjacent"),
@@ -97,7 +101,9 @@ LEVELS: dict[str, tuple[str, ...]] = {
     ),
 }
 """The cycles that each level forbids, most severe first. All levels forbid single-read anomalies."""
-COMMITTED, SNAPSHOT, STRICT = "read-committed", "snapshot-isolation", "strict-serializable"
+COMMITTED = "read-committed"
+SNAPSHOT = "snapshot-isolation"
+STRICT = "strict-serializable"
 STRONG_SNAPSHOT = "strong-snapshot-isolation"
 REAL_TIME_LEVELS = STRONG_SNAPSHOT, STRICT
 _KINDS = {

@@ -123,7 +123,8 @@ class ListAppend:
                 continue
             self._complete_reads.append((index, key, seen))
             if len(seen) >= len(self.order.get(key, ())):
-                self.order[key], self._longest_readers[key] = seen, transaction
+                self.order[key] = seen
+                self._longest_readers[key] = transaction
             found[(key, seen[: len(seen) - len(own_appends)])] = None
         yield from found
 
@@ -312,8 +313,10 @@ class RwRegister:
         for key, (values, order) in self._version_orders(level).items():
             for position, old in enumerate(values):
                 for later, labels in order.edges[position].items():
-                    new, timed = values[later], all(labels)
-                    transaction, other = writer.get((key, old)), writer.get((key, new))
+                    new = values[later]
+                    timed = all(labels)
+                    transaction = writer.get((key, old))
+                    other = writer.get((key, new))
                     if other is None:
                         continue
                     if transaction is not None and transaction != other:
@@ -368,7 +371,8 @@ class RwRegister:
                 frontier = frontiers.setdefault(key, {})
                 first = self.reads[index].get(key, self.writes[index].get(key))
                 last = self.writes[index].get(key, first)
-                new, left = numbers.get((key, first)), numbers.get((key, last))
+                new = numbers.get((key, first))
+                left = numbers.get((key, last))
                 if new is None or left is None:  # it read a value that nobody wrote
                     continue
                 if is_start:

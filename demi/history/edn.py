@@ -48,7 +48,8 @@ class _Reader:
 
     def __init__(self, text: str) -> None:
         self._text = text
-        self._line, self._counted = 1, 0
+        self._line = 1
+        self._counted = 0
         self._atoms: dict[str, object] = dict(_WORDS)  # histories repeat the same few atoms
 
     def forms(self, limit: int) -> list[tuple[int, object]]:
@@ -56,7 +57,8 @@ class _Reader:
         top: list[object] = []
         line_numbers: list[int] = []
         stack: list[tuple[str, list[object], int]] = []
-        parts, atoms = top, self._atoms
+        parts = top
+        atoms = self._atoms
         for match in _TOKEN.finditer(self._text):
             kind = match.lastgroup or ""
             offset = match.start(kind)

@@ -36,7 +36,8 @@ from demi.history.operations import FAIL, INVOKE, OK, ClientEvent, Journal, Oper
 from demi.history.report_rows import ANOMALY
 from demi.history.transactions import APPEND, READ, WRITE, Anomaly, has_result, steps_of
 
-LIST_APPEND, RW_REGISTER = "list-append", "rw-register"
+LIST_APPEND = "list-append"
+RW_REGISTER = "rw-register"
 WORKLOADS = (LIST_APPEND, RW_REGISTER)
 
 
@@ -88,7 +89,8 @@ class Database:
 
     def apply(self, state: Any, f: str, argument: Any) -> tuple[object, object]:
         """Apply a transaction. Its result lists the value that each step read, or None for a write."""
-        values, answer = dict(state), []
+        values = dict(state)
+        answer = []
         for step, key, value in argument or ():
             if step == READ:
                 answer.append(values.get(key))

@@ -166,10 +166,12 @@ class Sweep:
             if (operation.f, operation.argument) in kinds
             else -1
         )
-        unknown, more = self.unknown, 0
+        unknown = self.unknown
+        more = 0
         if operation.f not in self.model.pure:
             if kind < 0:
-                kind, unknown = len(kinds), (*unknown, (operation.f, operation.argument, 0))
+                kind = len(kinds)
+                unknown = (*unknown, (operation.f, operation.argument, 0))
             f, argument, count = unknown[kind]
             unknown = (*unknown[:kind], (f, argument, count + 1), *unknown[kind + 1 :])
             more = count_increment(kind)
@@ -201,7 +203,8 @@ class Sweep:
             entry.slot: entry for entry in sorted(self.pending, key=lambda entry: entry.back)
         }
         ended = pending[slot] = pending[slot]._replace(result_known=True, result=result)
-        visited, steps = VisitedStates(len(self.unknown)), 0
+        visited = VisitedStates(len(self.unknown))
+        steps = 0
         found: dict[Configuration, None] = {}
         waiting: dict[int, list[Configuration]] = {}
         for entry in reversed(self.configurations):

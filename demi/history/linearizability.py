@@ -77,7 +77,8 @@ class _Search:
         """Link the calls and returns of the completed operations in time order, and group the operations
         with an unknown outcome by function and argument.
         """
-        self._model, self._late = model, late
+        self._model = model
+        self._late = late
         self._operations = [operation for operation in operations if operation.back is not None]
         ends = [(operation.call, 2 * i + 1) for i, operation in enumerate(self._operations)]
         ends += [(operation.back or 0, 2 * i + 2) for i, operation in enumerate(self._operations)]
@@ -85,11 +86,13 @@ class _Search:
         order = [entry for _, entry in ends]
         size = len(ends) + 1
         self._position = [_NEVER] * size
-        self._next, self._previous = [0] * size, [0] * size
+        self._next = [0] * size
+        self._previous = [0] * size
         for position, entry in ends:
             self._position[entry] = position
         for left, right in zip([0, *order], [*order, 0], strict=True):
-            self._next[left], self._previous[right] = right, left
+            self._next[left] = right
+            self._previous[right] = left
         alike: dict[tuple[str, Hashable, Hashable], int] = {}
         self._signatures = [
             alike.setdefault((operation.f, operation.argument, operation.result), len(alike))
@@ -104,9 +107,13 @@ class _Search:
 
     def run(self, steps: int) -> SearchedOrders:
         """Search for a linearization, backtracking as needed, for at most `steps` steps."""
-        left, size = steps, len(self._operations)
+        left = steps
+        size = len(self._operations)
         visited = VisitedStates(len(self._kinds))
-        state, base, window, used = self._model.initial, 0, 0, 0
+        state = self._model.initial
+        base = 0
+        window = 0
+        used = 0
         visited.is_new((state, base, window), used)
         trail: list[tuple[int, object, int, int, int, list[_Move]]] = []
         moves = self._moves(state, used)
@@ -124,7 +131,8 @@ class _Search:
                 return SearchedOrders(None, steps)
             left -= 1
             entry, after, more = moves.pop()
-            position, wide = base, window
+            position = base
+            wide = window
             if entry:
                 wide |= 1 << ((entry >> 1) - base)
                 while wide & 1:
@@ -133,7 +141,10 @@ class _Search:
             if not visited.is_new((after, position, wide), used + more):
                 continue
             trail.append((entry, state, base, window, used, moves))
-            state, base, window, used = after, position, wide, used + more
+            state = after
+            base = position
+            window = wide
+            used = used + more
             if entry:
                 self._unlink(entry)
             moves = self._moves(state, used)
@@ -141,13 +152,13 @@ class _Search:
 
     def _moves(self, state: object, used: int) -> list[_Move]:
         """Return the operations that can take effect next, with the most promising one last."""
-        following, positions, operations, alike = (
-            self._next,
-            self._position,
-            self._operations,
-            self._signatures,
-        )
-        apply, agrees, pure = self._model.apply, self._model.agrees, self._model.pure
+        following = self._next
+        positions = self._position
+        operations = self._operations
+        alike = self._signatures
+        apply = self._model.apply
+        agrees = self._model.agrees
+        pure = self._model.pure
         found: dict[int, _Move] = {}
         entry = following[0]
         while entry & 1:  # up to the first return
@@ -195,14 +206,18 @@ class _Search:
 
     def _unlink(self, call: int) -> None:
         """Unlink a call and its return from the list."""
-        following, before = self._next, self._previous
+        following = self._next
+        before = self._previous
         for entry in (call, call + 1):
-            left, right = before[entry], following[entry]
-            following[left], before[right] = right, left
+            left = before[entry]
+            right = following[entry]
+            following[left] = right
+            before[right] = left
 
     def _relink(self, call: int) -> None:
         """Put a call and its return back into the list, undoing `_unlink`."""
-        following, before = self._next, self._previous
+        following = self._next
+        before = self._previous
         for entry in (call + 1, call):
             following[before[entry]] = before[following[entry]] = entry
 
@@ -304,9 +319,11 @@ def _check_key(
 ) -> tuple[PartFinding, int]:
     """Check one key, allowing each algorithm `steps` steps. Return the verdict and the steps used."""
     counted = relevant_operations(model, operations)
-    found, spent = search(model, counted, steps), 0
+    found = search(model, counted, steps)
+    spent = 0
     if found.holds is None:
-        spent, found = found.steps, search(model, counted, steps, late=True)
+        spent = found.steps
+        found = search(model, counted, steps, late=True)
     spent += found.steps
     if found.holds:
         return PartFinding(Judgement.YES, key, len(operations)), spent
@@ -359,7 +376,8 @@ def check_just_in_time(
         (operation.back, operation, False) for operation in operations if operation.back is not None
     ]
     boundaries.sort(key=lambda end: end[0])
-    sweep, left = initial_sweep(model), steps
+    sweep = initial_sweep(model)
+    left = steps
     slots: dict[int, int] = {}
     for _, operation, is_call in boundaries:
         if is_call:

@@ -24,7 +24,8 @@ class ListMonitor:
     """Finds the first anomaly that `find_anomalies` would find in the events so far."""
 
     def __init__(self, level: str) -> None:
-        self._level, self._position = level, 0
+        self._level = level
+        self._position = 0
         self.history: list[Operation] = []
         self._pending: dict[str, int] = {}
         self._writers: dict[tuple[Any, Any], int] = {}

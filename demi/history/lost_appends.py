@@ -33,7 +33,8 @@ class DisputedAppends:
     """The acknowledged appends on which an anomaly rests."""
 
     def __init__(self, anomaly: Anomaly, history: Sequence[Operation]) -> None:
-        self._anomaly, self._history = anomaly, history
+        self._anomaly = anomaly
+        self._history = history
         self._writers = {pair: history[at] for pair, at in Writers(history, APPEND).writer.items()}
         self._appends = [*self._list_appends()]
 
@@ -62,7 +63,8 @@ class DisputedAppends:
                     later = self._writers.get((key, other))
                     if later is not None and later.call > acknowledged_at:
                         text = f"{reader.text} read {brief(key)} without the earlier {brief(value)}"
-                        involved, both = (writer, later, reader), (value, other)
+                        involved = (writer, later, reader)
+                        both = (value, other)
                         return Anomaly(LOST_APPEND, involved, text, _REASON, key, both)
         return None
 

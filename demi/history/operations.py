@@ -8,7 +8,10 @@ from typing import Any, NamedTuple
 
 from demi.core.errors import ContractError
 
-INVOKE, OK, FAIL, INFO = "invoke", "ok", "fail", "info"
+INVOKE = "invoke"
+OK = "ok"
+FAIL = "fail"
+INFO = "info"
 
 TYPES = (INVOKE, OK, FAIL, INFO)
 
@@ -98,7 +101,8 @@ READS = frozenset({"read", "get", "dequeue", "txn"})
 """Operations whose result is shown even if it is None."""
 
 
-_MAX_VALUE_LENGTH, _LAST_ELEMENTS = 60, 3
+_MAX_VALUE_LENGTH = 60
+_LAST_ELEMENTS = 3
 
 
 def _format_steps(steps: object, is_unknown: bool = False) -> str:

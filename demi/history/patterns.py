@@ -126,11 +126,9 @@ def _classify_updates(first: _Attempt, second: _Attempt) -> Pattern | None:
     if not earlier.verb == later.verb == "update":
         return None
     assigned, values = later.assignments()
-    columns, condition, selected = (
-        assigned & earlier.assignments()[0],
-        later["where"],
-        read["select"],
-    )
+    columns = assigned & earlier.assignments()[0]
+    condition = later["where"]
+    selected = read["select"]
     is_literal = PLACEHOLDER not in (*earlier["where"], *condition)
     is_same_row = is_literal and earlier["where"] == condition
     if not is_same_row and (_is_total(selected) or is_literal):

@@ -6,10 +6,16 @@ Row = tuple[str, str, str]
 TEXT_MAX = 500
 """The most characters of a request, response or table that a report contains."""
 
-SETUP, CONCURRENT, SEQUENTIAL, RESULT = "setup", "concurrent", "sequential", "  result"
+SETUP = "setup"
+CONCURRENT = "concurrent"
+SEQUENTIAL = "sequential"
+RESULT = "  result"
 RACE = "race"
 """A racing statement, with the request and the source lines that sent it."""
-RAISED, DATABASE, CAVEAT, ALSO = "raised", "database", "caveat", "also"
+RAISED = "raised"
+DATABASE = "database"
+CAVEAT = "caveat"
+ALSO = "also"
 REMARKS = RAISED, DATABASE, CAVEAT, ALSO
 """The rows that hold a sentence."""
 ANOMALY = "anomaly"

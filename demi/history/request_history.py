@@ -97,7 +97,8 @@ class _CachedSequentialRuns:
 
     def __init__(self, run: SerialRun, requests_max: int) -> None:
         """Wrap a function that makes sequential runs, with a budget of `requests_max` requests."""
-        self._run, self._left = run, requests_max
+        self._run = run
+        self._left = requests_max
         self._known: dict[tuple[tuple[int, ...], int], tuple[HttpResult, ...]] = {}
 
     def __call__(self, program: Scenario, order: tuple[int, ...], how: int) -> ServiceRun:
@@ -110,7 +111,8 @@ class _CachedSequentialRuns:
                 raise HistoryLimit
             self._known[key] = self._run(Scenario(requests, ()), (), how).first
         answers = self._known[key]
-        first, last = len(program.first), len(program.first) + len(order)
+        first = len(program.first)
+        last = len(program.first) + len(order)
         at_once: list[HttpResult | None] = [None] * len(program.at_once)
         for index, answer in zip(order, answers[first:last], strict=True):
             at_once[index] = answer
@@ -137,7 +139,8 @@ class HistoryJudge:
             iter([()])
         ]  # for each part, the orders of the earlier ones
         while prefixes:
-            index, before = len(prefixes) - 1, next(prefixes[-1], None)
+            index = len(prefixes) - 1
+            before = next(prefixes[-1], None)
             if before is None:
                 prefixes.pop()
                 continue

@@ -36,7 +36,10 @@ A job takes the place of a concurrent request. Its `job` is a number, which the 
 has as its `holds_job`. Jobs come after the requests in `Scenario.at_once`.
 """
 
-TABLE, MEMORY, OUTGOING, FILES = "table ", "memory ", "outgoing ", "files"
+TABLE = "table "
+MEMORY = "memory "
+OUTGOING = "outgoing "
+FILES = "files"
 LOG_FILES = f"{FILES} (logs and locks)"
 STATE_PREFIXES = TABLE, MEMORY, OUTGOING, FILES
 """How the name of a piece of state begins: `table orders`, `outgoing POST api.example.com`."""

@@ -126,7 +126,8 @@ class RunMatcher:
         """Return whether two lists match in some order, such that the remaining goals also match."""
         if len(seen) != len(serial):
             return False
-        left, unlike = list(serial), []
+        left = list(serial)
+        unlike = []
         for index, item in enumerate(seen):
             if item in left:
                 left.remove(item)
@@ -160,10 +161,12 @@ class RunMatcher:
 
     def _bind(self, kind: str, seen: object, serial: object) -> bool:
         """Map an id of one run to an id of the other, and return whether that is consistent."""
-        there, back = (kind, seen), (kind, serial)
+        there = (kind, seen)
+        back = (kind, serial)
         if there in self._there or back in self._back:
             return bool(self._there.get(there) == serial and self._back.get(back) == seen)
-        self._there[there], self._back[back] = serial, seen
+        self._there[there] = serial
+        self._back[back] = seen
         self._bound.append((there, back))
         return True
 
@@ -179,7 +182,8 @@ class RunMatcher:
         if isinstance(seen, int) and isinstance(serial, int) and _NUMBERED.search(field):
             return self._bind(_id_namespace(place, field), seen, serial)
         if isinstance(seen, str) and isinstance(serial, str) and _LINK.fullmatch(seen):
-            pieces, other = re.split(r"(\d+)", seen), re.split(r"(\d+)", serial)
+            pieces = re.split(r"(\d+)", seen)
+            other = re.split(r"(\d+)", serial)
             return pieces[::2] == other[::2] and all(
                 self._bind(place, x, y) for x, y in zip(pieces[1::2], other[1::2], strict=True)
             )

@@ -33,7 +33,9 @@ class OrderMismatch(NamedTuple):
     depth: int
 
 
-STATE, ERROR, ANSWERS = "wrong state", "error", "answers"
+STATE = "wrong state"
+ERROR = "error"
+ANSWERS = "answers"
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,7 +13,9 @@ from typing import Any
 from demi.core.errors import UsageError
 from demi.history.operations import FAIL, OK, Operation, brief
 
-APPEND, WRITE, READ = "append", "w", "r"
+APPEND = "append"
+WRITE = "w"
+READ = "r"
 LOST_APPEND = "lost-append"
 Step = tuple[str, Any, Any]
 

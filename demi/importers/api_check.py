@@ -34,7 +34,8 @@ class InvalidFieldError(Exception):
 
     def __init__(self, field: Field, problem: str) -> None:
         super().__init__(problem)
-        self.field, self.problem = field, problem
+        self.field = field
+        self.problem = problem
 
 
 def check_document(document: _Object, strict: bool) -> None:
@@ -50,7 +51,8 @@ class _Checker:
 
     def __init__(self, document: _Object, strict: bool) -> None:
         """Prepare to check an API document; if `strict`, an invalid field is an error and not dropped."""
-        self._document, self._strict = document, strict
+        self._document = document
+        self._strict = strict
         self._seen: set[tuple[int, str]] = set()
         # A work list instead of recursion, since chains of references can be of any length.
         self._pending: list[tuple[_Visitor, _Object, Field]] = []
@@ -144,7 +146,8 @@ class _Checker:
             if not isinstance(target, dict):
                 self._reject(value, (*field, "$ref"), f"{reference!r:.80} names no object")
                 return
-            value, field = target, tuple(pointer_steps(unquote(reference)))
+            value = target
+            field = tuple(pointer_steps(unquote(reference)))
 
     def _path_item(self, item: _Object, field: Field) -> None:
         """Check a path's parameters and operations."""

@@ -46,7 +46,8 @@ def read_api_document(path: Path, host: str = "") -> dict[str, object]:
     except InvalidFieldError as error:
         field = error.field
         if field[:1] == (FILES,):
-            path, field = files[int(field[1])], field[2:]
+            path = files[int(field[1])]
+            field = field[2:]
         where = f"{path}:{_line_of(path, field)}, {'.'.join(map(str, field))}"
         raise TraceError(error.problem, where=where, remedy="correct that field") from None
     return convert_swagger(document) if "swagger" in document else document
@@ -110,7 +111,8 @@ def _line_of(path: Path, field: Field) -> int:
     text = read_text(path)
     if not is_yaml(path):
         return text.count("\n", 0, _json_offset(text, field)) + 1
-    node, line = read_yaml(text, str(path))[1], 1
+    node = read_yaml(text, str(path))[1]
+    line = 1
     for step in field:
         if node is None or node.id == "scalar":
             break
@@ -138,7 +140,8 @@ def _json_offset(text: str, field: Sequence[str | int]) -> int:
     for step in field:
         if text[found] not in "{[":
             break
-        offset, index = skip(found + 1), 0
+        offset = skip(found + 1)
+        index = 0
         while text[offset] not in "}]":
             key: str | int = index
             if text[found] == "{":
@@ -146,7 +149,8 @@ def _json_offset(text: str, field: Sequence[str | int]) -> int:
                 offset = skip(offset)
             if str(key) == str(step):
                 break
-            offset, index = skip(decoder.raw_decode(text, offset)[1]), index + 1
+            offset = skip(decoder.raw_decode(text, offset)[1])
+            index = index + 1
         else:
             break
         found = offset

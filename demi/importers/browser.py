@@ -107,7 +107,8 @@ class Browser:
             self._links.insert(0, self._location)
         if isinstance(content, str) and "html" in headers.get("content-type", "html"):
             page = Page(path, content)
-            self._links[:0], self._forms[:0] = page.links, page.forms
+            self._links[:0] = page.links
+            self._forms[:0] = page.forms
             self._csrf_token = page.csrf_token or self._csrf_token
         elif isinstance(content, dict):
             for name, value in content.items():
@@ -144,7 +145,8 @@ class Browser:
         """Fill path parameters from the latest link that shares the most with the operation's path."""
         path, separator, query = str(request["path"]).partition("?")
         template = request["operation"].partition(" ")[2].split("/")
-        segments, patterns = path.split("/"), request["follow"]
+        segments = path.split("/")
+        patterns = request["follow"]
         if len(segments) != len(template):
             return str(request["path"])
 
@@ -167,7 +169,8 @@ class Browser:
 
     def _submit(self, request: ServiceRequest) -> dict[str, object]:
         """Return the body that the form for this path would send; without such a form, the request's own."""
-        options, path = request["submit"], str(request["path"]).partition("?")[0]
+        options = request["submit"]
+        path = str(request["path"]).partition("?")[0]
         own = request.get("body")
         forms = [form for form in self._forms if unquote(form.action) == unquote(path)]
         if not forms:
@@ -183,7 +186,8 @@ class Browser:
                 "form": request.get("form", "urlencoded"),
             }
         form = max(forms, key=lambda form: _suitability(form, options))
-        variant, edits = options.get("variant", 0), options["fill"] == "all"
+        variant = options.get("variant", 0)
+        edits = options["fill"] == "all"
         fields: dict[str, Any] = form.fill(variant, everything=options["fill"] != "required")
         for control in form.controls:
             is_text = control.kind in ("text", "textarea", "email", "password")

@@ -75,7 +75,8 @@ def read_archive(text: str) -> tuple[list[AnsweredRequest], float]:
         raise TraceError(what[:300], remedy="keep only the requests to one service")
     timed.sort(key=lambda timed_entry: timed_entry[:3])
     begin = timed[0][0] - MILLISECOND  # as 0 means never
-    said, found = _MadeUp(), []
+    said = _MadeUp()
+    found = []
     for index, (sent, answered, number, entry) in enumerate(timed):
         try:
             request = _request(entry["request"])
@@ -125,8 +126,10 @@ def read_har(text: str) -> ImportedRecording:
 def _span(entry: Mapping[str, Any], number: int) -> Span:
     """Convert a HAR entry to a server span."""
     sent, answered = _times(entry, number)
-    asked, said = entry["request"], entry["response"]
-    url, status = urlsplit(str(asked["url"])), int(said["status"])
+    asked = entry["request"]
+    said = entry["response"]
+    url = urlsplit(str(asked["url"]))
+    status = int(said["status"])
     facts = {"http.method": str(asked["method"]).upper(), "url.path": url.path or "/"}
     start, end = (
         (moment - BEGIN) // timedelta(microseconds=1) * 1000 for moment in (sent, answered)
@@ -170,7 +173,8 @@ def as_asked(request: Mapping[str, object]) -> str:
 
 def _times(entry: Mapping[str, object], number: int) -> tuple[datetime, datetime]:
     """Return when a HAR entry's request was sent, and the latest time its response can have arrived."""
-    begin, lasted = entry.get("startedDateTime"), entry.get("time")
+    begin = entry.get("startedDateTime")
+    lasted = entry.get("time")
     if (
         not isinstance(begin, str)
         or isinstance(lasted, bool)
@@ -190,7 +194,8 @@ def _times(entry: Mapping[str, object], number: int) -> tuple[datetime, datetime
 def _request(asked: Mapping[str, Any]) -> dict[str, Any]:
     """Convert the request of a HAR entry to a scenario request; raise TraceError if that is impossible."""
     url = urlsplit(asked["url"])
-    method, path = asked["method"].upper(), url.path or "/"
+    method = asked["method"].upper()
+    path = url.path or "/"
     request: dict[str, object] = {
         "method": method,
         "path": f"{path}?{url.query}" if url.query else path,
@@ -202,10 +207,8 @@ def _request(asked: Mapping[str, Any]) -> dict[str, Any]:
         },
     }
     sent = asked.get("postData") or {}
-    text, kind = (
-        sent.get("text") or "",
-        str(sent.get("mimeType") or "").partition(";")[0].strip().lower(),
-    )
+    text = sent.get("text") or ""
+    kind = str(sent.get("mimeType") or "").partition(";")[0].strip().lower()
     if kind in _FORMS:
         pairs = [
             (parameter["name"], parameter.get("value", ""))

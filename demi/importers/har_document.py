@@ -79,7 +79,8 @@ def _select_host(entries: list[Any], path: Path, wanted: str) -> str:
 def _operation(entry: Mapping[str, Any]) -> tuple[str, dict[str, object]]:
     """Derive (path template, OpenAPI operation) from one recorded request."""
     url = urlsplit(entry["request"]["url"])
-    segments, parameters = (url.path or "/").split("/"), list[dict[str, Any]]()
+    segments = (url.path or "/").split("/")
+    parameters = list[dict[str, Any]]()
     for index, segment in enumerate(segments):
         if _IDENTIFIER.fullmatch(segment):
             owner = re.sub(r"\W", "_", segments[index - 1].strip("{}")).removesuffix("s")

@@ -178,7 +178,8 @@ class Page(HTMLParser):
     def _add_control(self, form: Form, tag: str, attributes: dict[str, str]) -> None:
         """Add an input, select, textarea or button to a form, grouping checkboxes and radios by name."""
         kind = attributes.get("type", {"input": "text", "button": "submit"}.get(tag, tag)).lower()
-        name, required = attributes["name"], "required" in attributes
+        name = attributes["name"]
+        required = "required" in attributes
         if kind in ("checkbox", "radio"):
             control = next((known for known in form.controls if known.name == name), None)
             if control is None:

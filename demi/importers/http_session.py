@@ -139,7 +139,8 @@ class HttpSession:
 
 def _encode_body(request: ServiceRequest) -> tuple[str, bytes]:
     """Return (content type, bytes) for a request's body as JSON, a form or text."""
-    body, encoding = request["body"], request.get("form") or "application/json"
+    body = request["body"]
+    encoding = request.get("form") or "application/json"
     if encoding in (MULTIPART, "multipart"):
         files = request.get("files", ())
         if encoding == "multipart":  # recordings and older traces have one part per field
@@ -159,7 +160,8 @@ def _multipart(body: Mapping[str, object], files: Sequence[str], file_type: str)
     """Encode fields as a multipart form, sending those named in `files` as files of the given type."""
     lines = []
     for name, values in body.items():
-        header, content = f'content-disposition: form-data; name="{name}"', "{text}"
+        header = f'content-disposition: form-data; name="{name}"'
+        content = "{text}"
         if name in files:
             media_type, content = SAMPLE_FILES[file_type]
             header += f'; filename="{name}.{file_type}"\r\ncontent-type: {media_type}'

@@ -101,7 +101,9 @@ def no_json(text: str) -> TraceError:
 KINDS = (INTERNAL, INTERNAL, SERVER, CLIENT, PRODUCER, CONSUMER)
 _NAMES = {"UNSPECIFIED": INTERNAL, **{kind.upper(): kind for kind in KINDS}}
 ERROR = (2, "STATUS_CODE_ERROR")
-OWN, CALL = "demi.id", "demi.call"  # of a step and of a call that demi exported
+# of a step and of a call that demi exported
+OWN = "demi.id"
+CALL = "demi.call"
 
 
 def read_otlp(text: str) -> ImportedRecording:
@@ -142,7 +144,8 @@ def _otlp_spans(values: list[Any], notes: Notes) -> Iterator[tuple[Span, Mapping
 
 def _otlp_span(raw: Mapping[str, Any], service: str, where: str, notes: Notes) -> Span:
     """Convert one OTLP span; without a parent, its first link serves as the parent."""
-    trace, parent = str(raw.get("traceId", "")), raw.get("parentSpanId")
+    trace = str(raw.get("traceId", ""))
+    parent = raw.get("parentSpanId")
     links = _list(raw, "links")
     above = (trace, str(parent)) if parent else None
     if above is None and links:  # a consumer of a batch has links only
@@ -358,7 +361,8 @@ def read_chrome(text: str) -> ImportedRecording:
     for index, trace_slice in enumerate(slices):
         told = trace_slice.get("args")
         args = told if isinstance(told, Mapping) else {}
-        cause, own = causes.get(index), str(args.get("id", ""))
+        cause = causes.get(index)
+        own = str(args.get("id", ""))
         seen.append(
             SeenMessage(
                 nodes[index],
@@ -408,7 +412,8 @@ def _flows(
         if event.get("ph") != "f":
             continue
         start = begun.get((event.get("cat"), event.get("id")))
-        cause, effect = around(start) if start else None, around(event)
+        cause = around(start) if start else None
+        effect = around(event)
         if cause is None or effect is None or cause >= effect:
             notes.add(f"flow {event.get('id')} has no start, or ends before it starts")
         else:

@@ -67,7 +67,8 @@ def _from_text(lines: list[str], first: int, notes: Notes) -> Iterator[_Logged]:
     pattern = next((line for line in lines[:2] if _PATTERN.search(line)), "")
     body = [line for line in lines[first:] if line.strip() and not _PATTERN.search(line)]
     before = bool(body) and not _CLOCK.search(body[0])
-    event, clock = pattern.find("?<event>"), pattern.find("?<clock>")
+    event = pattern.find("?<event>")
+    clock = pattern.find("?<clock>")
     if event >= 0 and clock >= 0:
         before = event < clock
     beside = event >= 0 and "\\n" not in pattern[min(event, clock) : max(event, clock)]
@@ -139,7 +140,8 @@ def _derive_causes(logged: list[_Logged], notes: Notes) -> list[SeenMessage]:
     made: dict[Place, int] = {}
     events: list[SeenMessage] = []
     for place in _in_order(places):
-        log_event, learned = places[place], _learned(place, places)
+        log_event = places[place]
+        learned = _learned(place, places)
         if place[1] > 1 and (log_event.host, place[1] - 1) not in places:
             notes.add(f"line {log_event.line}: event {place[1] - 1} of {log_event.host} is missing")
         sender = _latest(learned, places)
@@ -226,7 +228,9 @@ def read_maelstrom(text: str) -> ImportedRecording:
     last: dict[str, int] = {}
     asked: dict[tuple[str, Any], Message] = {}
     for _, _, message in arriving:
-        source, target, body = str(message["src"]), str(message["dest"]), message["body"]
+        source = str(message["src"])
+        target = str(message["dest"])
+        body = message["body"]
         if _CLIENT.fullmatch(source) and body.get("type") not in _NO_OPERATION:
             asked[source, body.get("msg_id")] = body
             begun = _operation(source, body, INVOKE, _argument(body))

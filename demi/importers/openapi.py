@@ -123,7 +123,8 @@ class _Document:
     """Extracts the routes and example responses from one OpenAPI document."""
 
     def __init__(self, content: Mapping[str, Any], path: Path) -> None:
-        self._content, self._path = content, path
+        self._content = content
+        self._path = path
         self._api = Api()
         self._values = 0  # in the example that is being made
 

@@ -142,7 +142,8 @@ def as_trace(recording: ImportedRecording, name: str, form: str) -> Trace:
 
     Raises TraceError if it has too many nodes.
     """
-    names, seen = _Names(), recording.events
+    names = _Names()
+    seen = recording.events
     for message in seen:
         own = parse_id(message.id) if message.id else None
         for node in (message.node, message.sender, *((*own.nodes, own.peer) if own else ())):
@@ -211,7 +212,8 @@ def _ids(seen: Sequence[SeenMessage], names: _Names) -> list[str]:
 
 def _stem(message: SeenMessage, names: _Names) -> str:
     """Return an event's id without its sequence number."""
-    node, label = names.of(message.node), _label(message.label)
+    node = names.of(message.node)
+    label = _label(message.label)
     if message.given:
         word = re.sub(r"[^\w.\-]", "_", label)
         if word.upper() in Kind.__members__ or not re.match("[A-Za-z_]", word):
@@ -257,4 +259,6 @@ def is_event_id(text: str) -> bool:
     return True
 
 
-Recording, Seen = ImportedRecording, SeenMessage  # what packages of others call them
+# what packages of others call them
+Recording = ImportedRecording
+Seen = SeenMessage

@@ -63,10 +63,12 @@ class Responses:
 
     def _by_name(self, reference: re.Match[str]) -> Any:
         """Resolve a `$N.field` reference from response N, a listing after it, or the request itself."""
-        number, name = int(reference[1]), reference[2]
+        number = int(reference[1])
+        name = reference[2]
         request, response = self.exchanges.get(number, ({}, None))
         following, listing = self.exchanges.get(number + 1, ({}, None))
-        path, row = request.get("path", ""), None
+        path = request.get("path", "")
+        row = None
         if following.get("method") == "GET" and following["path"].rstrip("/") == path.rstrip("/"):
             row = _most_similar_row(listing, request.get("body"))
         in_path = path_values(request.get("operation", "").partition(" ")[2], path)

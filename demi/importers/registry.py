@@ -33,7 +33,9 @@ class ImportFormat:
     read: Callable[[str], ImportedRecording]
 
 
-Format, Recording = ImportFormat, ImportedRecording  # what packages of others call them
+# what packages of others call them
+Format = ImportFormat
+Recording = ImportedRecording
 
 FORMATS: dict[str, ImportFormat] = {
     "otlp": ImportFormat("spans of OpenTelemetry in JSON", read_otlp),

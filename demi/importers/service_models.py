@@ -98,7 +98,8 @@ def _observe(routes: dict[str, ModelRoute], service: str, trace: Trace) -> set[s
                     route = _route(routes, match[1], match[2])
                     asked.setdefault(call, RecordedAnswer(route, label, _values(entry)))
             elif (match := _ANSWER.match(label)) and call in asked and entry.id not in by_faults:
-                answer, status = asked[call], int(match[1])
+                answer = asked[call]
+                status = int(match[1])
                 if answer.status in (0, status):  # another one is not the service's
                     del asked[call]
                     _answered(done, answer, status)
@@ -126,7 +127,8 @@ def _answered(done: list[RecordedAnswer], answer: RecordedAnswer, status: int) -
     earlier = [
         exchange for exchange in done if exchange.route == answer.route and exchange.status in OK
     ]
-    answer.status, answer.before = status, tuple(exchange.request for exchange in earlier)
+    answer.status = status
+    answer.before = tuple(exchange.request for exchange in earlier)
     done.append(answer)
 
 

@@ -165,7 +165,8 @@ def _children(asked: Mapping[str, Asked], answers: Mapping[str, object]) -> dict
     failed: set[str] = set()  # calls of which the last call so far has failed
     for call in sorted(asked, key=_place_of):
         _, service, method, path, body = asked[call]
-        parent, made = call.rpartition("/")[0], Made(service, method, path, body)
+        parent = call.rpartition("/")[0]
+        made = Made(service, method, path, body)
         row = children.setdefault(parent, [])
         if parent in failed and row[-1].route == made.route:
             row[-1].tries += 1

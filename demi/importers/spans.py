@@ -16,8 +16,11 @@ from typing import Any
 
 from demi.importers.recording import ImportedRecording, Notes, SeenMessage
 
-INTERNAL, SERVER, CLIENT = "internal", "server", "client"
-PRODUCER, CONSUMER = "producer", "consumer"
+INTERNAL = "internal"
+SERVER = "server"
+CLIENT = "client"
+PRODUCER = "producer"
+CONSUMER = "consumer"
 OUTSIDE = "outside"  # who calls where nobody recorded it
 NOBODY = "/"  # the call within which an answer is sent that the server did not give
 _METHOD = ("http.request.method", "http.method")
@@ -73,7 +76,8 @@ class Span:
     @property
     def label(self) -> str:
         """The span's HTTP method and path, such as `POST /buy`, or else its name."""
-        method, path = self.fact(_METHOD), self.fact(_PATH)
+        method = self.fact(_METHOD)
+        path = self.fact(_PATH)
         return f"{method} {path}" if method and path else self.name
 
     @property
@@ -177,7 +181,8 @@ class _Tree:
                 yield replace(visit, when=(*visit.when, self._order))
                 continue
             visited += 1
-            span, call = visit.span, visit.call
+            span = visit.span
+            call = visit.call
             shift = self._shift(visit) if self._arrives(visit) else visit.shift
             for seen in self._happenings(visit, shift):
                 if len(seen.when) == 2:
@@ -199,10 +204,13 @@ class _Tree:
 
     def _shift(self, visit: _Visit) -> int:
         """Return the clock correction that places a callee's span inside its caller's."""
-        span, parent = visit.span, visit.parent
+        span = visit.span
+        parent = visit.parent
         assert parent is not None
-        start, end = parent.start + visit.shift, parent.end + visit.shift
-        lasts, room = span.end - span.start, end - start
+        start = parent.start + visit.shift
+        end = parent.end + visit.shift
+        lasts = span.end - span.start
+        room = end - start
         if span.start >= start and (span.end <= end or lasts > room):
             return 0
         moved = start + max(0, room - lasts) // 2 - span.start
@@ -214,8 +222,10 @@ class _Tree:
 
     def _happenings(self, visit: _Visit, shift: int) -> Iterator[_Happening]:
         """Yield the events for one span: a request and its response, or a single local event."""
-        span, parent = visit.span, visit.parent
-        start, end = span.start + shift, span.end + shift
+        span = visit.span
+        parent = visit.parent
+        start = span.start + shift
+        end = span.end + shift
         if end < start:
             self._notes.add(f"{span.where}: {span.name!r} ends before it begins")
         if self._arrives(visit) or (parent is None and span.kind in (SERVER, CONSUMER)):
@@ -240,7 +250,8 @@ class _Tree:
         """Yield the request event of a call, and its response event if there was one."""
         above = visit.call or caller
         self._calls[above] = number = self._calls.get(above, 0) + 1
-        call, span = f"{above}/{number}", visit.span
+        call = f"{above}/{number}"
+        span = visit.span
         status = span.status_for(visit.parent if callee == span.service else None)
         lost = span.status if span.status != status else ""
         request = SeenMessage(

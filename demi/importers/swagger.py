@@ -15,7 +15,8 @@ _Object = Mapping[str, Any]
 _NOT_OF_SCHEMA = ("name", "in", "required", "description", "collectionFormat", "allowEmptyValue")
 _STYLES = {"ssv": "spaceDelimited", "tsv": "tabDelimited", "pipes": "pipeDelimited"}
 _FLOWS = {"application": "clientCredentials", "accessCode": "authorizationCode"}
-URLENCODED, MULTIPART = "application/x-www-form-urlencoded", "multipart/form-data"
+URLENCODED = "application/x-www-form-urlencoded"
+MULTIPART = "multipart/form-data"
 
 
 def convert_swagger(document: _Object) -> dict[str, object]:
@@ -43,10 +44,12 @@ def _operation(document: _Object, item: _Object, operation: _Object) -> dict[str
     """Convert a Swagger 2.0 operation, turning body and form parameters into a request body."""
     converted = {**operation, "parameters": []}
     consumes = operation.get("consumes") or document.get("consumes") or ["application/json"]
-    fields, required = {}, []
+    fields = {}
+    required = []
     for given in (*item.get("parameters", ()), *operation.get("parameters", ())):
         parameter = resolve(document, given)
-        name, location = parameter.get("name", ""), parameter.get("in")
+        name = parameter.get("name", "")
+        location = parameter.get("in")
         schema = {key: value for key, value in parameter.items() if key not in _NOT_OF_SCHEMA}
         if "type" not in schema:  # only then have its keywords been checked
             schema = parameter.get("schema", {})

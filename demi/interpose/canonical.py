@@ -187,7 +187,8 @@ def _copy_node(node: object, cls: type, freezer: Freezer) -> object:
     return copied
 
 
-_INT, _PLAIN = frozenset({int}), frozenset({int, str, bool})
+_INT = frozenset({int})
+_PLAIN = frozenset({int, str, bool})
 _TEXT_MAX = 64  # longer parts are written as their digest, so a long log costs nothing twice
 _KEPT_MAX = 4096  # texts remembered; cleared when full, so memory stays flat
 _PARTS_MAX = 100_000  # a few dozen objects that all refer to each other have more paths than atoms
@@ -236,7 +237,8 @@ class Canon:
         if parts is None:
             head, parts = self._fields(actor, last.kind)
             if head != last.head:
-                last.head, last.parts = head, ()
+                last.head = head
+                last.parts = ()
         return self.update_text(last, parts)
 
     def snapshot(self, actor: Any, node: int) -> tuple[Written, tuple[object, ...] | None]:
@@ -286,7 +288,9 @@ class Canon:
 
     def _write(self, last: Written, before: tuple[object, ...]) -> None:
         """Serialize the parts that differ from `before`, and rebuild the whole text."""
-        texts, fluid, place = last.texts, [], -1
+        texts = last.texts
+        fluid = []
+        place = -1
         for part in last.parts:
             place += 1
             if part is before[place] and place not in last.fluid:

@@ -78,7 +78,8 @@ class CachingView(View):
 
     def stepped(self, node: int) -> None:
         """Update the view after a node has run a handler."""
-        cache, actor = self._cache, self._nodes[node]
+        cache = self._cache
+        actor = self._nodes[node]
         before = cache[node]
         if before is UNREAD:  # no invariant reads it
             self.touched = (node,)

@@ -188,7 +188,8 @@ def _slots_of(kind: type) -> Iterator[str]:
 
 _AS_IT_IS = frozenset({str, bool, type(None)})
 _TEXT = frozenset({str})
-_LOWEST, _WIDE = -(2**63), 2**63
+_LOWEST = -(2**63)
+_WIDE = 2**63
 
 
 def to_json(value: Any, path: tuple[int, ...] = ()) -> Any:

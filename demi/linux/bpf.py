@@ -26,7 +26,10 @@ IF_AT_LEAST = BPF_JMP | BPF_JGE
 IF_ABOVE = BPF_JMP | BPF_JGT
 IF_ANY_OF = BPF_JMP | BPF_JSET
 
-NUMBER, ARCHITECTURE, PC, ARGUMENTS = 0, 4, 8, 16
+NUMBER = 0
+ARCHITECTURE = 4
+PC = 8
+ARGUMENTS = 16
 """The offsets in `struct seccomp_data`. The program counter and each argument take eight bytes."""
 
 

@@ -20,10 +20,19 @@ from demi.linux.calls import CALLS, NAMES, NUMBERS
 from demi.linux.constants import AT_FDCWD, AT_REMOVEDIR, MAP_ANONYMOUS, MS_SYNC
 
 BLOCK_BYTES = 4096
-WRITE, SYNC, TRUNCATE, ALLOCATE, MAP = "write", "sync", "truncate", "allocate", "map"
-CREATE, RENAME, LINK, UNLINK, MKDIR = "create", "rename", "link", "unlink", "mkdir"
+WRITE = "write"
+SYNC = "sync"
+TRUNCATE = "truncate"
+ALLOCATE = "allocate"
+MAP = "map"
+CREATE = "create"
+RENAME = "rename"
+LINK = "link"
+UNLINK = "unlink"
+MKDIR = "mkdir"
 VECTOR_WRITES = "writev", "pwritev", "pwritev2"
-IOVEC, _IOV_MAX = struct.Struct("<2Q"), 1024
+IOVEC = struct.Struct("<2Q")
+_IOV_MAX = 1024
 _CALLS = {
     WRITE: "write writev pwrite64 pwritev pwritev2 sendfile copy_file_range io_submit",
     SYNC: "fsync fdatasync msync",
@@ -91,8 +100,10 @@ class CallReader(ABC):
     """Describes one call, at whose entry a thread of the process `pid` waits."""
 
     def __init__(self, pid: int, number: int, arguments: Sequence[int]) -> None:
-        self.pid, self.arguments = pid, arguments
-        self._name, self._kind = NAMES[number], KINDS[number]
+        self.pid = pid
+        self.arguments = arguments
+        self._name = NAMES[number]
+        self._kind = KINDS[number]
 
     @abstractmethod
     def read_text(self, address: int) -> str:
@@ -160,7 +171,9 @@ class CallReader(ABC):
         return None
 
     def _read_by_name(self) -> DiskCall | None:
-        name, kind, arguments = self._name, self._kind, self.arguments
+        name = self._name
+        kind = self._kind
+        arguments = self.arguments
         flags = {"open": arguments[1], "openat": arguments[2]}.get(name, os.O_CREAT | os.O_TRUNC)
         if not flags & (os.O_CREAT | os.O_TRUNC):
             return None
@@ -185,7 +198,8 @@ class CallReader(ABC):
         return self._make_call(kind, files) if has_effect else None
 
     def _read_by_descriptor(self) -> DiskCall | None:
-        name, arguments = self._name, self.arguments
+        name = self._name
+        arguments = self.arguments
         if (fd := self.find_descriptor()) is None:
             return None
         status = os.stat(f"/proc/{self.pid}/fd/{fd}")
@@ -203,7 +217,8 @@ class CallReader(ABC):
             start = status.st_size
         if (size := self.count_bytes()) is None:
             return call._replace(needs_room=start >= status.st_size)
-        end, taken = start + size, max(status.st_size, start + 1)
+        end = start + size
+        taken = max(status.st_size, start + 1)
         boundary = taken + -taken % BLOCK_BYTES
         call = call._replace(needs_room=end > status.st_size)
         if boundary >= end:

@@ -7,7 +7,8 @@ from mmap import mmap
 from typing import NamedTuple
 
 MAGIC = b"\x7fELF\2"
-SYMBOLS, DYNAMIC_SYMBOLS = 2, 11
+SYMBOLS = 2
+DYNAMIC_SYMBOLS = 11
 """Two kinds of sections."""
 PROCESSORS = {3: "32-bit x86", 40: "32-bit Arm", 62: "x86-64", 183: "arm64"}
 """By their numbers in the header of an image."""

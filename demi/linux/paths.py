@@ -23,7 +23,9 @@ def resolve_links(
         follow: Whether a link at the end is followed, too.
         is_folder: Says whether `..` may follow a resolved path.
     """
-    pending, current, links = path.split("/")[::-1], "", 0
+    pending = path.split("/")[::-1]
+    current = ""
+    links = 0
     while pending:
         name = pending.pop()
         if name == "..":

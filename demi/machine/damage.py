@@ -7,7 +7,9 @@ from collections.abc import Collection, Mapping
 
 from demi.machine.synced import read
 
-TRUNCATE, FLIP, REMOVE = "truncate", "flip", "remove"
+TRUNCATE = "truncate"
+FLIP = "flip"
+REMOVE = "remove"
 NO_FILE = "it has written no file that could be damaged"
 NO_DATA_REACHED = "all that it has written lies where no power loss reaches"
 NO_SECOND_DISK = "no file is damaged, since one of another node has been"
@@ -38,7 +40,8 @@ def damage_file(folders: Mapping[str, str], spared: Collection[str], how: str, c
         return NO_FILE
     rest, index = divmod(choice, len(candidates))
     name = candidates[index]
-    offset, shown = rest % lengths[name], os.fsencode(name).decode(errors="replace")
+    offset = rest % lengths[name]
+    shown = os.fsencode(name).decode(errors="replace")
     if how == REMOVE:
         os.remove(paths[name])
         return f"the file {shown} is removed"

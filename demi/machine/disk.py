@@ -54,7 +54,8 @@ class FileLock:
         self.leave(holder)
         if self.holders and (exclusive or self.exclusive):
             return False
-        self.holders, self.exclusive = [*self.holders, holder], exclusive
+        self.holders = [*self.holders, holder]
+        self.exclusive = exclusive
         return True
 
     def leave(self, holder: object) -> None:
@@ -82,7 +83,8 @@ class File:
         self.data = bytearray()
         self.synced = bytearray()
         self.since: list[Write] = []
-        self.number, self.changed = number, changed
+        self.number = number
+        self.changed = changed
         self.lock = FileLock()
 
     def write(self, offset: int, data: bytes) -> None:
@@ -104,7 +106,8 @@ class File:
 
     def begin(self, data: bytes | bytearray) -> None:
         """Set both the current and the synced content to `data`."""
-        self.data, self.synced = bytearray(data), bytearray(data)
+        self.data = bytearray(data)
+        self.synced = bytearray(data)
         self.since.clear()
 
     def lose(self, kept: int, torn: int) -> None:
@@ -129,10 +132,13 @@ def _apply(data: bytearray, write: Write) -> None:
     data[write.at : write.at + len(write.data)] = write.data
 
 
-FILE, FOLDER = "file", "folder"
+FILE = "file"
+FOLDER = "folder"
 SHARED = "/tmp", "/var/tmp", "/dev/shm", "/run"
 """The real temporary folders, which a node sees as empty because any process may write to them."""
-_real_stat, _real_open, _real_list = os.stat, io.open, os.listdir
+_real_stat = os.stat
+_real_open = io.open
+_real_list = os.listdir
 
 
 class Disk:
@@ -364,7 +370,9 @@ class OpenFile:
 
     def __init__(self, lock: FileLock, offset: int = 0) -> None:
         """Start at the file position `offset`, with no descriptors yet."""
-        self.lock, self.at, self.descriptors = lock, offset, 0
+        self.lock = lock
+        self.at = offset
+        self.descriptors = 0
 
     def closed_once(self) -> None:
         """Count one descriptor as closed, and release the lock with the last one."""
@@ -428,7 +436,8 @@ class Raw(io.RawIOBase):
 
         With `own` it has a new descriptor (`dup`); otherwise it borrows this one (`closefd=False`).
         """
-        mode, fd = self.mode.replace("b", ""), -1 if own else self._fd
+        mode = self.mode.replace("b", "")
+        fd = -1 if own else self._fd
         return Raw(self.disk, self.name, self.file, mode, self.opened, fd)
 
     def release(self) -> None:

@@ -9,7 +9,11 @@ Sources: socket(7), ip(7), ipv6(7), tcp(7), udp(7), RFC 3542.
 
 from __future__ import annotations
 
-_SOCKET, _IP, _TCP, _UDP, _IPV6 = 1, 0, 6, 17, 41
+_SOCKET = 1
+_IP = 0
+_TCP = 6
+_UDP = 17
+_IPV6 = 41
 _ABSENT = {
     _SOCKET: {
         26: "SO_ATTACH_FILTER",

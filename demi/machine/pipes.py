@@ -74,7 +74,9 @@ class PipeEnd:
 
     def __init__(self, pipe: Pipe, *, reads: bool, writes: bool) -> None:
         """Open an end of a pipe for reading, writing or both."""
-        self.pipe, self.reads, self.writes = pipe, reads, writes
+        self.pipe = pipe
+        self.reads = reads
+        self.writes = writes
         self.seen = -1 if pipe.has(writes=True) else pipe.began[1]
         pipe.ends.append(self)
         pipe.began[0] += reads
@@ -96,14 +98,16 @@ class PipeEnd:
 
         Writes of up to one page are atomic. The caller turns -EPIPE into a signal.
         """
-        pipe, size = self.pipe, len(data)
+        pipe = self.pipe
+        size = len(data)
         if not self.writes:
             return -EBADF
         if not size:
             return 0
         if not pipe.has(writes=False):
             return -EPIPE
-        filled, done = pipe.filled, size % PAGE
+        filled = pipe.filled
+        done = size % PAGE
         if done and filled and len(filled[-1]) + done <= PAGE:
             filled[-1] += data[:done]
         else:
@@ -125,9 +129,11 @@ class PipeEnd:
             return -EAGAIN if pipe.has(writes=True) else b""
         if peek:
             return bytes(b"".join(filled)[pipe.taken : pipe.taken + size])
-        full, found = len(filled) >= pipe.pages, bytearray()
+        full = len(filled) >= pipe.pages
+        found = bytearray()
         while filled and len(found) < size:
-            page, rest = filled[0], size - len(found)
+            page = filled[0]
+            rest = size - len(found)
             found += page[pipe.taken : pipe.taken + rest]
             pipe.taken += rest
             if pipe.taken >= len(page):
@@ -151,7 +157,8 @@ class PipeEnd:
     @property
     def bits(self) -> int:
         """The events that poll(2) reports for this end (`pipe_poll`)."""
-        pipe, found = self.pipe, 0
+        pipe = self.pipe
+        found = 0
         if self.reads:
             found |= IN if pipe.filled else 0
             found |= HUP if self.seen != pipe.began[1] and not pipe.has(writes=True) else 0

@@ -16,7 +16,8 @@ class SharedVolume:
     """
 
     def __init__(self, folder: str, shown_as: str, now: float) -> None:
-        self._folder, self._shown_as = folder, shown_as
+        self._folder = folder
+        self._shown_as = shown_as
         self._changed: dict[str, set[str]] = {}
         self._track_syncs(now)
 

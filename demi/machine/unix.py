@@ -41,13 +41,21 @@ from demi.machine.tcp import (
     WRITE,
 )
 
-STREAM, DATAGRAM, PACKETS = 1, 2, 5  # SOCK_STREAM, SOCK_DGRAM, SOCK_SEQPACKET
+# SOCK_STREAM, SOCK_DGRAM, SOCK_SEQPACKET
+STREAM = 1
+DATAGRAM = 2
+PACKETS = 5
 SEND_BUFFER = 212_992  # bytes: net.core.wmem_default
 BACKLOG = 4096  # net.core.somaxconn
 _PAGE = 4096
-_BESIDE, _HEAD = 320, 256  # bytes that the kernel keeps behind the data, and for the message itself
-_PLAIN, _PAGES = _PAGE - _BESIDE, 32_768  # of a part of a stream: bytes in one piece, and in pages
-_PLAIN_DATAGRAM, _MOST_PAGED = 4 * _PAGE - _BESIDE, 17 * _PAGE
+# bytes that the kernel keeps behind the data, and for the message itself
+_BESIDE = 320
+_HEAD = 256
+# of a part of a stream: bytes in one piece, and in pages
+_PLAIN = _PAGE - _BESIDE
+_PAGES = 32_768
+_PLAIN_DATAGRAM = 4 * _PAGE - _BESIDE
+_MOST_PAGED = 17 * _PAGE
 
 
 def _pages(size: int) -> int:
@@ -91,7 +99,10 @@ class _Message:
         """Take the sending socket, the bytes, the `cost` in bytes that is charged to the sender's buffer,
         and the ancillary data `with_it`.
         """
-        self.src, self.data, self.cost, self.with_it = src, data, cost, with_it
+        self.src = src
+        self.data = data
+        self.cost = cost
+        self.with_it = with_it
         self.taken = 0
 
 
@@ -124,7 +135,8 @@ class UnixSocket:
 
     def __init__(self, names: dict[str, UnixSocket], kind: int) -> None:
         """Create an unbound socket of the type `kind` on the machine whose bound sockets are `names`."""
-        self.names, self.kind = names, kind
+        self.names = names
+        self.kind = kind
         self.state = CLOSED
         self.shut = self.error = self.used = 0
         self.most = SEND_BUFFER
@@ -217,7 +229,8 @@ class UnixSocket:
 
     def close(self) -> None:
         """Close the socket, after its last descriptor has been closed."""
-        other, self.gone = self.peer, True
+        other = self.peer
+        self.gone = True
         unread = bool(self.queue)
         if self.local and self.names.get(self.local) is self:
             del self.names[self.local]
@@ -227,7 +240,9 @@ class UnixSocket:
                 waits.peer.error = ECONNRESET
             waits.close()
         self._clear()
-        self.state, self.shut, self.peer = CLOSED, BOTH, None
+        self.state = CLOSED
+        self.shut = BOTH
+        self.peer = None
         if other is not None and self.kind != DATAGRAM:
             other.shut = BOTH
             if unread:
@@ -238,7 +253,8 @@ class UnixSocket:
         """Disconnect a datagram socket from its peer; if that discards unread data, the peer gets
         an error.
         """
-        other, self.peer = self.peer, None
+        other = self.peer
+        self.peer = None
         if other is not None and self.queue:
             self._clear()
             if other.peer is self and not other.gone:
@@ -255,7 +271,8 @@ class UnixSocket:
 
     def blame(self) -> int:
         """Return and clear the pending errno (SO_ERROR)."""
-        code, self.error = self.error, 0
+        code = self.error
+        self.error = 0
         return code
 
     # ---- bytes
@@ -297,7 +314,8 @@ class UnixSocket:
 
     def _write(self, data: bytes, with_it: object) -> int:
         """Write as much to a stream as the send buffer allows; return the count or a negative errno."""
-        there, done = self.peer, 0
+        there = self.peer
+        done = 0
         if there is None:
             return -ENOTCONN
         if self.shut & WRITE or there.shut & READ:
@@ -306,7 +324,8 @@ class UnixSocket:
         while done < len(data) and self.used < self.most:
             part = data[done : done + most]
             self._puts(there, part, cost(len(part), _PLAIN), with_it)
-            done, with_it = done + len(part), None
+            done = done + len(part)
+            with_it = None
         return done if done or not data else -EAGAIN
 
     def _puts(self, there: UnixSocket, data: bytes, size: int, with_it: object) -> None:
@@ -339,7 +358,9 @@ class UnixSocket:
 
     def _read(self, size: int, peek: bool) -> Received:
         """Read from a stream, stopping after the first message that carries ancillary data."""
-        found, with_it, index = bytearray(), None, 0
+        found = bytearray()
+        with_it = None
+        index = 0
         while index < len(self.queue) and len(found) < size and with_it is None:
             message = self.queue[index]
             part = message.data[message.taken : message.taken + size - len(found)]

@@ -32,9 +32,14 @@ if TYPE_CHECKING:  # who only reads a certificate needs no scheduler
 ONE_MINIMAL = "1-minimal"
 WITHIN_BOUND = "minimal within the bound"
 NOT_ESTABLISHED = "not established"
-NO_VIOLATION, ANOTHER, NOT_ENABLED = "no violation", "another violation", "not enabled"
+NO_VIOLATION = "no violation"
+ANOTHER = "another violation"
+NOT_ENABLED = "not enabled"
 NOT_JUDGED = "not judged"
-WHY, MINIMALITY, BOUND, EXPLANATION = "why", "minimality", "bound", "explanation"
+WHY = "why"
+MINIMALITY = "minimality"
+BOUND = "bound"
+EXPLANATION = "explanation"
 LEFT_OUT = "left_out"  # in the bound: runs without some of the inputs were searched, too
 
 VALUE_LENGTH_MAX = 60  # of an observed value as JSON; longer ones say nothing in a line
@@ -103,7 +108,8 @@ def _attempt(problem: Problem, run: ShorterRun) -> Questioning[tuple[RemovalResu
     ):
         return None
     # what was not judged and another bug are what a reader must know; else the run that came further
-    rank, whys = {NOT_JUDGED: 0, ANOTHER: 1}, []
+    rank = {NOT_JUDGED: 0, ANOTHER: 1}
+    whys = []
     for index in range(len(run.plan)):
         both = [
             summarize_removal(
@@ -271,7 +277,8 @@ def bound_of(trace: Trace) -> str:
     bound = trace.footer.extra.get(BOUND) if trace.footer else None
     if not isinstance(bound, dict) or not all(isinstance(v, int) for v in bound.values()):
         return ""
-    events, anchor = bound.get("events", 0), bound.get("anchor", 0)
+    events = bound.get("events", 0)
+    anchor = bound.get("anchor", 0)
     start = f" that begins with its first {anchor}" if anchor else ""
     order = "inputs in this order" if bound.get("ordered") else "inputs at each node in this order"
     # older searches never passed over an input: what they say of shorter runs is less

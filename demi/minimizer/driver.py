@@ -157,7 +157,8 @@ def minimize(
     chosen = name if isinstance(name, Pipeline) else find_pipeline(name)
     first, budget = _begin(subject, trace, budget or Budget())
     problem = Problem(subject, trace, first, budget, progress, chosen.oracle)
-    problem.prove, problem.levels = prove, levels
+    problem.prove = prove
+    problem.levels = levels
     problem.is_other_bug = partial(shows_any, problem, other_bugs)
     recorder = RecordedRun(problem, trace, keep)
     problem.keep = recorder.record_improvement if keep is not None else None
@@ -191,7 +192,8 @@ def minimize(
         try:
             whys = _shrink_and_certify(engine, chosen, stages)
         except BudgetSpent:
-            exhausted, whys = True, problem.known.certificate
+            exhausted = True
+            whys = problem.known.certificate
         problem.limit_spending(1.0)
         confirm_best(problem)
         if is_scripted(problem):
@@ -261,7 +263,8 @@ def estimate_final_seconds(world: World) -> float:
 
 def _begin(subject: Subject, trace: Trace, budget: Budget) -> tuple[ShorterRun, Budget]:
     """Replay the original, and return it with the budget that is left for the candidates."""
-    began, first = time.monotonic(), first_run(subject, trace)
+    began = time.monotonic()
+    first = first_run(subject, trace)
     if subject.target.profile(subject.config).strategy != EPISODES:
         return first, budget
     reserve = estimate_final_seconds(subject.world)
@@ -286,7 +289,9 @@ class RecordedRun:
     """Records the best run as a trace, at most once for each run, and passes it to `keep`."""
 
     def __init__(self, problem: Problem, original: Trace, keep: Keep | None) -> None:
-        self._problem, self._original, self._keep = problem, original, keep
+        self._problem = problem
+        self._original = original
+        self._keep = keep
         self._last: tuple[Subject, ShorterRun, Trace] | None = None
         self._next_due = 0.0
         self._is_behind = False
@@ -351,7 +356,8 @@ def _shrink_and_certify(
 ) -> Sequence[RemovalResult | None]:
     """Run the pipeline and the certificate, and repeat both while the certificate finds a smaller run."""
     whys: list[RemovalResult | None] = []
-    problem, certify = engine.problem, pipeline.certificate
+    problem = engine.problem
+    certify = pipeline.certificate
     for name, work in pipeline.once.items():
         run_timed_pass(engine, name, work, stages)
     while True:
@@ -389,7 +395,9 @@ def _run_rounds(engine: Engine, pipeline: Pipeline, stages: list[Stage]) -> None
 def run_timed_pass(engine: Engine, name: str, work: Pass, stages: list[Stage]) -> None:
     """Run one pass, and append its statistics to `stages`."""
     problem = engine.problem
-    before, replays, started = len(problem.best.plan), problem.replays, problem.elapsed()
+    before = len(problem.best.plan)
+    replays = problem.replays
+    started = problem.elapsed()
     problem.stage = name
     try:
         engine.run(work, problem.best)

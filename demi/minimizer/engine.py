@@ -170,7 +170,8 @@ class Engine:
         """Replay the candidates in order, and return the first that reproduces the violation and that
         `plans.fits` accepts, or None.
         """
-        problem, questions = self.problem, self._questions(plans)
+        problem = self.problem
+        questions = self._questions(plans)
         if self._replayers is not None:
             questions, coming = itertools.tee(questions)
             follow = plans.follow or problem.unanswered
@@ -246,7 +247,8 @@ def propose_halves(atoms: Sequence[Atom]) -> Parts[Atom]:
 
 def propose_single_removals(atoms: Sequence[Atom]) -> Parts[Atom]:
     """Remove single elements until none can go. This beats halving when most of a short list is needed."""
-    kept, index = list(atoms), 0
+    kept = list(atoms)
+    index = 0
     while index < len(kept):
         found = yield [kept[:i] + kept[i + 1 :] for i in range(index, len(kept))]
         if found is None:

@@ -416,7 +416,8 @@ class SandwichCache:
 
     def _bits_of(self, plan: Sequence[RequestedEvent]) -> int:
         """Return the plan's events as a bit set, or 0 if they are not in their original order."""
-        bits, last = 0, -1
+        bits = 0
+        last = -1
         for want in plan:
             if want.place <= last:
                 return 0

@@ -52,7 +52,8 @@ class PeekingReplay(Lenient):
         if not self._queue:
             event = super().choose(enabled, last)
             if self._queue:
-                self._awaited, self._place = self._place, NOBODY
+                self._awaited = self._place
+                self._place = NOBODY
             return event
         if last is not None:
             self._remember(last)
@@ -74,7 +75,8 @@ class PeekingReplay(Lenient):
 
         Returns the first of those deliveries and queues the rest, or returns None.
         """
-        world, way = self._world, list[Event]()
+        world = self._world
+        way = list[Event]()
         here = world.checkpoint()
         found: Event | None = None
         while found is None and len(way) < PEEK:
@@ -188,7 +190,9 @@ class Rate:
         """The 95 % Wilson confidence interval of the rate; (0, 1) if there were no runs."""
         if not self.tries:
             return 0.0, 1.0
-        n, p, z2 = self.tries, self.hits / self.tries, Z * Z
+        n = self.tries
+        p = self.hits / self.tries
+        z2 = Z * Z
         middle = (p + z2 / (2 * n)) / (1 + z2 / n)
         half = Z * math.sqrt(p * (1 - p) / n + z2 / (4 * n * n)) / (1 + z2 / n)
         return max(0.0, middle - half), min(1.0, middle + half)
@@ -207,7 +211,9 @@ class Repeated(Problem):
 
     def _replay(self, strategy: Lenient) -> Trial:
         """Replay a candidate until most of `repeats` runs have failed, or that has become impossible."""
-        hits, kept, last = 0, None, None
+        hits = 0
+        kept = None
+        last = None
         for number in range(1, self.repeats + 1):
             if number > 1:
                 self.spend(1)
@@ -314,9 +320,11 @@ def _majority(
     subject: Subject, trace: Trace, repeats: int, fingerprint: str, make: Callable[[], Lenient]
 ) -> tuple[tuple[ShorterRun, Lenient] | None, Rate]:
     """Replay `repeats` times; return the last failing (run, strategy) if most fail, and the rate."""
-    hits, failed = 0, None
+    hits = 0
+    failed = None
     for _ in range(repeats):
-        planner, strategy = CandidateRecorder(subject.world), make()
+        planner = CandidateRecorder(subject.world)
+        strategy = make()
         observers = (strategy, planner) if isinstance(strategy, FollowRecorded) else (planner,)
         found = execute(
             subject, strategy, trace.header.seed, observer=Observers(*observers)

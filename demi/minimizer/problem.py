@@ -123,7 +123,8 @@ class Problem:
         self.known = KnownRun()
         self.seconds_limit = budget.seconds or inf
         self.earlier_operations = operations_result_of(trace)
-        self.short_wait_seconds, self.has_slow_recovery = REACTION_SECONDS, False
+        self.short_wait_seconds = REACTION_SECONDS
+        self.has_slow_recovery = False
         self.notes: dict[str, object] = {}
         self.races: Sequence[DecidingRace] = ()
         self.others: dict[str, ShorterRun] = {}
@@ -310,7 +311,8 @@ class Problem:
     @contextmanager
     def without_budget(self) -> Iterator[None]:
         """Allow the runs that confirm a result, even if the budget is spent."""
-        share, self._spending.usable_share = self._spending.usable_share, inf
+        share = self._spending.usable_share
+        self._spending.usable_share = inf
         try:
             yield
         finally:
@@ -331,7 +333,8 @@ class Problem:
 
     def return_to_confirmed(self) -> None:
         """Give up the runs that were ended early, and wait in full from now on."""
-        (self.best, self.known.is_replaced), self.short_wait_seconds = self._confirmed, inf
+        self.best, self.known.is_replaced = self._confirmed
+        self.short_wait_seconds = inf
         self.has_slow_recovery = True
 
     def moved(self, run: ShorterRun) -> None:
@@ -448,7 +451,8 @@ def failing_run(
 ) -> ShorterRun | None:
     """Execute a strategy, and return its run if any invariant was violated."""
     planner = CandidateRecorder(subject.world)
-    summary, waited = None, 0.0
+    summary = None
+    waited = 0.0
     if isinstance(strategy, CandidateRun):  # It asks the session whether the cluster has recovered.
         strategy.session = session = subject.session(seed)
         observer = Observers(planner, clock) if clock else planner
@@ -457,7 +461,8 @@ def failing_run(
         if strategy.steps_taken.has_other_course:
             return None
         if found is None and strategy.hang is not None:
-            found, waited = strategy.hang, strategy.waited_seconds
+            found = strategy.hang
+            waited = strategy.waited_seconds
             if supports(subject.world, SupportsConditions):
                 found = subject.world.qualify(found)
         summary = strategy.summarize() if found else None
@@ -465,7 +470,8 @@ def failing_run(
         found = prefixes.execute(subject, strategy, seed, planner, clock).violation
     if found is None:
         return None
-    plan, causes = tuple(planner.plan), tuple(planner.causes)
+    plan = tuple(planner.plan)
+    causes = tuple(planner.causes)
     return ShorterRun(
         plan,
         found,

@@ -73,8 +73,11 @@ class _Rehearsal(OneScenario):
 
 def find_group(subject: Subject, scenario: Scenario, seed: int) -> Group:
     """Return the parts of a scenario. After a violation in its start, there is only that."""
-    target, start, session = subject.target, start_of(subject), subject.session(seed)
-    profile, choices = target.profile(subject.config), Choices(subject.world)
+    target = subject.target
+    start = start_of(subject)
+    session = subject.session(seed)
+    profile = target.profile(subject.config)
+    choices = Choices(subject.world)
     opening = [FollowItems(profile.prefix[start.prefix_items :], target)]
     rehearsal = _Rehearsal(session, target, profile, scenario, opening)
     execute_from_start(
@@ -119,7 +122,8 @@ def _find_members(steps: Sequence[YieldedStep]) -> tuple[int, int]:
     concurrent = [index for index, one in enumerate(steps) if _is_concurrent(one.step)]
     if not concurrent:
         return 0, 0
-    first, end = concurrent[-1], concurrent[-1] + 1
+    first = concurrent[-1]
+    end = concurrent[-1] + 1
     for index in reversed(concurrent[:-1]):
         if not all(_is_fault_step(one.step) for one in steps[index + 1 : first]):
             break

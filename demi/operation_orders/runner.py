@@ -42,7 +42,9 @@ from demi.scheduler.clusters.orders import Inject
 from demi.scheduler.execute import Choices, Subject, execute
 from demi.scheduler.record import Taken
 
-DELIVER, TIMER, INJECT = int(Kind.DELIVER), int(Kind.TIMER), int(Kind.INJECT)
+DELIVER = int(Kind.DELIVER)
+TIMER = int(Kind.TIMER)
+INJECT = int(Kind.INJECT)
 MAX_EVENTS = 400
 """A longer run ends in the default schedule, and leaves its exploration incomplete."""
 NOT_BEGUN = "not begun"
@@ -87,7 +89,8 @@ class GroupRunner:
     def __init__(self, subject: Subject, scenario: Scenario, seed: int) -> None:
         if supports(world := subject.world, SupportsBranching):
             world.expect_repeats(seed)
-        self._subject, self._group = subject, find_group(subject, scenario, seed)
+        self._subject = subject
+        self._group = find_group(subject, scenario, seed)
         with batched_steps(subject.world):
             self._start = GroupStart(subject, self._group, seed)
         self.summary = _summarize(self._group, self._start.digest)
@@ -96,7 +99,8 @@ class GroupRunner:
         """Make a run. `recovered` has the results after which a recovery has been checked already."""
         with batched_steps(self._subject.world):
             real = self._start.begin_run()
-            order, chooser = _Order(real, self._group), Chooser(guide)
+            order = _Order(real, self._group)
+            chooser = Chooser(guide)
             states = [order.describe_start()]
             while states[-1].enabled:
                 if (event := chooser.choose(states[-1])) not in states[-1].enabled:
@@ -118,7 +122,9 @@ class GroupRunner:
 
     def _recover(self, real: ClusterSteps) -> str:
         """Repair all faults and let the clients read everything back. Return why that is no verdict."""
-        subject, session, later = self._subject, real.session, Choices(real.world)
+        subject = self._subject
+        session = real.session
+        later = Choices(real.world)
         profile = subject.target.profile(subject.config)
         used = [one.id for one in real.taken if isinstance(one, External)]
         strategy = take_over(session, [Inject(switch_load(PROBES))], used)
@@ -172,7 +178,9 @@ class _Order:
     """The group in one run."""
 
     def __init__(self, real: ClusterSteps, group: Group) -> None:
-        self._real, self._group, self._names = real, group, real.world.names
+        self._real = real
+        self._group = group
+        self._names = real.world.names
         self._unbegun = dict(enumerate(group.members)) if not real.session.violation else {}
         self._given: dict[int, ListedOperation] = {}
         self._calls: dict[int, Call] = {}
@@ -184,7 +192,8 @@ class _Order:
         self._queue: list[Event] = []
         self._events = self._waits = self._ends = 0
         self._flaw = ""
-        real.on_step, real.on_call = self._note_step, self._note_call
+        real.on_step = self._note_step
+        real.on_call = self._note_call
 
     # ---- what can happen
 
@@ -197,7 +206,8 @@ class _Order:
         return [at for at in self._given if at not in self._calls or not self._calls[at].ended]
 
     def _list_enabled(self) -> list[Event]:
-        real, open_ones = self._real, self._list_open()
+        real = self._real
+        open_ones = self._list_open()
         events = [_swap_ends(message) for message in real.list_messages()]
         busy = {*real.busy, *(self._given[at].client for at in open_ones)}
         faults = [(at, one) for at, one in self._unbegun.items() if isinstance(one, Faults)]
@@ -219,7 +229,9 @@ class _Order:
         return INJECT, self._real.client, self._names.index(server_of(operation.client)), index
 
     def _list_overtaking(self) -> tuple[Event, ...]:
-        real, links, overtaking = self._real, set[tuple[int, int]](), []
+        real = self._real
+        links = set[tuple[int, int]]()
+        overtaking = []
         messages = (one for one in self._queue if one[0] == DELIVER and one[1] != real.client)
         for message in sorted(messages, key=lambda one: (real.sent_in[_swap_ends(one)], one)):
             if message[1:3] in links:
@@ -231,7 +243,9 @@ class _Order:
 
     def take(self, event: Event) -> State:
         kind, _, node, number = event
-        real, before, ends = self._real, self._queue, self._ends
+        real = self._real
+        before = self._queue
+        ends = self._ends
         self._steps, self._events = [], self._events + 1
         writes = {self._names[node]}
         if kind == DELIVER:
@@ -271,7 +285,8 @@ class _Order:
 
     def _deliver(self, message: Event) -> None:
         """Deliver a message, and those that the same step has sent after it on its connection."""
-        real, step = self._real, self._real.sent_in.get(message)
+        real = self._real
+        step = self._real.sent_in.get(message)
         while True:
             self._note_request(message)
             real.take(message)
@@ -281,7 +296,9 @@ class _Order:
                 return
 
     def _pass_time(self) -> None:
-        real, ends, steps = self._real, self._ends, self._real.count
+        real = self._real
+        ends = self._ends
+        steps = self._real.count
         self._waits += 1
         real.run_until(lambda: real.list_messages() or self._ends > ends)
         if real.count == steps:
@@ -295,8 +312,10 @@ class _Order:
 
     def _begin(self, index: int, operation: ListedOperation) -> None:
         """Begin an operation, and let its first request arrive."""
-        real, steps = self._real, self._real.count
-        self._given[index], self._beginning = operation, index
+        real = self._real
+        steps = self._real.count
+        self._given[index] = operation
+        self._beginning = index
         real.inject(operation.to_input())
         self._beginning = None
         real.deliver_all(real.is_forced)
@@ -325,12 +344,14 @@ class _Order:
                 return
 
     def _note_request(self, message: Event) -> None:
-        world, owner = self._real.world, self._senders.get((message[1], lane_of(message)))
+        world = self._real.world
+        owner = self._senders.get((message[1], lane_of(message)))
         if owner is None or message[2] != self._real.client:
             return
         members = self._group.members[:owner]
         operation = sum(isinstance(one, ListedOperation) for one in members)
-        payload, label = world.payload(message), world.label(message)
+        payload = world.payload(message)
+        label = world.label(message)
         if isinstance(payload, Mapping) and isinstance(sql := payload.get("sql"), str):
             self._requests.append(Request(operation, " ".join(sql.split()), is_statement=True))
         elif label not in WITHOUT_DATA:
@@ -340,7 +361,8 @@ class _Order:
 
     def finish(self) -> Ending:
         """Take the final steps in the default schedule."""
-        real, steps = self._real, (*self._group.members, *self._group.finals)
+        real = self._real
+        steps = (*self._group.members, *self._group.finals)
         requests = tuple(self._requests)
         real.run_until(lambda: not self._list_open())
         has_group = bool(self._events) and not self._flaw

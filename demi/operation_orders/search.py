@@ -72,13 +72,17 @@ class OutcomeSearch:
     def __init__(
         self, tree: OrderTree, nodes: Sequence[str], fetch: Fetch, on_order: Callable[[Node], None]
     ) -> None:
-        self._tree, self._nodes, self._fetch, self._on_order = tree, nodes, fetch, on_order
+        self._tree = tree
+        self._nodes = nodes
+        self._fetch = fetch
+        self._on_order = on_order
         self.outcomes: dict[tuple[tuple[Result, ...], str], Outcome] = {}
         self.histories: set[object] = set()
         self.flaws: dict[str, None] = {}
         self.unjudged: dict[str, None] = {}
         self.is_complete = self.covers_links = self._orders_beginnings = False
-        self.delays, self.random_orders = -1, 0
+        self.delays = -1
+        self.random_orders = 0
         self._visited: set[Node] = set()
 
     @property
@@ -143,7 +147,8 @@ class OutcomeSearch:
         outcome = self.outcomes.setdefault(key, Outcome(leaf, ending))
         outcome.orders += 1
         if leaf.delays < outcome.simplest.delays:
-            outcome.simplest, outcome.ending = leaf, ending
+            outcome.simplest = leaf
+            outcome.ending = ending
         self.histories.add((ending.results, ending.precedence))
         self.flaws.update(dict.fromkeys(filter(None, [ending.flaw])))
         self.unjudged.update(dict.fromkeys(filter(None, [ending.unjudged])))
@@ -161,7 +166,8 @@ class OutcomeSearch:
                     return
                 leaf = self._reach(guide, islice(level, index + 1, None))
                 following += _delay_once_more(leaf, len(guide.path))
-            self.delays, level = max(self.delays, delays), following
+            self.delays = max(self.delays, delays)
+            level = following
             if not level:
                 self.is_complete = True
                 return
@@ -173,9 +179,11 @@ class OutcomeSearch:
 
     def remove_delays(self, outcome: Outcome) -> None:
         """Look for an order with the same violation and fewer delays, by leaving out one after another."""
-        best, depth = outcome.simplest, 0
+        best = outcome.simplest
+        depth = 0
         while depth < len(best.path) and best.delays > self.delays + 1:
-            path, usual = best.path, best.states[depth].enabled[0]
+            path = best.path
+            usual = best.states[depth].enabled[0]
             for preferred in ((), path[depth:]) if path[depth] != usual else ():
                 leaf = self._reach(Guide((*path[:depth], usual), preferred))
                 is_same = leaf.ending and leaf.ending.fingerprint == outcome.ending.fingerprint
@@ -207,13 +215,15 @@ class OutcomeSearch:
             raise
         if tally.ended is not SearchEnd.DONE:
             return False
-        self.covers_links, self.is_complete = True, not world.has_left_out
+        self.covers_links = True
+        self.is_complete = not world.has_left_out
         return True
 
 
 def _delay_once_more(leaf: Node, last_delay: int) -> Iterator[Guide]:
     """Yield the orders with a further delay, at or after the last one. So each comes up only once."""
-    states, path = leaf.states, leaf.path
+    states = leaf.states
+    path = leaf.path
     for depth in range(max(0, last_delay - 1), len(path)):
         enabled = states[depth].enabled
         for event in enabled[enabled.index(path[depth]) + 1 :][:1]:
@@ -229,8 +239,12 @@ class _TreeWorld:
     def __init__(
         self, root: Node, names: Sequence[str], reduction: Reduction, fetch: Fetch
     ) -> None:
-        self.names, self._root, self._reduction, self._fetch = names, root, reduction, fetch
-        self.node, self.has_left_out = root, False
+        self.names = names
+        self._root = root
+        self._reduction = reduction
+        self._fetch = fetch
+        self.node = root
+        self.has_left_out = False
         self._shown: dict[Event, Event] = {}
         self._real: dict[Event, Event] = {}
 
@@ -241,7 +255,8 @@ class _TreeWorld:
             is_of_server = kind == Kind.DELIVER and self.names[sender] != WORKLOAD_CLIENT
             if self._reduction.keeps_links and is_of_server:
                 shown = kind, sender, node, 1 << LANE_BITS | len(self._shown)
-            self._shown[event], self._real[shown] = shown, event
+            self._shown[event] = shown
+            self._real[shown] = event
         return self._shown[event]
 
     def reset(self, seed: int) -> Step:
@@ -249,14 +264,16 @@ class _TreeWorld:
         return Step((int(Kind.START), -1, -1, 0))
 
     def enabled(self) -> list[Event]:
-        state, reduction = self.node.state, self._reduction
+        state = self.node.state
+        reduction = self._reduction
         if state.can_wait_before_beginning and not reduction.orders_beginnings:
             raise _NeedsWiderRelation
         self.has_left_out |= reduction.keeps_links and bool(state.overtaking)
         return [*map(self._show, reduction.list_enabled(state))]
 
     def take(self, event: Event) -> Step:
-        node, real = self.node, self._real[event]
+        node = self.node
+        real = self._real[event]
         while real not in node.children:
             guide = self._make_guide(node, real, self.walk.frames[-1].asleep)
             self._fetch(guide, self._list_planned())

@@ -49,13 +49,16 @@ class ClusterSteps:
     """
 
     def __init__(self, subject: Subject, seed: int) -> None:
-        self.session, self.world = subject.session(seed), subject.world
+        self.session = subject.session(seed)
+        self.world = subject.world
         self.client = self.world.names.index(WORKLOAD_CLIENT)
         self.order = OrdinaryOrder(self.world, self.session.start())
-        self.history, self.busy = History(), set[str]()
+        self.history = History()
+        self.busy = set[str]()
         self.taken: list[Taken] = []
         self.sent_in: dict[Event, int] = {}
-        self.count, self.inputs = 0, Counter[str]()
+        self.count = 0
+        self.inputs = Counter[str]()
         self.on_step: Callable[[Step], None] = lambda step: None
         self.on_call: Callable[[Call], None] = lambda call: None
 
@@ -129,19 +132,22 @@ class GroupStart:
     """The cluster just before a group: the steady clients rest, and those of the group have connected."""
 
     def __init__(self, subject: Subject, group: Group, seed: int) -> None:
-        self._subject, self._seed = subject, seed
+        self._subject = subject
+        self._seed = seed
         self._first = run = ClusterSteps(subject, seed)
         for choice in group.start:
             if not run.take(choice):
                 raise self._make_divergence_error()
         if run.session.violation is None:
             self._settle(group)
-        self._mark, self._pending = run.session.mark(), run.order.pending()
+        self._mark = run.session.mark()
+        self._pending = run.order.pending()
         self.digest = f"{len(run.taken)} {run.world.digest().hex()}"
         mark_branch_point(run.world)
 
     def _settle(self, group: Group) -> None:
-        run, subject = self._first, self._subject
+        run = self._first
+        subject = self._subject
         given = [read_listed(one) for one in group.start if isinstance(one, External)]
 
         def has_steady_call() -> bool:
@@ -158,7 +164,8 @@ class GroupStart:
 
     def begin_run(self) -> ClusterSteps:
         """Return a run that is at the start. Its steps so far come from a checkpoint, and are not checked."""
-        first, run = self._first, ClusterSteps(self._subject, self._seed)
+        first = self._first
+        run = ClusterSteps(self._subject, self._seed)
         for choice in first.taken:
             if (event := run.session.offered(choice)) is None:
                 raise self._make_divergence_error()

@@ -71,7 +71,8 @@ class Reduction(NamedTuple):
         return TableAccess(frozenset({EVERYTHING, *state.reads}), frozenset(writes))
 
     def are_dependent(self, first: State, second: State) -> bool:
-        one, other = self.read_access(first), self.read_access(second)
+        one = self.read_access(first)
+        other = self.read_access(second)
         return bool(one.writes & (other.reads | other.writes) or other.writes & one.reads)
 
 
@@ -146,11 +147,14 @@ class Chooser:
     """Follows a guide, in the tree or on the servers."""
 
     def __init__(self, guide: Guide) -> None:
-        self._guide, self._asleep, self._depth = guide, guide.asleep, -1
+        self._guide = guide
+        self._asleep = guide.asleep
+        self._depth = -1
         self._draws = None if guide.seed is None else Draws(guide.seed)
 
     def choose(self, state: State) -> Event:
-        guide, reduction = self._guide, self._guide.reduction
+        guide = self._guide
+        reduction = self._guide.reduction
         self._depth += 1
         if self._depth < len(guide.path):
             return guide.path[self._depth]
@@ -169,7 +173,8 @@ class Node:
     __slots__ = ("children", "delays", "ending", "parent", "state")
 
     def __init__(self, state: State, parent: Node | None) -> None:
-        self.state, self.parent = state, parent
+        self.state = state
+        self.parent = parent
         self.delays: int = parent.delays + parent.state.enabled.index(state.event) if parent else 0
         self.children: dict[Event, Node] = {}
         self.ending: Ending | None = None
@@ -215,7 +220,8 @@ class OrderTree:
 
     def follow(self, guide: Guide) -> Node | None:
         """Return the leaf of a run, or None if that has not been made."""
-        node, chooser = self.root, Chooser(guide)
+        node = self.root
+        chooser = Chooser(guide)
         while node is not None and node.ending is None:
             node = node.children.get(chooser.choose(node.state))
         return node

@@ -135,7 +135,8 @@ def read_entry(table: Mapping[str, object], location: str) -> AcceptedEntry:
             raise refuse(f"needs a list of strings as {key}", f'for example {key} = ["{example}"]')
         return tuple(values)
 
-    grade, reason = table.get("grade"), table.get("reason")
+    grade = table.get("grade")
+    reason = table.get("reason")
     if not isinstance(grade, str) or grade not in _GRADES:
         what = "has no grade" if grade is None else f"has the unknown grade {grade!r}"
         raise refuse(what, nearest(str(grade or ""), _GRADES))

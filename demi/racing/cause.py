@@ -92,7 +92,8 @@ def _split(anomaly: Anomaly) -> list[tuple[_StaleWrite, tuple[Difference, ...]]]
     A function explains all tables that it writes, so one defect stays one finding. A counter elsewhere, as
     in a middleware, explains only its own table, and so cannot stand in for a worse defect.
     """
-    statements, parts = anomaly.seen.statements, list[tuple[_StaleWrite, tuple[Difference, ...]]]()
+    statements = anomaly.seen.statements
+    parts = list[tuple[_StaleWrite, tuple[Difference, ...]]]()
     stale = [*_stale_writes(statements, _shared_tables(statements), skips_wrappers=True)]
     left = list(anomaly.differences)
     while stale and (serious := [entry for entry in left if entry.grade > Grade.ERROR]):
@@ -136,8 +137,10 @@ def _name_write(anomaly: Anomaly, write: _StaleWrite) -> Cause:
 
 def _name_by_all_writes(anomaly: Anomaly, skips_wrappers: bool) -> str:
     """Return the headline of a race without a stale write: its writing lines, or else its operations."""
-    statements, worst = anomaly.seen.statements, anomaly.differences[0]
-    shared, read = _shared_tables(statements), _read_tables(statements)
+    statements = anomaly.seen.statements
+    worst = anomaly.differences[0]
+    shared = _shared_tables(statements)
+    read = _read_tables(statements)
     wrong = shared & {difference.table for difference in anomaly.differences}
     tables = (wrong & read) or (wrong | (shared & read)) or shared
     wrappers = _shared_lines(statements) if skips_wrappers else set()
@@ -152,7 +155,8 @@ def _name_by_all_writes(anomaly: Anomaly, skips_wrappers: bool) -> str:
 
 def _name_error(anomaly: Anomaly, skips_wrappers: bool) -> Cause:
     """Name an error by its exception and line, so that it is one finding under all operations."""
-    statements, errors = anomaly.seen.statements, anomaly.seen.errors
+    statements = anomaly.seen.statements
+    errors = anomaly.seen.errors
     position, error = next(iter(errors.items()))
     last = {entry.request: entry for entry in statements if entry.access.table}
     tables = _shared_tables(statements) & {
@@ -226,9 +230,11 @@ def _stale_writes(
     statements: Sequence[Statement], tables: Collection[str], skips_wrappers: bool
 ) -> Iterator[_StaleWrite]:
     """Yield each request's first write of a table if it is stale, those of the preempted request first."""
-    found, written = [], set[tuple[int, str]]()
+    found = []
+    written = set[tuple[int, str]]()
     for index, write in enumerate(statements):
-        table, earlier = write.access.table, statements[:index]
+        table = write.access.table
+        earlier = statements[:index]
         if (
             table not in tables
             or table not in write.access.writes
@@ -376,7 +382,8 @@ def name_frames(frames: Collection[str]) -> str:
 
     Unlike line numbers, this name survives edits elsewhere in the file.
     """
-    functions, texts = set(), set()
+    functions = set()
+    texts = set()
     for frame in frames:
         source, _, function = frame.rpartition(" ")
         lines = _lines_up_to(source)
@@ -400,7 +407,8 @@ def defect_names(detail: Detail) -> set[object]:
         return {detail.key}
     title, _, rest = headline.partition(": ")
     subject, _, name = rest.rpartition(" in ")
-    is_about_table, functions = subject.startswith(TABLE), set()
+    is_about_table = subject.startswith(TABLE)
+    functions = set()
     for label, left, _ in detail.rows:
         for frame in left.partition(": ")[2].split(" < ") if label == RACE else ():
             if frame.endswith(f" {name}"):

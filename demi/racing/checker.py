@@ -88,8 +88,10 @@ class RaceChecker:
         seeded: bool = False,
         captured: CapturedRequests | None = None,
     ) -> None:
-        self.run, self.rules = run, rules
-        self._accepted, self._captured = accepted, captured
+        self.run = run
+        self.rules = rules
+        self._accepted = accepted
+        self._captured = captured
         self.notify: Callable[[str], None] = lambda text: None
         """Receives a sentence for everything that could not be compared."""
         self.sought: Detail | None = None
@@ -148,7 +150,8 @@ class RaceChecker:
 
     def _describe(self, cause: Cause, whole: Anomaly, causes: Sequence[Cause]) -> Finding:
         """Word the finding for one of the causes of an anomaly."""
-        anomaly, captured = cause.anomaly, self._captured
+        anomaly = cause.anomaly
+        captured = self._captured
         names = (
             captured.names
             if captured
@@ -244,7 +247,8 @@ def is_same_anomaly(recorded: Detail, seen: Detail) -> bool:
 
     The fingerprint cannot say: it may name only the operations, which two defects can share.
     """
-    places, seen_places = places_in(recorded), places_in(seen)
+    places = places_in(recorded)
+    seen_places = places_in(seen)
     if not (places and seen_places):
         return (recorded.group or recorded.key) in (
             seen.group,

@@ -197,7 +197,8 @@ class Comparison:
 
     def _parse(self, value: object, path: str) -> _Node:
         """Parse a JSON value into a tree in which ids, tokens and times are marked for lenient comparison."""
-        value, generated = decode_json(value), self._allowed.generated
+        value = decode_json(value)
+        generated = self._allowed.generated
         if isinstance(value, Mapping):
             if not generated.is_map(value, path):
                 return {
@@ -296,7 +297,8 @@ class Comparison:
 
     def _mask_tokens(self, text: str, path: str) -> Iterator[_Node]:
         """Yield the words of a generated text. Punctuation is dropped, since tokens contain it too."""
-        token, end = "", 0
+        token = ""
+        end = 0
         for match in WORD.finditer(text):
             is_literal = match[0] in self._literal_words[path]
             if token and (is_literal or not _INSIDE_TOKEN.fullmatch(text, end, match.start())):
@@ -329,7 +331,8 @@ class Comparison:
         """Number the times at each path so that those within the tolerance get the same number."""
         groups = {}
         for path, times in self._times.items():
-            group, previous = 0, min(times)
+            group = 0
+            previous = min(times)
             for seconds in sorted(times):
                 group += seconds - previous > self._allowed.tolerance
                 groups[_Time(path, seconds)], previous = group, seconds

@@ -50,7 +50,8 @@ def minimize(backend: RaceBackend, suspect: Suspect) -> Suspect:
         if smaller := attempt(
             replace(suspect.finding.scenario, first=tuple(rest)), suspect.schedule
         ):
-            suspect, setup = smaller, rest
+            suspect = smaller
+            setup = rest
     return suspect
 
 

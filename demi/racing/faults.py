@@ -27,10 +27,14 @@ from demi.racing.grading import describe_state
 from demi.racing.outcomes import ScenarioRuns, state_names
 from demi.racing.rules import COMMON_RULES
 
-LOST_RESPONSES_MAX, CRASHES_MAX, CRASHES_BETWEEN_COMMITS_MAX = 3, 5, 2
+LOST_RESPONSES_MAX = 3
+CRASHES_MAX = 5
+CRASHES_BETWEEN_COMMITS_MAX = 2
 """The most faults of each kind for one request. They are guesses."""
 SITES_MAX = 8
-OPERATION, FAULTY, NORMAL = "operation", "with fault", "without"
+OPERATION = "operation"
+FAULTY = "with fault"
+NORMAL = "without"
 """The labels of a report's rows."""
 _PUBLISHES = re.compile(r"\b([LR]PUSH|XADD) [^;]+")
 _OUTBOX = re.compile(r"outbox|(^|_)(pending|unsent|queued?|deliver(y|ies))(_|$)|eventdelivery")
@@ -128,9 +132,11 @@ def plan_faults(effects: Sequence[Effect], is_retried: bool = True) -> tuple[lis
         effect.name: index for index, effect in enumerate(effects) if effect.kind is EffectKind.CALL
     }
     relevant = [index for index, effect in enumerate(effects) if not _is_bookkeeping(effect)]
-    beside_outside, between_commits = [], []
+    beside_outside = []
+    between_commits = []
     for before, index in zip(relevant, relevant[1:] if is_retried else (), strict=False):
-        first, second = effects[before], effects[index]
+        first = effects[before]
+        second = effects[index]
         if first.kind is second.kind is EffectKind.COMMIT:
             between_commits.append((-max(map(cost_of_name, (first.name, second.name))), index))
         elif first.name != second.name:
@@ -224,7 +230,10 @@ class FaultChecker:
         accepted: AcceptedList,
         nodes: tuple[str, ...],
     ) -> None:
-        self._operation, self._run, self._accepted, self._nodes = operation, run, accepted, nodes
+        self._operation = operation
+        self._run = run
+        self._accepted = accepted
+        self._nodes = nodes
         self._scenario = Scenario((), ({"operation": operation},) * 2)
         # One repetition shows which values are generated.
         self._cache = SequentialRuns(lambda _, order, n: run(order, min(n, OTHERS[0])).state)
@@ -232,7 +241,8 @@ class FaultChecker:
 
     def differences(self, state: ServiceRun, order: Order) -> list[Difference]:
         """Return how the tables of a run differ from those after some requests without a fault."""
-        seen, expected = self._cache.share_rows(state), self._runs.get(order)
+        seen = self._cache.share_rows(state)
+        expected = self._runs.get(order)
         names = [name for name in state_names(seen, expected) if name.startswith(TABLE)]
         if not self._runs.compare_exactly(seen, expected).differing(names):
             return []
@@ -248,10 +258,12 @@ class FaultChecker:
         self, fault: Fault, seen: Attempts, sweep: Callable[[], Sweep] = Sweep
     ) -> Detail | None:
         """Return the worst result of a crash or a lost response. `sweep` is called if work is missing."""
-        once, index = self._run((0,), PLAIN), int(fault.place)
+        once = self._run((0,), PLAIN)
+        index = int(fault.place)
         if not 0 <= index < len(once.effects):
             return None
-        effect, is_retried = once.effects[index], len(seen.statuses) > 1
+        effect = once.effects[index]
+        is_retried = len(seen.statuses) > 1
         crash_line = None
         if fault.kind is FaultKind.CRASH:
             earlier = [entry for entry in once.effects[:index] if not _is_bookkeeping(entry)]
@@ -275,7 +287,8 @@ class FaultChecker:
 
     def _doubled(self, story: str, once: Attempts, seen: Attempts) -> Iterator[FaultFinding]:
         """Yield the calls, mails and jobs that were sent more often than without the fault."""
-        expected, sent = count_sent(once.effects), count_sent(seen.effects)
+        expected = count_sent(once.effects)
+        sent = count_sent(seen.effects)
         for name in sent - expected:
             effect = next((entry for entry in once.effects if entry.name == name), None)
             if effect is not None:

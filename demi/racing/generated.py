@@ -96,7 +96,8 @@ def _learn_path(
     """Record how the values at one path differ between two equal runs: as words, times or numbers."""
     changed = [*(plain - variant), *(variant - plain)]
     if any(isinstance(value, str) for value in changed):
-        before, after = _count_words(plain), _count_words(variant)
+        before = _count_words(plain)
+        after = _count_words(variant)
         if before != after:
             learned.words.setdefault(path, set()).update((before - after) + (after - before))
     if reseeded:

@@ -87,7 +87,8 @@ class GradedChecker:
         rules: int = COMMON_RULES,
         excuses: Sequence[Excuse] = EXCUSES,
     ) -> None:
-        self._rules, self._excuses = rules, excuses
+        self._rules = rules
+        self._excuses = excuses
         self.runs = SequentialRuns(run, recorded)
         self.unsteady: set[str] = set()
         """The keys of the scenarios whose equal sequential runs gave different statuses."""
@@ -142,8 +143,11 @@ class _RunGrader:
         """Prepare to compare the concurrent run `seen` with the sequential `runs`. `accepts` says which
         differences the user has accepted.
         """
-        self._runs, self._scenario, self._seen = runs, runs.scenario, seen
-        self._accepts, self._excuses = accepts, excuses
+        self._runs = runs
+        self._scenario = runs.scenario
+        self._seen = seen
+        self._accepts = accepts
+        self._excuses = excuses
         self._rules = rules
         self._results = {index: result for index, result in enumerate(seen.at_once) if result}
         self._operations = [request["operation"] for request in runs.scenario.at_once]
@@ -346,7 +350,8 @@ class _RunGrader:
                 name for entry in own for name in entry.access.writes if not is_session_table(name)
             }
 
-        result, seen = self._results[position], self._seen
+        result = self._results[position]
+        seen = self._seen
         if not 300 <= result.status < 400 or not seen.statements or written(seen, position):
             return False
         others = (n for n in self._results if self._operations[n] == self._operations[position])
@@ -385,7 +390,8 @@ class _RunGrader:
         unlike: Sequence[str],
     ) -> Iterator[Difference]:
         """Yield the differences in the status and body of one concurrent request's response."""
-        seen, other = self._results[position], expected.at_once[position]
+        seen = self._results[position]
+        other = expected.at_once[position]
         operation, name = seen.operation, response_name(self._scenario, position)
 
         def about_status(grade: Grade, text: str) -> Difference:
@@ -515,12 +521,14 @@ def _compare_identifiers(run: ServiceRun, first: int, second: int) -> dict[str, 
     """Map each id field in the responses at two positions to whether both have the same value. The result
     is empty unless both are successes of the same operation.
     """
-    result, other = run.at_once[first], run.at_once[second]
+    result = run.at_once[first]
+    other = run.at_once[second]
     if result is None or other is None or result.operation != other.operation:
         return {}
     if not (result.succeeded and other.succeeded):
         return {}
-    own, others = dict(_identifiers(result.body)), dict(_identifiers(other.body))
+    own = dict(_identifiers(result.body))
+    others = dict(_identifiers(other.body))
     return {field: value == others[field] for field, value in own.items() if field in others}
 
 

@@ -87,7 +87,8 @@ class ScenarioRuns:
         `orders` are repeated.
         """
         first, second, initial = self._documents(seen, expected, self.get(()))
-        old_ids, new_ids = collect_ids(initial), dict[str, set[int]]()
+        old_ids = collect_ids(initial)
+        new_ids = dict[str, set[int]]()
         for document in (first, second):
             for name, ids in collect_ids(document).items():
                 new_ids.setdefault(name, set()).update(ids - old_ids.get(name, set()))
@@ -106,7 +107,8 @@ class ScenarioRuns:
     def changes_state(self, before: Order, after: Order) -> bool:
         """Return whether two sequential runs end in different states. Filling a cache changes nothing."""
         if (before, after) not in self._state_changes:
-            first, second = self.get(before), self.get(after)
+            first = self.get(before)
+            second = self.get(after)
             stored = (
                 name for name in state_names(first, second) if not is_bookkeeping_variable(name)
             )

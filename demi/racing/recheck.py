@@ -29,7 +29,8 @@ from demi.racing.search import RaceBackend, RaceSearch
 
 def recheck(backend: RaceBackend, scenario: Scenario, recorded: Detail) -> RecheckResult:
     """Try every schedule with one stop. Return the recorded anomaly if it appears, else another failure."""
-    search, tried = RaceSearch(backend, scenario), 0
+    search = RaceSearch(backend, scenario)
+    tried = 0
     for schedule in search.schedules():
         tried += 1
         for suspect in search.run(schedule)[1]:

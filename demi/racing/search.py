@@ -68,12 +68,14 @@ class RaceSearch:
     """Runs schedules of one scenario."""
 
     def __init__(self, backend: RaceBackend, scenario: Scenario) -> None:
-        self._backend, self._scenario = backend, scenario
+        self._backend = backend
+        self._scenario = scenario
         self._suspects: list[Suspect] = []
 
     def schedules(self) -> Iterator[Schedule]:
         """Yield the schedules with one stop, the most promising first. There is always at least one."""
-        requests, backend = self._scenario.at_once, self._backend
+        requests = self._scenario.at_once
+        backend = self._backend
         are_equal = all(request == requests[0] for request in requests)
         starters = range(1 if are_equal else len(requests))
         if backend.switches_when_idle:

@@ -171,7 +171,9 @@ def _status(session: CommandSession, address: str) -> int:
         found = sorted(client.run(versions, on_error="return").items())
     finally:
         client.close()
-    here, lines, alike = versions(), [], bool(found)
+    here = versions()
+    lines = []
+    alike = bool(found)
     for worker, there in found:
         known = there if isinstance(there, dict) else {"error": str(there)}
         alike = alike and known == here
@@ -351,7 +353,9 @@ def describe_target(address: str, loaded: LoadedTarget, subject: Subject) -> Rem
     """Describe a loaded target as data for the workers."""
     from demi.scheduler.sources import images_of
 
-    target, config, images = loaded.target, subject.config, images_of(subject.world)
+    target = loaded.target
+    config = subject.config
+    images = images_of(subject.world)
     place, colon, attribute = loaded.source.rpartition(":")
     code = loaded.source
     if is_target_file(place or attribute):

@@ -222,7 +222,8 @@ class SearchCleanup(SchedulerPlugin):
     """Ends a search on the workers when its client has gone, even if that was killed."""
 
     def __init__(self, client: str, search: str) -> None:
-        self._client, self._search = client, search
+        self._client = client
+        self._search = search
 
     def remove_client(self, scheduler: Scheduler, client: str) -> None:
         if client == self._client:

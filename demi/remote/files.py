@@ -96,7 +96,8 @@ def files_of(loaded: LoadedTarget) -> dict[str, Path]:
     """
     from demi.scheduler.sources import sources_of
 
-    beside, found = _folder_of(loaded), dict[str, Path]()
+    beside = _folder_of(loaded)
+    found = dict[str, Path]()
     own = {Path(loaded.file).resolve()} if beside else set()
     while True:
         sources = {item.resolve() for item in sources_of(loaded.target, *own)}

@@ -108,7 +108,8 @@ class RecordedCalls(CallTree):
         if not call:
             return
         name = parse_id(event)
-        sender, receiver = self._places.get(name.peer, 0), self._places.get(name.node, 0)
+        sender = self._places.get(name.peer, 0)
+        receiver = self._places.get(name.node, 0)
         kind = RESPONSE if is_answer(name.label) else REQUEST
         said = self._entries[event].msg if event in self._arrived else None
         self.notes.append((what, sender, receiver, RecordedCall(name.label, call, kind, said)))

@@ -290,7 +290,8 @@ def _text_at(file: str, line: int, texts: Mapping[tuple[str, int], str]) -> str:
 def _race_in_messages(trace: Trace, violation: Violation) -> Cause:
     """Return the racing statements among the messages between programs and their data stores."""
     first = max(0, len(trace) - STEPS_MAX)
-    entries, chosen = trace.entries[first:], set(trace.chosen or ())
+    entries = trace.entries[first:]
+    chosen = set(trace.chosen or ())
     stores = {entry.name.node for entry in entries if any(data_access(entry))}
     if not stores:
         return Cause(None, ())
@@ -302,9 +303,11 @@ def _race_in_messages(trace: Trace, violation: Violation) -> Cause:
     # A workload's clients conflict on purpose, and a store only passes their commands on to replicas.
     if {*senders.values()} <= {WORKLOAD_CLIENT, *stores} and read_operations(trace):
         return Cause(None, ())
-    sites, statements = [], []
+    sites = []
+    statements = []
     for step in steps:
-        entry, activity = entries[step - 1], conversations.sender(step)
+        entry = entries[step - 1]
+        activity = conversations.sender(step)
         who = senders[activity]
         if len(set(senders.values())) < len(senders):
             who = f"request {activities.index(activity) + 1} on {who}"
@@ -328,7 +331,8 @@ def _describe_statement(entry: Entry) -> str:
     message = entry.msg
     if isinstance(message, list):
         return _LONG_ID.sub(r"\1...", " ".join(str(word)[:200] for word in message[:WORDS_MAX]))
-    label, node = entry.name.label, entry.name.node
+    label = entry.name.label
+    node = entry.name.node
     if is_http(entry, "method"):  # The label has only the beginning of a long path.
         request = f"{message['method']} {str(message.get('path', '')).partition('?')[0]}"
         label = request[:200] if request.startswith(label) else label
@@ -401,7 +405,8 @@ def _interruptions(trace: Trace) -> Iterator[Site]:
 
 def _runs_other_work_next(entries: Sequence[Entry], index: int) -> bool:
     """Return whether the next step of a preempted node does anything but resume it."""
-    node, armed = entries[index].name.node, entries[index].armed
+    node = entries[index].name.node
+    armed = entries[index].armed
     following = next((entry for entry in entries[index + 1 :] if entry.name.node == node), None)
     if following is None or following.id not in armed:
         return True
@@ -442,7 +447,8 @@ def _find_blind_retry(entries: Sequence[Entry], violation: Violation) -> tuple[i
     unanswered: dict[str, tuple[int, object]] = {}  # by call: its step and its content
     for index, entry in enumerate(entries):
         origins[entry.id] = entry.id if entry.is_external else origins.get(entry.cause, "")
-        message, name = entry.msg, entry.name
+        message = entry.msg
+        name = entry.name
         if name.kind != Kind.DELIVER or entry.fell or not isinstance(message, dict):
             continue
         call = str(message.get("call", ""))
@@ -524,7 +530,8 @@ def describe_sender(entry: Entry) -> list[str]:
 
 def _describe_location(location: Location) -> str:
     """Return a short phrase for what a thread does at a location, with the file, line and source text."""
-    frame, verb = location.frames[0], _VERBS.get(location.kind, location.kind)
+    frame = location.frames[0]
+    verb = _VERBS.get(location.kind, location.kind)
     place = f"{verb.removeprefix('is ')} at {frame.file.rpartition('/')[2]}:{frame.line}"
     return f"{place}: {frame.code}" if frame.text else place
 

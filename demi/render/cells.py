@@ -285,7 +285,8 @@ def clip(text: str, cells: int, more: str) -> str:
         return ""
     if text.isprintable() and _is_narrow(text):
         return text[: max(0, cells - len(more))] + more
-    kept, used = [], 0
+    kept = []
+    used = 0
     for cluster, wide in _clusters(text):
         used += wide
         if used > cells - len(more):
@@ -401,7 +402,8 @@ def styled_row(text: str, style: str = "") -> Row:
 
 def join_rows(*rows: Row, skip: int = 0) -> Row:
     """Return some rows side by side. The last one loses its first `skip` characters."""
-    text, spans = "", list[StyledSpan]()
+    text = ""
+    spans = list[StyledSpan]()
     for index, row in enumerate(rows, 1):
         cut = skip if index == len(rows) else 0
         by = len(text) - cut
@@ -485,7 +487,8 @@ class Strip:
 
 def ansi(row: Row) -> str:
     """Return a row with the escape codes of its colours."""
-    parts, offset = [], 0
+    parts = []
+    offset = 0
     for span in row.spans:
         style = Style.parse(STYLES.get(span.style, "none"))
         inside = style.render(row.text[span.start : span.end], color_system=ColorSystem.STANDARD)

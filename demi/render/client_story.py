@@ -18,7 +18,9 @@ from demi.faults.sentences import describe
 from demi.trace.locations import locations_in
 from demi.trace.model import Entry, Trace
 
-FAULTS_MAX, REQUESTS_MAX, LAST_MESSAGES_MAX = 3, 4, 3
+FAULTS_MAX = 3
+REQUESTS_MAX = 4
+LAST_MESSAGES_MAX = 3
 _PROGRAM_ENDED = re.compile(r"(exit \d+|a fatal line|SIG[A-Z]+)@")
 _ENDLESS_AWAIT = "an await of the script can never end"  # as demi's recorder in Node prints it
 _CONTROL = ("connect", "accepted", "refused", "fin", "reset", "room")
@@ -79,7 +81,8 @@ def last_requests(trace: Trace, clients: Sequence[str]) -> list[int]:
 
 
 def _all_disturbances(entries: Sequence[Entry], clients: Sequence[str]) -> Iterator[Disturbance]:
-    unanswered, unsent = 0, list[str]()
+    unanswered = 0
+    unsent = list[str]()
     for step, entry in enumerate(entries, 1):
         name = entry.name
         # The crash of a server that is down or restarts is part of that fault.

@@ -80,7 +80,8 @@ class Conversations:
         requests: dict[str, int] = {}
         for step, entry in self._entries.items():
             cause = self._causes[step] = steps.get(entry.cause, 0)
-            steps[entry.id], request = step, 0
+            steps[entry.id] = step
+            request = 0
             if is_http(entry, "method"):
                 requests[str(entry.msg["call"])] = step
             elif is_http(entry, "status"):
@@ -95,7 +96,8 @@ class Conversations:
     @staticmethod
     def _is_reply(entry: Entry, request: Entry) -> bool:
         """Return whether a step delivers a message in the opposite direction to `request`."""
-        ours, theirs = entry.name, request.name
+        ours = entry.name
+        theirs = request.name
         is_opposite = (ours.peer, ours.node) == (theirs.node, theirs.peer)
         return ours.kind == theirs.kind == Kind.DELIVER and is_opposite
 
@@ -128,7 +130,8 @@ class Conversations:
         writers: set[tuple[tuple[str, str], int]] = set()
         ends: dict[int, int] = {}
         for step, entry in self._entries.items():
-            activity, (reads, writes) = self.sender(step), data_access(entry)
+            activity = self.sender(step)
+            reads, writes = data_access(entry)
             ends[self._activities[step]] = max(step, ends.get(self._activities[step], 0))
             if is_http(entry, "method") and step not in self._replies:
                 ends[activity] = len(self._entries)  # it still waits for the response

@@ -121,7 +121,8 @@ def _held_line(trace: Trace) -> DecidingStep | None:
     """A thread was held before a line, as in a flaky test."""
     for armed, entry in enumerate(trace.entries, 1):
         hold = held_place(entry)
-        file, line = hold.get("file"), hold.get("line")
+        file = hold.get("file")
+        line = hold.get("line")
         if not file or not isinstance(line, int):
             continue
         for step, later in enumerate(trace.entries[armed - 1 :], armed):
@@ -191,7 +192,8 @@ def _reads_elsewhere(trace: Trace, listed: Sequence[Site], write: Site) -> tuple
     reads = [site for site in earlier if site.what == write.what and not site.is_write]
     if not (reads and reads[-1].frames and write.frames):
         return ()
-    read, frame = reads[-1], reads[-1].frames[0]
+    read = reads[-1]
+    frame = reads[-1].frames[0]
     if frame.function == write.frames[0].function:
         return ()
     steps = (step for step, site in statement_steps(trace, listed).items() if site is read)
@@ -238,7 +240,8 @@ def _failed_send(trace: Trace) -> DecidingStep | None:
     # If the sender has lost the value too, its failed connection does not explain that.
     if trace.violation.detail.key.startswith(LOST_EVERYWHERE):
         return None
-    lacking, values = trace.violation.detail.nodes, sorted(cited_values(trace))
+    lacking = trace.violation.detail.nodes
+    values = sorted(cited_values(trace))
     if not values or not any(failed_connections(entry.extra) for entry in trace):
         return None
     received: dict[str, str] = {}
@@ -308,11 +311,14 @@ def _interruption(trace: Trace, sites: Sequence[Site]) -> DecidingStep | None:
     writes = [pair for pair in located if pair[1].kind == CHANGES]
     basis: Basis
     if stops:
-        (site, location), basis = stops[-1], "stopped"
+        site, location = stops[-1]
+        basis = "stopped"
     elif writes and any(location.kind == READS for _, location in located):
-        (site, location), basis = writes[-1], "race"
+        site, location = writes[-1]
+        basis = "race"
     elif writes:
-        (site, location), basis = writes[0], "state"
+        site, location = writes[0]
+        basis = "state"
     else:
         return None
     what = f"on {location.node}, {site.what.partition(': ')[2]}"

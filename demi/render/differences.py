@@ -104,7 +104,8 @@ def align_ids(left: Sequence[str], right: Sequence[str]) -> list[Pair]:
             pairs.append(Pair(event, None, unshared, ours.get(event)))
         if a < len(left):
             pairs.append(Pair(left[a], a, b))
-        here, there = a + 1, b + 1
+        here = a + 1
+        there = b + 1
     return pairs
 
 
@@ -120,7 +121,8 @@ def longest_increasing_indices(values: Sequence[int]) -> list[int]:
             tails.append(value)
             ends.append(index)
         else:
-            tails[length], ends[length] = value, index
+            tails[length] = value
+            ends[length] = index
     found = []
     index = ends[-1] if ends else -1
     while index >= 0:

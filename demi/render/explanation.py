@@ -52,14 +52,16 @@ from demi.trace.model import Entry, Trace
 
 INPUTS_MAX = 12
 REPEATS_LISTED = 3
-SHOWN_ELSEWHERE_RANK, BASIS_RANK = 2, 3
+SHOWN_ELSEWHERE_RANK = 2
+BASIS_RANK = 3
 """The ranks of what another pane shows too, and of the reason why a step is the deciding one."""
 STACKS_MAX = 6
 UNKNOWN_CAUSE = "demi does not know which step decides this violation"
 DECIDING_STACK = "the deciding step"
 REACTING_STACK = "runs only because of the fault"
 UNUSUAL_STACK = "does not run in a healthy cluster"
-PLACE_CELLS, ROW_CELLS = 50, 67
+PLACE_CELLS = 50
+ROW_CELLS = 67
 """In 80 columns, the room for a place with some of its source, and for a place alone."""
 NO_BLAME = "This code takes part, but may not be at fault."
 UNKNOWN_LINE = " (faulty line unknown)"
@@ -128,7 +130,8 @@ class Explanation:
 
     def caveat(self, step: int) -> str:
         """Return a warning if views open at a step whose source they might seem to blame, or else ""."""
-        deciding, violation = self.deciding, self.trace.violation
+        deciding = self.deciding
+        violation = self.trace.violation
         if deciding is None:
             return NO_BLAME if violation is not None and step == violation.step + 1 else ""
         return NO_BLAME if deciding.step == step and not deciding.frames else ""
@@ -136,7 +139,8 @@ class Explanation:
     @cached_property
     def summary(self) -> list[Fact]:
         """The violation, its cause and the inputs."""
-        violation, deciding = self.trace.violation, self.deciding
+        violation = self.trace.violation
+        deciding = self.deciding
         if violation is None:
             return []
         text = state_violation(self.trace, violation) if self.chart else violation.detail.text
@@ -150,7 +154,8 @@ class Explanation:
     @cached_property
     def evidence(self) -> list[Fact]:
         """The deciding step, further leads and the inputs. With a chart, these are details."""
-        facts, deciding = [], self.deciding
+        facts = []
+        deciding = self.deciding
         if deciding is None:
             facts.append(Fact("cause", UNKNOWN_CAUSE, "dim"))
         else:
@@ -175,7 +180,8 @@ class Explanation:
         """Return the inputs and faults in one line, each after its step."""
         if is_race_of_tests(self.trace.header):
             return describe_requests(self.trace.header)
-        entries, is_threads = self._recorded.entries, self._recorded is not self.trace
+        entries = self._recorded.entries
+        is_threads = self._recorded is not self.trace
         steps = [
             step
             for step, entry in enumerate(entries, 1)
@@ -207,7 +213,8 @@ class Explanation:
         return [*found.values()]
 
     def _all_stacks(self, step: int, entry: Entry, effects: Iterable[Entry]) -> Iterator[Stack]:
-        deciding, violation = self.deciding, self.trace.violation
+        deciding = self.deciding
+        violation = self.trace.violation
         is_last = violation is not None and step == violation.step + 1
         has_line = False
         if deciding is not None and (deciding.step == step or (is_last and not deciding.step)):
@@ -267,7 +274,8 @@ def _describe_code(location: Location) -> str:
 
 
 def _describe(location: Location, entry: Entry) -> str:
-    node, task = location.node, location.task
+    node = location.node
+    task = location.task
     phrases = {
         SENT: f"{node} has sent {message_name(entry)}",
         RUNS: f"{task} runs this" if task else "handles this step",
@@ -281,7 +289,8 @@ def _describe(location: Location, entry: Entry) -> str:
 
 def _describe_input(entry: Entry) -> str:
     """Return an input as `send(h2, to=h1)`."""
-    name, arguments = entry.name, entry.msg
+    name = entry.name
+    arguments = entry.msg
     word = name.label or name.kind.name.lower()
     if isinstance(arguments, dict):
         if word == "hold" and "file" in arguments:

@@ -67,7 +67,8 @@ def find_last_change(trace: Trace) -> DecidingStep | None:
 
 
 def _has_fallen(change: Change) -> bool:
-    old, new = change.old, change.new
+    old = change.old
+    new = change.new
     return type(old) is int and type(new) is int and new < old
 
 
@@ -115,7 +116,8 @@ def _describe_loops(
 def find_last_progress(trace: Trace) -> DecidingStep | None:
     """A node hangs, and keeps logging one line since it has last made progress."""
     assert trace.violation is not None
-    detail, sequence = trace.violation.detail, sequence_of(trace)
+    detail = trace.violation.detail
+    sequence = sequence_of(trace)
     if sequence is None or detail.key.rpartition("/")[2] != "hang":
         return None
     rows = [row for row in sequence.rows if trace.entries[row.step - 1].name.node in detail.nodes]

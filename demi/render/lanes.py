@@ -118,7 +118,8 @@ def rows(
     """
     if first is None and last is None and (threads := thread_trace(trace)) is not None:
         return _thread_rows(trace, threads, max(1, cells), ascii)
-    steps, cells = len(trace), max(1, cells)
+    steps = len(trace)
+    cells = max(1, cells)
     shown = outline(trace) if first is None and last is None else Outline()
     if has_messages and trace.header.parent:
         shown = with_messages(shown, trace)
@@ -158,7 +159,8 @@ def rows(
 
 def _thread_rows(trace: Trace, threads: Trace, cells: int, plain: bool) -> list[Row]:
     """Return the picture of a flaky test. Its rows are lines of threads, and so belong to no step."""
-    glyphs, count = ASCII if plain else UNICODE, len(threads)
+    glyphs = ASCII if plain else UNICODE
+    count = len(threads)
     painter = Painter(
         threads.header, count, threads.violation, cells, glyphs, plain, threads.entries
     )
@@ -174,7 +176,8 @@ def _lanes(painter: Painter, trace: Trace, first: int, last: int, shown: Outline
     """Yield the rows from step `first` to `last`, with a counted fold for each run of hidden steps."""
     if first > 1 and len(trace):
         yield painter.fold_row(min(first - 1, len(trace)), "earlier")
-    story, hidden = story_of(trace), 0
+    story = story_of(trace)
+    hidden = 0
     for step in range(first, last + 1):
         if shown.steps and step not in shown.steps:
             hidden += not shown.repeated
@@ -254,12 +257,14 @@ class Painter:
         self._read = frozenset(violation.detail.read) if violation else frozenset()
         self.glyphs = glyphs
         self.plain = plain
-        names, self._left_out = header.nodes, ""
+        names = header.nodes
+        self._left_out = ""
         window = [*window]
         self._has_code = bool(window and caption_of(window[0].extra))  # which is read in one column
         text = TEXT_MIN_NARROW if self._has_code else TEXT_FULL
         labels = [(width(self.label(e, name := e.name)), _event_nodes(name)) for e in window]
-        self._has_notes, self._names_code = has_notes, names_code
+        self._has_notes = has_notes
+        self._names_code = names_code
         least_text = cells if is_prose else CODE_NOTE_CELLS if names_code else TEXT_MIN
         room = self._clock, text, has_notes, least_text
         self.layout: Layout = plan_layout(cells, names, labels, steps, *room)
@@ -275,7 +280,8 @@ class Painter:
 
     def titles(self) -> Row:
         """Return the row with the names of the nodes above their lanes."""
-        layout, strip = self.layout, Strip(self.layout.cells)
+        layout = self.layout
+        strip = Strip(self.layout.cells)
         strip.put(layout.gutter - self._clock - 4, "step", "dim")
         if self._clock:
             strip.put(layout.gutter - 4, "time", "dim")
@@ -349,7 +355,9 @@ class Painter:
         """Return a row with an arrow to each receiver of a message. The first of a step has its number."""
         strip = self._begin_row(step, diff) if is_first else Strip(self.layout.cells)
         self._paint_lanes(strip, diff)
-        glyphs, lanes, text = self.glyphs, self.lanes, line.text
+        glyphs = self.glyphs
+        lanes = self.lanes
+        text = line.text
         if line.receivers and {line.sender, *line.receivers} <= lanes.keys():
             start = lanes[line.sender]
             for node in sorted(line.receivers, key=lambda node: -abs(lanes[node] - start)):
@@ -392,7 +400,8 @@ class Painter:
 
     def failed_connection(self, step: int, entry: Entry, diff: StepDiff, index: int) -> Row:
         """Return the row of a connection that has failed in a step, and so has sent no message."""
-        failure, strip = failed_connections(entry.extra)[index], Strip(self.layout.cells)
+        failure = failed_connections(entry.extra)[index]
+        strip = Strip(self.layout.cells)
         self._paint_lanes(strip, diff)
         if {failure.node, failure.task} <= self.lanes.keys() and failure.node != failure.task:
             line = self.glyphs.dash_lost, self.glyphs.lost
@@ -463,7 +472,8 @@ class Painter:
         style = self._style(entry, name)
         if len(ends) == 1:
             return self._mark(strip, ends[0], self._glyph(entry, name), label, style)
-        start, end = self.lanes[ends[0]], self.lanes[ends[1]]
+        start = self.lanes[ends[0]]
+        end = self.lanes[ends[1]]
         return self._arrow(
             strip, start, end, self._arrow_glyphs(entry, name, start < end), label, style
         )
@@ -481,7 +491,8 @@ class Painter:
         self, strip: Strip, start: int, end: int, line: tuple[str, str], label: str, style: str
     ) -> str:
         """Draw an arrow between two lanes. `line` holds the symbols for its shaft and its head."""
-        low, high = min(start, end), max(start, end)
+        low = min(start, end)
+        high = max(start, end)
         dash, head = line
         strip.put(low + 1, dash * (high - low - 1), style)
         for column in self.lanes.values():
@@ -609,7 +620,8 @@ class Painter:
         """Paint the texts beside the lanes. They start in the last lane if that is free and lets them all
         fit.
         """
-        column, cells = self.layout.side, self.layout.cells
+        column = self.layout.side
+        cells = self.layout.cells
         first = self.layout.lanes[-1] + 2 if self.layout.wide else column
         needed = sum(width(text) + 2 for text, _ in parts) - 2
         if not self._has_code and first <= cells - needed < column and strip.is_free(first, column):

@@ -169,7 +169,8 @@ def _describe_timeouts(flow_mod: object) -> str:
 
 def _blame_message(trace: Trace, topology: Topology, step: int, what: str) -> DecidingStep:
     entry = trace.entries[step - 1]
-    sender, node = location_of(entry, SENT), entry.name.peer or entry.name.node
+    sender = location_of(entry, SENT)
+    node = entry.name.peer or entry.name.node
     frames = sender.frames if sender else ()
     helpers = _count_helpers(trace, topology, frames)
     return DecidingStep(step, entry.id, "entry", f"{node} {what}", node, frames, helpers)
@@ -222,7 +223,8 @@ def _blame_repetition(trace: Trace, topology: Topology) -> DecidingStep | None:
     flooded: dict[tuple[str, str], int] = {}
     for step, entry in enumerate(trace.entries[first:], first + 1):
         if entry.name.label == "packet_out" and isinstance(entry.msg, dict) and len(entry.out) > 1:
-            packet, switch = str(entry.msg.get("packet")), entry.name.node
+            packet = str(entry.msg.get("packet"))
+            switch = entry.name.node
             if (earlier := flooded.setdefault((switch, packet), step)) < step:
                 what = f"makes {switch} flood `{packet}` again, as in step {earlier}"
                 return _blame_message(trace, topology, step, what)

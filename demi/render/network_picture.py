@@ -11,7 +11,8 @@ from demi.render.timeline import Fold
 from demi.trace.topology import Topology
 
 ARCS_MAX = 6
-GAP_MIN, GAP_MAX = 5, 12
+GAP_MIN = 5
+GAP_MAX = 12
 _PLAIN = str.maketrans("─━╌╳│┌┐┼▶✖↻", "-=.x|+++>X@")
 
 
@@ -98,11 +99,13 @@ def _draw_arcs(
     topology: Topology, arcs: Sequence[Link], columns: dict[str, int], state: Fold, cells: int
 ) -> list[Row]:
     """Draw each cable between switches that are no neighbours in a row of its own, the longest on top."""
-    rows, above = [], set[int]()
+    rows = []
+    above = set[int]()
     for link in sorted(arcs, key=lambda link: -abs(columns[link.switch] - columns[link.other])):
         left, right = sorted((columns[link.switch], columns[link.other]))
         left += 1  # A switch has the arcs to its right at its second cell.
-        strip, stroke = Strip(cells), _stroke(topology, link, state)
+        strip = Strip(cells)
+        stroke = _stroke(topology, link, state)
         _draw_cable(strip, left, right, stroke)
         for column in sorted(above):
             strip.put(column, "┼" if left <= column <= right else "│")
@@ -123,7 +126,8 @@ def _draw_switches(
             key=lambda end: columns[end[0]],
         )
         (left, left_port), (right, right_port) = ends
-        first, end = columns[left] + len(left) + 1, columns[right] - 1
+        first = columns[left] + len(left) + 1
+        end = columns[right] - 1
         _draw_cable(strip, first, end, _stroke(topology, link, state))
         if left_port and end - first > 4:
             strip.put(first, str(left_port), "dim")
@@ -145,7 +149,8 @@ def _draw_hosts(
         if switch in columns:
             if counts[switch] == len(strips):
                 strips.append(Strip(cells))
-            strip, column = strips[counts[switch]], columns[switch]
+            strip = strips[counts[switch]]
+            column = columns[switch]
             after = strip.put(column, f"{port}:", "dim")
             strip.put(after, node, "input", column + gap - 1)
             counts[switch] += 1

@@ -10,7 +10,8 @@ from typing import Any
 
 from demi.trace.model import RunHeader
 
-PYTEST_RACES, COMMAND_RACES = "pytest-races", "command-races"
+PYTEST_RACES = "pytest-races"
+COMMAND_RACES = "command-races"
 """The names of the targets of `demi races`, whose settings are those of `webapp.scenes.pair`."""
 WEB_SETTINGS = frozenset({"login", "skip", "api"})
 """The settings by which a trace of generated requests is recognized."""

@@ -45,7 +45,9 @@ SHOWN_MAX = 40
 """The steps that fit on one screen."""
 WHOLE_MAX = 2 * SHOWN_MAX
 """Up to so many steps are all shown, since a second screen is better than a guess at what matters."""
-CLUSTER_STEPS_MIN, CLUSTER_SERVERS_MIN, LOGGING_STEPS_MIN = 200, 3, 5
+CLUSTER_STEPS_MIN = 200
+CLUSTER_SERVERS_MIN = 3
+LOGGING_STEPS_MIN = 5
 """A run counts as that of a cluster if it is so long, and so many nodes log in so many steps each."""
 REPEATED_MIN = 3
 """The fewest repeated steps that are folded into one line."""
@@ -141,7 +143,8 @@ def outline(trace: Trace, with_times: bool = True) -> Outline:
 
     `with_times` is false for a view that has a column of times itself.
     """
-    shown, deciding = _choose_steps(trace, with_times), find_cause(trace).deciding
+    shown = _choose_steps(trace, with_times)
+    deciding = find_cause(trace).deciding
     if (chart := chart_of(trace)) is not None and (shown.notes or trace.chosen is None):
         return _with_story(shown, chart, deciding, with_times)
     if deciding is None or not deciding.step:
@@ -236,10 +239,13 @@ def count_shown(trace: Trace) -> int:
 
 def _fold_repeated_steps(trace: Trace) -> Outline:
     """Return the outline that only folds repeated steps."""
-    entries, found = trace.entries, trace.violation
+    entries = trace.entries
+    found = trace.violation
     arrives = {entry.id for entry in entries}
     last = found.step if found is not None else -1
-    steps, repeated, position = set(range(1, len(entries) + 1)), {}, 0
+    steps = set(range(1, len(entries) + 1))
+    repeated = {}
+    position = 0
     keys = [
         "" if i == last else _routine_template(entry, arrives) for i, entry in enumerate(entries)
     ]
@@ -287,7 +293,8 @@ def _routine_template(entry: Entry, arrives: set[str]) -> str:
 
 def _outline_explanation(trace: Trace, chosen: Sequence[str]) -> Outline:
     """Return the outline that explains how the chosen events have led to the violation."""
-    entries, found = trace.entries, trace.violation
+    entries = trace.entries
+    found = trace.violation
     steps = {entry.id: step for step, entry in enumerate(entries, 1)}
     last = [min(found.step + 1, len(entries))] if found is not None else []
     needed = [*last, *(steps[chosen_id] for chosen_id in chosen if chosen_id in steps)]
@@ -409,7 +416,8 @@ def _conflict_steps(
 
     If they do not all fit, those nearest to the chosen events and to the violation are kept.
     """
-    entries, conversations = trace.entries, Conversations(trace.entries)
+    entries = trace.entries
+    conversations = Conversations(trace.entries)
     late = [step for step in needed[1:] if entries[step - 1].name.kind == Kind.DELIVER]
     neighbours = [
         neighbour for step in late[:SHOWN_MAX] for neighbour in conversations.neighbours(step)
@@ -468,7 +476,8 @@ def _steps_leading_to_violation(
     trace: Trace, steps: Mapping[str, int], last: Sequence[int]
 ) -> list[int]:
     """Return the changes of the violation's nodes, then the messages that led to them, then other changes."""
-    entries, found = trace.entries, trace.violation
+    entries = trace.entries
+    found = trace.violation
     guilty = found.detail.nodes if found else ()
     changed = [step for step, entry in enumerate(entries, 1) if entry.delta.keys() - {LAST_LINE}]
     ends = [step for step in changed if entries[step - 1].name.node in guilty]
@@ -514,7 +523,8 @@ def _call(entry: Entry) -> str:
 
 def _effects_of_input(entries: Sequence[Entry], step: int) -> set[int]:
     """Return an input and its effects. Timers count only on its own node, or if they resume a thread."""
-    node, found = entries[step - 1].name.node, {entries[step - 1].id: step}
+    node = entries[step - 1].name.node
+    found = {entries[step - 1].id: step}
     for number, entry in enumerate(entries[step:], step + 1):
         if entry.cause in found and (
             not entry.is_timer or entry.name.node == node or _is_resumption(entry)

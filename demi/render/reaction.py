@@ -47,7 +47,8 @@ def describe_function(function: ReactingFunction) -> str:
 def find_reacting_line(trace: Trace, sites: Sequence[Site]) -> DecidingStep | None:
     """A test hangs or fails an assertion after a fault, and so only shows the result of its handling."""
     assert trace.violation is not None
-    detail, reaction = trace.violation.detail, reaction_of(trace)
+    detail = trace.violation.detail
+    reaction = reaction_of(trace)
     function = leading_function(reaction) if reaction else None
     is_result = detail.key.endswith("/hang") or "AssertionError" in detail.key
     if function is None or not is_result or not (faults := disturbances(trace, detail.nodes)):

@@ -35,7 +35,8 @@ class RaceFinder:
         """Index the tables and keys that each step reads and writes, and group those steps by the
         activity that sent them.
         """
-        self._entries, self._conversations = entries, conversations
+        self._entries = entries
+        self._conversations = conversations
         self._reads: dict[int, set[tuple[str, str]]] = {}
         self._writes: dict[int, set[tuple[str, str]]] = {}
         self._accesses: defaultdict[int, list[int]] = defaultdict(list)  # by activity
@@ -103,7 +104,8 @@ class RaceFinder:
         These are the stale reads, the other activity's accesses in between, the HTTP requests of both,
         and the reader's later writes.
         """
-        own, others = self._accesses[window.reader], self._accesses[window.writer]
+        own = self._accesses[window.reader]
+        others = self._accesses[window.writer]
         before = [step for step in own if step <= window.start and self._reads[step]]
         after = [step for step in own if step >= window.end]
         meanwhile = [step for step in others if window.start < step < window.end]

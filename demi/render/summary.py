@@ -64,7 +64,8 @@ def heading(
     `shown` is the first and the last step that the view shows, and `outlined` says what it hides between
     them.
     """
-    header, steps = trace.header, len(trace)
+    header = trace.header
+    steps = len(trace)
     dot = separator = f" {glyphs.dot} "
     facts = [
         f"{header.target} {header.target_version}".strip(),
@@ -73,7 +74,8 @@ def heading(
     if RECORDING in header.extra:
         facts.append(f"recorded by another tool ({header.extra[RECORDING]})")
     elif is_race_of_tests(header):
-        facts, separator = describe_requests(header).split(" "), " "
+        facts = describe_requests(header).split(" ")
+        separator = " "
     else:
         facts += [
             f"network {header.network}{' lossy' if header.lossy else ''}",
@@ -149,7 +151,8 @@ def ending(
     """Return the closing rows of a rendered trace, which state its verdict. A violation is shown in full,
     followed by the explanatory lines in `stories`.
     """
-    footer, violation = trace.footer, trace.violation
+    footer = trace.footer
+    violation = trace.violation
     if footer is None:
         said = f"no verdict: the run was interrupted after {_pluralize(len(trace), 'event')}"
         return [Row(""), *_wrap_parts(said.split(), " ", cells, glyphs, "bad")]

@@ -43,7 +43,8 @@ def thread_trace(trace: Trace) -> Trace | None:
     """Return the lines of a test's threads as a trace, or None unless a thread was held at a line."""
     if not trace.header.target.startswith(TESTS_PREFIX) or trace.footer is None:
         return None
-    deciding, violation = find_cause(trace).deciding, trace.violation
+    deciding = find_cause(trace).deciding
+    violation = trace.violation
     if violation is None or deciding is None or deciding.basis != "held":
         return None
     stored = stored_in_footer(trace.footer, THREADS, list[ThreadLine])

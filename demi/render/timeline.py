@@ -160,7 +160,9 @@ class Fold:
     def take(self, entry: Entry, name: EventName) -> StepDiff:
         """Apply the next step, and return what it has changed."""
         self.steps += 1
-        down, cut, paused = self.down, self.cut, self.paused
+        down = self.down
+        cut = self.cut
+        paused = self.paused
         kind = kind_of_entry(entry) if name.kind >= Kind.START else None
         if kind in (kinds.PAUSE, kinds.FREEZE) and not entry.msg:  # A timed one is over at once.
             self.paused |= {name.node}

@@ -26,7 +26,8 @@ from demi.scheduler.record import Taken
 from demi.trace.locations import SourceFiles, locations_in
 from demi.trace.model import Trace
 
-DELIVER, TIMER = int(Kind.DELIVER), int(Kind.TIMER)
+DELIVER = int(Kind.DELIVER)
+TIMER = int(Kind.TIMER)
 NOWHERE = -1  # the index of a node that the world lacks; its events are absent
 
 
@@ -259,7 +260,8 @@ def trace_to_candidate(trace: Trace, names: Sequence[str]) -> list[RequestedEven
             plan.append(RequestedEvent(entry.id, external, external.label))
             continue
         name = entry.name
-        node, peer = index.get(name.node, NOWHERE), index.get(name.peer, NOWHERE)
+        node = index.get(name.node, NOWHERE)
+        peer = index.get(name.peer, NOWHERE)
         if name.kind is Kind.TIMER:
             choice: Event = (int(Kind.TIMER), node, timer_slot(name.label), name.nth - 1)
         else:

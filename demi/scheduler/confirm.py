@@ -24,7 +24,9 @@ from demi.scheduler.record import Namer, Taken
 from demi.scheduler.replay import replay
 from demi.trace.model import Entry, Trace
 
-CONFIRMED, SPURIOUS, UNDECIDED = "confirmed", "spurious", "undecided"
+CONFIRMED = "confirmed"
+SPURIOUS = "spurious"
+UNDECIDED = "undecided"
 DELIVER = int(Kind.DELIVER)
 EXTRA_STEPS = 1_000  # real services exchange messages that their models skip
 
@@ -141,11 +143,13 @@ def confirm(modeled: Subject, trace: Trace, real: Subject) -> Confirmation:
     `modeled` and `real` are the target with and without its models. Raises DivergenceError if the
     trace does not replay with the models.
     """
-    wanted, seed = trace.violation, trace.header.seed
+    wanted = trace.violation
+    seed = trace.header.seed
     assert wanted is not None
     names = sorted(modeled.world.models)  # type: ignore[attr-defined]
     services = ", ".join(names)
-    strategy, choices = _RealServicesStrategy(trace, names), Choices(real.world)
+    strategy = _RealServicesStrategy(trace, names)
+    choices = Choices(real.world)
     steps = len(trace) + EXTRA_STEPS
     seen = execute(real, strategy, seed, steps=steps, observer=choices).violation
     if seen is not None and same_bug(wanted.fingerprint, seen.fingerprint):
@@ -177,10 +181,8 @@ def _differing_responses(
         other = real.find(call.id)
         if other is None or not other.given:
             continue
-        (status, body), (real_status, real_body) = (
-            modeled.answer_of(call.reply),
-            real.answer_of(other.reply),
-        )
+        status, body = modeled.answer_of(call.reply)
+        real_status, real_body = real.answer_of(other.reply)
         if status != real_status or (body is not None and body != real_body):
             difference = f"{status} {body}" if status == real_status else str(status)
             truth = f"{real_status} {real_body}" if status == real_status else str(real_status)

@@ -75,7 +75,8 @@ class PendingEvents:
         bucket = self._buckets.get((dst, src, key))
         if not bucket:
             return None
-        found, passed = None, 0
+        found = None
+        passed = 0
         for event in reversed(bucket) if newest else bucket:
             if self._world.allowed(event):
                 found = event
@@ -181,7 +182,9 @@ class Lenient:
     def resume(self, world: World, position: int, used: list[int], absent: list[int]) -> None:
         """Continue in a world in which the plan has been replayed up to position `position`."""
         self._world = world
-        self._at, self.used, self.absent = position, used, absent
+        self._at = position
+        self.used = used
+        self.absent = absent
         self._discard_indexes()
 
     def _discard_indexes(self) -> None:
@@ -226,7 +229,8 @@ class Lenient:
 
     def _remember(self, step: Step) -> None:
         """Record which messages and timers the last executed event created, for matching by cause."""
-        sent, place = self._sent, self._place
+        sent = self._sent
+        place = self._place
         for receiver, nth, event in sent_messages(step):
             sent[place, receiver, nth] = event
         for name, nth, event in armed_timers(self._world, step):
@@ -314,7 +318,8 @@ class Lenient:
         """Return the first enabled message whose type and masked content equal the requested one's."""
         if self._mask is None:
             return None
-        world, mask = self._world, self._mask
+        world = self._world
+        mask = self._mask
         wanted = mask(want.label, want.content)
         for event in world.in_flight(dst, src):
             same_type = world.label(event) == want.label and world.allowed(event)

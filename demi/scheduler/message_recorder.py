@@ -41,7 +41,9 @@ class MessageRecorder:
         self, world: SupportsMessageDetails, nodes: Sequence[str], redactor: Redactor, locate: bool
     ) -> None:
         self._locate = locate
-        self._world, self._nodes, self._redactor = world, nodes, redactor
+        self._world = world
+        self._nodes = nodes
+        self._redactor = redactor
         self._pending: dict[Event, _Sent] = {}
         self._cut_off: list[tuple[int, str, Any]] = []
         self._position = self._kept_bytes = 0
@@ -74,7 +76,8 @@ class MessageRecorder:
         senders = self._world.locate_undelivered() if self._pending and self._locate else {}
         sources = SourceFiles()
         for event, (position, place, packet) in self._pending.items():
-            cause, extra = entries[position], {}
+            cause = entries[position]
+            extra = {}
             if event in senders and (locations := sources.encode([senders[event]], self._nodes)):
                 extra[LOCATIONS] = self._redactor.data(locations)
             yield Entry(cause.out[place], cause.id, self._world.payload_of(packet), extra=extra)

@@ -75,10 +75,13 @@ class Namer:
 
     def labeled(self, step: Step, labels: Sequence[str]) -> Named:
         """Assign ids to the events that a step created, given the labels of the messages that it sent."""
-        pending, armed, lost = self._pending, _NO_NAMES, _NO_NAMES
+        pending = self._pending
+        armed = _NO_NAMES
+        lost = _NO_NAMES
         found = pending.pop(step.event, None)
         if found is None:
-            event_id, cause = self._world.external(step.event).id, ""
+            event_id = self._world.external(step.event).id
+            cause = ""
         else:
             event_id, cause = found
         out: list[str] = []
@@ -192,7 +195,8 @@ class Recorder:
         With `locate`, also record the source locations of threads and tasks. That implies `with_times`.
         """
         self._world = world
-        self._sink, self._redactor = sink, redactor_of(world)
+        self._sink = sink
+        self._redactor = redactor_of(world)
         if self._redactor:
             self._sink = lambda entry: sink(redact_entry(self._redactor, entry))
         self._deferred_world = (
@@ -214,7 +218,8 @@ class Recorder:
     def began(self, boot: Step) -> None:
         """Start recording a run: note each node's initial state, and the start-up's messages and timers."""
         world = self._world
-        self._buffered, self._noted = [], []
+        self._buffered = []
+        self._noted = []
         self._namer = Namer(world, boot)
         self._seconds = 0.0
         self._view = view = world.observe()
@@ -254,11 +259,14 @@ class Recorder:
 
     def after(self, step: Step) -> None:
         """Record a finished step with its state changes and source locations, now or in a later batch."""
-        node, external = step.event[1], self._external
-        delta, extra = _EMPTY, _EMPTY
+        node = step.event[1]
+        external = self._external
+        delta = _EMPTY
+        extra = _EMPTY
         if node >= 0:
             state = self._state  # a local, as in `Context.send`
-            now, before = state(node), self._seen[node]
+            now = state(node)
+            before = self._seen[node]
             if now is not before and now != before:
                 delta = changes(before, now)
                 self._seen[node] = now
@@ -284,14 +292,17 @@ class Recorder:
         """Pass the entries of all buffered steps to the sink."""
         if self._deferred_world is None or not self._buffered:
             return
-        waiting, self._buffered = self._buffered, []
-        noted, self._noted = self._noted, []
+        waiting = self._buffered
+        self._buffered = []
+        noted = self._noted
+        self._noted = []
         for row, facts in zip(waiting, self._deferred_world.facts(noted), strict=True):
             self._emit_entry(row, facts)
 
     def _emit_entry(self, row: Noticed, facts: Facts) -> None:
         """Build the trace entry of one recorded step and pass it to the sink."""
-        (step, external, enabled, delta, extra), (payload, labels, digest) = row, facts
+        step, external, enabled, delta, extra = row
+        payload, labels, digest = facts
         event_id, cause, out, armed, lost = self._namer.labeled(step, labels)
         fail = None
         if step.failure is not None:
@@ -341,7 +352,8 @@ class Recorder:
         """Return the changes that a step made to nodes other than its own, by node name."""
         found: dict[str, object] = {}
         for node in self._view.touched:
-            now, before = self._view.state(node), self._seen[node]
+            now = self._view.state(node)
+            before = self._seen[node]
             if node != home and now != before:
                 found[self._world.names[node]] = changes(before, now)
                 self._seen[node] = now
@@ -350,7 +362,8 @@ class Recorder:
 
 def footer_locations(world: World, violation: Violation) -> list[object]:
     """Return where threads wait at a deadlock, hang or leak, and the lines that a violation cites."""
-    names, key = world.names, violation.detail.key
+    names = world.names
+    key = violation.detail.key
     unfinished = world.locate_unfinished() if supports(world, SupportsLocations) else ()
     if key.rpartition("/")[2] not in ("deadlock", "livelock", HANG) and "/leak@" not in key:
         unfinished = [suspension for suspension in unfinished if suspension.kind == DEADLOCKED]

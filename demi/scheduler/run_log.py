@@ -60,7 +60,8 @@ class RunLog:
 
     def start(self, boot: Step) -> None:
         """Begin a new run."""
-        self.entry, self.steps = _EMPTY, 0
+        self.entry = _EMPTY
+        self.steps = 0
         self._add_by_node(boot)
 
     def _add_by_node(self, step: Step) -> None:
@@ -75,14 +76,18 @@ class RunLog:
 
     def add(self, step: Step) -> None:
         """Note a step that has printed something or was an external event."""
-        entry, event = self.entry, step.event
-        faults, last_fault_step = entry.faults, entry.last_fault_step
+        entry = self.entry
+        event = step.event
+        faults = entry.faults
+        last_fault_step = entry.last_fault_step
         if event[0] >= FIRST_EXTERNAL and is_disturbance(external := self._world.external(event)):
-            faults, last_fault_step = faults_after(faults, external, self.now()), self.steps
+            faults = faults_after(faults, external, self.now())
+            last_fault_step = self.steps
         elif not step.log:
             return
         if step.remarks and has_remark(step.remarks):
-            node, last_fault_step = self._world.names[event[1]], self.steps
+            node = self._world.names[event[1]]
+            last_fault_step = self.steps
             faults = faults_after_remarks(faults, node, step.remarks, self.now())
         lines = () if step.boot_logs else step.log
         self.entry = LogEntry(entry, event[1], lines, faults, last_fault_step, step.remarks)
@@ -140,7 +145,8 @@ class RunLog:
     def read_since(
         self, mark: object
     ) -> tuple[object, bool, list[tuple[int, Sequence[str], bool]]]:
-        steps, entry = [], self.entry
+        steps = []
+        entry = self.entry
         while entry is not mark and entry.previous is not None:
             is_fault = entry.last_fault_step != entry.previous.last_fault_step
             steps.append((entry.node, entry.lines, is_fault))

@@ -280,18 +280,22 @@ def _history(past: _Past, exact: bool) -> list[AnsweredRequest]:
             "label": operation.external.label,
         }
         request |= {"args": operation.external.args, "nth": operation.external.nth}
-        begun, ended = 2 * operation.sent, 2 * operation.answered  # odd moments are behind them
+        # odd moments are behind them
+        begun = 2 * operation.sent
+        ended = 2 * operation.answered
         answer = HttpResult(
             operation.f, operation.status, operation.value, begun, ended, operation.asked
         )
         rows.append((begun, ended, request, answer))
-    fired, timer = list[tuple[int, list[str]]](), past.fired
+    fired = list[tuple[int, list[str]]]()
+    timer = past.fired
     while timer is not None:
         fired.append((timer.moment, [timer.node, timer.label]))
         timer = timer.before
     groups: dict[int, list[list[str]]] = {}
     ends = {ended for _, ended, _, _ in rows}
-    last, group = 0, 1
+    last = 0
+    group = 1
     for moment, name in reversed(fired):
         over = max((ended for begun, ended, _, _ in rows if begun < 2 * moment <= ended), default=0)
         if over and not exact:
@@ -353,7 +357,8 @@ class _InputRuns:
         """Reset the second world, run the inputs sequentially, and return their results."""
         if self._world is None or self._owner != os.getpid():
             self._world, self._owner = self._make(), os.getpid()
-        world, seed = self._world, max(how, PLAIN)
+        world = self._world
+        seed = max(how, PLAIN)
         failed = world.reset(seed).failure is not None
         self._deliver()
         if seed:
@@ -387,7 +392,8 @@ class _InputRuns:
 
     def _run_operation(self, request: ServiceRequest) -> HttpResult | None:
         """Inject one input and run until its operation ends; return the result, or None if it never does."""
-        world, view = self._world, self._world.observe()
+        world = self._world
+        view = self._world.observe()
         node = world.names.index(request["node"])
         before = len(self._events(view, node))
         external = External(

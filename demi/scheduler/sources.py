@@ -33,7 +33,8 @@ from demi.trace.model import RunHeader
 FILES_MAX = 300  # a larger target is identified by its first files only
 DEPTH_MAX = 8  # how many objects deep to search a target for the user's functions
 _SCRIPTS = ".py", ".js", ".mjs", ".jar", ".rb", ".sh"
-_BUILD, _RELEASE = "build ", re.compile(r"\d+\.\d")
+_BUILD = "build "
+_RELEASE = re.compile(r"\d+\.\d")
 _MAIN = re.compile(r"([A-Za-z_][\w.]*):[A-Za-z_]\w*")
 
 
@@ -271,7 +272,9 @@ def _cell_contents(cell: Any) -> object:
 @cache
 def _scan_imports(files: tuple[str, ...]) -> tuple[tuple[tuple[str, str], ...], tuple[Path, ...]]:
     """Follow the imports of these files, and return the versions and all source files that were found."""
-    pending, seen, found = [Path(file) for file in files], set[Path](), dict[str, str]()
+    pending = [Path(file) for file in files]
+    seen = set[Path]()
+    found = dict[str, str]()
     while pending and len(seen) < FILES_MAX:
         file = pending.pop()
         if file in seen:

@@ -166,7 +166,8 @@ def _with_files(
     """Return some variables, and behind them those of the files that exist."""
     own: dict[str, str] = {}
     for file in filter(Path.is_file, files):
-        text, where = read_text(file, TargetError), os.path.relpath(file)
+        text = read_text(file, TargetError)
+        where = os.path.relpath(file)
         own |= read_variables(
             text, where, TargetError, layered(known, own), legacy.misreads_compose
         )
@@ -215,7 +216,8 @@ def _include(
     found: Config, outer: _Reader, path: Path, entry: Any, above: tuple[Path, ...]
 ) -> None:
     """Add the services of one entry of `include`, which is a project of its own."""
-    options, legacy = entry if isinstance(entry, dict) else {"path": entry}, outer.legacy
+    options = entry if isinstance(entry, dict) else {"path": entry}
+    legacy = outer.legacy
 
     def read_paths(key: str) -> list[Path]:
         names = _as_list(options.get(key))
@@ -232,7 +234,8 @@ def _include(
             read_text(file, TargetError)  # This reports a missing file.
         files = read_paths("env_file") or [folder / ".env"]
         reader = _Reader(_with_files(outer.variables, files, legacy), legacy)
-        reader.without, reader.folders[paths[0]] = outer.without, folder
+        reader.without = outer.without
+        reader.folders[paths[0]] = folder
         found.files.update(files)
         projects = [_read_project(reader, paths, above)]
     else:
@@ -274,7 +277,8 @@ class _Reader:
     """Parses Compose files and their services, substituting variables and resolving `extends`."""
 
     def __init__(self, variables: Mapping[str, str], legacy: Rules) -> None:
-        self.variables, self.legacy = variables, legacy
+        self.variables = variables
+        self.legacy = legacy
         self.folders: dict[Path, Path] = {}
         """For each file of the project, the folder from which its relative paths start."""
         self.documents: dict[Path, tuple[Table, object]] = {}
@@ -440,10 +444,13 @@ def _long_form(name: str, value: Any, folder: Path) -> Any:
 def _mount(entry: Any, folder: Path) -> tuple[str, Mount]:
     if isinstance(entry, str):
         source, target, *mode = entry.split(":") if ":" in entry else ("", entry)
-        is_bind, is_read_only = source.startswith((".", "/", "~")), "ro" in "".join(mode).split(",")
+        is_bind = source.startswith((".", "/", "~"))
+        is_read_only = "ro" in "".join(mode).split(",")
     else:
-        source, target = entry.get("source", ""), entry["target"]
-        is_bind, is_read_only = entry.get("type") == "bind", is_true(entry.get("read_only"))
+        source = entry.get("source", "")
+        target = entry["target"]
+        is_bind = entry.get("type") == "bind"
+        is_read_only = is_true(entry.get("read_only"))
     place = (folder / os.path.expanduser(source)).absolute() if is_bind else str(source)
     is_tmpfs = not isinstance(entry, str) and entry.get("type") == "tmpfs"
     return os.path.normpath(target), Mount(place, is_read_only, is_tmpfs)
@@ -552,5 +559,6 @@ def found_at(tree: Any, fields: tuple[str, ...]) -> tuple[int, int]:
         found = [pair for pair in pairs if isinstance(pair, tuple) and pair[0].value == name]
         if not found:
             return depth, line
-        line, tree = found[0][0].start_mark.line + 1, found[0][1]
+        line = found[0][0].start_mark.line + 1
+        tree = found[0][1]
     return len(fields), line

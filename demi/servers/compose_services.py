@@ -194,7 +194,8 @@ def container_fields(config: Config, name: str, folder: Path) -> dict[str, Any]:
     """Return the fields of a service that runs from its image. Raises TargetError if it cannot."""
     service = config.services[name]
     _refuse_unsupported(service.replica_of or name, service)
-    fields, aliases = service.fields, service_fields(config, name)["aliases"]
+    fields = service.fields
+    aliases = service_fields(config, name)["aliases"]
     if not fields.get("container_name"):
         aliases.append(_full_name(config, name if service.replica_of else f"{name}-1", folder))
     made: dict[str, Any] = {
@@ -239,7 +240,8 @@ def container_fields(config: Config, name: str, folder: Path) -> dict[str, Any]:
 
 
 def _refuse_unsupported(name: str, service: ComposeService) -> None:
-    fields, remedy = service.fields, _LEAVE_OUT % name
+    fields = service.fields
+    remedy = _LEAVE_OUT % name
     for key, error in service.unresolved.items():
         if key in (*_FOR_IMAGES, *_REFUSED, *_SHARED, "networks"):
             raise error
@@ -285,7 +287,9 @@ def _is_in_memory(config: Config, source: Path | str) -> bool:
 
 
 def _volumes_of(config: Config, name: str) -> dict[str, str]:
-    service, users, found = config.services[name], _count_mounts(config), {}
+    service = config.services[name]
+    users = _count_mounts(config)
+    found = {}
     for path, (source, *_) in (service.fields.get("volumes") or {}).items():
         if isinstance(source, Path):
             try:
@@ -301,7 +305,8 @@ def _volumes_of(config: Config, name: str) -> dict[str, str]:
 def _definition_of(config: Config, service: ComposeService, section: str, name: str) -> Path | str:
     """Return the file or the text of a config or a secret."""
     found = config.definitions.get((section, name), _UNDEFINED)
-    folder, variables = found.folder, found.variables
+    folder = found.folder
+    variables = found.variables
     given = found.fields if isinstance(found.fields, dict) else {}
     try:
         if "content" in given:

@@ -69,7 +69,8 @@ def cached_folder(program: str, initialize: Initializer, data: Data) -> Path:
     _remove_idle_folders(cache, last_use.stat().st_mtime)
     with tempfile.TemporaryDirectory() as parent, tempfile.TemporaryDirectory(dir=cache) as staging:
         os.chmod(parent, 0o755)  # under root, the server's own user has to enter it
-        folder, copy = Path(parent) / "base", Path(staging) / "copy"
+        folder = Path(parent) / "base"
+        copy = Path(staging) / "copy"
         folder.mkdir()
         initialize(program, folder, data)
         try:

@@ -130,7 +130,8 @@ def _braced(text: str, known: Mapping[str, str], missing: str | None) -> str:
         raise VariableError(
             f"'${{{text[:40]}' is not a valid variable; write $$ for a literal dollar sign"
         )
-    name, rest = match[1], text[match.end() : -1]
+    name = match[1]
+    rest = text[match.end() : -1]
     if not match[2]:
         return _known(name, known, missing)
     value = known.get(name)

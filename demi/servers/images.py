@@ -86,7 +86,8 @@ def source_in(dockerfile: Path, context: Path) -> Path:
     """Return the folder of the build context that a Dockerfile copies to its working directory."""
     if not dockerfile.is_file():
         return context
-    works_in, found = "/", context
+    works_in = "/"
+    found = context
     for word, options, rest in _COPY.findall(read_text(dockerfile, TargetError)):
         *given, to = rest.split()
         if word.upper() == "WORKDIR":

@@ -135,7 +135,8 @@ def _required_libraries(program: str) -> list[str]:
     """Return the folders of the Erlang applications that RabbitMQ depends on, or none if not found."""
     plugins = Path(program).resolve().parent.parent / "plugins"
     unused = {path.stem: path for path in plugins.glob("*/ebin/*.app")}
-    required, pending = [], ["rabbit"]
+    required = []
+    pending = ["rabbit"]
     while pending:
         if (path := unused.pop(pending.pop(), None)) is not None:
             required.append(str(path.parent.parent))
@@ -193,7 +194,8 @@ def _zookeeper_class_path() -> str:
 
 def zookeeper_server(settings: Sequence[str] = ()) -> Server:
     """Describe ZooKeeper with further lines of its configuration file."""
-    libraries, main = _zookeeper_class_path(), "org.apache.zookeeper.server.ZooKeeperServerMain"
+    libraries = _zookeeper_class_path()
+    main = "org.apache.zookeeper.server.ZooKeeperServerMain"
     require_program("java")
     return Server(
         f"{_JAVA} -cp {shlex.quote(libraries)} {main} zoo.cfg",

@@ -28,7 +28,8 @@ def postgres_statements(script: str) -> Iterator[str]:
     start = position = depth = blocks = 0
     last = ""
     while found := _POSTGRES_TOKEN.search(script, position):
-        token, position = found[0].lower(), found.end()
+        token = found[0].lower()
+        position = found.end()
         if token.startswith("--"):
             continue
         if token == "/*":
@@ -39,7 +40,8 @@ def postgres_statements(script: str) -> Iterator[str]:
         if token == ";" and not (depth or blocks):
             if last:
                 yield script[start : found.start()]
-            start, last = position, ""
+            start = position
+            last = ""
             continue
         depth += (token == "(") - (
             token == ")" and depth > 0
@@ -67,14 +69,18 @@ def mysql_statements(script: str) -> Iterator[tuple[str, str]]:
     """Yield each statement of a script for MySQL or MariaDB as one line without comments, with its
     delimiter. As in the `mysql` client, a line `DELIMITER //` changes that.
     """
-    delimiter, position, line = ";", 0, list[str]()
+    delimiter = ";"
+    position = 0
+    line = list[str]()
     while found := _MYSQL_TOKEN.match(script, position):
         if not line and (command := _DELIMITER.match(script, position)):
-            delimiter, position = command[1], command.end()
+            delimiter = command[1]
+            position = command.end()
         elif script.startswith(delimiter, position):
             if line:
                 yield "".join(line).rstrip(), delimiter
-            position, line = position + len(delimiter), []
+            position = position + len(delimiter)
+            line = []
         else:
             position = found.end()
             if found["text"]:

@@ -92,7 +92,8 @@ class _StepReader:
         self._victims: dict[str, list[str]] = {role: [] for role in ROLES}
 
     def read(self, verb: str, value: Any, options: dict[str, Any]) -> object:
-        run, values = self._run, value if isinstance(value, list) else [value]
+        run = self._run
+        values = value if isinstance(value, list) else [value]
         if verb in _REPAIRS:
             return self._list_repairs(verb, values)
         if verb in (*_FAULTS, "isolate", "cut"):
@@ -118,7 +119,8 @@ class _StepReader:
         if verb == "election":
             old = self._victims.get(str(value)) or [self._resolve(value)]
             return self._run.election(old[-1], **options)
-        given, on = options.pop("arguments", []), self._resolve(options.pop("on", ""))
+        given = options.pop("arguments", [])
+        on = self._resolve(options.pop("on", ""))
         arguments = self._fill_values(given if isinstance(given, list) else [given])
         return self._run.operation(value, *arguments, on=on, **options)
 

@@ -217,7 +217,8 @@ class TraceWriter:
 
     def _flush(self) -> None:
         """Write the buffered events to the file."""
-        waiting, self._buffered = self._buffered, []
+        waiting = self._buffered
+        self._buffered = []
         data = entry_lines(waiting)
         with _disk_errors(self._part):
             if len(data) <= LINE_BYTES_MAX:

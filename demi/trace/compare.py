@@ -37,7 +37,8 @@ PARTS = {
 Difference = tuple[str, str, str]
 """The part that differs, its expected value and its actual value."""
 DOWN = {"up": False}
-SHOWN_CHARACTERS, CONTEXT_CHARACTERS = 300, 60
+SHOWN_CHARACTERS = 300
+CONTEXT_CHARACTERS = 60
 NEW_MAX = 20  # the most additions to report for one replay
 
 
@@ -48,7 +49,8 @@ def first_difference(want: Entry, got: Entry) -> Difference | None:
     if want.id != got.id:
         return "the event", want.id, got.id
     for part in PARTS:
-        expected, seen = getattr(want, part), getattr(got, part)
+        expected = getattr(want, part)
+        seen = getattr(got, part)
         if expected != seen and not (
             (part == "st" and not expected)
             or (part == "fail" and _is_same_exception(expected, seen))
@@ -145,7 +147,8 @@ class Comparison:
         if want.msg != got.msg and want.msg == (shortened := shorten_entry(got)).msg:
             got = shortened
         for part in PARTS:
-            expected, seen = getattr(want, part), getattr(got, part)
+            expected = getattr(want, part)
+            seen = getattr(got, part)
             if expected != seen and not self._part_matches(part, want, got):
                 return part, *(
                     _format_states(want, got) if part == "st" else format_both(expected, seen)

@@ -13,7 +13,8 @@ from dataclasses import dataclass
 from demi.core.errors import TraceError
 
 HEAD_BYTES = 4096  # enough to recognize any of these formats
-HISTORY, IMPORT = "check-history", "import"
+HISTORY = "check-history"
+IMPORT = "import"
 
 
 @dataclass(frozen=True, slots=True)

@@ -37,7 +37,8 @@ def note_unusual_home(entries: Iterable[Entry]) -> dict[str, str]:
 
 def find_homes(trace: Trace, *names: str) -> Redactor:
     """Return what writes `~` for the home folders in a trace, and in some names that are shown with it."""
-    header, footer = trace.header, trace.footer
+    header = trace.header
+    footer = trace.footer
     texts = [*names, repr((header.target, header.config, header.boot, header.original, footer))]
     for entry in trace:
         texts += entry.log
@@ -59,7 +60,8 @@ def hide_homes(trace: Trace, homes: Redactor) -> Trace:
     if not homes:
         return trace
     trace = redact_trace(homes, trace)
-    header, footer = trace.header, trace.footer
+    header = trace.header
+    footer = trace.footer
     parts = "target", "config", "boot", "original", "extra"
     header = replace(header, **{name: homes.data(getattr(header, name)) for name in parts})
     if footer is not None and (violation := footer.violation) is not None:

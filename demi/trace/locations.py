@@ -31,9 +31,11 @@ from demi.trace.compiled_source import OTHER_VERSION, find_jvm_source, has_landm
 
 LOCATIONS = "locations"
 """The key of an entry or a footer that lists its source locations."""
-CHANGED, MISSING = "changed since the recording", "file not found"
+CHANGED = "changed since the recording"
+MISSING = "file not found"
 LOCATIONS_MAX = 20
-FRAMES_MAX, SERVER_FRAMES_MAX = 3, 6
+FRAMES_MAX = 3
+SERVER_FRAMES_MAX = 6
 TEXT_MAX = 200
 CONTINUATIONS_MAX = 5
 FILE_BYTES_MAX = 4 << 20
@@ -205,7 +207,8 @@ class SourceFiles:
 
     def source_line(self, point: CodePoint) -> SourceLine:
         """Convert a stack frame to a source line with a portable file name and its text."""
-        path, is_other = point.path, False
+        path = point.path
+        is_other = False
         if point.landmark is not None:
             key = point.path, point.landmark
             if key not in self._compiled:
@@ -318,7 +321,8 @@ def _portable_name(path: Path) -> tuple[str, bool]:
     for index, part in reversed([*enumerate(path.parts)]):
         if part in _PACKAGE_FOLDERS or path.parts[max(0, index - 1) : index + 1] == ("pkg", "mod"):
             return "/".join(path.parts[index + 1 :]), True
-    real, project = path.resolve(), Path.cwd().resolve()
+    real = path.resolve()
+    project = Path.cwd().resolve()
     is_installed_script = (path.parent.parent / "pyvenv.cfg").exists() and path.parent.name == "bin"
     if real.is_relative_to(project) and not is_installed_script:
         return real.relative_to(project).as_posix(), False

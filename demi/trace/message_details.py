@@ -33,7 +33,8 @@ def content_of(entry: Entry) -> object:
 
 def list_undelivered(entry: Entry) -> list[Entry]:
     """Return the recorded messages of a step that never arrive, each as the entry of its delivery."""
-    stored, found = entry.extra.get(UNDELIVERED), []
+    stored = entry.extra.get(UNDELIVERED)
+    found = []
     if isinstance(stored, list):
         for message in stored:
             match message:

@@ -29,7 +29,8 @@ def with_message_names(entries: Sequence[Entry]) -> tuple[Entry, ...]:
         for location in locations_in(entry.extra)
         if location.kind == SENT
     }
-    distinct, named = {*stacks.values()}, [*entries]
+    distinct = {*stacks.values()}
+    named = [*entries]
     names = {stack: stack[count_helpers(stack, distinct)] for stack in distinct if stack}
     for position, stack in stacks.items():
         if stack:

@@ -120,7 +120,8 @@ class TraceFile:
 
     def _scan(self) -> None:
         """Index the offsets of the lines that were added since the last scan."""
-        starts, base = self._starts, self._starts[-1]
+        starts = self._starts
+        base = self._starts[-1]
         self._file.seek(base)
         while chunk := self._file.read(CHUNK):
             offset = chunk.find(b"\n")
@@ -147,7 +148,8 @@ class TraceFile:
 
     def _line(self, number: int) -> bytes:
         """Read the raw line with this index. Raises TraceError if it is too long."""
-        first, end = self._starts[number], self._starts[number + 1]
+        first = self._starts[number]
+        end = self._starts[number + 1]
         if end - first > LINE_BYTES_MAX:
             raise TraceError(
                 "this line is too long to be an event", where=f"{self.path}:{number + 1}"

@@ -145,7 +145,8 @@ class Viewer(ThemedApp[int]):
                 # The lanes hold the key bindings, so they stay, with no size, while they are hidden.
                 box = next((box for box in boxes if box.pane == STEPS), Box(STEPS, 0, 0, 0, 0))
                 lanes.styles.offset = box.x + 1, box.y + 2
-                lanes.styles.width, lanes.styles.height = box.inner[0], max(0, box.inner[1] - 1)
+                lanes.styles.width = box.inner[0]
+                lanes.styles.height = max(0, box.inner[1] - 1)
                 screen.query_one(Prompt).styles.offset = 0, max(0, height - 2)
             lanes.renew()
             if self._hinted != (self.model, self.model.version):
@@ -226,7 +227,8 @@ class Viewer(ThemedApp[int]):
 
     def action_act(self, name: str) -> None:
         """Perform the named action from the table of keys."""
-        space, spot = self.workspace, self.model.selected_ref
+        space = self.workspace
+        spot = self.model.selected_ref
         rows = {"down": 1, "up": -1, "page_down": self._page(), "page_up": -self._page()}.get(name)
         if rows is not None and space.focus == STEPS:
             self._run_action(self.model.move, rows)
@@ -278,7 +280,8 @@ class Viewer(ThemedApp[int]):
 
     def action_edit(self) -> None:
         """Open the line of the source pane in the user's editor."""
-        model, frames = self.model, frames_of_step(self.model)
+        model = self.model
+        frames = frames_of_step(self.model)
         listing = model.sources.listing(frames[chosen_frame(model, frames)][1]) if frames else None
         if listing is None or listing.path is None:
             model.note = (

@@ -109,7 +109,8 @@ def _time(now: ProgressStats) -> str:
 
 def _counts(history: Curves, glyphs: Glyphs) -> list[Row]:
     """Return one row per count, with its value, its goal and its recent rate."""
-    now, recent = history.past[-1], history.sample_before(RECENT_SECONDS)
+    now = history.past[-1]
+    recent = history.sample_before(RECENT_SECONDS)
     span = now.seconds - recent.seconds
     rows = []
     for name, value in now.counts.items():

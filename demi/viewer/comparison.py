@@ -29,7 +29,11 @@ from demi.viewer.search import CHANGED, SAME, RowRef
 from demi.viewer.target_process import KnownBefore, NoTarget, OtherRun, ReplaySource
 
 STEPS_MAX = 400_000  # of both traces together: a few seconds and 100 MB; beyond, minimize first
-REMOVED, ADDED, MOVED, REVERSED = "-", "+", "<>", "!"  # with SAME and CHANGED all marks
+# with SAME and CHANGED all marks
+REMOVED = "-"
+ADDED = "+"
+MOVED = "<>"
+REVERSED = "!"
 WORDS = {
     SAME: "in both",
     CHANGED: "in both, with another effect",
@@ -127,7 +131,8 @@ def _names(facts: Story[TraceFile]) -> list[tuple[str, EventName]]:
 
 def check(left: Story[TraceFile], right: Story[TraceFile]) -> None:
     """Raise UsageError if two traces are too long to compare or have no node in common."""
-    first, other = left.source.header, right.source.header
+    first = left.source.header
+    other = right.source.header
     if len(left.source) + len(right.source) > STEPS_MAX:
         raise UsageError(
             f"the two traces have more than {STEPS_MAX} steps together",
@@ -296,7 +301,8 @@ class WhatIf:
 
     def request_passing_run(self) -> None:
         """Request the run in which the selected event's deciding race, or the nearest one, is reversed."""
-        first, model = self._first, self.model
+        first = self._first
+        model = self.model
         here = model.entry_at(model.step).id if model.step else ""
         race = find_deciding_race(first.sides[0], here)
         trace = first.explanation.trace
@@ -323,7 +329,8 @@ class WhatIf:
         if branch.problem:
             self.model.note = branch.problem
             return False
-        first, right = self._first, open_trace(Path(branch.path))
+        first = self._first
+        right = open_trace(Path(branch.path))
         model = make_comparison_model(first.sides[0], right, first.plain, first.live)
         footer = right.source.footer
         found = footer.violation if footer else None
@@ -331,7 +338,8 @@ class WhatIf:
         model.go(min(branch.step, len(right.source)), 1)
         lost = f"{branch.absent} event{'' if branch.absent == 1 else 's'} absent"
         model.note = f"B: {ends}, {lost}; s: save, d: back"
-        self.branch, self.model = branch, model
+        self.branch = branch
+        self.model = model
         return True
 
     def suggest_file_name(self) -> str:

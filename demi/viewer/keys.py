@@ -257,7 +257,8 @@ def follow(model: ViewerModel) -> None:
     """Pin the selected message, and jump between its send and its delivery."""
     if not model.check_ready():
         return
-    step, facts = model.step, model.facts
+    step = model.step
+    facts = model.facts
     if model.pinned and step in model.pinned:
         model.jump(model.pinned[0] if step == model.pinned[1] else model.pinned[1])
     elif model.name(step).kind == Kind.DELIVER and facts.cause(step):
@@ -289,7 +290,8 @@ def deciding(model: ViewerModel) -> None:
 
 def installer(model: ViewerModel) -> None:
     """Go to the step that has installed the selected flow entry."""
-    entries, topology = flow_entries(model), model.explanation.topology
+    entries = flow_entries(model)
+    topology = model.explanation.topology
     if not entries or topology is None:
         model.note = "there is no flow entry here"
         return

@@ -99,7 +99,8 @@ def toggle_calls(model: ViewerModel) -> None:
         return
     entries = tuple(source.entry(index) for index in range(len(source)))
     tree = CallPicture(Trace(source.header, entries, source.footer))
-    before, model.filter = (model.rows, model.filter), CALLS
+    before = (model.rows, model.filter)
+    model.filter = CALLS
     model.show(CallRows(tree, model.step, before))
     model.note = (
         f"{len(model.rows)} requests, each below the one that caused it; press t to see the steps"
@@ -209,7 +210,8 @@ class Picture:
         row_index, comment = model.lines.row_at(number)
         spot = model.rows.ref_at(row_index)
         if comment:
-            remarks, index = model.remarks(spot.step), number - model.lines.line(row_index) - 1
+            remarks = model.remarks(spot.step)
+            index = number - model.lines.line(row_index) - 1
             is_remark = index < len(remarks)
             return Highlight(
                 self._remark(spot.step, remarks[index]) if is_remark else self._comment(spot)

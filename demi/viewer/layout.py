@@ -13,10 +13,12 @@ from typing import NamedTuple
 CAUSE, STEPS, SOURCE, NETWORK, DETAILS = PANES = "cause", "steps", "source", "network", "details"
 COLUMN_CELLS_MIN = 52
 LOWER_ROWS_MIN = 6
-STEP_ROWS_MIN, SOURCE_ROWS_MIN = 6, 9
+STEP_ROWS_MIN = 6
+SOURCE_ROWS_MIN = 9
 """What a chart leaves to the steps, and to the panes below them."""
 CHART_AND_SOURCE_ROWS_MIN = 32
-THREE_ROWS_MIN, TWO_ROWS_MIN = 20, 11
+THREE_ROWS_MIN = 20
+TWO_ROWS_MIN = 11
 """The heights from which the lower panes, and the cause, are shown beside the steps."""
 OTHER_ROWS_MIN = 20
 """The pane of the cause leaves at least this many rows of the terminal to the other panes."""

@@ -212,7 +212,8 @@ class ViewerModel:
 
     def cause_lines(self, with_deciding: bool = True) -> list[tuple[str, str]]:
         """Return the lines about the cause of the selected trace's violation."""
-        trace, key = self.explanation.trace, (self.side, with_deciding)
+        trace = self.explanation.trace
+        key = (self.side, with_deciding)
         if key not in self._causes:
             lines = explanation_lines(trace, 0, self.plain, with_deciding, self.explanation.cause)
             self._causes[key] = [] if self.recorded else lines
@@ -260,14 +261,16 @@ class ViewerModel:
     @property
     def lines(self) -> ShownLines:
         """The shown rows together with the extra lines that state violations."""
-        rows, state = self._rows, (len(self._rows), self.version)
+        rows = self._rows
+        state = (len(self._rows), self.version)
         if self._lined is None or self._lined[0] is not rows or self._lined[1:] != state:
             found = [
                 *{row for side in range(len(self.sides)) for row in self._violating_rows(side)}
             ]
             for step in self._remarked_steps():
                 found += [rows.row(step)] * len(self.remarks(step))
-            self._lines, self._lined = ShownLines(len(rows), tuple(sorted(found))), (rows, *state)
+            self._lines = ShownLines(len(rows), tuple(sorted(found)))
+            self._lined = (rows, *state)
         return self._lines
 
     def _remarked_steps(self) -> list[int]:
@@ -331,7 +334,8 @@ class ViewerModel:
     def select(self, row: int) -> None:
         """Select a row, clamped to the rows shown, and clear the note."""
         self.row = max(0, min(row, len(self._rows) - 1))
-        side, self._side = self._side, self.side
+        side = self._side
+        self._side = self.side
         if side != self._side:
             self.pinned = None  # steps of the other trace
         self.note = ""
@@ -370,7 +374,8 @@ class ViewerModel:
         elif not self._rows.has_step(step, side):
             self._show_all()
         if side != self._side:
-            self._side, self.pinned = side, None
+            self._side = side
+            self.pinned = None
         self.select(self._rows.row(step, side))
 
     def _leave(self) -> None:
@@ -574,7 +579,9 @@ class ViewerModel:
         """Return a row's causal relation to the selected one: cause, effect, past, future,
         concurrent or "".
         """
-        selected, other, facts = self.step, spot.step_in(self.side), self.facts
+        selected = self.step
+        other = spot.step_in(self.side)
+        facts = self.facts
         if other and other == facts.cause(selected):
             return "cause"
         if selected and facts.cause(other) == selected:

@@ -105,7 +105,8 @@ def _glyphs(model: ViewerModel) -> Glyphs:
 
 def _violation(model: ViewerModel, entry: Entry) -> Section | None:
     """Return the section that describes the trace's violation, or None if it has none."""
-    source, plain = model.facts.source, model.plain
+    source = model.facts.source
+    plain = model.plain
     found = source.footer.violation if source.footer else None
     if found is None:
         return None
@@ -119,7 +120,8 @@ def _violation(model: ViewerModel, entry: Entry) -> Section | None:
 
 def violation_details(model: ViewerModel, is_whole: bool = False) -> list[tuple[str, str]]:
     """Return all else that is known of the violation. Unless `is_whole`, its deciding step is left out."""
-    source, plain = model.facts.source, model.plain
+    source = model.facts.source
+    plain = model.plain
     found = source.footer.violation if source.footer else None
     if found is None:
         return []
@@ -137,7 +139,9 @@ def violation_details(model: ViewerModel, is_whole: bool = False) -> list[tuple[
 
 def _difference(model: ViewerModel, entry: Entry) -> Section | None:
     """Return the section on how two compared traces differ at the selected row, if any."""
-    spot, pairs, plain = model.selected_ref, model.pairs, model.plain
+    spot = model.selected_ref
+    pairs = model.pairs
+    plain = model.plain
     if spot is None or pairs is None:
         return None
     if spot.folded:
@@ -150,14 +154,18 @@ def _difference(model: ViewerModel, entry: Entry) -> Section | None:
     if spot.mark in (MOVED, REVERSED):
         lines.append((f"step {spot.other} in the {'first' if spot.side else 'second'}", ""))
     for race in pairs.races_of(entry.id):
-        first, second = safe(race.first, plain), safe(race.second, plain)
+        first = safe(race.first, plain)
+        second = safe(race.second, plain)
         lines.append((f"at {race.node}: A has {first} first, B has {second} first", "bad"))
     return Section(WORDS[spot.mark], tuple(lines))
 
 
 def _step(model: ViewerModel, entry: Entry) -> Section:
     """Return the section on the selected step: its cause, message, output and effects."""
-    name, facts, plain, step = entry.name, model.facts, model.plain, model.step
+    name = entry.name
+    facts = model.facts
+    plain = model.plain
+    step = model.step
     to = _glyphs(model).to
     lines: list[tuple[str, str]] = []
     if caption := [safe(text, plain) for text in caption_of(entry.extra)]:
@@ -201,15 +209,19 @@ def _step(model: ViewerModel, entry: Entry) -> Section:
 
 def _state(model: ViewerModel, entry: Entry) -> Section | None:
     """Return the section with the state of the step's node and its changes, if it has a node."""
-    node, step, facts = entry.name.node, model.step, model.facts
+    node = entry.name.node
+    step = model.step
+    facts = model.facts
     if not node:
         return None
     if step > facts.known:
         return Section(f"state of {node}", ((f"read so far: {facts.known} steps", "dim"),))
-    glyphs, plain = _glyphs(model), model.plain
+    glyphs = _glyphs(model)
+    plain = model.plain
     changes = {change.field: change for change in facts.diff(step).changes}
     fold = facts.state_after(step)
-    down, seen = node in fold.down, fold.node(node)
+    down = node in fold.down
+    seen = fold.node(node)
 
     def format_value(value: object) -> str:
         """Format a state value briefly."""
@@ -217,7 +229,8 @@ def _state(model: ViewerModel, entry: Entry) -> Section | None:
 
     lines = [("down", "fault")] if down else []
     for field, value in sorted(seen.fields.items(), key=lambda item: item[0] not in changes):
-        text, style = f"{safe(field, plain)} {format_value(value)}", ""
+        text = f"{safe(field, plain)} {format_value(value)}"
+        style = ""
         if field in changes:
             old = changes[field].old
             was = "" if old is UNKNOWN else f"{format_value(old)}{glyphs.to}"
@@ -230,7 +243,8 @@ def _state(model: ViewerModel, entry: Entry) -> Section | None:
 
 def _enabled(model: ViewerModel, entry: Entry) -> Section:
     """Return the section that lists the events that were enabled before the step."""
-    known, plain = model.known_before_step(), model.plain
+    known = model.known_before_step()
+    plain = model.plain
     title = f"enabled before: {entry.en}" + (" (and inputs)" if entry.is_external else "")
     if known is None:
         return Section(title, (("asking the target...", "dim"),))
@@ -250,7 +264,8 @@ def _enabled(model: ViewerModel, entry: Entry) -> Section:
 
 def _invariants(model: ViewerModel, entry: Entry) -> Section:
     """Return the section that shows which invariants hold after the step."""
-    known, plain = model.known_before_step(), model.plain
+    known = model.known_before_step()
+    plain = model.plain
     footer = model.facts.source.footer
     found = footer.violation if footer else None
     broken = found.invariant if found and model.step >= model.violating_step else ""
@@ -285,7 +300,8 @@ def _removal_section(model: ViewerModel, entry: Entry) -> Section | None:
 
 def _log(model: ViewerModel, entry: Entry) -> Section | None:
     """Return the section with the node's latest log lines up to the step, if there are any."""
-    facts, step = model.facts, model.step
+    facts = model.facts
+    step = model.step
     lines: list[tuple[str, str]] = []
     for _ in range(LOG_STEPS_MAX):
         if not step or len(lines) >= LOGGED_MAX:

@@ -84,7 +84,8 @@ def list_chart_rows(model: ViewerModel, cells: int) -> list[Row]:
 
 def _chart_content(model: ViewerModel, chart: Chart, cells: int, height: int | None) -> Content:
     """Return the chart. The story is among the steps, and the details appear when the pane has the focus."""
-    found, sentence = chart.trace.violation, model.explanation.summary[0].text
+    found = chart.trace.violation
+    sentence = model.explanation.summary[0].text
     assert found is not None
     title = sentence if len(sentence) <= cells - VERDICT_CELLS else found.fingerprint
     rows = list_chart_rows(model, cells)
@@ -160,7 +161,8 @@ def chosen_frame(model: ViewerModel, frames: Sequence[tuple[Stack, SourceLine]])
 
 def source_content(model: ViewerModel, cells: int, height: int, scrolled: int) -> Content:
     """Return the code around the chosen frame's line, followed by the stacks of the step."""
-    frames, plain = frames_of_step(model), model.plain
+    frames = frames_of_step(model)
+    plain = model.plain
     if not frames:
         text = "The trace has no source line for this step."
         deciding = model.explanation.deciding
@@ -168,7 +170,8 @@ def source_content(model: ViewerModel, cells: int, height: int, scrolled: int) -
         return Content("", [styled_row(line, "dim") for line in wrap_text(text, cells, "", "")])
     chosen = chosen_frame(model, frames)
     frame = frames[chosen][1]
-    listing, here = model.sources.listing(frame), ">" if plain else "▶"
+    listing = model.sources.listing(frame)
+    here = ">" if plain else "▶"
     caveat = model.explanation.caveat(model.step)
     rows = [styled_row(caveat, "dim")] if caveat else []
     if listing.status:
@@ -236,7 +239,8 @@ def flow_entries(model: ViewerModel) -> list[FlowEntry]:
     topology = model.explanation.topology
     if topology is None or not model.step:
         return []
-    name, state = model.name(model.step), model.facts.state_after(model.step)
+    name = model.name(model.step)
+    state = model.facts.state_after(model.step)
     on_way = [hop.switch for hop in reversed(topology.way.hops)] if topology.way else []
     order = dict.fromkeys([name.node, name.peer, *on_way, *topology.switches])
     return [
@@ -249,12 +253,14 @@ def flow_entries(model: ViewerModel) -> list[FlowEntry]:
 
 def network_content(model: ViewerModel, cells: int, height: int) -> Content:
     """Return the network after the selected step, and its flow tables with the cursor's entry in sight."""
-    topology, plain = model.explanation.topology, model.plain
+    topology = model.explanation.topology
+    plain = model.plain
     if topology is None or model.step > model.facts.known:
         return Content("", [styled_row("still reading", "dim")])
     nodes = model.facts.source.header.nodes
     rows = draw_network(topology, nodes, model.facts.state_after(model.step), cells, plain)
-    entries, glyphs = flow_entries(model), ASCII if plain else UNICODE
+    entries = flow_entries(model)
+    glyphs = ASCII if plain else UNICODE
     cursor = min(model.entry_cursor, len(entries) - 1)
     used = (
         {(hop.switch, name) for hop in topology.way.hops for name in hop.entries}
@@ -274,7 +280,8 @@ def network_content(model: ViewerModel, cells: int, height: int) -> Content:
         since = f"step {entry.step}" if entry.step else "start"
         since += ", on the way" if (entry.switch, entry.name) in used else ""
         mark = glyphs.here if index == cursor else " "
-        head, tail = f"{mark}{sign}{entry.switch} ", f" {glyphs.to} {entry.actions}"
+        head = f"{mark}{sign}{entry.switch} "
+        tail = f" {glyphs.to} {entry.actions}"
         # A match may have a dozen fields, and must not push the actions out of sight.
         match_cells = max(MATCH_CELLS_MIN, cells - len(head) - len(tail) - len(since) - 2)
         text = head + clip(safe(entry.name, plain), match_cells, glyphs.more) + tail

@@ -121,7 +121,8 @@ def help_rows(plain: bool) -> Rows:
 
     def make(cells: int) -> list[Row]:
         """Render the help for a width of `cells`."""
-        marks, glyphs = MARKS_ASCII if plain else MARKS, ASCII if plain else UNICODE
+        marks = MARKS_ASCII if plain else MARKS
+        glyphs = ASCII if plain else UNICODE
         rows = [_head("marks before a step", cells, plain)]
         told = [f"{getattr(marks, name)} {said}" for name, said in LEGEND]
         rows += _columns(told, cells)

@@ -156,7 +156,8 @@ class SearchableModel(Protocol):
 
 def apply_filter(model: SearchableModel, text: str, test: Test) -> Work:
     """Show only the matching rows and the violation, as background work; if none match, only say so."""
-    kept, others = array("L"), 0
+    kept = array("L")
+    others = 0
     count = len(model.base)
     for row in range(count):
         spot = model.base.ref_at(row)
@@ -180,9 +181,13 @@ def apply_filter(model: SearchableModel, text: str, test: Test) -> Work:
 def search_rows(model: SearchableModel, test: Test, start: int, forward: bool, what: str) -> Work:
     """Go to the first match after row `start`, wrapping around, and count all matches, as background work."""
     count = len(model.base)
-    ahead, behind = range(start + 1, count), range(max(0, start))
+    ahead = range(start + 1, count)
+    behind = range(max(0, start))
     order = chain(ahead, behind) if forward else chain(behind[::-1], ahead[::-1])
-    first, hits, place, around = -1, 0, 0, ""
+    first = -1
+    hits = 0
+    place = 0
+    around = ""
     for passed, row in enumerate(chain(order, [start] if start >= 0 else []), 1):
         spot = model.base.ref_at(row)
         entry = model.event(spot)
@@ -201,7 +206,9 @@ def search_rows(model: SearchableModel, test: Test, start: int, forward: bool, w
     model.note = f"match {place} of {hits}{around}" if hits else f"not found: {what[:40]}"
 
 
-SAME, CHANGED = "=", "~"  # marks of a row that two traces share
+# marks of a row that two traces share
+SAME = "="
+CHANGED = "~"
 FOLD_MIN = 4  # rows of a run that are worth a row of their own instead
 
 
@@ -337,7 +344,8 @@ class FoldedRows:
 
     def ref_at(self, row: int) -> RowRef:
         """Return a reference to a row's first step, with the number of rows that are folded into it."""
-        spot, count = self._base.ref_at(self._starts[row]), self._counts[row]
+        spot = self._base.ref_at(self._starts[row])
+        count = self._counts[row]
         return spot if count == 1 else RowRef(spot.side, spot.step, spot.mark, spot.other, count)
 
     def row(self, step: int, side: int = 0) -> int:

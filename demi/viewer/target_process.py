@@ -102,7 +102,8 @@ class ReplayServer:
         if self._source is None or self._source.path != path:
             if self._source is not None:
                 self._source.close()
-            self._source, self._driver = TraceFile(path), None
+            self._source = TraceFile(path)
+            self._driver = None
         self._source.refresh()
         return self._subject, self._source
 
@@ -188,7 +189,8 @@ def reversed_order(trace: Trace, first: str, second: str) -> tuple[list[Entry], 
         raise UsageError(
             "the trace is too long to reverse a race", remedy="shorten it with demi minimize"
         )
-    a, b = places[first], places[second]
+    a = places[first]
+    b = places[second]
     causality = Causality(trace)
     between = range(a + 1, b)
     after = [index for index in between if causality.happens_before(a, index)]
@@ -285,7 +287,8 @@ class NoTarget:
 
     def branch(self) -> OtherRun | None:
         """Return the reason why no alternative run can be made, once for each request."""
-        asked, self._asked = self._asked, False
+        asked = self._asked
+        self._asked = False
         return OtherRun(problem=self._problem) if asked else None
 
 
@@ -330,7 +333,8 @@ class TargetProcess:
     def _ask(self) -> None:
         """Send the latest wanted question, unless one is still unanswered."""
         if self._wanted is not None and self._waiting is None:
-            self._waiting, self._wanted = self._wanted, None
+            self._waiting = self._wanted
+            self._wanted = None
             self._send(("at", *self._waiting))
 
     def _send(self, question: tuple[object, ...]) -> None:
@@ -381,7 +385,8 @@ class TargetProcess:
 
     def branch(self) -> OtherRun | None:
         """Return the requested alternative run once it has arrived, and only once; else None."""
-        found, self._branch = self._branch, None
+        found = self._branch
+        self._branch = None
         return found
 
     def close(self) -> None:

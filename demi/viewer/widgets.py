@@ -168,7 +168,8 @@ def marked_scrollbar(model: Callable[[], ViewerModel]) -> type[ScrollBarRender]:
         def render_bar(cls, size: int = 25, *args: Any, **options: Any) -> Segments:
             """Draw the scroll bar, with a red mark at the position of each violating step."""
             bar = super().render_bar(size, *args, **options)
-            lines, cells = model().lines, list(bar.segments)
+            lines = model().lines
+            cells = list(bar.segments)
             for row in lines.below if cells else ():
                 index = lines.line(row) * len(cells) // len(lines)
                 style = (cells[index].style or Style.null()) + Style(color="red", reverse=False)
@@ -227,7 +228,8 @@ class LanesWidget(ScrollView, can_focus=True, inherit_bindings=False):
     def renew(self) -> None:
         """Redraw after the model or the size has changed, scrolling the selected row into view."""
         cells = self.scrollable_content_region.width
-        model, old = self.model, self.picture
+        model = self.model
+        old = self.picture
         version = model.version, model.is_prose
         if (cells and (old.cells, old.version) != (cells, version)) or old.model is not model:
             self.picture = Picture(model, max(1, cells))

@@ -83,12 +83,15 @@ class Workspace:
             return
         self.focus, self.has_panes = pane, self.has_panes or pane != STEPS
         if pane not in (STEPS, CAUSE):
-            self._front, self._has_chosen_front = pane, True
+            self._front = pane
+            self._has_chosen_front = True
 
     def reveal(self, pane: str) -> None:
         """Bring a pane to the front if the trace has it, and return the focus to the steps."""
         if pane in self.panes:
-            self._front, self.focus, self.is_zoomed = pane, STEPS, False
+            self._front = pane
+            self.focus = STEPS
+            self.is_zoomed = False
             self._has_chosen_front = True
 
     def turn(self, by: int) -> None:
@@ -108,7 +111,8 @@ class Workspace:
 
     def boxes(self, size: tuple[int, int]) -> list[Box]:
         """Return the visible panes. One with the focus that finds no room is zoomed."""
-        model, panes = self._model(), self.panes
+        model = self._model()
+        panes = self.panes
         self.focus = self.focus if self.focus in panes else STEPS
         cause_rows = len(cause_content(model, max(1, size[0] - 4)).rows)
         wanted = [self.focus] if self.is_zoomed or not self.has_panes else panes
@@ -148,7 +152,8 @@ class Workspace:
         """Return the rows of all panes and the status line. The steps themselves are left blank."""
         model = self._model()
         if (shown := (model, model.step, model.frame_offset)) != self._scrolled_for:
-            self._scrolled_for, self._scrolled = shown, {}
+            self._scrolled_for = shown
+            self._scrolled = {}
         rows = [Row("")] * max(box.y + box.height for box in boxes)
         for box in boxes:
             for y, row in enumerate(self._framed(box, lane_titles), box.y):
@@ -161,8 +166,10 @@ class Workspace:
 
     def _content(self, box: Box) -> tuple[Content, int]:
         """Return the part of a pane that is in sight, and the number of rows below it."""
-        model, (cells, height) = self._model(), box.inner
-        cells, scrolled = max(1, cells - 2), self._scrolled.get(box.pane, 0)
+        model = self._model()
+        cells, height = box.inner
+        cells = max(1, cells - 2)
+        scrolled = self._scrolled.get(box.pane, 0)
         if box.pane == SOURCE:
             return source_content(model, cells, height, scrolled), 0
         if box.pane == NETWORK:
@@ -175,13 +182,16 @@ class Workspace:
         return content._replace(rows=content.rows[first:]), len(content.rows) - first - height
 
     def _framed(self, box: Box, lane_titles: Row) -> list[Row]:
-        model, (cells, height) = self._model(), box.inner
+        model = self._model()
+        cells, height = box.inner
         signs, style = self._borders(box)
         left, edge, right, side = list(signs[:4])
-        more, margin = "~" if model.plain else "…", Row(" ")
+        more = "~" if model.plain else "…"
+        margin = Row(" ")
         if box.pane == STEPS:
             heading, corner = title(model)
-            content, margin = Content(heading, [lane_titles]), Row("")
+            content = Content(heading, [lane_titles])
+            margin = Row("")
         else:
             content, below = self._content(box)
             tabs = [f"{PANES.index(tab) + 1} {tab}" for tab in box.tabs]
@@ -227,7 +237,8 @@ def _fill(row: Row, cells: int, more: str) -> Row:
 
 def _mark_line(row: Row) -> Row:
     """Return a row of code with a background, which a style asks for by ending in `+`."""
-    pieces, offset = [], 0
+    pieces = []
+    offset = 0
     for span in row.spans:
         pieces.append(styled_row(row.text[offset : span.start], "+"))
         pieces.append(styled_row(row.text[span.start : span.end], f"{span.style}+"))

@@ -8,13 +8,18 @@ API = "api"
 """The node of the application."""
 CLIENTS = ("c1", "c2", "c3")
 """The nodes that send requests. The first one also sends the setup requests and the final reads."""
-FIRST, AT_ONCE, THEN = "first", "at once", "then"
+FIRST = "first"
+AT_ONCE = "at once"
+THEN = "then"
 """The parts of a scenario, as the inputs of stored traces name them."""
 FAULT = "fault"
 """The key of a request that names what is done to it; see `faults.py`."""
 SETTINGS = {"login": "", "skip": "", "api": "", "setup": "", "rules": COMMON_RULES}
 """The settings of every web target, with their defaults."""
-WITH, WORKER, SETUP, ENV = "with", "worker", "setup", "env"
+WITH = "with"
+WORKER = "worker"
+SETUP = "setup"
+ENV = "env"
 OPTIONAL_SETTINGS = ("header", "host", WITH, WORKER, ENV)
 """Further settings. A configuration has them only if the user gave them."""
 

@@ -55,10 +55,8 @@ def _warm_up(app: WsgiApp, environ: dict[str, object], cookie: str) -> None:
     debug = vars(importlib.import_module("django.views.debug"))
     not_found = importlib.import_module("django.http").HttpResponseNotFound
     request = {"REQUEST_METHOD": "GET", "CONTENT_LENGTH": "0", "HTTP_COOKIE": cookie}
-    slow_page, debug["technical_404_response"] = (
-        debug["technical_404_response"],
-        lambda *_: not_found(),
-    )
+    slow_page = debug["technical_404_response"]
+    debug["technical_404_response"] = lambda *_: not_found()
     try:
         response: Any = app(environ | request, lambda *_: None)
         getattr(response, "close", lambda: None)()

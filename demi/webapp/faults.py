@@ -27,7 +27,8 @@ from demi.racing.faults import (
 )
 from demi.webapp.config import FAULT
 
-NO_FAULT, PROBING = "none", "probe"
+NO_FAULT = "none"
+PROBING = "probe"
 """The values of `FAULT` that ask only for the effects, with their source lines and without."""
 ATTEMPT_NODES = ("request 1", "request 2")
 UNSTEADY_RESTART = "No crash was checked, because a restart fails or changes the stored data."

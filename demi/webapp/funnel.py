@@ -38,7 +38,8 @@ def describe_start(ordering: Ordering, runs_max: int = EARLY_RUNS) -> list[str]:
 
     Raises TargetError if the login fails, or if it is already certain that nothing can be tested.
     """
-    prober, catalog = ordering.prober, ordering.catalog
+    prober = ordering.prober
+    catalog = ordering.catalog
     login = _describe_login(prober)
     for operation in ordering.operations()[: len(catalog.writers)]:
         if prober.runs < runs_max:
@@ -53,7 +54,8 @@ def describe_start(ordering: Ordering, runs_max: int = EARLY_RUNS) -> list[str]:
 
 def _describe_login(prober: Prober) -> str:
     """Describe how the login went; raise LoginError if credentials given by the user were refused."""
-    authentication, result = prober.catalog.authentication, prober.login
+    authentication = prober.catalog.authentication
+    result = prober.login
     if result.method is not None:
         return f"logged in as {authentication.user(0).name} by {result.method.describe()}"
     problem = "no operation that logs in was found"
@@ -151,7 +153,8 @@ class FunnelRecorder:
         """Return what the probes have shown up to the scenario at `visit_index`, and its pair if a
         concurrent run of it `was_judged`.
         """
-        ordering, catalog = self._ordering, self._ordering.catalog
+        ordering = self._ordering
+        catalog = self._ordering.catalog
         record = Exercise(races_requests=True, requires_write=True)
         pair = ordering.visit(visit_index).pair
         # A search may begin at a later seed.
@@ -173,7 +176,8 @@ class FunnelRecorder:
 
     def _add_probe(self, operation: ApiOperation, record: Exercise) -> None:
         """Enter what an operation achieves alone."""
-        prober, is_writer = self._ordering.prober, operation.method != "GET"
+        prober = self._ordering.prober
+        is_writer = operation.method != "GET"
         probe = prober.probe(operation)
         if probe.outcome == Outcome.FAILED and is_writer:
             record.failed_operations[operation.name] = _describe_failure(probe)

@@ -308,7 +308,10 @@ class _SourceReader:
         """Prepare to add fields to `found`. `bodies` names the variables that hold the request body,
         `known` resolves the names that the function uses, and `depth` bounds the following of calls.
         """
-        self._found, self._bodies, self._known, self._depth = found, bodies, known, depth
+        self._found = found
+        self._bodies = bodies
+        self._known = known
+        self._depth = depth
         self._values: dict[str, ast.AST] = {}  # of names, as far as they may be fields
         self._kinds: dict[str, str] = {}  # of fields that are numbers
         self._defaults: dict[str, str] = {}  # of text fields; the handler surely accepts them
@@ -321,9 +324,11 @@ class _SourceReader:
         """Note an assignment of the request's body, or of one of its fields, to a name."""
         targets = node.targets if isinstance(node, ast.Assign) else [node.target]
         for target in targets:
-            names, values = [target], [node.value]
+            names = [target]
+            values = [node.value]
             if isinstance(target, ast.Tuple) and isinstance(node.value, ast.Tuple):
-                names, values = target.elts, node.value.elts
+                names = target.elts
+                values = node.value.elts
             for name, value in zip(names, values, strict=False):
                 if isinstance(name, ast.Name) and isinstance(
                     value, ast.Subscript | ast.Call | ast.BoolOp | ast.ListComp
@@ -456,7 +461,8 @@ class _SourceReader:
                 case ast.Name(id=name) if name in self._values:
                     node = self._values[name]
                 case ast.Name(id=name) if name in self._iterated:
-                    node, is_item = self._iterated[name], True
+                    node = self._iterated[name]
+                    is_item = True
         return "", False
 
     def look(self, node: ast.AST) -> None:

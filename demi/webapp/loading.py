@@ -52,9 +52,11 @@ def evaluate_name(module: ModuleType, expression: str) -> object:
             }
             return evaluate(node.func)(*map(ast.literal_eval, node.args), **options)
         if isinstance(node, ast.Attribute):
-            owner, name = evaluate(node.value), node.attr
+            owner = evaluate(node.value)
+            name = node.attr
         else:
-            owner, name = module, ast.unparse(node)
+            owner = module
+            name = ast.unparse(node)
         if not hasattr(owner, name):
             raise MissingNameError(name, owner)
         return getattr(owner, name)

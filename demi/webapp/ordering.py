@@ -56,7 +56,8 @@ class Ordering:
 
     def __init__(self, prober: Prober, injects_faults: bool = False) -> None:
         self._injects_faults = injects_faults
-        self.prober, self.catalog = prober, prober.catalog
+        self.prober = prober
+        self.catalog = prober.catalog
         self.pass_length = 0
         """The visits after which every pair has been tested; 0 until the sequence has come that far."""
         self._visits: list[Visit] = []
@@ -132,7 +133,8 @@ class Ordering:
         postponed: list[Visit] = []
         probed: list[ApiOperation] = []
         for operation in self.operations():
-            probe, pair = self.prober.probe(operation), Pair(operation, operation)
+            probe = self.prober.probe(operation)
+            pair = Pair(operation, operation)
             for with_job in self._pairs_with_jobs(operation, probed):
                 likely.append(with_job)
                 yield Visit(with_job, self.prober.probe(with_job.first).variant, 1)
@@ -196,7 +198,8 @@ class Ordering:
             pairs = (pair for pair in self._all_pairs() if pair not in known)
             return (Visit(pair, variant, SCHEDULES_PER_SCENARIO) for pair in pairs)
 
-        again, owed = revisit_likely(), len(likely) * (VARIANTS_PER_PASS - 2)
+        again = revisit_likely()
+        owed = len(likely) * (VARIANTS_PER_PASS - 2)
         for variant in count():
             for other in visit_others(variant):
                 yield other
@@ -204,7 +207,8 @@ class Ordering:
                 yield from islice(again, share)
                 owed = max(owed - share, 0)
             yield from islice(again, owed or 2 * len(likely) * bool(self.pass_length))
-            owed, self.pass_length = 0, self.pass_length or len(self._visits)
+            owed = 0
+            self.pass_length = self.pass_length or len(self._visits)
 
     def _accesses(self, operation: ApiOperation) -> list[Access]:
         """Return the accesses to data tables that an operation made when it was probed."""

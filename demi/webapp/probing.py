@@ -73,7 +73,8 @@ class Prober:
     """Sends each API operation alone, and stores in the catalog the login and request styles that work."""
 
     def __init__(self, catalog: Catalog, backend: Backend) -> None:
-        self.catalog, self.backend = catalog, backend
+        self.catalog = catalog
+        self.backend = backend
         self.probes: dict[ApiOperation, Probe] = {}
         self.runs = 0
         self._under_way: set[ApiOperation] = set()
@@ -93,7 +94,8 @@ class Prober:
     @cached_property
     def login(self) -> LoginResult:
         """The result of trying the possible ways to log in, up to the first that works."""
-        self.catalog.login, results = None, []
+        self.catalog.login = None
+        results = []
         for method in self.catalog.authentication.methods[:LOGINS_MAX]:
             results.append(self._try_login(method))
             if results[-1].method is not None:
@@ -143,7 +145,8 @@ class Prober:
         candidates.sort(
             key=lambda entry: (entry.path.count("{"), entry.method == "GET" and not entry.secured)
         )
-        login, catalog.login = catalog.login, None
+        login = catalog.login
+        catalog.login = None
         found = [
             entry
             for entry in candidates[:WITNESSES_MAX]
@@ -154,7 +157,8 @@ class Prober:
 
     def _other_logins(self, operation: ApiOperation) -> Iterator[LoginMethod]:
         """Yield other logins for a refused operation, beginning with those that worked elsewhere."""
-        authentication, usual = self.catalog.authentication, self.login.method
+        authentication = self.catalog.authentication
+        usual = self.login.method
         current = self.catalog.login_for(operation)
         proven = [
             self.catalog.login_for(known)
@@ -228,7 +232,8 @@ class Prober:
                 and probe.response.body != best[1].response.body
             )
             if best is None or is_further or _progress(probe) > _progress(best[1]):
-                best, pending = (style, probe), list(self._alternatives(operation, style, probe))
+                best = (style, probe)
+                pending = list(self._alternatives(operation, style, probe))
             if self._is_enough(operation, probe) or not probe.can_run:
                 break
             if asks_for_login(probe.response) and asks_for_login(best[1].response):

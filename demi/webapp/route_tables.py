@@ -21,7 +21,8 @@ METHODS = ("get", "post", "put", "patch", "delete")
 WRAPPERS_MAX = 200
 """Objects that are searched for the application behind its middleware."""
 UNREADABLE = "its pattern has no names"
-INTEGER, UUID = {"type": "integer"}, {"type": "string", "format": "uuid"}
+INTEGER = {"type": "integer"}
+UUID = {"type": "string", "format": "uuid"}
 _CONVERTERS = {"int": INTEGER, "uuid": UUID}
 _ANGLED = re.compile(r"<(?:(\w*)[^:<>]*:)?(\w+)>")
 _ANY = re.compile(r"<any\(([^()]*)\):(\w+)>")
@@ -77,7 +78,8 @@ def _class_names(value: object) -> set[str]:
 
 def find_applications(outer: object) -> Iterator[tuple[str, Any]]:
     """Yield the framework applications that `outer` is or wraps, each after its mount path."""
-    pending, seen = [("", outer)], {id(outer)}
+    pending = [("", outer)]
+    seen = {id(outer)}
     for prefix, candidate in pending:
         if framework_of(candidate):
             yield prefix, candidate
@@ -295,7 +297,8 @@ def _web_py(app: Any) -> Iterator[Route]:
 
 def _cherrypy(app: Any) -> Iterator[Route]:
     """Yield the routes of a CherryPy application, which are the exposed members of a tree of objects."""
-    pending, seen = [("", app.root)], {id(app.root)}
+    pending = [("", app.root)]
+    seen = {id(app.root)}
     for path, node in pending:
         members = {name: inspect.getattr_static(node, name, None) for name in dir(node)}
         for name, member in members.items():
@@ -320,7 +323,8 @@ def _cherrypy_method(path: str, node: object, name: str) -> Iterator[Route]:
     """Yield the routes of one method of an object in the tree of a CherryPy application."""
     handler = getattr(node, name)
     if name.isupper() and getattr(node, "exposed", False):  # for the `MethodDispatcher`
-        methods, path = [name.lower()], path or "/"
+        methods = [name.lower()]
+        path = path or "/"
     elif getattr(handler, "exposed", False) and name != "default":
         is_page = name == "index" and not _argument_names(handler)
         methods = ["get"] if is_page else ["get", "post"]  # it accepts every method
@@ -435,7 +439,8 @@ def _django_view(path: str, view: Any, schemas: Mapping[str, Any]) -> Iterator[R
         return
     if any(base.__name__ == "RedirectView" for base in owner.__mro__):
         return
-    actions, options = getattr(view, "actions", None), getattr(view, "initkwargs", None) or {}
+    actions = getattr(view, "actions", None)
+    options = getattr(view, "initkwargs", None) or {}
     for method in METHODS:
         handler = getattr(owner, actions.get(method, "") if actions else method, None)
         # Django's form views accept PUT as another name for POST.

@@ -73,10 +73,8 @@ def read_catalog(config: Config, own_document: Mapping[str, object] | None) -> C
     if config.get("api"):
         given = read_api_document(Path(config["api"]), str(config.get("host", "")))
         document = {**framework_facts(document), **given}
-    users, headers = (
-        users_of(str(config.get("login", ""))),
-        parse_headers(str(config.get("header", ""))),
-    )
+    users = users_of(str(config.get("login", "")))
+    headers = parse_headers(str(config.get("header", "")))
     return Catalog(document, users, str(config.get("skip", "")), headers)
 
 

@@ -15,7 +15,8 @@ from time import monotonic
 
 from demi.core.errors import DemiError, ExitCode
 
-FIRST_CPU_SECONDS, LATER_CPU_SECONDS = 2, 4
+FIRST_CPU_SECONDS = 2
+LATER_CPU_SECONDS = 4
 Listener = Callable[[int], None]
 """Takes the CPU seconds of the start so far. It is called while the standard library is simulated."""
 _listeners: list[Listener] = []
@@ -40,7 +41,9 @@ class SlowStartError(DemiError):
 @contextmanager
 def limiting_starts(seconds: float) -> Iterator[None]:
     """Raise SlowStartError if a start inside this context is still going on after so long; 0 is no limit."""
-    clock, is_late = monotonic, False  # this reference is not replaced by the simulated clock
+    # this reference is not replaced by the simulated clock
+    clock = monotonic
+    is_late = False
     deadline = clock() + seconds
 
     def check(cpu_seconds: int) -> None:

@@ -40,7 +40,8 @@ class _Nodes(Ledger):
 
     def __init__(self, servers: Sequence[str], promises: Promises, model: int = 2) -> None:
         super().__init__(servers)
-        self.promises, self.model = promises, model
+        self.promises = promises
+        self.model = model
         self._failed: dict[str, Call] = {}
         """The last call of each operation that has been tried, but has never succeeded."""
         self._succeeded: set[str] = set()
@@ -193,7 +194,8 @@ class Counter(_Nodes):
             added = {total + delta for total in sums}
             is_due = addition.status == OK and addition.ended < call.began
             sums = added if is_due else added | sums
-        lowest, highest = min(sums), max(sums)
+        lowest = min(sums)
+        highest = max(sums)
         self._wrong.pop(call.server, None)
         if not lowest <= call.result <= highest:
             expected = f"{lowest}" if lowest == highest else f"between {lowest} and {highest}"
@@ -289,7 +291,8 @@ class Kafka(_Nodes):
 
     def _find_skip(self) -> Detail | None:
         for (client, key), polled in self._polled.items():
-            got, server = set(polled), server_of(client)
+            got = set(polled)
+            server = server_of(client)
             for (of, offset), value in self._messages.items():
                 if of == key and polled and offset < polled[-1] and offset not in got:
                     text = (

@@ -23,7 +23,8 @@ from demi.history.operations import OK, Operation
 from demi.interpose.processes.programs.program import Server, split_command
 
 OURS = "node.py"
-NODES, CLIENTS = ("n1", "n2", "n3"), ("c1", "c2", "c3")
+NODES = ("n1", "n2", "n3")
+CLIENTS = ("c1", "c2", "c3")
 
 
 def node(command: str, topology: bool) -> Server:

@@ -196,7 +196,8 @@ def _profile(config: Config) -> Profile:
     datagrams = config["coordination"] != "none"
     known = known_inputs(topology, service, datagrams, has_real_hosts(config))
     inputs = read_inputs(drawn_inputs(config, known), known, topology.name)
-    count, spacing = (config["count"],) * 2, (0, config["spacing"])
+    count = (config["count"],) * 2
+    spacing = (0, config["spacing"])
     plain = profile(topology, inputs, count, spacing, service, datagrams)
     if not has_real_hosts(config):
         return after_discovery(plain) if waits_for_faucet(config) else plain

@@ -39,7 +39,8 @@ class Causes:
     def begin_step(self, delivery: Event | None, is_passed_on: bool) -> None:
         """Note that a step begins. With `is_passed_on`, what it sends has the cause of its delivery."""
         known = self._of_event.pop(delivery, None) if delivery else None
-        self.current, self._is_passed_on = known or Consequences(), is_passed_on
+        self.current = known or Consequences()
+        self._is_passed_on = is_passed_on
         if delivery is None:
             self.repeated_hops = 0
 

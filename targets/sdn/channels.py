@@ -265,7 +265,8 @@ class Channels(Reading):
 
     def _negotiate(self, node: int, switch: int, message: bytes) -> None:
         """Choose the version of a connection from the controller's hello. Raises TargetError if it fails."""
-        version, is_hello = message[0], message[1] == Type.HELLO
+        version = message[0]
+        is_hello = message[1] == Type.HELLO
         if is_hello and version == v1_0.VERSION:
             if self.model >= CHECKS_GROUPS and isinstance(self.controllers[node], Informed):
                 raise TargetError(

@@ -20,7 +20,11 @@ from demi.interpose.network.model import (
     timer_slot,
 )
 
-CLOCK, EXPIRE, PING, STREAM, RECONNECT = "clock", "expire", "ping", "stream", "reconnect"
+CLOCK = "clock"
+EXPIRE = "expire"
+PING = "ping"
+STREAM = "stream"
+RECONNECT = "reconnect"
 NAMES = {timer_slot(name): name for name in (CLOCK, EXPIRE, PING, STREAM, RECONNECT)}
 _START = int(Kind.START)
 

@@ -50,7 +50,8 @@ def _verify(world: NetworkWorld, nodes: Nodes, args: Args) -> None:
 
 def _arp(world: NetworkWorld, nodes: Nodes, args: Args) -> None:
     """Make a host send an ARP request for another host."""
-    src, dst = world.wiring.hosts[nodes[0]], world.wiring.hosts[args["to"]]
+    src = world.wiring.hosts[nodes[0]]
+    dst = world.wiring.hosts[args["to"]]
     world.host_sends(src, arp_frame(ARP_REQUEST, src.ends, (0, dst.ip)))
 
 
@@ -83,7 +84,8 @@ def _set_port(world: NetworkWorld, nodes: Nodes, args: Args, there: bool) -> Non
 
 def _crash(world: NetworkWorld, nodes: Nodes, args: Args) -> None:
     """Crash a controller or a switch, closing its channels and dropping its messages in flight."""
-    name, node = nodes[0], world.index[nodes[0]]
+    name = nodes[0]
+    node = world.index[nodes[0]]
     if node < len(world.controllers):
         world.controllers[node].crash()
         world.half_open = {pair: n for pair, n in world.half_open.items() if pair[0] != node}
@@ -105,7 +107,8 @@ def _crash(world: NetworkWorld, nodes: Nodes, args: Args) -> None:
 
 def _restart(world: NetworkWorld, nodes: Nodes, args: Args) -> None:
     """Restart a crashed controller or switch, and reconnect its control channels."""
-    name, node = nodes[0], world.index[nodes[0]]
+    name = nodes[0]
+    node = world.index[nodes[0]]
     if node < len(world.controllers):
         world.controllers[node].restart()
         world.run(node)
@@ -119,7 +122,8 @@ def _restart(world: NetworkWorld, nodes: Nodes, args: Args) -> None:
 
 def _cut(world: NetworkWorld, nodes: Nodes, args: Args) -> None:
     """Cut the link between two switches, dropping the frames on it."""
-    a, b = world.index[nodes[0]], world.index[nodes[1]]
+    a = world.index[nodes[0]]
+    b = world.index[nodes[1]]
     world.lose(a, b)
     world.lose(b, a)
     world.wiring.cut.add(pair(*nodes))

@@ -112,7 +112,8 @@ class Inputs:
 
     def _validate(self, external: External) -> None:
         """Raise TargetError if an input has an unknown label, or unsuitable nodes or arguments."""
-        world, word = self._world, external.label or external.kind.name.lower()
+        world = self._world
+        word = external.label or external.kind.name.lower()
         if word not in DO:
             raise TargetError(
                 f"an OpenFlow network does not support {word}",
@@ -247,7 +248,8 @@ def _may_verify(world: NetworkWorld, nodes: Nodes, args: Args) -> bool:
     """Return whether the network has settled, and links and routes lead from one host to the other."""
     if not (is_quiescent(world.events) and world.view.is_control_plane_up()):
         return False
-    src, dst = world.wiring.hosts[nodes[0]], world.wiring.hosts[args["to"]]
+    src = world.wiring.hosts[nodes[0]]
+    dst = world.wiring.hosts[args["to"]]
     if not all(_may_send(world, (host.name,), args) for host in (src, dst)):
         return False
     parts = islands(world.wiring)

@@ -16,12 +16,22 @@ from demi.targets.sdn.openflow.oxm import ABSENT, NO_HEADERS, VLAN_PRESENT, Head
 
 BROADCAST = 0xFFFFFFFFFFFF
 LLDP_GROUPS = frozenset((0x0180C200000E, 0x0180C2000003, 0x0180C2000000))
-ARP, IPV4, IPV6, VLAN, LLDP = 0x0806, 0x0800, 0x86DD, 0x8100, 0x88CC
+ARP = 0x0806
+IPV4 = 0x0800
+IPV6 = 0x86DD
+VLAN = 0x8100
+LLDP = 0x88CC
 TAGS = frozenset((VLAN, 0x88A8))  # of customers and of providers
-TCP, UDP, ICMP, ICMPV6 = 6, 17, 1, 58
-ARP_REQUEST, ARP_REPLY = 1, 2
-ECHO_REQUEST, ECHO_REPLY = 8, 0
-SYN, ACK = 0x02, 0x10
+TCP = 6
+UDP = 17
+ICMP = 1
+ICMPV6 = 58
+ARP_REQUEST = 1
+ARP_REPLY = 2
+ECHO_REQUEST = 8
+ECHO_REPLY = 0
+SYN = 0x02
+ACK = 0x10
 _PING_DATA = b"demi ping."
 
 
@@ -40,8 +50,10 @@ def parse(data: bytes) -> Packet:
         return Packet(tuple(h), data)
     h[oxm.ETH_DST] = int.from_bytes(data[0:6], "big")
     h[oxm.ETH_SRC] = int.from_bytes(data[6:12], "big")
-    kind, offset = (data[12] << 8) | data[13], 14
-    h[oxm.VLAN_VID], tags = 0, []
+    kind = (data[12] << 8) | data[13]
+    offset = 14
+    h[oxm.VLAN_VID] = 0
+    tags = []
     while kind in TAGS and len(data) >= offset + 4:
         tag, kind = struct.unpack_from("!HH", data, offset)
         tags.append(1 << 15 | tag >> 13 << 12 | tag & 0xFFF)
@@ -82,9 +94,11 @@ def _parse_transport(h: list[int], data: bytes, offset: int) -> None:
         return
     first, second = struct.unpack_from("!HH", data, offset)
     if h[oxm.IP_PROTO] == TCP:
-        h[oxm.TCP_SRC], h[oxm.TCP_DST] = first, second
+        h[oxm.TCP_SRC] = first
+        h[oxm.TCP_DST] = second
     elif h[oxm.IP_PROTO] == UDP:
-        h[oxm.UDP_SRC], h[oxm.UDP_DST] = first, second
+        h[oxm.UDP_SRC] = first
+        h[oxm.UDP_DST] = second
     elif h[oxm.IP_PROTO] == ICMP:
         h[oxm.ICMPV4_TYPE], h[oxm.ICMPV4_CODE] = data[offset], data[offset + 1]
     elif h[oxm.IP_PROTO] == ICMPV6:
@@ -145,7 +159,8 @@ def set_field(packet: Packet, index: int, value: int, is_exact: bool = False) ->
 
 def _update_transport_checksum(data: bytearray, offset: int) -> None:
     """Recompute the checksum of the TCP, UDP or ICMP header in the IPv4 packet at `offset`, in place."""
-    protocol, start = data[offset + 9], offset + (data[offset] & 15) * 4
+    protocol = data[offset + 9]
+    start = offset + (data[offset] & 15) * 4
     end = offset + int.from_bytes(data[offset + 2 : offset + 4])
     place = start + {TCP: 16, UDP: 6, ICMP: 2}.get(protocol, len(data))
     if place + 2 > min(end, len(data)) or (protocol == UDP and not any(data[place : place + 2])):

@@ -24,7 +24,8 @@ _YOURS = f"{_OURS} twice:1"  # what applications keep of a switch must survive i
 _REAL = "send:2 ping:2 stream:2 connect:2 flow:2 migrate:1 cut:1"
 _LASTING = ("cut", "port", "twice")
 STEPS = 6000
-STEPS_PER_PING, STEPS_PER_LINK = 300, 600
+STEPS_PER_PING = 300
+STEPS_PER_LINK = 600
 """What the final pings and the discovery of links add to the step limit."""
 CABLES = 5
 """The step limit is meant for so many cables. It grows with them, since a flood crosses all."""
@@ -115,7 +116,8 @@ def _pinged_pairs(hosts: Sequence[str]) -> list[tuple[str, str]]:
     pairs = list(combinations(hosts, 2))
     if len(pairs) <= PAIRS_MAX:
         return pairs
-    count, partners = len(hosts), max(1, PAIRS_MAX // len(hosts))
+    count = len(hosts)
+    partners = max(1, PAIRS_MAX // len(hosts))
     distances = [max(1, count // 2 >> halvings) for halvings in range(partners)]
     chosen = [(host, hosts[(i + d) % count]) for d in distances for i, host in enumerate(hosts)]
     return list(dict.fromkeys(chosen))
@@ -179,7 +181,8 @@ Maker = Callable[[Draw, Sequence[str], int], Sequence[External]]
 
 def _makers(topology: Topology, service: str, datagrams: bool) -> dict[str, Maker]:
     """Return the random generator of each kind of input that this network supports, by name."""
-    hosts, switches = topology.hosts, topology.switches
+    hosts = topology.hosts
+    switches = topology.switches
     links = [(a, b) for a, _, b, _ in topology.links]
     ports = [(a, p) for a, p, _, _ in topology.links] + [(b, q) for _, _, b, q in topology.links]
 

@@ -14,7 +14,8 @@ follows the specifications, and version 3 Open vSwitch. Version 4 also sees a st
 copy of a packet that bypasses its waypoint."""
 SETTLE_SECONDS = 12.0
 """Enough for two rounds of the link discovery of Ryu and POX, and for POX to notice a lost link."""
-FAUCET, YAML = "faucet", (".yaml", ".yml")
+FAUCET = "faucet"
+YAML = (".yaml", ".yml")
 FAUCET_SETTLE_SECONDS = 30.0
 """faucet forwards between switches only once it has probed their links."""
 

@@ -28,10 +28,13 @@ Ends = tuple[int, int]
 Build = Callable[[Ends, Ends], bytes]
 """Builds a frame from the (MAC, IPv4) addresses of its source and its destination."""
 PAYLOAD = b"demi"
-UDP_PORT, TCP_PORT, CLIENT_PORT = 7, 80, 40000
+UDP_PORT = 7
+TCP_PORT = 80
+CLIENT_PORT = 40000
 PING_PATIENCE = (0.0, 1.0, 2.0, 4.0)
 """The seconds for which each attempt of a final ping waits, once nothing is in flight."""
-STREAM_PINGS, STREAM_SECONDS = 5, 4.0
+STREAM_PINGS = 5
+STREAM_SECONDS = 4.0
 """A stream keeps entries with the usual idle timeouts in use for longer than the network has to settle."""
 WAITING_MAX = 3  # packets that a host keeps for an unresolved address
 
@@ -78,7 +81,9 @@ class HostTraffic:
         self.is_real = is_real
         self.sent = 0
         self.delivered = 0
-        self._sent, self._delivered = Counter[int](), Counter[int]()  # by protocol
+        # by protocol
+        self._sent = Counter[int]()
+        self._delivered = Counter[int]()
         self.tried: set[tuple[str, str]] = set()
         self.answered: set[tuple[str, str]] = set()
         self.failed: FinalPing | None = None
@@ -159,7 +164,8 @@ class HostTraffic:
 
     def _hear_arp(self, host: Host, headers: oxm.Headers) -> None:
         """Answer a request for the host's address, and learn the sender's as RFC 826 says."""
-        mac, ip = headers[oxm.ARP_SHA], headers[oxm.ARP_SPA]
+        mac = headers[oxm.ARP_SHA]
+        ip = headers[oxm.ARP_SPA]
         is_target = headers[oxm.ARP_TPA] == host.ip
         if is_target and headers[oxm.ARP_OP] == ARP_REQUEST:
             self._world.host_sends(host, packets.arp_frame(ARP_REPLY, host.ends, (mac, ip)))
@@ -171,7 +177,8 @@ class HostTraffic:
     def _hear_ip(self, host: Host, packet: Packet) -> None:
         """Count a packet that has arrived, and answer a ping or a step of a TCP handshake."""
         headers = packet.headers
-        protocol, source = headers[oxm.IP_PROTO], headers[oxm.IPV4_SRC]
+        protocol = headers[oxm.IP_PROTO]
+        source = headers[oxm.IPV4_SRC]
         flags = packets.tcp_flags(packet) if protocol == TCP else 0
         is_ping = headers[oxm.ICMPV4_TYPE] == packets.ECHO_REQUEST
         if protocol == UDP or is_ping or flags == packets.SYN:
@@ -214,7 +221,8 @@ class HostTraffic:
 
     def repeat_final_ping(self) -> None:
         """Make the next attempt, or give up."""
-        ping, world = self._final, self._world
+        ping = self._final
+        world = self._world
         assert ping is not None
         if ping.attempts == len(PING_PATIENCE):
             self.failed = ping

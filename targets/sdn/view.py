@@ -78,7 +78,8 @@ class NetworkView(View):
 
     def fields(self, node: int) -> dict[str, object] | None:
         """Return the current fields of a controller, host or switch, or None while it is down."""
-        world, name = self.world, self.names[node]
+        world = self.world
+        name = self.names[node]
         if node < len(world.controllers):
             return {"up": True} if world.controllers[node].alive else None
         host = world.wiring.hosts.get(name)

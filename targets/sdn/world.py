@@ -181,7 +181,8 @@ class NetworkWorld(Channels):
             self.topology, self._table_size, partial(self._make_switch, self._switches())
         )
         self.causes = Causes()
-        self.hang_ups, self.redialling = {}, set()
+        self.hang_ups = {}
+        self.redialling = set()
         self.traffic = HostTraffic(self, self._real_hosts)
         self.translators = {}
         self.senders = {}

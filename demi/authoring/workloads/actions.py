@@ -96,12 +96,14 @@ def _check_memberships(
 ) -> None:
     """Follow every order of the actions. Each must have its turn, and none may remove the last member."""
     paths: dict[frozenset[str], tuple[str, ...]] = {first: ()}
-    queue, unused = [first], dict.fromkeys(plans)
+    queue = [first]
+    unused = dict.fromkeys(plans)
     for members in queue:
         for name, plan in plans.items():
             if not (members.issuperset(plan["removes"]) and members.isdisjoint(plan["adds"])):
                 continue
-            staying, path = members.difference(plan["removes"]), (*paths[members], name)
+            staying = members.difference(plan["removes"])
+            path = (*paths[members], name)
             if staying.isdisjoint(endpoints):
                 raise TargetError(
                     f"{', then '.join(path)} would remove the last member that gets a client",

@@ -27,7 +27,8 @@ from demi.history.workloads.transactions import TransactionChecker
 
 OWN_KIND = "own"
 """The kind of a workload that the user has written."""
-_TAKES_VALUE, _RETURNS_VALUES = OperationKind(("value",)), OperationKind(result="values")
+_TAKES_VALUE = OperationKind(("value",))
+_RETURNS_VALUES = OperationKind(result="values")
 _ON_KEYS = {"write": OperationKind(("key", "value")), "read": OperationKind(("key",), "value")}
 KINDS = {
     "set": Workload({"add": _TAKES_VALUE, "read": _RETURNS_VALUES}, generate_set, SetChecker),

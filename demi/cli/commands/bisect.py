@@ -86,14 +86,16 @@ def bisect(
 def _make_question(session: CommandSession, argument: Path | None, spec: str) -> BisectQuestion:
     """Resolve the trace and name its target in a way that also works in an older checkout."""
     path = session.resolve(argument)
-    trace, configuration = session.read(path), session.configuration
+    trace = session.read(path)
+    configuration = session.configuration
     if trace.violation is None:
         raise UsageError(
             "the trace shows no violation",
             where=session.trace,
             remedy="give a trace that ends in a violation",
         )
-    name, spec = trace.header.target, session.stored_target(spec)
+    name = trace.header.target
+    spec = session.stored_target(spec)
     if not spec and name not in known_targets(configuration):
         spec = stored_target(session.project.store_folder(), trace.header)
         if not spec:
@@ -154,7 +156,8 @@ def _bisect_and_report(
 def _describe_change(names: Sequence[str], change: CodeChange, was_fixed: bool) -> str:
     """Describe in which version a violation appeared or was fixed."""
     verb = "was corrected" if was_fixed else "appeared"
-    before, after = names[change.before], names[change.after]
+    before = names[change.before]
+    after = names[change.after]
     if skipped := change.after - change.before - 1:
         return (
             f"{verb} between {before} and {after}; {plural(skipped, 'version')} could not be tested"
@@ -170,7 +173,8 @@ def _describe_no_change(
     if all_fail is None:
         text = f"only {tested[0]} could be tested" if tested else "no version could be tested"
         return text, remedies[-1] if remedies else "see the reasons after `skipped`"
-    first, last = tested[0], tested[-1]
+    first = tested[0]
+    last = tested[-1]
     if all_fail:
         text = f"{first} and {last} both fail, so the violation is at least as old as {first}"
         return text, "if there is an older version, include it with --between A..B"

@@ -74,7 +74,8 @@ def check(
     sets = [*(set_ or []), *parse_target_options(context, loaded.target)]
     session.config(loaded, bug, sets)  # reject unknown settings before any process starts
     variants = process_variants(hash_seeds, loaded.target.hash_seed)
-    events, notes = 0, set[str]()
+    events = 0
+    notes = set[str]()
     for number in range(1, runs + 1):
         schedule = Schedule(target, bug, tuple(sets), seed, steps, session.profile)
         with session.progress() as progress:
@@ -132,7 +133,8 @@ def _report_mismatch(
     """Report the first step that differs, the events that led to it, and the likely cause."""
     from demi.scheduler.replay import causal_chain
 
-    variant, seed = mismatch.variant, mismatch.trace.header.seed
+    variant = mismatch.variant
+    seed = mismatch.trace.header.seed
     where = f" ({variant.text})" if variant else " (run twice in one process)"
     causes = causal_chain(mismatch.trace, mismatch.divergence.step)
     suspects = [] if mismatch.call else find_suspects(target)

@@ -394,9 +394,11 @@ def _check_transactions(
         return _report_untested(session, operations)
     what = plural(len(operations), "transaction")
     if anomalies:
-        answer, text = Judgement.NO, f"not {level}: {len(anomalies)} found"
+        answer = Judgement.NO
+        text = f"not {level}: {len(anomalies)} found"
     elif level != STRICT:
-        answer, text = Judgement.YES, f"{level}: no anomaly in {what}"
+        answer = Judgement.YES
+        text = f"{level}: no anomaly in {what}"
     else:
         finding = find_order(operations, seconds)
         answer = finding.answer

@@ -148,7 +148,8 @@ def _open_debugger(
     from demi.interpose.python.inspection import inside
 
     at, node, break_, listen, do, lenient, gdb, sets = options
-    run, subject = local.trace, local.subject
+    run = local.trace
+    subject = local.subject
     job = ReplayJob(session, loaded, subject, run, sets)
     start = None if at or node else starting_point(run)
     visit = visit_of(run, str(start.step), start.node) if start else visit_of(run, at, node)
@@ -233,7 +234,8 @@ def _native_start(trace: Trace, start: Start) -> tuple[int, list[str]]:
     from demi.render.cause import find_cause
     from demi.trace.deciding import CODE_LEADS
 
-    deciding, line = find_cause(trace).deciding, start.line
+    deciding = find_cause(trace).deciding
+    line = start.line
     if deciding is None or deciding.basis in ("raised", "stopped", "waits"):
         return 0, []
     if (
@@ -295,7 +297,8 @@ def _debug_python_process(
     from demi.debugger import python_process
     from demi.interpose.processes.world import processes
 
-    world, trace = processes(job.subject.world), job.trace
+    world = processes(job.subject.world)
+    trace = job.trace
     if world is None or (break_ and ".py:" not in break_):
         return None
     if break_:
@@ -417,10 +420,12 @@ def _debug_program(
         and (step := point_step(job.trace, visit.node))
         and (start is None or start.step == step)
     ):
-        visit, end = Visit(step, visit.node, is_at_point=True), False
+        visit = Visit(step, visit.node, is_at_point=True)
+        end = False
     elif start is not None and not do:
         step, first = _native_start(job.trace, start)
-        visit, end = visit._replace(step=step or visit.step), not step
+        visit = visit._replace(step=step or visit.step)
+        end = not step
     return _run_gdb(job, visit, first, do, end=end, lenient=lenient)
 
 
@@ -433,7 +438,8 @@ def _debug_at_breakpoint(job: ReplayJob, visit: Visit, options: _Options) -> int
     text = options.break_
     place, _, nth = text.rpartition(":") if text.count(":") > 1 else (text, "", "")
     if not nth.isdigit():  # as in std::list
-        place, nth = text, "1"
+        place = text
+        nth = "1"
 
     def run(node: str) -> int:
         first = native.seek_breakpoint(place, int(nth[:9]))

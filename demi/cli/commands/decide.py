@@ -26,7 +26,8 @@ if TYPE_CHECKING:
     from demi.scheduler.execute import Subject
     from demi.trace.model import Trace
 
-IN_ORDER, ANY_ORDER = "fifo", "pos"
+IN_ORDER = "fifo"
+ANY_ORDER = "pos"
 RANDOM_RUNS = 300  # tried if sending the inputs sequentially does not show the violation
 
 
@@ -87,9 +88,12 @@ def decide(
         text = f"{question.invariant}: {question.text}. A run of {inputs} does not show it"
         lines.append(Line("spurious", text, "warn"))
     code = exit_code_of(bool(shown), is_answered=not open_questions)
-    verdict, text, style = "holds", "nothing can go wrong", "good"
+    verdict = "holds"
+    text = "nothing can go wrong"
+    style = "good"
     if shown:
-        verdict, style = "violated", "bad"
+        verdict = "violated"
+        style = "bad"
         text = f"{plural(shown, 'proposal')} confirmed by a run; the rest holds"
     if open_questions:
         verdict = verdict if shown else "unknown"

@@ -164,7 +164,8 @@ def _show_finding(
     raise_minimizer_error(session, job.loaded, finding)
     for message in render_trace_messages(finding.trace, WIDTH):
         session.writer.emit(message)
-    path, original = finding.original_path, finding.original
+    path = finding.original_path
+    original = finding.original
     page = Path(job.settings.out) / f"{system}.html"
     source = Source(finding.trace, finding.path.name, original if finding.report else None)
     write_file(page, FORMATS["html"].write(source))

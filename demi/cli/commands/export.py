@@ -34,7 +34,8 @@ def complete_export_format(incomplete: str) -> list[str]:
     return [name for name in (*FORMATS, SCENARIO, NATIVE) if name.startswith(incomplete)]
 
 
-NATIVE, SCENARIO = "native", "scenario"
+NATIVE = "native"
+SCENARIO = "scenario"
 JSON_FORMATS = ("chrome", "otlp")  # formats that are one JSON value
 
 
@@ -356,8 +357,10 @@ def diff(
     from demi.render.differences import align
 
     session: CommandSession = context.obj
-    first, second = session.resolve(first), session.resolve(second)
-    left, right = session.read_masked(first), session.read_masked(second)
+    first = session.resolve(first)
+    second = session.resolve(second)
+    left = session.read_masked(first)
+    right = session.read_masked(second)
     if out:
         from demi.export import html
         from demi.export.steps import Source
@@ -397,7 +400,8 @@ def _header_differences(left: Trace, right: Trace) -> Iterator[Message]:
     from demi.render.cells import brief
 
     for key in COMPARED_HEADER_FIELDS:
-        first, second = getattr(left.header, key), getattr(right.header, key)
+        first = getattr(left.header, key)
+        second = getattr(right.header, key)
         if first != second:
             text = f"{key} {brief(first, 200)} -> {brief(second, 200)}"
             data = {"key": key, "left": first, "right": second}
@@ -411,7 +415,8 @@ def _row(pair: Pair, left: Trace, right: Trace) -> Message:
     changed: list[str] = []
     values: dict[str, object] = {}
     if pair.left is not None and pair.right is not None:
-        first, second = left.entries[pair.left], right.entries[pair.right]
+        first = left.entries[pair.left]
+        second = right.entries[pair.right]
         changed = differences(first, second)
         values = {
             part: [getattr(first, part), getattr(second, part)]

@@ -132,10 +132,12 @@ def init(
     if kind in CLIENTS:
         path = Path(file or "my_store.toml")
         texts, build = _fill_client_templates(kind, path)
-        search, fix = "fuzz", "mode=resend"
+        search = "fuzz"
+        fix = "mode=resend"
     else:
         path = _check_file_name(file or f"my_{kind.partition('-')[0]}.py")
-        texts, build = _fill_templates(kind, path), _build_command(kind, path)
+        texts = _fill_templates(kind, path)
+        build = _build_command(kind, path)
         search = "explore" if kind in EXPLORED else "fuzz"
         fix = "atomic=true" if kind in EXPLORED else f"{KINDS[kind]}=true"
     _write_new_files(texts)
@@ -183,7 +185,8 @@ def _write_for_compose(session: CommandSession, path: Path, source: Path | None)
             f"there is no Compose file beside {path}",
             remedy=f"call it {MAIN[0]}, or name one in that folder with --from",
         )
-    config, main = read_config(source), source.name
+    config = read_config(source)
+    main = source.name
     images = [image_of(config, name, path.parent) for name in config.services]
     save = saving_command([*filter(None, images)], str(path.with_name("images.tar")))
     name = re.sub(r"[^\w-]", "_", path.resolve().parent.name)
@@ -266,13 +269,15 @@ def _program_beside(kind: str, path: Path) -> Path:
 
 def _build_command(kind: str, path: Path) -> str:
     """Return the command that compiles the program of a target, or "" if it needs none."""
-    program, compiler = _program_beside(kind, path), ENGINES.get(kind, _Language()).compiler
+    program = _program_beside(kind, path)
+    compiler = ENGINES.get(kind, _Language()).compiler
     return compiler and f"{compiler} -o {shlex.join([str(program.with_suffix('')), str(program)])}"
 
 
 def _fill_templates(kind: str, path: Path) -> dict[Path, str]:
     """Fill in the templates of a kind, and return their texts by path."""
-    program, build = _program_beside(kind, path), _build_command(kind, path)
+    program = _program_beside(kind, path)
+    build = _build_command(kind, path)
     target = "engine" if kind in ENGINES else kind
     texts = {path: SKELETONS / f"{target}.txt", program: SKELETONS / f"{kind}_program.txt"}
     filled = {
@@ -293,7 +298,8 @@ def _fill_client_templates(kind: str, path: Path) -> tuple[dict[Path, str], str]
         raise UsageError(
             f"{path.name!r} is no name for a target in TOML", where="FILE", remedy=remedy
         )
-    client, program = CLIENTS[kind], _program_beside(kind, path)
+    client = CLIENTS[kind]
+    program = _program_beside(kind, path)
     source = path.with_name(f"{path.stem}_client{client.suffix}")
     names = {path: "client", program: "cluster_program", source: kind}
     filled = {

@@ -83,13 +83,15 @@ def _list(session: CommandSession) -> None:
 
 def _describe_setting(target: Target, key: str, value: object) -> str:
     """Show a setting's value, and the other values that a search tries."""
-    text, tried = repr(mask_setting(key, value)), ", ".join(map(repr, target.vary.get(key, ())))
+    text = repr(mask_setting(key, value))
+    tried = ", ".join(map(repr, target.vary.get(key, ())))
     return f"{text}; each run of a search uses one of {tried}" if tried else text
 
 
 def _describe(loaded: LoadedTarget, subject: Subject) -> Message:
     """Return the settings, known bugs and invariants of a target."""
-    target, can = loaded.target, subject.world.capabilities
+    target = loaded.target
+    can = subject.world.capabilities
     version = target.version(subject.config)
     lines = [
         Line("target", f"{target.name} {version}".strip() + f"  ({loaded.source})"),

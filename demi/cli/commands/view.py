@@ -32,7 +32,9 @@ if TYPE_CHECKING:
     from demi.viewer.target_process import ReplaySource
 
 
-WIDTH_MIN, WIDTH_MAX = 20, 1000  # narrower is unreadable, and no terminal is wider
+# narrower is unreadable, and no terminal is wider
+WIDTH_MIN = 20
+WIDTH_MAX = 1000
 
 CONTEXT_STEPS = 10  # steps that are printed before and after `--at`
 
@@ -174,7 +176,8 @@ def _step_range(
 
     if at:
         step = _find_step(run, at)
-        first, last = first or max(1, step - CONTEXT_STEPS), last or step + CONTEXT_STEPS
+        first = first or max(1, step - CONTEXT_STEPS)
+        last = last or step + CONTEXT_STEPS
     if first is None and last is None:
         return None, None
     first = first or 1

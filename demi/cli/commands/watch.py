@@ -97,7 +97,8 @@ def watch(
 
     session: CommandSession = context.obj
     if trace is not None and not is_trace_argument(trace):  # an expression about the latest finding
-        expressions, trace = [str(trace), *(expressions or ())], None
+        expressions = [str(trace), *(expressions or ())]
+        trace = None
     run = session.read(trace)
     if not expressions and not line:
         raise UsageError(
@@ -121,7 +122,8 @@ def watch(
 
         with LocalRun(session, loaded, subject, run) as local:
             session.warn_of_other_version(run, subject)
-            nodes, texts = [node] if node else [], [*dict.fromkeys(expressions or ())]
+            nodes = [node] if node else []
+            texts = [*dict.fromkeys(expressions or ())]
             place = Place.parse(line)
             question = Question(place, texts, condition, writes, nodes, first, last, limit or 0)
             check_question(question, run, steps)
@@ -181,7 +183,8 @@ def _watch_line(job: ReplayJob, place: str, expressions: list[str]) -> int:
     from demi.debugger.expressions import watch_line
     from demi.debugger.program import ProgramFiles, line_in
 
-    nodes, times = python_nodes(job), 0
+    nodes = python_nodes(job)
+    times = 0
 
     def show(found: LineReached) -> None:
         """Print the watched values for one visit of the source line."""

@@ -57,7 +57,8 @@ def what_if(
     if (
         trace is not None and not event and not is_trace_argument(trace)
     ):  # an event of the latest finding
-        event, trace = str(trace), None
+        event = str(trace)
+        trace = None
     trace = session.resolve(trace)
     run = session.read(trace)
     step = visit_of(run, at).step

@@ -10,7 +10,8 @@ from collections.abc import Mapping
 from enum import StrEnum
 from typing import NamedTuple
 
-PATIENCE_FACTOR, LEAST_PATIENCE_SECONDS = 3.0, 1.0
+PATIENCE_FACTOR = 3.0
+LEAST_PATIENCE_SECONDS = 1.0
 """A cue is awaited for so many times as long as in its run, and for so much longer. Both are guesses."""
 
 

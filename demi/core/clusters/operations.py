@@ -127,14 +127,17 @@ class History:
             self._counts[client] += 1
             arguments = _decode(f"[{event.arguments}]", [event.arguments])
             call = Call(event.server, event.name, arguments, self.position, client=client)
-            call.number, call.first_step = self._counts[client], step
+            call.number = self._counts[client]
+            call.first_step = step
             self.pending[client] = call
             self.calls.append(call)
         if event.status == BEGINS:
             call.seconds = _decode(event.detail, 0.0) or 0.0
             return call
         call = self.pending.pop(client)
-        call.ended, call.status, call.step = self.position, event.status, step
+        call.ended = self.position
+        call.status = event.status
+        call.step = step
         if event.status == OK:
             call.result = _decode(event.detail, event.detail)
         else:

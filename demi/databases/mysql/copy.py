@@ -168,7 +168,8 @@ class MysqlCopy(ServerCopy):
         if present.objects == self._objects:
             return False
         self._read_catalog(present)
-        self._restored, self._restored_signatures = Snapshot(self.address), {}
+        self._restored = Snapshot(self.address)
+        self._restored_signatures = {}
         return True
 
     def snapshot(self) -> Snapshot:
@@ -181,7 +182,8 @@ class MysqlCopy(ServerCopy):
     def _read_catalog(self, snapshot: Snapshot) -> None:
         """Load the copy's tables, columns, foreign keys and isolation level."""
         self.references = {}
-        query, lacking = self.query, {(entry.kind, entry.name) for entry in self.missing}
+        query = self.query
+        lacking = {(entry.kind, entry.name) for entry in self.missing}
         self._objects = [e for e in snapshot.objects if (e.kind, e.name) not in lacking]
         self._sequences = [entry.name for entry in self._objects if entry.kind == "sequence"]
         self.catalog = Catalog(snapshot.objects)
@@ -212,7 +214,8 @@ class MysqlCopy(ServerCopy):
 
     def restore(self, snapshot: Snapshot) -> None:
         """Bring the tables, counters and sequences to the state of a snapshot, without triggers."""
-        query, outdated = self._in_copy, self._outdated_tables(snapshot)
+        query = self._in_copy
+        outdated = self._outdated_tables(snapshot)
         outdated += [
             table
             for table in self.tables

@@ -70,11 +70,13 @@ def find_outside_effect(sql: str, databases: Collection[str], is_definition: boo
 def _tokens(lexer: re.Pattern[str], sql: str) -> Iterator[tuple[str, str]]:
     """Yield each token as a keyword, with `?` for anything quoted, and as the name that it may be."""
     # The server executes what is in a comment with an exclamation mark, so only its marks are dropped.
-    is_in_code_comment, position = False, 0
+    is_in_code_comment = False
+    position = 0
     while found := lexer.search(sql, position):
         position = found.end()
         if is_in_code_comment and sql.startswith("*/", found.start()):
-            is_in_code_comment, position = False, found.start() + 2
+            is_in_code_comment = False
+            position = found.start() + 2
         elif found["comment"]:
             is_in_code_comment |= found[0].startswith(("/*!", "/*M!"))
         elif found.lastgroup in ("string", "ticked", "quoted"):

@@ -11,7 +11,10 @@ from demi.databases.model import SceneError
 from demi.databases.mysql.copy import MysqlCopy
 from demi.databases.wire import Decoder
 
-_INIT_DB, _QUERY, _PREPARE, _EXECUTE = 2, 3, 22, 23
+_INIT_DB = 2
+_QUERY = 3
+_PREPARE = 22
+_EXECUTE = 23
 _LOCAL_COMMANDS = (1, _QUERY, 4, 9, 14, _PREPARE, _EXECUTE, 24, 25, 26, 27, 28, 31, 250)
 """All others change the database or the account of a connection, or act on the server."""
 _WITH_DATABASE = 8
@@ -47,7 +50,8 @@ class MysqlLink(ProxyLink):
     def __init__(
         self, database: MysqlCopy, client: socket.socket, decoders: tuple[Decoder, Decoder]
     ) -> None:
-        host, port = database.address.host, database.address.port
+        host = database.address.host
+        port = database.address.port
         super().__init__(database, client, connect_socket(host, port, host))
         self._commands, self._answers = decoders
         self._thread_id = 0
@@ -61,7 +65,8 @@ class MysqlLink(ProxyLink):
             if not self._is_logged_in:
                 self.queue.append((None, self._redirect_login(bytes(packet))))
                 continue
-            command, sql = packet[4], ""
+            command = packet[4]
+            sql = ""
             if packet[3] or command not in _LOCAL_COMMANDS:
                 is_switch = command == _INIT_DB and not packet[3]
                 name = packet[5:].decode("utf-8", "replace") if is_switch else self.database.name
@@ -75,7 +80,8 @@ class MysqlLink(ProxyLink):
                     self.database = self.database.switch_to(used[1])
                 self.database.describe(sql)  # Preparing already fails on what was not copied.
             if command == _PREPARE:
-                self._preparing, sql = sql, ""
+                self._preparing = sql
+                sql = ""
             elif command == _EXECUTE:
                 sql = self._prepared.get(packet[5:9], self._preparing)
             if level := _ISOLATION.match(sql):
@@ -111,7 +117,8 @@ class MysqlLink(ProxyLink):
             elif label == "ok login":
                 self._select_copy()
             elif self._preparing and not self.is_running:
-                self._prepared[answer[5:9]], self._preparing = self._preparing, ""
+                self._prepared[answer[5:9]] = self._preparing
+                self._preparing = ""
             self.is_running = False
             self.client.sendall(answer)
 

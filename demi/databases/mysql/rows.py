@@ -52,7 +52,8 @@ class MariadbRows:
 
     def __init__(self, ask: Ask, place: str = KEPT) -> None:
         """Use `ask` to send SQL to the server, and keep the saved copy in the database named `place`."""
-        self._ask, self._place = ask, place
+        self._ask = ask
+        self._place = place
         self.question = _one_message("select '{}'")
         self.limits: list[str] = []
         self._restore_statements: list[str] = []
@@ -64,7 +65,9 @@ class MariadbRows:
         for table, column, data_type in self._query(_COLUMNS):
             columns.setdefault(table, {})[column] = data_type
         save = [f"drop database if exists {self._place}", f"create database {self._place}"]
-        tables, sequences, reads = [], {}, []
+        tables = []
+        sequences = {}
+        reads = []
         for name, table_type, next_id in self._query(_TABLES):
             self._known_tables.add(name)
             table = quote(name)
@@ -73,9 +76,11 @@ class MariadbRows:
                 ((number,),) = self._query(f"select json_array(nextval({table}))")
                 sequences[name] = number
                 continue
-            copy, listed = f"{self._place}.{table}", ", ".join(map(quote, columns[name]))
+            copy = f"{self._place}.{table}"
+            listed = ", ".join(map(quote, columns[name]))
             save.append(f"create table {copy} as select {listed} from {table}")
-            source, is_versioned = f"select {listed} from {copy}", table_type == "SYSTEM VERSIONED"
+            source = f"select {listed} from {copy}"
+            is_versioned = table_type == "SYSTEM VERSIONED"
             tables.append(SavedTable(name, [*columns[name]], source, next_id, is_versioned))
             pairs = ", ".join(
                 f"{_text(column)}, {_as_json_value(column, data_type)}"

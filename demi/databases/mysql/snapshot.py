@@ -115,9 +115,11 @@ def dump_tables(query: Query, columns: Columns, tables: Collection[str]) -> dict
 def _as_literal(column: str, kind: str) -> str:
     """Return an SQL expression that formats a column's value as an exact SQL literal."""
     if BINARY_TYPE.search(kind):
-        prefix, value = "", f"cast({quote(column)} as binary)"
+        prefix = ""
+        value = f"cast({quote(column)} as binary)"
     elif kind == "timestamp":  # Its text depends on the time zone of the session.
         return f"coalesce(concat('from_unixtime(', unix_timestamp({quote(column)}), ')'), 'null')"
     else:
-        prefix, value = "_utf8mb4 ", f"convert({quote(column)} using utf8mb4)"
+        prefix = "_utf8mb4 "
+        value = f"convert({quote(column)} using utf8mb4)"
     return f"coalesce(concat('{prefix}x''', hex({value}), ''''), 'null')"

@@ -226,7 +226,8 @@ class PostgresCopy(ServerCopy):
             return False
         self.catalog = Catalog(read_objects(self.query))
         self._read_catalog()
-        self._restored, self._restored_signatures = Snapshot(self.address), {}
+        self._restored = Snapshot(self.address)
+        self._restored_signatures = {}
         self._version = self.query(SCHEMA_VERSION)[0][0]
         return True
 
@@ -236,9 +237,11 @@ class PostgresCopy(ServerCopy):
         self._quoted: dict[str, str] = {}
         self._views: dict[str, str] = {}
         """For each materialized view, the table from which it is refreshed during a restore."""
-        by_oid, self._forced = {}, []
+        by_oid = {}
+        self._forced = []
         for table, quoted, oid, is_view, is_forced in self.query(TABLES):
-            by_oid[oid], self._quoted[table] = table, quoted
+            by_oid[oid] = table
+            self._quoted[table] = quoted
             if is_view:
                 ((self._views[table],),) = self.query(
                     f"select '{SAVED}.v' || md5({literal(quoted)})"
@@ -309,7 +312,8 @@ class PostgresCopy(ServerCopy):
 
     def _saved(self, table: str, snapshot: Snapshot) -> SavedTable:
         """Return the rows that a snapshot has for a table. Those of a materialized view go to its table."""
-        name, rows = self._views.get(table, self._quoted[table]), snapshot.tables.get(table, b"[]")
+        name = self._views.get(table, self._quoted[table])
+        rows = snapshot.tables.get(table, b"[]")
         source = (
             f"(select (typed).* from (select value::{name} as typed"
             f" from json_array_elements_text({literal(rows.decode())}) offset 0) as parsed)"

@@ -17,7 +17,8 @@ from demi.databases.wire import (
     SplitPostgres,
 )
 
-_DENIAL, _IN_FAILED_TRANSACTION = b"42501", b"25P02"
+_DENIAL = b"42501"
+_IN_FAILED_TRANSACTION = b"25P02"
 _ERROR_NAMES = {
     b"23503": "ForeignKeyViolation",
     b"23505": "UniqueViolation",
@@ -77,14 +78,16 @@ class PostgresLink(ProxyLink):
         """Relay to a session of `idle` or to a new one, and leave it there. None asks for a session that
         is not shared.
         """
-        self._idle, self._split = idle, split
+        self._idle = idle
+        self._split = split
         self._session = idle.pop() if idle else None
         super().__init__(
             database, client, self._session.server if self._session else _connect(database)
         )
         self._startup = self._greeting = b""
         self._needs_password = self._is_logged_in = False
-        self._from_client, self._from_server = bytearray(), bytearray()
+        self._from_client = bytearray()
+        self._from_server = bytearray()
         self._has_started = self._is_deadlock_victim = self._awaits_ready = False
         self._backend_pid = 0
         self._statements = PostgresStatements()
@@ -106,7 +109,8 @@ class PostgresLink(ProxyLink):
         buffer = self._from_client
         if len(buffer) < 8 or len(buffer) < (size := int.from_bytes(buffer[:4])):
             return
-        code, words = bytes(buffer[4:8]), bytes(buffer[8 : size - 2]).split(b"\0")
+        code = bytes(buffer[4:8])
+        words = bytes(buffer[8 : size - 2]).split(b"\0")
         request = bytes(buffer[4:size])
         del buffer[:size]
         if int.from_bytes(code) in (POSTGRES_TLS, POSTGRES_GSS):
@@ -120,13 +124,15 @@ class PostgresLink(ProxyLink):
             login = self.database.login
             if b"replication" in options or (login and options.get(b"user") != login.user.encode()):
                 self.database.refuse("uses a connection with an account of its own")
-            user, named = options.get(b"user", b""), options.get(b"database")
+            user = options.get(b"user", b"")
+            named = options.get(b"database")
             self.database = self.database.for_login(
                 user.decode("utf-8", "replace"), (named or user).decode("utf-8", "replace")
             )
             options[b"database"] = self.database.name.encode()
             pairs = b"".join(name + b"\0" + value + b"\0" for name, value in options.items())
-            self._startup, self._has_started = _message(b"", code + pairs + b"\0"), True
+            self._startup = _message(b"", code + pairs + b"\0")
+            self._has_started = True
             if self._session is not None and self._session.startup != self._startup:
                 self._session.server.close()
                 self._session, self.server = None, _connect(self.database)
@@ -139,8 +145,10 @@ class PostgresLink(ProxyLink):
 
     def _continue_session(self, session: IdleSession) -> None:
         """Greet the worker as the server greeted the first one of this session."""
-        self._greeting, self._backend_pid = session.greeting, session.backend_pid
-        self._needs_password, self._is_logged_in = session.needs_password, True
+        self._greeting = session.greeting
+        self._backend_pid = session.backend_pid
+        self._needs_password = session.needs_password
+        self._is_logged_in = True
         self.in_transaction = False
         self.client.sendall(session.greeting)
 
@@ -171,7 +179,8 @@ class PostgresLink(ProxyLink):
             ):
                 self.database.isolation = level[1].lower()
             self.queue.append((self.database.describe(sql) if sql else None, self._batch))
-            self._batch, self._executed = b"", []
+            self._batch = b""
+            self._executed = []
             # A batch that ends with Flush gets no ReadyForQuery, so its end cannot be awaited.
             self._awaits_ready = kind != b"H"
 
@@ -183,7 +192,8 @@ class PostgresLink(ProxyLink):
     def from_server(self, data: bytes) -> None:
         """Forward the server's messages, turning the error of an aborted statement into a deadlock."""
         self._from_server += data
-        forwarded, end = [], 0
+        forwarded = []
+        end = 0
         for kind, body, end in self._split(self._from_server):  # noqa: B007
             message = _message(bytes([kind]), body)
             if not self._is_logged_in:
@@ -191,10 +201,12 @@ class PostgresLink(ProxyLink):
             if kind == ord("K"):
                 self._backend_pid = int.from_bytes(body[:4])
             elif kind == ord("Z"):
-                self.is_running, self.in_transaction = False, body != b"I"
+                self.is_running = False
+                self.in_transaction = body != b"I"
                 self.has_open_transaction = self.in_transaction
             elif kind == ord("E") and self._is_deadlock_victim:
-                message, self._is_deadlock_victim = _DEADLOCK, False
+                message = _DEADLOCK
+                self._is_deadlock_victim = False
             elif kind == ord("E"):
                 self._check_error(body)
             forwarded.append(message)
@@ -264,5 +276,6 @@ class PostgresLink(ProxyLink):
 
 def _connect(database: PostgresCopy) -> socket.socket:
     """Open a socket to the server of a copy."""
-    host, port = database.address.host, database.address.port
+    host = database.address.host
+    port = database.address.port
     return connect_socket(host, port, f"{host}/.s.PGSQL.{port}")

@@ -106,7 +106,8 @@ class PostgresRows:
 
     def __init__(self, ask: Ask, place: str = KEPT) -> None:
         """Use `ask` to send SQL to the server, and keep the saved copy in the schema named `place`."""
-        self._ask, self._place = ask, place
+        self._ask = ask
+        self._place = place
         self.question = _read_query(0)
         self.limits: list[str] = []
         self._saved: dict[int, _Relation] = {}

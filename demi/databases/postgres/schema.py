@@ -10,7 +10,8 @@ from __future__ import annotations
 from demi.databases.model import Query, SchemaObject
 from demi.databases.postgres.guard import OUTSIDE_EXTENSIONS
 
-SAVED, RESTORING = "demi_saved", "demi.restoring"
+SAVED = "demi_saved"
+RESTORING = "demi.restoring"
 """A materialized view may be stale, and takes no INSERT. So in a copy, a connection with the setting
 `RESTORING` refreshes it from a table in the schema `SAVED`, and any other from its definition.
 """

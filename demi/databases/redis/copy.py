@@ -22,7 +22,8 @@ from demi.databases.statements import redis_table
 MAX_KEYS = 10_000
 MIN_LIFETIME_MS = 600_000
 """Keys that would expire sooner are given this lifetime, so that all runs start from the same state."""
-START_ATTEMPTS, START_POLL_SECONDS = 2000, 0.01
+START_ATTEMPTS = 2000
+START_POLL_SECONDS = 0.01
 _REMOVED_COMMANDS = (
     *("MIGRATE", "REPLICAOF", "SLAVEOF", "CONFIG", "MODULE", "DEBUG", "SHUTDOWN"),
     *("MOVE", "SWAPDB"),
@@ -143,7 +144,8 @@ class RedisCopy(ServerCopy):
         """Return the keys and values that have these key patterns, as rows."""
         found: dict[str, list[Row]] = {table: [] for table in tables}
         for key in sorted(self.client.keys()):
-            rows, kind = found.get(redis_table(_as_json(key))), self.client.type(key)
+            rows = found.get(redis_table(_as_json(key)))
+            kind = self.client.type(key)
             if rows is not None:
                 command, *arguments = _READ_VALUE.get(kind, ("DUMP",))
                 value = self.client.execute_command(command, key, *arguments)

@@ -31,7 +31,8 @@ class RedisLink(ProxyLink):
         path = database.socket_path
         super().__init__(database, client, connect_socket(path, 0, path))
         self.in_transaction = False
-        (self._commands, self._replies), self._read = decoders, read
+        self._commands, self._replies = decoders
+        self._read = read
         self._block: list[bytes] = []
         self._replies_due: deque[int] = deque()
 

@@ -59,7 +59,8 @@ def find_in_stripped_go(elf: ElfFile, place: Place) -> dict[int, int]:
 
 def _find_go_function(elf: ElfFile, place: Place) -> list[tuple[int, int]]:
     """Return the first and last line of each function of the file whose name ends as wanted."""
-    table, ranges = line_table(elf), []
+    table = line_table(elf)
+    ranges = []
     for entry, name, _ in table.functions_in(place.is_in) if table else ():
         if table and _plain_name(name).endswith(_plain_name(place.function)):
             lines = [line for *_, line in table.list_own_ranges(entry)]

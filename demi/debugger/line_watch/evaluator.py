@@ -54,7 +54,8 @@ class GdbEvaluator:
 
     def __init__(self, world: ProcessWorld, path: str, *, is_rust: bool = False) -> None:
         require_gdb()
-        self._world, self._cleanup = world, ExitStack()
+        self._world = world
+        self._cleanup = ExitStack()
         enter = self._cleanup.enter_context
         self._folder = enter(tempfile.TemporaryDirectory(prefix="demi-gdb-"))
         self._output = enter(tempfile.TemporaryFile())  # noqa: SIM115 - `close` ends it

@@ -130,10 +130,12 @@ class Evaluator:
 
     def locate(self, text: str) -> tuple[int, int, str]:
         """Return the address and size of an expression at the last stop, and what kind of thing it is."""
-        gdb, value = self._gdb, self._parse(text)
+        gdb = self._gdb
+        value = self._parse(text)
         if value.address is None:
             return 0, 0, "local"
-        address, frame = int(value.address), gdb.newest_frame()
+        address = int(value.address)
+        frame = gdb.newest_frame()
         while frame.type() == gdb.INLINE_FRAME:
             frame = frame.older()
         with suppress(gdb.error):

@@ -55,7 +55,9 @@ class NativeWatch(NodeDebugger):
     """The debugger of some nodes, which writes what their programs do into a log."""
 
     def __init__(self, world: ProcessWorld, nodes: Sequence[str], log: HitLog) -> None:
-        self._world, self._log, self._question = world, log, log.question
+        self._world = world
+        self._log = log
+        self._question = log.question
         self._nodes = {name: world.kernel.hosts[world.index[name]] for name in nodes}
         self._processes: dict[Process, _WatchedProcess] = {}
         self._gdbs: dict[tuple[int, int], GdbEvaluator] = {}
@@ -142,7 +144,8 @@ class NativeWatch(NodeDebugger):
         return self._lines[key]
 
     def _read_lines(self, process: Process, module: Module, is_program: bool) -> dict[int, int]:
-        place, name = self._question.place, os.path.basename(module.path)
+        place = self._question.place
+        name = os.path.basename(module.path)
         if has_symbols(module.readable_path):
             lines = find_with_gdb(self._gdb_of(process, module), module.elf, place)
             if not (is_program and self._question.has_expressions):

@@ -20,7 +20,9 @@ class PythonWatch:
     """Answers the agents of some nodes, and writes what they report into a log."""
 
     def __init__(self, world: ProcessWorld, nodes: Sequence[str], log: HitLog) -> None:
-        self._world, self._log, self._place = world, log, log.question.place
+        self._world = world
+        self._log = log
+        self._place = log.question.place
         self._nodes = [node for node in nodes if may_run_python(world, node)]
         self._agents = PythonAgents(world, self._answer)
         self._paths: dict[str, str] = {}

@@ -11,7 +11,8 @@ from typing import Any, NamedTuple
 from demi.core.errors import UsageError
 from demi.interpose.processes.kernel.process import Thread
 
-MAX_VISITS, MAX_EVALUATIONS = 200_000, 20_000
+MAX_VISITS = 200_000
+MAX_EVALUATIONS = 20_000
 """The default limits without and with expressions."""
 MAX_LINES = 2_000
 VALUE_CHARACTERS = 300
@@ -36,7 +37,8 @@ class Place(NamedTuple):
         file = found[1].removeprefix("./")
         if found[4]:
             return cls(file, function=found[4])
-        first, last = int(found[2]), int(found[3] or found[2])
+        first = int(found[2])
+        last = int(found[3] or found[2])
         if not 0 < first <= last < first + MAX_LINES:
             remedy = f"count from 1, name the lower line first, and take at most {MAX_LINES} lines"
             raise UsageError(f"{text!r} is no range of lines", where="--line", remedy=remedy)
@@ -193,7 +195,8 @@ class HitLog:
         """Note a hit, unless it comes before the steps of the question."""
         if self.step >= self.question.first_step:
             node: Any = thread.process.host
-            seconds, name = node.time.now / 1e9, node.name
+            seconds = node.time.now / 1e9
+            name = node.name
             hit = Hit(self.step, seconds, name, thread.number, line, values, (*stack,), instance)
             self.hits.append(hit)
 

@@ -56,7 +56,8 @@ def _watch_brief_run(subject: Subject, trace: Trace) -> RunCode | None:
         steps = source.reproducer and with_brief_steps(source.reproducer)
         brief = replace(source, plan=with_brief_faults(source.plan), reproducer=steps)
         variation = Variation(brief, 0)
-        seen, recorded = run_trial(own, variation, follows=False).violation, trace.violation
+        seen = run_trial(own, variation, follows=False).violation
+        recorded = trace.violation
         if seen is None or recorded is None or not _is_same_text(seen, recorded):
             return None
         return watch_trace(own, record_trial(own, variation))
@@ -64,7 +65,9 @@ def _watch_brief_run(subject: Subject, trace: Trace) -> RunCode | None:
 
 def _is_same_text(seen: Violation, recorded: Violation) -> bool:
     """A variation gives the values of listed operations other numbers."""
-    text, new, old = seen.detail.text, seen.detail.evidence, recorded.detail.evidence
+    text = seen.detail.text
+    new = seen.detail.evidence
+    old = recorded.detail.evidence
     if new is not None and old is not None:
         for value, original in zip(new.values, old.values, strict=False):
             if FIRST_GIVEN_VALUE <= value < FIRST_VALUE:

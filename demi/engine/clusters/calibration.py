@@ -21,7 +21,8 @@ class Calibrator:
     """Finds out whether the variations of one result can fail, until the `time.monotonic()` `end`."""
 
     def __init__(self, subject: Subject, end: float) -> None:
-        self._subject, self._end = subject, end
+        self._subject = subject
+        self._end = end
         self._resources = ExitStack()
         self._pool: Workers[None, Any] | None = None
 

@@ -31,7 +31,8 @@ class LeadFinder:
     """An observer of the new run, which afterwards gives its trace the lead of `original`."""
 
     def __init__(self, world: World, original: Trace) -> None:
-        self._world, self._original = world, original
+        self._world = world
+        self._original = original
         self._lead = lead = find_cause(original).deciding
         self._line = lead.line if lead and lead.basis in CODE_LEADS else None
         self._watch: CodeWatch | None = None
@@ -63,7 +64,8 @@ class LeadFinder:
 
     def add_lead(self, run: Trace) -> Trace:
         """Return the trace of the run that has just ended, with its deciding step."""
-        run, lead = with_deciding_step(run), self._lead
+        run = with_deciding_step(run)
+        lead = self._lead
         if lead is None or not lead.step or lead.basis not in _FROM_EXPERIMENTS:
             return run
         masked = mask_trace(run)
@@ -108,10 +110,8 @@ class LeadFinder:
             return abs(own[0] - phase), own[1] != victim_runs, abs(own[2] - distance)
 
         # A similar step before the faults, or after another one, has nothing to do with the lead.
-        wanted, last_faults = (
-            _list_last_faults(self._original)[lead.step - 1],
-            _list_last_faults(run),
-        )
+        wanted = _list_last_faults(self._original)[lead.step - 1]
+        last_faults = _list_last_faults(run)
         return min(
             (step for step in steps if last_faults[step - 1] == wanted), key=measure, default=0
         )
@@ -132,7 +132,8 @@ def _list_places(trace: Trace) -> list[tuple[int, bool, int]]:
     """Return for each step how many inputs and faults have come, whether the last one was for its node, and
     how many steps ago that was. Names would not do, since another server may lead in another run.
     """
-    places, last = [], 0
+    places = []
+    last = 0
     for position, phase in enumerate(accumulate(int(entry.is_external) for entry in trace)):
         entry = trace.entries[position]
         last = position if entry.is_external else last

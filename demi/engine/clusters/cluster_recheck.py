@@ -77,7 +77,8 @@ from demi.trace.model import VARIATIONS, Trace, stored_in_footer, with_footer_ke
 
 PASSES = 30
 """They miss a bug that shows in 15 % of the variations once in 130 checks."""
-FRESH_RUNS, DISCOVERY_FACTOR = 10, 5
+FRESH_RUNS = 10
+DISCOVERY_FACTOR = 5
 FRESH_SEED_OFFSET = 1_000
 EARLY_PASSES = 5
 """After so many, the other kinds of runs have their turn, since those find a partial fix sooner."""
@@ -90,7 +91,8 @@ MAX_FLAWS_IN_A_ROW = 10
 CALIBRATION_RUNS = 16
 MAX_CHANCE_OF_PASSES = 0.05
 """An unfinished check suggests a fix if the faulty program would pass its variations at most so often."""
-TICK_STEPS, TICK_SECONDS = 100, 0.2
+TICK_STEPS = 100
+TICK_SECONDS = 0.2
 _UP_TO_0_6 = re.compile(r"0\.[0-6]\.")
 """Matches the releases whose regression tests request a full recheck. Those tests get a shorter one."""
 _PATIENT = "a run that waits for longer"
@@ -129,7 +131,8 @@ def calibrate(
     assert trace.violation is not None
     if find_point(trace.entries) or explored_order_of(trace):  # See `recheck_faults`.
         return trace
-    source, known = read_failing_run(subject, trace, subject.config), trace.violation
+    source = read_failing_run(subject, trace, subject.config)
+    known = trace.violation
     waits = {} if waits_in_full else _choose_short_waits(subject, known)
 
     def fails(number: int) -> bool:
@@ -315,7 +318,8 @@ def recheck_cluster(
         with suppress(_StopCheck):
             check.gather_evidence()
         check.save_progress()
-        result, shown = check.result, check.failing or (check.passing if records_pass else None)
+        result = check.result
+        shown = check.failing or (check.passing if records_pass else None)
         if shown is not None:
             with suppress(DemiError):  # The verdict stands without the trace.
                 result.run = record_trial(subject, shown)
@@ -344,8 +348,12 @@ class _Check:
         progress: Progress,
         resources: ExitStack,
     ) -> None:
-        self._subject, self._request, self._progress = subject, request, progress
-        self._trace, self._recorded, self._handlers = trace, trace.violation, handlers_of(trace)
+        self._subject = subject
+        self._request = request
+        self._progress = progress
+        self._trace = trace
+        self._recorded = trace.violation
+        self._handlers = handlers_of(trace)
         self._is_old_test = request.is_embedded and bool(_UP_TO_0_6.match(trace.header.tool))
         self._source = read_failing_run(subject, trace, subject.config)
         calibration = stored_in_footer(trace.footer, VARIATIONS, Calibration) or Calibration()
@@ -359,7 +367,8 @@ class _Check:
             self._pool = resources.enter_context(Workers(request.workers, self._begin_worker))
 
     def gather_evidence(self) -> None:
-        source, result = self._source, self.result
+        source = self._source
+        result = self.result
         if undeclared := find_undeclared(self._subject, source.plan):
             self._give_up(f"the target no longer has {undeclared}, which the finding needs")
         # Those that have failed before are the likeliest to fail again.
@@ -372,9 +381,12 @@ class _Check:
             self._make_other_runs([(_PATIENT, Variation(source, 0, is_patient=True))])
             self._weigh_evidence()
             return
-        others, passes, fresh = self._list_other_runs(), PASSES, FRESH_RUNS
+        others = self._list_other_runs()
+        passes = PASSES
+        fresh = FRESH_RUNS
         if self._is_old_test:
-            passes, fresh = TEST_VARIATIONS, 0
+            passes = TEST_VARIATIONS
+            fresh = 0
         elif not result.calibration.can_fail:
             fresh = max(
                 fresh, DISCOVERY_FACTOR * (self._request.discovery or UNKNOWN_DISCOVERY_RUNS)
@@ -446,7 +458,8 @@ class _Check:
 
     def _search(self, runs: int) -> None:
         """Make the runs of a new search, which begins with the target's scenarios."""
-        config, first = self._source.config, self._source.seed + FRESH_SEED_OFFSET
+        config = self._source.config
+        first = self._source.seed + FRESH_SEED_OFFSET
         profile = self._subject.target.profile(config)
         if profile.scenarios:
             first = first_scenario_seed(profile, first)
@@ -454,7 +467,8 @@ class _Check:
 
     def _list_other_runs(self) -> list[tuple[str, Trial]]:
         """Return the runs with the finding's seeds, its other faults and its originals, each described."""
-        subject, source = self._subject, self._source
+        subject = self._subject
+        source = self._source
         originals = [*map(self._read_original, self._request.originals)]
         seeds = {run.seed: run for run in (*originals, source)}
         runs: list[tuple[str, Trial]] = [
@@ -490,14 +504,17 @@ class _Check:
 
     def _collect(self, trials: Iterator[Trial], wanted: int, where: str) -> None:
         """Make runs until so many of them count."""
-        passes, in_a_row, flaws = 0, 0, Counter[str]()
+        passes = 0
+        in_a_row = 0
+        flaws = Counter[str]()
         while passes < wanted:
             for found in self._run_trials(
                 [(where, trial) for trial in islice(trials, wanted - passes)]
             ):
                 flaw = f"it shows {found.violation.fingerprint}" if found.violation else found.flaw
                 if not flaw:
-                    passes, in_a_row = passes + 1, 0
+                    passes = passes + 1
+                    in_a_row = 0
                     continue
                 flaws[flaw] += 1
                 in_a_row += 1
@@ -544,7 +561,9 @@ class _Check:
             raise _StopCheck
 
     def _record_result(self, where: str, trial: Trial, found: TrialResult) -> None:
-        result, seen, recorded = self.result, found.violation, self._recorded
+        result = self.result
+        seen = found.violation
+        recorded = self._recorded
         result.runs, result.steps = result.runs + 1, result.steps + found.steps
         if (
             found.record
@@ -556,7 +575,8 @@ class _Check:
             result.missed_events.update(dict.fromkeys(found.missed_events, 1))
         if seen is None:
             if where == _OWN and not found.flaw:
-                result.passes, self.passing = result.passes + 1, self.passing or trial
+                result.passes = result.passes + 1
+                self.passing = self.passing or trial
             elif not found.flaw:
                 result.other_passes += 1
             return
@@ -568,8 +588,10 @@ class _Check:
         name = name_failure(seen, others)
         result.is_still &= not others
         if result.is_still or result.violation is None or self._is_first_new_kind(name):
-            result.violation, result.name = seen, name
-            result.where, self.failing = where, trial
+            result.violation = seen
+            result.name = name
+            result.where = where
+            self.failing = trial
         if result.is_still:
             raise _StopCheck
 
@@ -597,7 +619,8 @@ class _Ticker:
     """An observer that calls a function every so many steps."""
 
     def __init__(self, tick: Callable[[], None]) -> None:
-        self._tick, self._steps = tick, count(1)
+        self._tick = tick
+        self._steps = count(1)
 
     def began(self, boot: Step) -> None: ...
 

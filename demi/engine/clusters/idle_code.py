@@ -75,7 +75,8 @@ def _read_checksums(subject: Subject, names: Collection[str]) -> dict[str, list[
     world = processes(subject.world)
     if world is None or not names:
         return {}
-    used, checksums = _list_program_files(subject), {}
+    used = _list_program_files(subject)
+    checksums = {}
     for name in names:
         paths = [path for path in used if path.name == name]
         if not paths and name.endswith(_COMPILED_SOURCES):
@@ -112,7 +113,8 @@ def find_idle_line(
     """Return the line that `with_last_new_line` has noted, if it is unedited and no run reaches it."""
     if not (recorded := _read_recorded_lines(trace)):
         return ""
-    file, frames = recorded[0].file, set[str]()
+    file = recorded[0].file
+    frames = set[str]()
     # A line that no file has stands for a run that has executed nothing yet.
     idle = _find_idle_line(subject, trace, [f"- ({file}:0)"])
     for run in runs if idle else ():
@@ -126,7 +128,8 @@ def find_idle_line(
 
 def _with_lines(subject: Subject, trace: Trace, stack: Iterable[str]) -> Trace:
     frames = [*filter(None, map(_LINE.fullmatch, stack))]
-    checksums, lines = _read_checksums(subject, {frame[2] for frame in frames}), []
+    checksums = _read_checksums(subject, {frame[2] for frame in frames})
+    lines = []
     for function, file, number in (frame.groups() for frame in frames):
         if 0 < int(number) <= len(own := checksums.get(file, [])):
             checksum = own[int(number) - 1]
@@ -169,7 +172,8 @@ def _still_exists(subject: Subject, trace: Trace, name: str, file: str) -> bool:
         build = recorded_versions(subject.target, subject.world).get(file)
         return build == trace.header.versions.get(file)
     # A compiled program that gives lines has the names of its functions, and of their files.
-    is_go, is_compiled = file.endswith(".go"), file.endswith(_COMPILED_SOURCES)
+    is_go = file.endswith(".go")
+    is_compiled = file.endswith(_COMPILED_SOURCES)
     paths = (path for path in _list_program_files(subject) if is_compiled or path.name == file)
     contents = [
         one for one in map(Path.read_bytes, paths) if not is_compiled or file.encode() in one

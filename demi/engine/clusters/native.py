@@ -78,7 +78,8 @@ def export_native(
         remedy = "export it with the code and the servers that have recorded it"
         raise DivergenceError(f"the trace does not replay: {divergence.title}", remedy=remedy)
     folders = _require_own_disks(world)
-    ledger, violation = check.make_ledger(), mask_trace(trace).violation
+    ledger = check.make_ledger()
+    violation = mask_trace(trace).violation
     assert isinstance(ledger, Checker) and violation is not None
     missed = list_missed_moments(mask_trace(trace))
     finding = {

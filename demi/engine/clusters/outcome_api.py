@@ -21,7 +21,9 @@ def explore_outcomes(
     subject: Subject, exploration: OutcomeExploration, progress: Callable[[str, int], object] | None
 ) -> Exploration:
     """Return the result. A possible violation is an outcome, but none of its `violations`."""
-    began, outcomes, found = time.monotonic(), list[ScenarioOutcome](), dict[str, Found]()
+    began = time.monotonic()
+    outcomes = list[ScenarioOutcome]()
+    found = dict[str, Found]()
 
     def report_progress() -> None:
         if progress is not None:

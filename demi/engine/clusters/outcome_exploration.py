@@ -67,11 +67,13 @@ _Answer = tuple[GroupSummary, OrderRun] | Trace
 
 class _Worker:
     def __init__(self, subject: Subject, seed: int) -> None:
-        self._subject, self._seed = Subject(subject.target, subject.config), seed
+        self._subject = Subject(subject.target, subject.config)
+        self._seed = seed
         self._runners: dict[str, GroupRunner] = {}
 
     def perform(self, task: _Task) -> _Answer:
-        subject, runner = self._subject, self._find_runner(task.scenario)
+        subject = self._subject
+        runner = self._find_runner(task.scenario)
         if isinstance(task, _RunTask):
             return runner.summary, runner.run(task.guide, task.recovered).run
         schedule = runner.run(Guide(task.path), task.recovered).schedule
@@ -176,7 +178,8 @@ class ScenarioOutcomes:
 
     def describe_bound(self) -> str:
         """Say which orders an incomplete exploration has covered, or return ""."""
-        search, parts = self.search, []
+        search = self.search
+        parts = []
         if self.is_complete or search.flaws:
             return ""
         if search.delays > 0:
@@ -221,13 +224,18 @@ class OutcomeExploration:
     def __init__(
         self, subject: Subject, pattern: str, seed: int, procedure: Procedure, method: Method
     ) -> None:
-        self._subject, self.pattern, self._seed = subject, pattern, seed
-        self._procedure, self._method = procedure, method
+        self._subject = subject
+        self.pattern = pattern
+        self._seed = seed
+        self._procedure = procedure
+        self._method = method
         self._saved: dict[str, _SavedGroup] = {}
         if procedure.checkpoint is not None:
             self._resume(_read_saved(procedure.checkpoint))
         self.scenarios = [*map(self._prepare, select_scenarios(subject, pattern))]
-        self.current, self.end, self.runs = self.scenarios[0], SearchEnd.DONE, 0
+        self.current = self.scenarios[0]
+        self.end = SearchEnd.DONE
+        self.runs = 0
         self.on_tick: Callable[[], None] = lambda: None
         self.fails: Callable[[Outcome], bool] = lambda outcome: outcome.ending.severity.fails()
         self._deadline = time.monotonic() + procedure.seconds if procedure.seconds else inf
@@ -235,7 +243,8 @@ class OutcomeExploration:
         self._traces: dict[_Task, Trace] = {}
 
     def __enter__(self) -> Self:
-        subject, seed = self._subject, self._seed
+        subject = self._subject
+        seed = self._seed
         # Even a single worker is a process, so that a time limit can end any step.
         self._pool: Workers[_Task, _Answer] = Workers(
             self._procedure.workers, lambda: _Worker(subject, seed).perform
@@ -334,7 +343,8 @@ class OutcomeExploration:
         if explored.summary not in (None, summary):
             what = f"the start of the scenario {explored.name} differs between two processes"
             raise DivergenceError(what, remedy=usual_causes(self._subject.world))
-        explored.summary, self.runs = summary, self.runs + 1
+        explored.summary = summary
+        self.runs = self.runs + 1
         explored.tree.add(run)
         # Saved runs count only once a new one has shown that the scenario still begins as it did.
         if (saved := self._saved.pop(explored.name, None)) is not None:
@@ -414,7 +424,8 @@ class OutcomeExploration:
             for one in self.scenarios
             if one.summary is not None
         }
-        program, groups = self._digest_program(), self._saved | groups
+        program = self._digest_program()
+        groups = self._saved | groups
         saved = _Saved("explore", VERSION, self.pattern, self._seed, program, groups)
         write(path, msgspec.json.encode(saved))
 

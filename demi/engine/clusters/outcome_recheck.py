@@ -26,7 +26,8 @@ from demi.trace.clusters.explored import ExploredOrder
 from demi.trace.clusters.failure_name import handlers_of, name_failure
 from demi.trace.model import Trace
 
-MAX_RUNS, MAX_TEST_RUNS = 2000, 600
+MAX_RUNS = 2000
+MAX_TEST_RUNS = 600
 """The limits of `demi again` and of a regression test, for a scenario that cannot be finished. Guesses."""
 
 

@@ -26,7 +26,8 @@ def explore_points(
     progress: Callable[[str, int], object] | None,
 ) -> Exploration | None:
     """Return the result, or None if the target has no points. A possible violation is only a note."""
-    exploration, began = PointExploration(subject, chosen, seed, procedure), time.monotonic()
+    exploration = PointExploration(subject, chosen, seed, procedure)
+    began = time.monotonic()
     failing = []
     with closing(exploration.run(lambda own: start_workers(own, 1))) as ticks:
         for _ in ticks:
@@ -38,7 +39,8 @@ def explore_points(
                 break
     if exploration.lacks_points and not exploration.has_idle_workers():
         return None
-    seconds, found = time.monotonic() - began, []
+    seconds = time.monotonic() - began
+    found = []
     for variant, cause in sorted(failing, key=lambda one: worst_first(one.cause.violation)):
         with exploration.open(variant) as own:
             found.append(make_found(own, record_cause(own, cause, locate=True)))

@@ -54,7 +54,8 @@ def _read_saved(saved: Mapping[str, object]) -> _Saved:
     try:
         return msgspec.convert(saved, _Saved)
     except msgspec.ValidationError as error:
-        what, remedy = f"the saved exploration is damaged: {error}", "delete it to start over"
+        what = f"the saved exploration is damaged: {error}"
+        remedy = "delete it to start over"
         raise UsageError(what, where="--resume", remedy=remedy) from None
 
 
@@ -100,7 +101,9 @@ class PointExploration:
     ) -> None:
         clients = subject.target.profile(subject.config).steady_clients
         assert clients is not None
-        self._subject, self._procedure, self.clients = subject, procedure, clients
+        self._subject = subject
+        self._procedure = procedure
+        self.clients = clients
         saved = _Saved(demi="explore", seed=seed, is_varied=True)
         self._saved = saved = _read_saved(procedure.checkpoint) if procedure.checkpoint else saved
         self._variable = variable_settings(subject.target, subject.config, chosen)
@@ -114,9 +117,11 @@ class PointExploration:
             for index in range(max(map(len, vary.values()), default=1))
         ]
         self.searches = [variant.search for variant in self.variants]
-        self.current, self.end = self.variants[0], SearchEnd.INTERRUPTED
+        self.current = self.variants[0]
+        self.end = SearchEnd.INTERRUPTED
         self.findings: list[PointFinding] = []
-        self._resumed, self._phase = 0, ""
+        self._resumed = 0
+        self._phase = ""
         self._evidence: Exercise | None = None
 
     # ---- searching
@@ -180,7 +185,8 @@ class PointExploration:
             return record_cause(subject, finding.cause, locate=locate)
 
     def save(self, path: Path) -> None:
-        subject, (first, *further) = self._subject, (one.to_saved() for one in self.searches)
+        subject = self._subject
+        first, *further = (one.to_saved() for one in self.searches)
         saved = msgspec.structs.replace(
             self._saved,
             points=first.points,
@@ -247,7 +253,8 @@ class PointExploration:
             return f"the survey was not finished ({self._phase or STARTING}); allow more with --max-time"
         if self.count_trials():
             return "no trial was judged"
-        survey, workers = self.surveys[0], self.clients.workers
+        survey = self.surveys[0]
+        workers = self.clients.workers
         if survey.left_out:
             return "the servers fail without any fault"
         if not any(map(survey.may_kill, self.clients.servers)):

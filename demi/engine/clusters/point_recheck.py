@@ -228,7 +228,8 @@ def _record_evidence(
     search: PointSearch, trace: Trace, result: PointRecheck, known: Sequence[str]
 ) -> Cause | None:
     """Enter the evidence of a search in the result, and return the failure that decides it, if any."""
-    result.runs, result.planned = len(search.results), len(search.trials)
+    result.runs = len(search.results)
+    result.planned = len(search.trials)
     result.passes = len([one for one in search.results if not (one.violation or one.flaw)])
     for flaw, count in search.count_flaws().most_common(1):
         result.obstacle = f"{count} of {result.runs} trials do not count: {flaw}"
@@ -240,7 +241,8 @@ def _record_evidence(
         return not _is_recorded_cause(trace, cause), name_of(cause) in known
 
     for cause in sorted(search.causes, key=rank):
-        violation, is_same = cause.violation, _is_recorded_cause(trace, cause)
+        violation = cause.violation
+        is_same = _is_recorded_cause(trace, cause)
         if is_same or not _is_milder(trace, cause):
             result.violation, result.name, result.is_still = violation, name_of(cause), is_same
             result.where = (

@@ -38,7 +38,8 @@ run. Both costs were measured on `examples/etcd_cluster.py` and on a small store
 
 def make_share(job: HuntJob) -> Share | None:
     """Return the share of the fault points, or None if the search has none."""
-    plan, world = job.plan, job.subject.world
+    plan = job.plan
+    world = job.subject.world
     if plan.strategy != EPISODES or plan.profile.only_scenario or not plan.profile.steady_clients:
         return None
     survey = Survey(list_declared(plan.profile, world.names))
@@ -62,14 +63,17 @@ class _PointTurns:
     """Workers may be ahead with further trials. A turn takes over only those that it can pay for."""
 
     def __init__(self, job: HuntJob, relay: TaskRelay) -> None:
-        self._job, self._relay = job, relay
+        self._job = job
+        self._relay = relay
         self._search = PointSearch(job.plan.seed)
         self._surveying: Iterator[None] | None = None
         self._trying = self._search.make_trials(relay)
 
     def take(self, number: int, work: int, state: ShareState) -> Turn:
         """Make trials until the share is spent, or one has a new cause."""
-        search, earlier, allowed = self._search, state, SHARE * work
+        search = self._search
+        earlier = state
+        allowed = SHARE * work
         block = Block(number, number + 1, number + 1, sizes=[0], ends=[ExitReason.STRATEGY])
         available = int(MAX_SHARE * work) - state.spent
         if state.is_over or available <= state.needed:
@@ -124,13 +128,16 @@ class _PointTurns:
         self, state: ShareState, run_work: float, block: Block
     ) -> Generator[None, None, tuple[ShareState, Cause | None]]:
         """Wait for the next trial and pay for it. Return its cause too, if that is new."""
-        search, relay = self._search, self._relay
+        search = self._search
+        relay = self._relay
         while len(search.results) <= state.trials:
-            tasks, has_answers = len(relay.tasks), bool(relay.arrived)
+            tasks = len(relay.tasks)
+            has_answers = bool(relay.arrived)
             next(self._trying, None)
             if not has_answers and 0 < tasks == len(relay.tasks):
                 yield
-        trial, result = search.trials[state.trials], search.results[state.trials]
+        trial = search.trials[state.trials]
+        result = search.results[state.trials]
         block.sizes[0] += result.steps
         if unjudged := record_of(result, search.task_of(trial)).unjudged:
             block.activity.append((block.first, Exercise(unjudged=unjudged)))
@@ -146,7 +153,8 @@ class _PointTurns:
         return state, next((one for one in search.causes if one.task.trial == trial), None)
 
     def _add_finding(self, cause: Cause, block: Block) -> None:
-        plan, number = self._job.plan, block.first
+        plan = self._job.plan
+        number = block.first
         try:
             trace = record_cause(self._job.subject, cause, locate=not self._job.minimize)
         except DemiError as error:

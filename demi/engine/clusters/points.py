@@ -34,7 +34,8 @@ from demi.trace.clusters.failure_name import with_handlers
 from demi.trace.model import Trace
 
 TICK_SECONDS = 0.2
-TRIAL_SECONDS, TRIAL_SURVEYS = 60.0 * SLOWDOWN, 2
+TRIAL_SECONDS = 60.0 * SLOWDOWN
+TRIAL_SURVEYS = 2
 """A run is given up after so long, plus so many times as long as the survey has taken."""
 
 Pool = TaskEngine[SurveyTask | TrialTask, Survey | PointResult | DemiError | None]
@@ -61,7 +62,8 @@ class PointSearch:
     """
 
     def __init__(self, seed: int, saved: SavedSearch | None = None) -> None:
-        self.seed, self._saved = seed, saved or SavedSearch()
+        self.seed = seed
+        self._saved = saved or SavedSearch()
         self.survey: Survey | None = None
         self.trials: list[PointTrial] = []
         self.results: list[PointResult] = []
@@ -199,7 +201,8 @@ class PointSearch:
 
 def record_cause(subject: Subject, cause: Cause, *, locate: bool = False) -> Trace:
     """Return the trace of a cause. Raises DivergenceError unless it fails again from a cold start."""
-    trace, expected = record_trial(subject, cause.task, locate=locate), cause.violation.fingerprint
+    trace = record_trial(subject, cause.task, locate=locate)
+    expected = cause.violation.fingerprint
     if trace.violation is None or trace.violation.fingerprint != expected:
         raise DivergenceError(
             f"the run does not repeat: it showed {expected} only during the search",

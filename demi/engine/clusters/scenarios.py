@@ -133,7 +133,9 @@ def check_scenario(
 def _run_variations(subject: Subject, scenarios: Sequence[Scenario]) -> Reproduction:
     """Run each scenario until it counts. The last one is the patient run."""
     variations = len(scenarios) - 1
-    flaws, seed, records = Counter[str](), 0, list[Exercise]()
+    flaws = Counter[str]()
+    seed = 0
+    records = list[Exercise]()
     while (passes := seed - flaws.total()) < len(scenarios):
         seed += 1
         found = run_scenario(subject, scenarios[passes], seed)

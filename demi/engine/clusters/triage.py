@@ -163,7 +163,8 @@ def separate_from_known(
     if not has_new_lines(lines, known):
         return None
     assert trace.violation is not None
-    end, wanted = time.monotonic() + seconds, trace.violation
+    end = time.monotonic() + seconds
+    wanted = trace.violation
     for variation in _list_variations(subject, trace):
         if time.monotonic() > end:
             break

@@ -25,7 +25,8 @@ def reset_varied_settings(subject: Subject, trace: Trace, keep_going: Callable[[
     varied = [name for name in subject.target.vary if subject.config[name] != defaults[name]]
     if not varied or trace.violation is None or find_point(trace.entries):
         return trace
-    source, simplest = read_failing_run(subject, trace, subject.config), trace
+    source = read_failing_run(subject, trace, subject.config)
+    simplest = trace
     for name in varied:
         candidate = replace(source, config={**source.config, name: defaults[name]})
         with with_config(subject, candidate.config) as own:
@@ -35,6 +36,7 @@ def reset_varied_settings(subject: Subject, trace: Trace, keep_going: Callable[[
                 variation = Variation(candidate, number)
                 seen = run_trial(own, variation).violation
                 if seen is not None and is_same_failure(trace.violation, seen):
-                    source, simplest = candidate, record_trial(own, variation)
+                    source = candidate
+                    simplest = record_trial(own, variation)
                     break
     return simplest

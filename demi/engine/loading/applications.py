@@ -51,20 +51,21 @@ def load_compose_file(path: Path) -> tuple[Target, str]:
     from demi.servers.compose_variables import SETTING, ShellVariables, parse_recorded
     from demi.webapp.multiprocess.compose import read_compose, read_stack
 
-    shell, legacy, setting = ShellVariables(os.environ), NEWEST, ""
+    shell = ShellVariables(os.environ)
+    legacy = NEWEST
+    setting = ""
     if (header := _recorded.get()) is not None:
         setting = str(header.config.get(SETTING, ""))
-        shell, legacy = parse_recorded(setting), rules_of(header.machine)
+        shell = parse_recorded(setting)
+        legacy = rules_of(header.machine)
     application = read_stack(path, shell, legacy)
     if application is not None:
         return application[0], application[1]
     builder, ignored = read_compose(path, shell, legacy)
     target = builder.target
     if setting := setting or shell.format_used():
-        defaults, allowed = (
-            {**target.defaults, SETTING: setting},
-            {**target.allowed, SETTING: [setting]},
-        )
+        defaults = {**target.defaults, SETTING: setting}
+        allowed = {**target.allowed, SETTING: [setting]}
         target = replace(target, defaults=defaults, allowed=allowed)
         ignored = "; ".join(filter(None, [ignored, f"the shell sets {setting}"]))
     return target, ignored
@@ -138,7 +139,8 @@ def _module_of_file(file: Path) -> tuple[Path, str]:
 
     A file that uses the package around it is imported as part of that package, and any other by itself.
     """
-    package, recorded = find_package(file.parent), _recorded.get()
+    package = find_package(file.parent)
+    recorded = _recorded.get()
     was_recorded_alone = recorded is not None and recorded.target.partition(":")[0] == file.stem
     if package is None or was_recorded_alone:
         return file.parent, file.stem
@@ -151,7 +153,8 @@ def _module_of_file(file: Path) -> tuple[Path, str]:
 
 def _adopt_django_settings(folder: Path, module_file: Path) -> None:
     """Use the settings that `manage.py` names, if neither the shell nor the module names any."""
-    variable, manage = "DJANGO_SETTINGS_MODULE", folder / "manage.py"
+    variable = "DJANGO_SETTINGS_MODULE"
+    manage = folder / "manage.py"
     if manage.is_file() and variable.encode() not in module_file.read_bytes():
         named = re.search(rf"{variable}\W+([\w.]+)".encode(), manage.read_bytes())
         if named:

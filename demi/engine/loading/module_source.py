@@ -139,7 +139,8 @@ class ModuleSource:
         """Return whether this module, or one that it imports from `folder` or from beside itself, uses
         one of demi's builders anywhere.
         """
-        pending, seen = [self], {self._file}
+        pending = [self]
+        seen = {self._file}
         while pending:
             source = pending.pop()
             if source._builds(source._tree, set()):

@@ -296,9 +296,12 @@ def _read_file(path: Path) -> Configuration:
         raise UsageError("[tool.demi] must be a table", where=name)
     lines = _LineFinder(name, text)
     table = {key: value for key, value in table.items() if key not in WEBAPP_KEYS}
-    targets, profiles = table.pop("targets", {}), table.pop("profiles", {})
+    targets = table.pop("targets", {})
+    profiles = table.pop("profiles", {})
     values = _read_table(table, KEYS, "tool.demi", lines, path.parent)
-    per_target, paths, sets = {}, {}, {}
+    per_target = {}
+    paths = {}
+    sets = {}
     if not isinstance(targets, dict):
         raise UsageError(
             "this section must have one table for each target",
@@ -342,7 +345,8 @@ def _read_table(
     """Validate one table, and return its parsed values under their current names."""
     chosen: dict[str, Any] = {}
     for given, value in table.items():
-        where, key = lines.find(head, given), RENAMED.get(given, given)
+        where = lines.find(head, given)
+        key = RENAMED.get(given, given)
         if key != given and key in table:
             continue
         if key not in known:
@@ -374,7 +378,8 @@ class _LineFinder:
 
     def find(self, head: str, key: str) -> str:
         """Return a location such as `pyproject.toml:12`, or that of the table if the key is not found."""
-        section, table_line = "", 0
+        section = ""
+        table_line = 0
         for number, line in enumerate(self.text.splitlines(), 1):
             heading = re.match(r"\s*\[\s*([^\[\]]+?)\s*\]", line)
             if heading:

@@ -22,7 +22,9 @@ from demi.core.errors import ContractError, DemiError, TargetError, TargetImport
 from demi.engine.loading.importing import guarded_import
 
 # The parent reads the report after the child has ended, so all of it must fit into a pipe.
-_NAMES_MAX, _TEXT_MAX_CHARACTERS, _PIPE_BYTES = 20, 600, 65_536
+_NAMES_MAX = 20
+_TEXT_MAX_CHARACTERS = 600
+_PIPE_BYTES = 65_536
 
 
 class ModuleContents(msgspec.Struct):

@@ -153,7 +153,8 @@ def _range_indices(between: str, names: Sequence[str]) -> tuple[int, int]:
             where="--between",
             remedy="write it as A..B",
         )
-    first, last = first or names[0], last or names[-1]
+    first = first or names[0]
+    last = last or names[-1]
     for name in (first, last):
         if name not in names:
             raise UsageError(
@@ -228,7 +229,8 @@ def install_releases(package: str, versions: Sequence[str], folder: Path | None)
         if not path.is_dir():
             path.parent.mkdir(parents=True, exist_ok=True)
             with tempfile.TemporaryDirectory(dir=path.parent) as part:
-                made, whole = Path(part, path.name), f"{package}=={versions[index]}"
+                made = Path(part, path.name)
+                whole = f"{package}=={versions[index]}"
                 failure, _ = _pip("install", "--quiet", "--target", str(made), whole)
                 if failure:
                     return f"pip cannot install it: {failure}"
@@ -268,7 +270,8 @@ def _git(folder: Path, *arguments: str) -> str:
 def spec_in_checkout(spec: str) -> str:
     """Return a target's name for use in a checkout: files outside the repository become absolute."""
     path, colon, attribute = spec.partition(":")
-    top, file = _git(Path(), "rev-parse", "--show-toplevel"), Path(path).resolve()
+    top = _git(Path(), "rev-parse", "--show-toplevel")
+    file = Path(path).resolve()
     if not file.is_file():
         return spec
     there = os.path.relpath(file) if file.is_relative_to(top) else str(file)

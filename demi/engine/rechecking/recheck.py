@@ -73,7 +73,8 @@ the seed of the discovery, and that of a target has only the inputs that matter,
 HANG_SECONDS = 600.0
 """A check that is silent for this much longer than its budget is given up."""
 
-MORE_TIME, NEW_SEARCH = "raise --max-time", "search again with demi fuzz"
+MORE_TIME = "raise --max-time"
+NEW_SEARCH = "search again with demi fuzz"
 """The remedies for a check that has left its answer unclear."""
 
 _TICK_SECONDS = 0.25
@@ -236,7 +237,8 @@ def _read_messages(
 ) -> Iterator[dict[str, Any]]:
     """Yield the JSON lines of a process as they arrive. Raise TimeoutError if none comes in `timeout`."""
     assert process.stdout is not None
-    end, pending = time.monotonic() + timeout, b""
+    end = time.monotonic() + timeout
+    pending = b""
     while time.monotonic() < end:
         on_tick()
         if not select.select([process.stdout], [], [], _TICK_SECONDS)[0]:
@@ -282,7 +284,8 @@ def interpret_replay(
     if "summary" not in messages or code not in (ExitCode.OK, ExitCode.VIOLATION):
         error = messages.get("error", {"what": f"the process exited with {code}", "remedy": ""})
         return Reproduction(UNCLEAR, str(error["what"]), str(error["remedy"]))
-    replay, orders = messages.get("replay"), messages.get("orders")
+    replay = messages.get("replay")
+    orders = messages.get("orders")
     seen = messages["summary"].get("fingerprint")
     if seen and same_bug(fingerprint, seen):
         severity = Severity(messages["summary"].get("severity") or Severity.FAILURE)
@@ -303,7 +306,8 @@ def interpret_replay(
 
 def _interpret_cluster(orders: Mapping[str, Any], summary: Mapping[str, Any]) -> Reproduction:
     """Return the verdict that `cluster_recheck.py` has reached."""
-    verdict, seen = orders["outcome"], orders.get("failure") or summary.get("fingerprint") or ""
+    verdict = orders["outcome"]
+    seen = orders.get("failure") or summary.get("fingerprint") or ""
     result = Reproduction(
         verdict, orders["text"], counts=orders["counts"], remarks=tuple(orders["remarks"])
     )

@@ -50,7 +50,8 @@ class AssumptionWatch:
     """
 
     def __init__(self, listener: Listener) -> None:
-        self._listener, self.has_paused = listener, False
+        self._listener = listener
+        self.has_paused = False
 
     def choose_first_pause(self, job: HuntJob, earlier_runs: int) -> int:
         """Return after how many runs a search must pause that no violation does, or else all its runs."""

@@ -194,7 +194,8 @@ class FindingCollector:
                 continue
             finding = self._process(path, trace, minimize=True)
             event = self._classify(found, finding)
-            seconds, began = time.monotonic() - began, time.monotonic()
+            seconds = time.monotonic() - began
+            began = time.monotonic()
             if self._triage and (isinstance(event, KnownFindingSkipped) or finding.is_unsorted):
                 self._triage.charge(seconds, was_minimized=finding.report is not None)
             else:
@@ -214,7 +215,8 @@ class FindingCollector:
 
     def _postpone(self, found: FoundRun, path: Path, trace: Trace) -> bool:
         """Postpone a possible violation that is costly to minimize, and return whether this is one."""
-        job, violation = self.job, found.violation
+        job = self.job
+        violation = found.violation
         is_costly = (
             job.minimize and job.plan.strategy == EPISODES and len(trace) >= POSTPONED_EVENTS
         )
@@ -246,7 +248,8 @@ class FindingCollector:
         return self._update(result, advisories)
 
     def _update(self, result: HuntResult, advisories: Sequence[Advisory]) -> HuntResult:
-        odd_runs, self._odd_runs = self._odd_runs, []
+        odd_runs = self._odd_runs
+        self._odd_runs = []
         return replace(
             result,
             refused=merge_refused([*result.refused, *odd_runs]),
@@ -257,7 +260,8 @@ class FindingCollector:
 
     def _classify(self, found: FoundRun, finding: MinimizedViolation) -> HuntEvent:
         """File a processed violation as known, as an advisory or as a failure."""
-        match, triage = finding.match, self._triage
+        match = finding.match
+        triage = self._triage
         if match is not None and finding.is_unsorted:
             self.unsorted.append(match)
             self.skipped += 1
@@ -315,7 +319,9 @@ class FindingCollector:
             records_in_workers,
         )
 
-        subject, plan, trace = self.job.subject, self.job.plan, found.draft
+        subject = self.job.subject
+        plan = self.job.plan
+        trace = found.draft
         has_draft = records_in_workers(subject) and not (
             found.trace or ends_process(found.violation)
         )
@@ -339,7 +345,8 @@ class FindingCollector:
                 self._listener(Notice(STILL_RECORDING, is_warning=True))
                 trace = record(subject, plan, found)
         if certain := self._retry_with_crashes(trace):
-            trace, has_draft = certain, True
+            trace = certain
+            has_draft = True
         if has_draft:
             self._confirm(trace, is_minimized)
         try:

@@ -139,7 +139,8 @@ def process_violation(
     already_minimal = driver_for(prepared.loaded.target).minimizes_findings
     is_deadly = ends_process(trace.violation)  # replaying it would end this process, too
     in_memory = prepared.mode.in_memory
-    violation, seed = finding.violation, trace.header.seed
+    violation = finding.violation
+    seed = trace.header.seed
     seconds = prepared.settings.max_time
     if minimize and deadline < inf:
         from demi.minimizer.driver import FINAL_RUNS
@@ -167,7 +168,8 @@ def process_violation(
         own_listener = listener if is_new else _without_story(listener)
         finding = _minimize(prepared, own_listener, finding, seconds, other_bugs)
         kept = _keep_own_handlers(prepared.subject, finding) if may_be_known else None
-        finding, may_be_known = kept or finding, may_be_known and kept is None
+        finding = kept or finding
+        may_be_known = may_be_known and kept is None
         report = finding.report
         is_final = report is not None and (report.is_reduced or not finding.interrupted)
     else:
@@ -211,7 +213,8 @@ def _compare_with_known(
 
     Otherwise return the run to minimize, with the known bugs that it lacks and must not turn into.
     """
-    trace, violation = finding.original, finding.violation
+    trace = finding.original
+    violation = finding.violation
     known = triage.list_known_code(violation)
     codes = [one.code for one in known]
     try:
@@ -243,7 +246,8 @@ def _keep_own_handlers(subject: Subject, finding: MinimizedViolation) -> Minimiz
 
     The minimized run would pass for the known finding of that handler, and the new bug would be lost.
     """
-    original, path = finding.original, finding.original_path
+    original = finding.original
+    path = finding.original_path
     if not (reduced := handlers_of(finding.trace)) or find_point(original.entries):
         return None
     from demi.fuzzer.clusters.points.handlers import find_handlers  # It needs Linux.
@@ -295,7 +299,8 @@ def _compare_lines(
         if (both := watch_both(subject, finding.original, finding.trace)) is None:
             return finding, None, None
         original, minimized = both
-        code, apart = FindingCode((minimized,), original.reaction), None
+        code = FindingCode((minimized,), original.reaction)
+        apart = None
         if not original.covers(minimized):  # Then its lines say nothing about this bug.
             finding = replace(finding, may_be_another_bug=True)
             code, apart = FindingCode((minimized,)), FindingCode((original,))
@@ -330,7 +335,8 @@ def _keep_original(store: HuntStore, finding: MinimizedViolation) -> None:
     from demi.engine.searching.originals import is_worth_keeping
     from demi.store.originals import add_original
 
-    match, original = finding.match, finding.original
+    match = finding.match
+    original = finding.original
     if match is None or (match.holds_trace and finding.trace is original):
         return
     if is_worth_keeping(original, finding.trace):
@@ -348,7 +354,8 @@ def _minimize(
     from demi.engine.searching.minimize import OutOfTime, minimize_trace
     from demi.minimizer.model import Budget
 
-    settings, in_memory = prepared.settings, prepared.mode.in_memory
+    settings = prepared.settings
+    in_memory = prepared.mode.in_memory
     budget = Budget(settings.max_replays, 0.0 if in_memory else seconds)
     destination = None if in_memory else sibling_path(finding.original_path, "min")
     # Each worker must start the system anew, which pays only for the long runs of a cluster.
@@ -392,7 +399,8 @@ def _minimize(
 
 def _timer_assumption(subject: Subject, trace: Trace) -> str:
     """Describe the timer that fires earlier in a trace than the target's default policy allows."""
-    target, config = subject.target, dict(trace.header.config)
+    target = subject.target
+    config = dict(trace.header.config)
     default = target.defaults.get("timers", "")
     if trace.header.timers != FREE_TIMERS or config.get("timers", default) == default:
         return ""

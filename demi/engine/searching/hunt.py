@@ -88,7 +88,8 @@ def run_hunt(prepared: PreparedHunt, listener: Listener = ignore_event) -> HuntF
 
 def _run_hunt(prepared: PreparedHunt, listener: Listener, may_change_seeds: bool) -> HuntFinished:
     """Make one attempt of `run_hunt`."""
-    mode, settings = prepared.mode, prepared.settings
+    mode = prepared.mode
+    settings = prepared.settings
     store = HuntStore(prepared, "fuzz", listener)
     is_cluster = prepared.plan.strategy == EPISODES
     can_compare = is_cluster and store.ledger.folder is not None and not mode.in_memory
@@ -188,7 +189,9 @@ def run_beyond(prepared: PreparedHunt, first: HuntFinished, listener: Listener) 
 
 def make_job(prepared: PreparedHunt) -> HuntJob:
     """Return the parameters of the search loop for a prepared search."""
-    settings, plan, mode = prepared.settings, prepared.plan, prepared.mode
+    settings = prepared.settings
+    plan = prepared.plan
+    mode = prepared.mode
     keep = settings.max_violations
     if plan.each:
         keep = max(keep, MAX_DISTINCT_VIOLATIONS)

@@ -142,7 +142,8 @@ class ResultFile:
     def announce(self, listener: Listener) -> None:
         """Tell the user, once, where the smallest trace so far can be viewed."""
         if self._unannounced is not None and self._unannounced[0].externals:
-            (trace, path), self._unannounced = self._unannounced, None
+            trace, path = self._unannounced
+            self._unannounced = None
             text = (
                 f"to {trace.externals} of its inputs and faults, saved as {path}; now examining the steps"
                 " between them, which Ctrl-C skips"
@@ -285,7 +286,9 @@ def minimize_trace(
     from demi.minimizer.oracles import REPEATS, minimize_repeated
     from demi.render.cause import with_deciding_step
 
-    file, rate, original = ResultFile(path) if path else None, None, trace
+    file = ResultFile(path) if path else None
+    rate = None
+    original = trace
     began = time.monotonic()
     end = began + budget.seconds if budget.seconds else inf
     is_varied = bool(file and subject.target.vary) and subject.world.capabilities.exact
@@ -493,7 +496,8 @@ def _write_scenario_test(
     if (order := explored_order_of(trace)) is not None:
         return RegressionTest("", f"it then explores all orders of the scenario {order.scenario}")
     assert trace.violation is not None
-    defaults, scenario = loaded.target.defaults, export_scenario(subject, trace)
+    defaults = loaded.target.defaults
+    scenario = export_scenario(subject, trace)
     settings = {
         name: value
         for name, value in subject.config.items()
@@ -510,7 +514,8 @@ def _write_scenario_test(
     evidence = (
         f"While the bug was there, {len(found.failed)} of the first {found.runs} variations failed."
     )
-    where, patient = Import(loaded.spec, folder=project), export_patient_scenario(subject, trace)
+    where = Import(loaded.spec, folder=project)
+    patient = export_patient_scenario(subject, trace)
     return RegressionTest(scenario_test(trace, where, scenario, arguments, evidence, patient))
 
 

@@ -33,7 +33,8 @@ def recheck_findings(
     """
     from demi.store.database import exists
 
-    settings, began = prepared.settings, time.monotonic()
+    settings = prepared.settings
+    began = time.monotonic()
     ledger = Ledger(prepared.project, settings, lambda text: report(Notice(text, is_warning=True)))
     if ledger.folder is None or not exists(ledger.folder):
         return prepared, ()
@@ -56,7 +57,9 @@ class _Rechecks:
     def __init__(
         self, prepared: PreparedHunt, ledger: Ledger, report: Callable[[Notice], None]
     ) -> None:
-        self._prepared, self._ledger, self._report = prepared, ledger, report
+        self._prepared = prepared
+        self._ledger = ledger
+        self._report = report
         self.returned: list[int] = []
 
     def check_all(self, store: Store) -> None:

@@ -25,7 +25,8 @@ from demi.trace.model import Trace
 
 FOUND_FROM = "found_from"
 """The key of a header that has the digest of the trace whose failure this run shows again."""
-MAX_VARIATIONS, MAX_ORDERS = 48, 200
+MAX_VARIATIONS = 48
+MAX_ORDERS = 200
 """So many variations find a failure that shows in one of 16 in 95 % of the attempts."""
 MAX_ERRORS = 3
 """After so many variations that could not be run, the target is taken to be broken."""
@@ -115,7 +116,8 @@ def complete_run(subject: Subject, run: Trace, original: Trace) -> Trace:
         original.violation, run.violation
     )
     finder = LeadFinder(subject.world, original if is_same else run)
-    follower, recording = StrictReplay(run, subject.world, len(run)), Recording(subject)
+    follower = StrictReplay(run, subject.world, len(run))
+    recording = Recording(subject)
     share_start(subject.world, run.header.shared_start)
     with starting_cold(subject.world):
         observers = Observers(follower, finder, recording)

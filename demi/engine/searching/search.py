@@ -254,7 +254,8 @@ def _make_runs(
     from demi.fuzzer.record import draft_in_worker, records_in_workers
 
     yield SearchStarted(job, before.runs if before else 0)
-    subject, seconds = job.subject, job.seconds
+    subject = job.subject
+    seconds = job.seconds
     if seconds and job.began is not None:
         seconds = max(seconds - (time.monotonic() - job.began), MIN_SECONDS)
     if job.cluster is not None:
@@ -366,7 +367,8 @@ def _replay_old_failure(job: HuntJob, trace: Trace) -> FoundRun | None:
             replayed, _ = follow(subject, trace)
     except DemiError:  # the trace no longer fits the code, so it proves nothing
         return None
-    seen, plan = replayed.violation, job.plan
+    seen = replayed.violation
+    plan = job.plan
     if seen is None or not counts(plan, seen) or not plan.fails(seen):
         return None
     if len(replayed) < plan.events_min:

@@ -57,7 +57,8 @@ from demi.scheduler.workers import Killed, Workers
 from demi.store.reached import add_reached, load_reached
 from demi.trace.codec import digest
 
-COST_PER_TEST, COST_PER_COMMAND = 1.5, 10.0
+COST_PER_TEST = 1.5
+COST_PER_COMMAND = 10.0
 """Without a limit, each test gets about so many seconds of processor time, but a few tests share more."""
 _TICK_SECONDS = 0.25
 _CONCURRENT_SHARE = 0.85
@@ -108,7 +109,8 @@ class SuiteSearch:
         self, project: Project, words: Sequence[str], settings: Settings, options: Options
     ) -> None:
         self.budget = limits.Budget.of(settings)
-        self.settings, self._options = settings, options
+        self.settings = settings
+        self._options = options
         self.ledger = Ledger(project, settings)
         self.added: int | None = None
         root = Path(project.configuration.folder or Path.cwd()).resolve()
@@ -280,7 +282,8 @@ class SuiteSearch:
             with Runner(Subject(self.target, {**self._config, TEST: test})) as runner:
                 result = search_for(runner, test, budget, on_run).run()
         if program.remedy and result.status is Status.PASSED:
-            result.status, result.reason = Status.UNTESTED, f"{program.limit}; {program.remedy}"
+            result.status = Status.UNTESTED
+            result.reason = f"{program.limit}; {program.remedy}"
         return result
 
     def search(self, tests: Sequence[str], on_run: Callable[[int], object]) -> Iterator[Result]:

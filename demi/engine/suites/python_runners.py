@@ -95,7 +95,9 @@ def make_runnable(words: Sequence[str]) -> tuple[list[str], str]:
     """
     index = _find_runner(words)
     assert index is not None
-    found, notice, is_pytest = _probe(words[: index + 1]), "", _is_pytest(words[index])
+    found = _probe(words[: index + 1])
+    notice = ""
+    is_pytest = _is_pytest(words[index])
     if found is not None and not found.has_demi:
         # Whoever has called `.venv/bin/demi` without activating `.venv` means the pytest there.
         is_from_path = "/" not in words[0] and (not index or _PYTHON.fullmatch(words[0]))

@@ -29,7 +29,8 @@ class Disk:
     """
 
     def __init__(self, node: str, point: Point | None) -> None:
-        self._node, self._point = node, point
+        self._node = node
+        self._point = point
         self._in_parent, self._in_child = socket.socketpair()
         self._listener = -1
         self._quick_syncs = inf

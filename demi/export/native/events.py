@@ -10,9 +10,13 @@ from typing import Any
 
 from demi.core.log_lines import classify_line, has_line
 
-AWAIT_LINE, AWAIT_LEADER = "await_line", "await_leader"
-REST_CLIENTS, OPERATION, RESUME_CLIENTS = "rest_clients", "operation", "resume_clients"
-WAITS, OF_CLIENTS = (AWAIT_LINE, AWAIT_LEADER), (REST_CLIENTS, OPERATION, RESUME_CLIENTS)
+AWAIT_LINE = "await_line"
+AWAIT_LEADER = "await_leader"
+REST_CLIENTS = "rest_clients"
+OPERATION = "operation"
+RESUME_CLIENTS = "resume_clients"
+WAITS = (AWAIT_LINE, AWAIT_LEADER)
+OF_CLIENTS = (REST_CLIENTS, OPERATION, RESUME_CLIENTS)
 
 
 class EventWatch:
@@ -22,12 +26,14 @@ class EventWatch:
         self._kinds = {step["action"] for step in steps if step["do"] == AWAIT_LINE}
         self._claim = claim
         self._seen: dict[str, float] = {}
-        self.leader, self.elected_at = "", 0.0
+        self.leader = ""
+        self.elected_at = 0.0
 
     def note_line(self, node: str, line: str, now: float) -> None:
         kind = classify_line(line)
         if self._claim and has_line([kind], self._claim):
-            self.leader, self.elected_at = node, now
+            self.leader = node
+            self.elected_at = now
         for wanted in self._kinds:
             if has_line([kind], wanted):
                 self._seen.setdefault(wanted, now)

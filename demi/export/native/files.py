@@ -116,7 +116,8 @@ class _Root:
     """A new root below the folder `stage`. Folders that lead to one of the `mounts` are rebuilt."""
 
     def __init__(self, stage: str, mounts: Sequence[str], needed: Sequence[str]) -> None:
-        self.path, self._empty = f"{stage}/new", f"{stage}/empty"
+        self.path = f"{stage}/new"
+        self._empty = f"{stage}/empty"
         self._rebuilt = {str(folder) for mount in mounts for folder in Path(mount).parents}
         self._known = [
             way for path in (*mounts, *needed) for way in (Path(path), *Path(path).parents)
@@ -127,7 +128,8 @@ class _Root:
 
     def show(self, path: str) -> None:
         """Show a file or folder of the machine. Sockets, pipes and most devices are left out."""
-        mode, copy = os.lstat(path).st_mode, self.path + path
+        mode = os.lstat(path).st_mode
+        copy = self.path + path
         if stat.S_ISLNK(mode):
             os.symlink(os.readlink(path), copy)
         elif stat.S_ISREG(mode) or path in DEVICES:
@@ -177,7 +179,8 @@ def _mount(kind: str, target: str, source: str = "none", flags: int = 0, options
 
 def _change_mount(path: str, flags: int, to_set: int, to_clear: int) -> None:
     attributes = struct.pack("4Q", to_set, to_clear, 0, 0)
-    library, long = ctypes.CDLL(None, use_errno=True), ctypes.c_long
+    library = ctypes.CDLL(None, use_errno=True)
+    long = ctypes.c_long
     arguments = long(AT_FDCWD), os.fsencode(path), long(flags), attributes, long(len(attributes))
     if library.syscall(long(_MOUNT_SETATTR), *arguments):
         reason = os.strerror(ctypes.get_errno())

@@ -95,7 +95,8 @@ def write_nodes(
     (folder / "nodes").mkdir()
     nodes = {}
     for name, server in servers.items():
-        own, words = folder / "nodes" / name, _list_words(server)
+        own = folder / "nodes" / name
+        words = _list_words(server)
         write_files(server, own, beside, addresses)
         first, *upgrades = (_write_release(one, own, beside, addresses) for one in server.releases)
         names = "|".join(rf"\b{re.escape(node)}\b" for node in servers)
@@ -183,7 +184,8 @@ def _as_block(texts: Sequence[str]) -> str:
 def _copy_modules(name: str, library: Path) -> None:
     """Copy a module of demi, with those that it imports at its top."""
     relative = Path(*name.split(".")).with_suffix(".py")
-    source, copy = _SOURCES / relative, library / relative
+    source = _SOURCES / relative
+    copy = library / relative
     if not name.startswith("demi.") or copy.exists() or not source.is_file():
         return
     copy.parent.mkdir(parents=True, exist_ok=True)

@@ -144,7 +144,8 @@ class Network:
             self._change_rule("add", *rule)
 
     def _change_rule(self, verb: str, sender: str, receiver: str, action: str) -> None:
-        source, destination = self._addresses[sender], self._addresses[receiver]
+        source = self._addresses[sender]
+        destination = self._addresses[receiver]
         if action == "blackhole":  # On the sender itself, the rule would make its calls fail.
             self._configure(None, f"rule {verb} from {source} to {destination} {action}")
         else:

@@ -30,7 +30,8 @@ _MAX_PATH_BYTES = 4096
 class _NotifiedCall(CallReader):
     def __init__(self, call: Notification, work: str, node: str) -> None:
         super().__init__(call.thread, call.number, call.arguments)
-        self._work, self._node = work, node
+        self._work = work
+        self._node = node
 
     def read_text(self, address: int) -> str:
         with open(f"/proc/{self.pid}/mem", "rb", 0) as memory:
@@ -58,14 +59,18 @@ class Point:
     """
 
     def __init__(self, recorded: Mapping[str, Any], work: str, attempt: int) -> None:
-        self._recorded, self._work = recorded, work
+        self._recorded = recorded
+        self._work = work
         context = CONTEXTS[attempt % len(CONTEXTS)]
         self._before: list[str] = recorded["before"][-context:] if context else []
         self._calls_left: int = 1 if self._before else recorded["nth"]
         self._history = defaultdict[str, list[str]](list)
         self._cut: tuple[int, tuple[int, int]] | None = None
         self._is_full = False
-        self.node, self.hit, self.kill_time, self.is_over = "", "", inf, False
+        self.node = ""
+        self.hit = ""
+        self.kill_time = inf
+        self.is_over = False
 
     @property
     def excuses_exit(self) -> bool:
@@ -117,7 +122,8 @@ class Point:
         # With this limit, Linux itself returns a short count. Only the next write gets the error.
         usual = _prlimit(thread, resource.RLIMIT_FSIZE)
         _prlimit(thread, resource.RLIMIT_FSIZE, (call.fitting_end, usual[1]))
-        self._cut, self._is_full = (thread, usual), True
+        self._cut = (thread, usual)
+        self._is_full = True
         return None
 
 

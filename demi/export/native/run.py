@@ -35,7 +35,10 @@ from demi.export.native.namespaces import NamespaceError, find_obstacle, isolate
 PLAN_FILE = "plan.json"
 PACES = 0.25, 1.0
 """The attempts take turns with these multiples of the clients' period. Busier clients hit short windows."""
-REPRODUCED, UNUSABLE, INCONCLUSIVE, INTERRUPTED = 1, 2, 5, 130
+REPRODUCED = 1
+UNUSABLE = 2
+INCONCLUSIVE = 5
+INTERRUPTED = 130
 
 
 def main(folder: Path) -> int:
@@ -94,11 +97,13 @@ def _require_machine(plan: dict[str, Any], folder: Path) -> None:
 
 def _repeat(plan: dict[str, Any], folder: Path, attempts: int) -> int:
     """Make the attempts and the control, print their rate, and return the exit code."""
-    expected, verdicts = plan["invariant"], []
+    expected = plan["invariant"]
+    verdicts = []
     for number in range(1, attempts + 1):
         pace = PACES[(number - 1) % len(PACES)]
         verdicts.append(_attempt(folder, f"attempt-{number}", pace, number - 1, has_faults=True))
-    hits, ready = verdicts.count(expected), attempts - verdicts.count(NOT_READY)
+    hits = verdicts.count(expected)
+    ready = attempts - verdicts.count(NOT_READY)
     summary = f"{expected}: reproduced in {hits} of {ready} attempts"
     if ready < attempts:
         summary += f"; in {attempts - ready} more the servers never became ready"

@@ -83,18 +83,22 @@ class ActionTracker:
             self._standings[server] = standing
         elif left_out := _LEFT_OUT.fullmatch(line):
             if run := self._find(left_out[1], ""):
-                run.status, run.reason = LEFT_OUT, left_out[2]
+                run.status = LEFT_OUT
+                run.reason = left_out[2]
         elif (event := parse_event(line)) is None or event.mark != OPERATOR:
             return
         elif event.arguments:  # A change of members is being repeated.
             failed = [run for run in self.runs if run.name == event.name and run.server]
             if failed and event.status == OK:
-                failed[-1].status, failed[-1].reason = OK, ""
+                failed[-1].status = OK
+                failed[-1].reason = ""
         elif event.status != BEGINS:
             if run := self._find(event.name, BEGINS, event.server):
-                run.status, run.reason = event.status, event.detail
+                run.status = event.status
+                run.reason = event.detail
         elif run := self._find(event.name, "", event.server):
-            run.status, run.server = BEGINS, event.server
+            run.status = BEGINS
+            run.server = event.server
             run.changes_addressee = self._standings.get(
                 run.external.nodes[0], Standing.MEMBER
             ).is_changing

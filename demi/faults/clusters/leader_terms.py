@@ -36,7 +36,8 @@ def _stops(entry: StoredStep) -> bool:
 
 
 def _find_observed_terms(entries: Sequence[StoredStep]) -> list[Term]:
-    terms, shown = [], ShownRoles()
+    terms = []
+    shown = ShownRoles()
     since: dict[str, int] = {}
     for position, entry in enumerate(entries):
         if "role" not in entry.delta and not (since and _stops(entry)):

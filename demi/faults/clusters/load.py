@@ -27,10 +27,13 @@ from demi.core.events import BURST, QUIET, REQUEST, REST, External, Kind
 from demi.core.locations import WORKLOAD_CLIENT
 from demi.faults.clusters.roles import Message
 
-WRITE, READ = client_lines.WRITE, client_lines.READ
+WRITE = client_lines.WRITE
+READ = client_lines.READ
 """The kinds of `request_operation`."""
 BURST_ROUNDS = 48
-BACKLOG, DELAY, SHUFFLE = "backlog", "delay", "shuffle"
+BACKLOG = "backlog"
+DELAY = "delay"
+SHUFFLE = "shuffle"
 """These orders are for the default schedule, and the clients ignore them."""
 
 

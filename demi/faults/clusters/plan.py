@@ -96,7 +96,8 @@ class FaultPlan:
         }
         if not repairs:
             return self
-        end, last = self.end + delay, self.episodes[-1]
+        end = self.end + delay
+        last = self.episodes[-1]
         added = (Injection(repair, After(end, at)) for at, repair in enumerate(repairs.values()))
         last = replace(last, injections=(*last.injections, *added), end=end)
         return FaultPlan((*self.episodes[:-1], last), end)

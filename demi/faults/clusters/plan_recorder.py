@@ -60,8 +60,10 @@ class PlanRecorder:
     def __init__(self, servers: Collection[str], fixed: Collection[str], now: float = 0.0) -> None:
         """`fixed` has the ids of the events that the target prescribes, which belong to no plan."""
         self.tracker = RoleTracker(servers)
-        self.moment, self.busy_until = After(now), now
-        self._servers, self._fixed = servers, fixed
+        self.moment = After(now)
+        self.busy_until = now
+        self._servers = servers
+        self._fixed = fixed
         self._episodes: list[Episode] = []
         self._faults: tuple[Fault, ...] = ()
         self._is_between_episodes = True
@@ -84,7 +86,8 @@ class PlanRecorder:
         self.tracker.note_message(message, self.moment.seconds)
 
     def begin_injection(self, external: External) -> None:
-        now, self._is_injecting = self.moment.seconds, True
+        now = self.moment.seconds
+        self._is_injecting = True
         self.busy_until = max(self.busy_until, now + (duration_of(external) or 0))
         if external.id not in self._fixed and external.label != REST:
             self._add(Injection(external, self.moment, self.tracker.leader_name))
@@ -119,7 +122,8 @@ class PlanRecorder:
         injections = *last.injections, injection
         self._episodes[-1] = replace(last, injections=injections, end=self.busy_until)
         self._preceding.append(_PrecedingEvents(self._lines, self._exchange))
-        self._lines, self._exchange = [], []
+        self._lines = []
+        self._exchange = []
 
     def plan(self) -> FaultPlan:
         """Return the plan of the run so far."""
@@ -128,7 +132,8 @@ class PlanRecorder:
             *self._lines,
         ]
         triggers = _TriggerFinder(logged, self._messages)
-        remaining, episodes = iter(self._preceding), []
+        remaining = iter(self._preceding)
+        episodes = []
         for episode in self._episodes:
             injections = tuple(
                 triggers.annotate(one, next(remaining), is_first=position == 0)
@@ -251,7 +256,10 @@ def read_plan(
 
 def find_leaders(entries: Sequence[StoredStep], nodes: Sequence[str]) -> list[LeaderChange]:
     """Return who has led in the course of a trace."""
-    tracker, leader, used, now = RoleTracker({*nodes} - {WORKLOAD_CLIENT}), None, "", 0.0
+    tracker = RoleTracker({*nodes} - {WORKLOAD_CLIENT})
+    leader = None
+    used = ""
+    now = 0.0
     changes = []
     # A viewer waits for this, and most ids differ only in their number.
     parsed: dict[str, tuple[EventName, Message | None]] = {}
@@ -270,7 +278,8 @@ def find_leaders(entries: Sequence[StoredStep], nodes: Sequence[str]) -> list[Le
         if entry.log:
             tracker.note_output(name.node, entry.log, now)
         if tracker.elected != leader or tracker.used != used:
-            leader, used = tracker.elected, tracker.used
+            leader = tracker.elected
+            used = tracker.used
             changes.append(LeaderChange(position, now, leader, used))
     return changes
 

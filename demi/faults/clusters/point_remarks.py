@@ -8,7 +8,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 REMARK = "fault point "
-SET, REACHED, OVER = f"{REMARK}set", f"{REMARK}reached: ", f"{REMARK}over: "
+SET = f"{REMARK}set"
+REACHED = f"{REMARK}reached: "
+OVER = f"{REMARK}over: "
 """The beginnings of the lines that the machine logs."""
 CUT = " bytes"
 """The end of the line with `REACHED`, if a part of the write has succeeded."""

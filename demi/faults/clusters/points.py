@@ -18,8 +18,12 @@ from demi.faults import kinds
 from demi.faults.clusters.point_remarks import OVER, REACHED, has_remark
 from demi.faults.recognize import StoredEvent, kind_of, kind_of_entry
 
-KILL, IO_ERROR, NO_SPACE = "kill", "EIO", "ENOSPC"
-KILL_AFTER, LOST_RESPONSE, PAUSE = "kill after", "lost response", "pause"
+KILL = "kill"
+IO_ERROR = "EIO"
+NO_SPACE = "ENOSPC"
+KILL_AFTER = "kill after"
+LOST_RESPONSE = "lost response"
+PAUSE = "pause"
 _AT_DISK_CALL = {KILL: "is killed before", IO_ERROR: "gets EIO from", NO_SPACE: "gets ENOSPC from"}
 _AT_REQUEST = {
     KILL: "is killed before",

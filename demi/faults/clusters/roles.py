@@ -134,7 +134,8 @@ class ShownRoles:
         if "role" not in fields:
             return
         if is_leading_role(fields["role"]):
-            self.leaders[node], self.is_known = None, True
+            self.leaders[node] = None
+            self.is_known = True
         else:
             self.note_stop(node)
 
@@ -168,7 +169,8 @@ class RoleTracker:
         self._faults: tuple[Fault, ...] = ()
         self._has_had_fault = self._has_relay = self._has_one_writer = False
         self._has_clients = False
-        self._healthy_messages, self._hub = 0, ""
+        self._healthy_messages = 0
+        self._hub = ""
         self._begun: dict[str, int] = {}
         """For each client, the number of messages before its write in progress."""
         self._writes = deque[_Write](maxlen=AGREEING_WRITES)
@@ -216,7 +218,8 @@ class RoleTracker:
     def note_external(self, external: External, now: float) -> None:
         if not is_disturbance(external):
             return
-        self._faults, self._has_had_fault = faults_after(self._faults, external, now), True
+        self._faults = faults_after(self._faults, external, now)
+        self._has_had_fault = True
         self._healthy_messages = 0
         if (kind := kind_of(external)) is not None and kind.needs_restart:
             self.shown.note_stop(external.nodes[0])
@@ -239,7 +242,8 @@ class RoleTracker:
             return
         self._healthy_messages += 1
         if self._healthy_messages % TRAFFIC_MESSAGES == 0:
-            previous, self._hub = self._hub, _find_hub(self._messages)
+            previous = self._hub
+            self._hub = _find_hub(self._messages)
             # A server that starts or catches up is a hub for a moment.
             self.elected = Leader(previous, IS_HUB) if previous and previous == self._hub else None
 
@@ -263,7 +267,8 @@ class RoleTracker:
         )
 
     def _note_call(self, call: CallEvent, now: float) -> None:
-        server, status = call.server, call.status
+        server = call.server
+        status = call.status
         if server not in self._servers or not call.is_of_workload or status == MALFORMED:
             return
         self._has_clients = True

@@ -35,7 +35,8 @@ from demi.faults.in_force import kind_in_force
 
 SILENT_HEARTBEATS = 2.5
 """A server that has not broadcast for so many heartbeats does not lead. Election timeouts are longer."""
-LEAST_HEARTBEATS, KEPT_HEARTBEATS = 3, 8
+LEAST_HEARTBEATS = 3
+KEPT_HEARTBEATS = 8
 DEFAULT_HEARTBEAT_SECONDS = 0.1
 """This is assumed until a heartbeat has been seen. It is a guess."""
 
@@ -182,12 +183,14 @@ class StepClassifier:
             if len(beats) >= LEAST_HEARTBEATS
         ]
         if paces:
-            self._heartbeat_seconds, self.knows_heartbeat = min(paces), True
+            self._heartbeat_seconds = min(paces)
+            self.knows_heartbeat = True
 
     def _classify_response(
         self, server: str, cause: str, now: float, has_sent: bool, has_logged: bool
     ) -> StepKind | None:
-        own, other = self._latest[server], self._latest[cause]
+        own = self._latest[server]
+        other = self._latest[cause]
         if has_logged and own.kind is StepKind.PROPOSES and server not in own.responders:
             own.responders.add(server)
             return StepKind.CONFIRMS
@@ -213,7 +216,8 @@ class ElectionCount:
 
     def note_step(self, step: ServerStep) -> None:
         if step.kind is StepKind.CAMPAIGNS:
-            self._is_campaigning, self._is_disturbed = True, False
+            self._is_campaigning = True
+            self._is_disturbed = False
         elif step.kind is StepKind.TAKES_OVER and self._has_had_fault:
             if step.actor != self._undisturbed_winner:
                 self._note_winner(step.actor)

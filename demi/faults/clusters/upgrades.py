@@ -26,7 +26,8 @@ class UpgradeOrder:
     """Follows the upgrades of some servers in one run. It must be given every external event."""
 
     def __init__(self, servers: Sequence[str], roles: RoleTracker) -> None:
-        self._servers, self._roles = servers, roles
+        self._servers = servers
+        self._roles = roles
         self._upgraded: set[str] = set()
 
     def note_external(self, external: External) -> None:
@@ -37,7 +38,8 @@ class UpgradeOrder:
 
     def list_due(self, kind: kinds.FaultKind | None) -> list[str]:
         """Return the servers that may get the next upgrade, or the next downgrade."""
-        is_back, leader = kind is kinds.DOWNGRADE, self._roles.presumed_leader
+        is_back = kind is kinds.DOWNGRADE
+        leader = self._roles.presumed_leader
         waiting = [name for name in self._servers if (name in self._upgraded) == is_back]
         return [name for name in waiting if (name == leader) == is_back] or waiting
 

@@ -10,7 +10,8 @@ from demi.fuzzer.clusters.cluster_run import LAST_EPISODE_AT, ClusterRun
 from demi.fuzzer.deck import deal
 from demi.scheduler.clusters.orders import Inject, Orders
 
-WEIGHTS_WITH_FAULTS, WEIGHTS_WITHOUT_FAULTS = {0: 4, 1: 1}, {4: 7, 0: 1}
+WEIGHTS_WITH_FAULTS = {0: 4, 1: 1}
+WEIGHTS_WITHOUT_FAULTS = {4: 7, 0: 1}
 """The shares of the runs with so many bursts. They are guesses."""
 STEPS_PER_ROUND = 40
 """A burst has fewer rounds if the step limit leaves less than this for each, so that the run can end."""

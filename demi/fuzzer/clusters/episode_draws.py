@@ -33,7 +33,8 @@ FRAMED_GAP_SECONDS = 0.5, 2.0
 FAULT_SECONDS = 0.02, 10.0
 STALL_SECONDS = 0.5, 8.0
 MAX_FAULTS = 1, 1, 2, 4
-FRAME_STALL_SHARE, MAX_FRAME_STALLS = 4, 8
+FRAME_STALL_SHARE = 4
+MAX_FRAME_STALLS = 8
 """A frame of stalls takes one in so many of its node's recent functions, up to a limit. A node has many
 threads, and each stops at the first of these functions that it enters."""
 SAMPLES_PER_CHOICE = 32
@@ -85,17 +86,21 @@ class EpisodeDraws:
         those can hit. With `has_outages`, some faults last for minutes. With `has_clients`, the
         cluster has work without any input.
         """
-        self._has_outages, self._has_clients = has_outages, has_clients
+        self._has_outages = has_outages
+        self._has_clients = has_clients
         self.inputs: list[Choice] = []
         self.actions: dict[str, Choice] = {}
         """The administrative actions, by their names."""
         self.command_changes: dict[FaultKind, set[str]] = {}
         """The servers for which the target declares an upgrade, and a downgrade."""
         self._used_numbers: set[int] = set()
-        self._world, self._choices, self._draws = world, choices, draws
+        self._world = world
+        self._choices = choices
+        self._draws = draws
         self._action_count = 0
         self._lasting_faults: list[Choice] = []
-        disturbed, below = set[str](), Draws(0).below
+        disturbed = set[str]()
+        below = Draws(0).below
         for choice in choices:
             actions = [offer(choice, below, world.names, 0) for _ in range(SAMPLES_PER_CHOICE)]
             for event in (event for action in actions for event in action):
@@ -115,7 +120,8 @@ class EpisodeDraws:
         """Draw the next burst of inputs and faults. It usually targets the `leader` and holds one
         fault in force throughout.
         """
-        draws, names = self._draws, self.servers
+        draws = self._draws
+        names = self.servers
         focus = leader if leader in names and draws.below(8) else draws.choice(names)
         partner = draws.choice([name for name in names if name != focus] or names)
         if self._lasting_faults and draws.below(4):

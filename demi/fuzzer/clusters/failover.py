@@ -41,7 +41,8 @@ from demi.scheduler.session import Session
 
 LEAST_SERVERS = 3
 """Two cannot tell a cut from a crash. A coordinator counts as a server."""
-LEAST_SECONDS, MAX_SECONDS = 0.05, 60.0
+LEAST_SECONDS = 0.05
+MAX_SECONDS = 60.0
 """A cluster that serves sooner has not needed its leader. A later failover leaves no time for a chain."""
 LEADER_SECONDS = 5.0
 """For so long, the trial waits for a sign of who leads."""
@@ -66,14 +67,16 @@ def find_chain_turn(
 
 
 def _measure(subject: Subject, profile: Profile, observer: Observer | None) -> Failover | None:
-    world, clients = subject.world, profile.steady_clients
+    world = subject.world
+    clients = profile.steady_clients
     servers = clients.servers if clients else world.names
     has_processes = world.capabilities.how == "processes"
     if not (has_processes and waits_until_ready(profile) and len(servers) >= LEAST_SERVERS):
         return None
     awaited = {item.condition for item in profile.prefix if isinstance(item, Wait)}
     checks = [check for check in subject.invariants if check.name in awaited]
-    session, start = Session(world, checks, TRIAL_SEED), start_of(subject, observer)
+    session = Session(world, checks, TRIAL_SEED)
+    start = start_of(subject, observer)
     trial = _Trial(session, subject.target, profile, start.prefix_items)
     try:
         with keeping_start_rule(world), in_phase("measuring the failover"):
@@ -102,9 +105,12 @@ class _Trial(Episodes):
         self.failover: Failover | None = None
 
     def _disturb(self) -> Orders[None]:
-        run, tracker = self._run, self.executor.recorder.tracker
-        servers, declared = list_members(run), DeclaredFaults(run.profile, run.world.names)
-        steps, calls = run.session.steps, count_system_calls(run.world)
+        run = self._run
+        tracker = self.executor.recorder.tracker
+        servers = list_members(run)
+        declared = DeclaredFaults(run.profile, run.world.names)
+        steps = run.session.steps
+        calls = count_system_calls(run.world)
         if len(servers) < LEAST_SERVERS or not declared.list_isolations(servers[:1], servers[1:]):
             return
         if not tracker.leader_name:
@@ -124,12 +130,17 @@ class _Trial(Episodes):
         Routine work can look like a takeover. So one counts only once its server says that it leads, or the
         others serve a write. If no step looks like one, the time of that write counts.
         """
-        run, tracker = self._run, self.executor.recorder.tracker
-        began, has_leader = self.executor.seconds, bool(tracker.leader_name)
-        took_over, served, patience = 0.0, 0.0, MAX_SECONDS
+        run = self._run
+        tracker = self.executor.recorder.tracker
+        began = self.executor.seconds
+        has_leader = bool(tracker.leader_name)
+        took_over = 0.0
+        served = 0.0
+        patience = MAX_SECONDS
         yield from request(run, next(one for one in servers if one != leader), WRITE)
         while self.executor.seconds < began + patience and (yield ONE_STEP):
-            seconds, step = self.executor.seconds - began, self.executor.triggers.server_step
+            seconds = self.executor.seconds - began
+            step = self.executor.triggers.server_step
             has_taken_over = step and step.kind is StepKind.TAKES_OVER and step.actor != leader
             if has_taken_over:
                 took_over = seconds
@@ -141,7 +152,8 @@ class _Trial(Episodes):
                 if not has_leader:
                     return 0.0 if seconds < LEAST_SECONDS else seconds
                 if seconds >= LEAST_SECONDS and not served:
-                    served, patience = seconds, min(patience, 2 * seconds)
+                    served = seconds
+                    patience = min(patience, 2 * seconds)
             if step and has_taken_over:
                 yield from request(run, step.actor, WRITE)
         return served

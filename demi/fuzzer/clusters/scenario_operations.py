@@ -38,7 +38,8 @@ class ScenarioOperations:
     """The operations of one run."""
 
     def __init__(self, run: ClusterRun) -> None:
-        self._run, self._calls = run, GivenCalls(run.session)
+        self._run = run
+        self._calls = GivenCalls(run.session)
         self._next_value = FIRST_GIVEN_VALUE
         self._unwritten: list[int] = []
         self.is_resting = False

@@ -22,7 +22,8 @@ class OperationOutcomes:
     """The outcomes of the operations that one run of a scenario yields."""
 
     def __init__(self, session: Session) -> None:
-        self._session, self._calls = session, GivenCalls(session)
+        self._session = session
+        self._calls = GivenCalls(session)
         self._attempts = defaultdict[str, list[_Attempt]](list)
 
     def follow(self, operation: ListedOperation, place: str) -> None:

@@ -13,7 +13,8 @@ from demi.fuzzer.clusters.cluster_run import ClusterRun
 from demi.fuzzer.clusters.scenario_operations import ClientStep, ScenarioOperations
 from demi.scheduler.clusters.orders import Inject, Orders, Proceed
 
-MAX_HEAD_START_STEPS, HEAD_START_SECONDS = 8, 0.1
+MAX_HEAD_START_STEPS = 8
+HEAD_START_SECONDS = 0.1
 """An operation may get so far before the next one begins, or else to its end. Both are guesses."""
 _NUMBERS = 10_000
 
@@ -22,7 +23,9 @@ class ScenarioReordering:
     """Is told of each step before it is taken. It lets no time pass while a fault is in force."""
 
     def __init__(self, run: ClusterRun, operations: ScenarioOperations) -> None:
-        self._run, self._operations, self._draws = run, operations, run.draws
+        self._run = run
+        self._operations = operations
+        self._draws = run.draws
         self._previous: ListedOperation | None = None
         self._is_reordering = self._shuffles_backlogs = False
 
@@ -54,7 +57,8 @@ class ScenarioReordering:
             yield from self._operations.take(ClientStep(delayed=late))
 
     def _give_head_start(self) -> Orders[None]:
-        session, has_ended = self._run.session, self._operations.has_last_ended
+        session = self._run.session
+        has_ended = self._operations.has_last_ended
         if session.log.faults():
             return
         if self._draws.below(2):

@@ -68,7 +68,10 @@ class ScriptRun:
     def __init__(
         self, run: ClusterRun, parts: list[Part], faults: Mapping[str, Sequence[LongFault]]
     ) -> None:
-        self._run, self._draws, self.parts, self._faults = run, run.draws, parts, faults
+        self._run = run
+        self._draws = run.draws
+        self.parts = parts
+        self._faults = faults
         clients = run.profile.steady_clients
         self._servers = [name for name, own in faults.items() if own] or [*run.episodes.servers]
         self._least_seconds = clients.least_fault_seconds if clients else 0.0
@@ -147,7 +150,8 @@ class ScriptRun:
 
     def _await_moved_traffic(self, node: str, repairs: Sequence[External]) -> Orders[None]:
         """Hold a fault of the used server until the clients use another, or a recovery would be overdue."""
-        run, tracker = self._run, self._run.executor.recorder.tracker
+        run = self._run
+        tracker = self._run.executor.recorder.tracker
         end = run.now() + FAILOVER_SHARE * recovery_patience(run.session)
         while tracker.used in (node, "") and (began := run.now()) < end:
             yield from self._work(SETTLING_SECONDS, repairs)
@@ -225,7 +229,8 @@ class ScriptRun:
 
     def _work(self, seconds: float, repairs: Sequence[External] = ()) -> Orders[None]:
         """Go on for so many seconds, with an input now and then."""
-        run, end = self._run, self._run.now() + seconds
+        run = self._run
+        end = self._run.now() + seconds
         # Before the step limit everything is repaired, because a hang is only judged without faults.
         while run.now() < end and run.session.steps + 2 * len(repairs) + 8 < self._limit:
             if run.episodes.inputs and run.now() >= self._input_due:
@@ -239,7 +244,8 @@ class ScriptRun:
         """Go on until a server has taken some steps, and mostly few."""
         least, most = NEAR_STEPS
         left = int(least * (most / least) ** self._draws.unit())
-        run, node = self._run, self._run.world.names.index(server)
+        run = self._run
+        node = self._run.world.names.index(server)
         end = run.now() + SETTLING_SECONDS
         for _ in range(left):
             yield from run.work(end - run.now(), lambda: run.executor.last_step.event[1] == node)

@@ -18,7 +18,9 @@ from demi.scheduler.clusters.orders import Inject, Orders, Proceed
 
 LONGEST_SIMULATED_SECONDS = 900.0
 """A longer lease mostly passes while all nodes stand still, since each poll would cost a step."""
-STANDSTILLS, AWAKE_SECONDS, FINAL_SECONDS = 8, 10.0, 60.0
+STANDSTILLS = 8
+AWAKE_SECONDS = 10.0
+FINAL_SECONDS = 60.0
 """The nodes run for a while before each standstill, so that a sweep can take several rounds, and for longer
 after the last. All three are guesses."""
 SILENT_SECONDS = 0.1
@@ -29,7 +31,8 @@ _ROUNDING_SECONDS = 1e-5
 
 def wait(executor: PlanExecutor, clients: SteadyClients | None, order: Proceed) -> Orders[bool]:
     """Carry out an order to proceed, also while the nodes are idle. Return whether its condition was met."""
-    end, woken_at = executor.seconds + order.seconds, -inf
+    end = executor.seconds + order.seconds
+    woken_at = -inf
     if end == inf or order.is_limit or not _has_idle_clock(executor):
         return (yield order)
     while not (yield order):

@@ -249,7 +249,9 @@ def reproducer_of(trace: Trace) -> Reproducer | None:
 
     if not follows_list(orders.values()):
         return None
-    reader, start, rereads = _Reader(trace), find_switch(LISTED), find_switch(REREADS)
+    reader = _Reader(trace)
+    start = find_switch(LISTED)
+    rereads = find_switch(REREADS)
     confirmation = rereads or find_switch(PROBES)
     calls: list[Call] = []
     for position, order in orders.items():
@@ -272,7 +274,8 @@ def reproducer_of(trace: Trace) -> Reproducer | None:
 def read_steady_run(trace: Trace, ready: int, confirmation_seconds: float | None) -> Reproducer:
     """Return the steps of a run with steady clients, which was ready after so many steps."""
     reader = _Reader(trace)
-    start, end = reader.find_start(ready), len(trace)
+    start = reader.find_start(ready)
+    end = len(trace)
     if confirmation_seconds is not None:
         shown = bisect_left(reader.times, reader.times[-1] - confirmation_seconds)
         end = max(start, shown, *reader.injections)
@@ -290,7 +293,8 @@ def portable_reproducer_of(trace: Trace) -> Reproducer | None:
 
     The written values move to a range that no steady client uses.
     """
-    found, result = reproducer_of(trace), operations_result_of(trace)
+    found = reproducer_of(trace)
+    result = operations_result_of(trace)
     if found is None or result is None or found.keeps_reading:
         return None
     if result.keeps_rounds and not result.is_independent:
@@ -323,7 +327,8 @@ def may_depend_on_results(operations: Sequence[OperationStep]) -> bool:
     """
     rounds: dict[object, list[Call]] = {}
     for step in operations:
-        call, earlier = step.call, rounds.setdefault(step.round, [])
+        call = step.call
+        earlier = rounds.setdefault(step.round, [])
         if isinstance(call.result, bool) or call.name == "acquire":
             return True
         if earlier and not is_read_only(call.name):
@@ -341,7 +346,8 @@ def may_depend_on_results(operations: Sequence[OperationStep]) -> bool:
 
 class _Reader:
     def __init__(self, trace: Trace) -> None:
-        self._entries, nodes = trace.entries, trace.header.nodes
+        self._entries = trace.entries
+        nodes = trace.header.nodes
         self.times = [0.0, *accumulate((entry.time or 0.0 for entry in trace), max)]
         self.calls = read_history(trace)
         delays = map(read_delayed, reversed(_list_orders(trace).values()))
@@ -422,7 +428,8 @@ class _Reader:
         return classify_event(name.kind, name.peer, name.node, name.label)
 
     def _read_injection(self, position: int, injection: Injection, previous: int) -> InjectionStep:
-        external, before = injection.external, position - 1
+        external = injection.external
+        before = position - 1
         if self._entries[before - 1].is_external and kind_of(external) in RELEASING_KINDS:
             before -= read_backlog_order(self._entries[before - 1].external()) is not None
         follows = self._classify(before)
@@ -482,12 +489,14 @@ class _Reader:
         self, previous: InjectionStep, step: InjectionStep, has_election: bool
     ) -> Iterator[WaitStep]:
         injection = self.injections[step.position]
-        line, gap = injection.last_line, step.seconds - previous.seconds
+        line = injection.last_line
+        gap = step.seconds - previous.seconds
         # A restart waits by itself until its server has shut down.
         is_after_stop = step.external.kind == Kind.RESTART and step.group == previous.group
         if line is None or gap < INSTANT_SECONDS or is_after_stop:
             return
-        delay, seconds = line.delay.seconds, step.seconds - line.delay.seconds
+        delay = line.delay.seconds
+        seconds = step.seconds - line.delay.seconds
         is_at_once = delay < INSTANT_SECONDS
         # A line that the injection before has caused at once marks no moment of its own.
         is_marker = is_fault(step.external) and not has_election and gap - delay > LONG_WAIT_SECONDS

@@ -11,7 +11,8 @@ from demi.core.clusters.operations import Call
 from demi.core.invariant import Detail
 from demi.core.locations import WORKLOAD_CLIENT
 
-CLIENT_STUCK, CLIENT_STALE = "client stuck", "client stale"
+CLIENT_STUCK = "client stuck"
+CLIENT_STALE = "client stale"
 _ADVICE = (
     "A new client of the same server worked meanwhile. So the defect is in the client or its library, unless"
     " the server neglects only that client's connection."
@@ -37,15 +38,18 @@ class FreshResults:
         evidence = found.evidence
         if not (evidence and evidence.wrong and found.nodes):
             return found
-        server, name = found.nodes[0], evidence.wrong.name
+        server = found.nodes[0]
+        name = evidence.wrong.name
         calls = [*self._last.get(server, ()), *self._present.get(server, ())]
         calls = [one for one in calls if one.name == name]
         if evidence.symptom == OUTAGE:
             calls = [] if found.key else calls  # Other outages are no failures of calls.
-            what, key = f"keeps failing {name}, while a fresh client is served", CLIENT_STUCK
+            what = f"keeps failing {name}, while a fresh client is served"
+            key = CLIENT_STUCK
         else:
             calls = [one for one in calls if has_missing(one, found)]
-            what, key = f"lacks what a fresh client gets: {_name_missing(found)}", CLIENT_STALE
+            what = f"lacks what a fresh client gets: {_name_missing(found)}"
+            key = CLIENT_STALE
         if not calls:
             return found
         return replace(

@@ -83,7 +83,8 @@ class ValueChecker(Checker):
         self, value: int, read: Call, text: str, key: str, result: str, symptom: str = WRONG_RESULT
     ) -> Detail:
         """Return an anomaly with the story of its value."""
-        write, first = self.writes[value], self.first_reads.get(value)
+        write = self.writes[value]
+        first = self.first_reads.get(value)
         rows = [("written", str(write), write.outcome)]
         if first is not None and first is not read:
             rows.append(("first read", str(first), f"has {value}"))

@@ -13,7 +13,8 @@ from demi.core.invariant import Detail
 
 SECONDARY_LIMITS = 2
 """A secondary debt is reported after so many times the limit, in case its cause is not checked."""
-PATIENCE_LIMITS, LEAST_PATIENCE_SECONDS = 4, 120.0
+PATIENCE_LIMITS = 4
+LEAST_PATIENCE_SECONDS = 120.0
 """A run that is in debt, but never overdue, is unjudged after so many times the limit. Both are guesses."""
 
 
@@ -43,7 +44,8 @@ class Clock(NamedTuple):
 
 def advance_clocks(clocks: Iterable[Clock], debts: Sequence[Debt], now: float) -> tuple[Clock, ...]:
     """Return the clock of each debt, at a time without any fault."""
-    running, advanced = {clock.identity: clock for clock in clocks}, []
+    running = {clock.identity: clock for clock in clocks}
+    advanced = []
     for debt in debts:
         clock = running.get(debt.identity) or Clock(debt.identity, now, debt.proof)
         if debt.proof > clock.proof:

@@ -48,7 +48,8 @@ class KeysChecker(ValueChecker):
         return next((one for one in writes if one.status == OK and one.ended < read.began), None)
 
     def end(self, call: Call) -> Detail | None:
-        key, value = call.arguments[0], call.result
+        key = call.arguments[0]
+        value = call.result
         if call.status == OK and call.name == "write":
             self._acknowledged.setdefault(key, call)
         if call.status != OK or call.name != "read":
@@ -76,7 +77,8 @@ class KeysChecker(ValueChecker):
         reads = sorted(self._reads[key].values(), key=lambda read: read.server)
         wrong = [read for read in reads if read.result is None or self._find_overwrite(read)]
         if not self.legacy.passes_without_evidence:
-            acknowledged, last = self._acknowledged[key], self._last_writes[key]
+            acknowledged = self._acknowledged[key]
+            last = self._last_writes[key]
             wrong = [
                 one for one in wrong if self._owes(one, self._find_overwrite(one) or acknowledged)
             ]
@@ -88,7 +90,8 @@ class KeysChecker(ValueChecker):
 
     def find_loss(self) -> Detail | None:
         for key, reads in self._suspects.items():
-            write, read = self._acknowledged[key], self._find_wrong_read(key)
+            write = self._acknowledged[key]
+            read = self._find_wrong_read(key)
             # In an old trace, a key is due after a round of reads, or a fault.
             is_due = reads > len(self.servers) or write.ended <= self.last_fault
             if read is not None and (is_due or not self.legacy.passes_without_evidence):
@@ -108,14 +111,14 @@ class KeysChecker(ValueChecker):
                 read.result, read, text, "servers disagree", f"returns {read.result}", DISAGREEMENT
             )
         if any(other.result is not None for other in self._reads[key].values()):
-            kind, text = (
-                MISSING_ON_A_SERVER,
-                f"{read.server} lacks it, although other servers have it",
-            )
+            kind = MISSING_ON_A_SERVER
+            text = f"{read.server} lacks it, although other servers have it"
         elif value in self.first_reads:
-            kind, text = READ_THEN_LOST, "read back, but now no server has it"
+            kind = READ_THEN_LOST
+            text = "read back, but now no server has it"
         else:
-            kind, text = NEVER_READ, "no server has ever returned it"
+            kind = NEVER_READ
+            text = "no server has ever returned it"
         return self.describe(
             value, read, f"{value} was acknowledged, and {text}", kind, f"lacks {value}", MISSING
         )

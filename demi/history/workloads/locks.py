@@ -23,7 +23,8 @@ class LockChecker(Checker):
     def __init__(self, servers: Sequence[str], promises: Promises) -> None:
         super().__init__(servers, promises)
         self._holder: Call | None = None
-        self._last_grant, self._last_owner = 0, ""
+        self._last_grant = 0
+        self._last_owner = ""
         self._claimants: set[str] = set()
         """The clients that may hold the lock."""
         self._free_since = 0
@@ -46,7 +47,8 @@ class LockChecker(Checker):
             self._claimants.add(call.client)
             if call.result and call.client != self._last_owner:
                 self._changes_hands |= self._last_grant > self.last_fault
-                self._last_owner, self._needless_refusal = call.client, None
+                self._last_owner = call.client
+                self._needless_refusal = None
         elif call.status == OK and self._changes_hands and call.client != self._last_owner:
             is_free = not (self._claimants or self.pending) and self._free_since < call.began
             self._needless_refusal = call if is_free else self._needless_refusal
@@ -56,7 +58,9 @@ class LockChecker(Checker):
             self._follow_owners(call)
         if call.name != "acquire" or not call.result:
             return None
-        holder, self._holder, self._last_grant = self._holder, call, call.began
+        holder = self._holder
+        self._holder = call
+        self._last_grant = call.began
         if holder is None:
             return None
         which = "another" if holder.server == call.server else "the"

@@ -29,7 +29,8 @@ class OwedWrites:
     """
 
     def __init__(self, servers: Sequence[str]) -> None:
-        self.until, self.is_recovered = 0, False
+        self.until = 0
+        self.is_recovered = False
         self.unread: dict[str, dict[object, None]] = {one: {} for one in (*servers, ANY_SERVER)}
         self.frozen_at: int | None = None
         self.has_registers = False
@@ -41,7 +42,8 @@ class OwedWrites:
         """The registers whose only writes have had an unknown outcome, and have never been read."""
 
     def note_fault(self, position: int) -> None:
-        self.is_recovered, self.frozen_at = False, None
+        self.is_recovered = False
+        self.frozen_at = None
         self._last_fault = position
         self._read_at.clear()
         self._owe(0, position)

@@ -24,7 +24,8 @@ class OwnLoad:
     def __init__(self) -> None:
         self.changes = self.progress = 0
         self.has_added = self._is_quiet = self._is_in_burst = False
-        self._least_unread, self._newest_missing = inf, -inf
+        self._least_unread = inf
+        self._newest_missing = -inf
 
     @property
     def is_steady(self) -> bool:
@@ -35,7 +36,8 @@ class OwnLoad:
         if line in (QUIET_BEGINNING, QUIET_END):
             self._is_quiet = line == QUIET_BEGINNING
         elif line == BURST_END or line.startswith(BURST_BEGINNING):
-            self._is_in_burst, self.has_added = line != BURST_END, True
+            self._is_in_burst = line != BURST_END
+            self.has_added = True
         else:
             return False
         self.changes += 1
@@ -43,7 +45,8 @@ class OwnLoad:
         return True
 
     def forget_backlog(self) -> None:
-        self._least_unread, self._newest_missing = inf, -inf
+        self._least_unread = inf
+        self._newest_missing = -inf
 
     def note_backlog(self, loss: Detail, unread: int) -> None:
         """Note what is missing now, and how many acknowledged values no read has returned.

@@ -90,7 +90,8 @@ class QueueChecker(ValueChecker):
     def find_loss(self) -> Detail | None:
         if self._emptied is None:
             return None
-        missing, unknown = self._list_missing(self._due), len(self._unknown_dequeues)
+        missing = self._list_missing(self._due)
+        unknown = len(self._unknown_dequeues)
         is_legacy = self.legacy.passes_without_evidence
         if not is_legacy and self._emptied.began <= self.last_fault:
             return None

@@ -26,11 +26,14 @@ class RelapseWatch:
 
     def note(self, present: Collection[int], missing: Collection[int]) -> None:
         """Note what a read has returned, and which of the values that were due it lacks."""
-        before, self._present = self._present, present
+        before = self._present
+        self._present = present
         self._vanished.update(value for value in missing if value in before)
         if self.value is None:
             returned = self._vanished.intersection(present)
-            self.value, self.reads, self._equal_reads = min(returned, default=None), 0, 0
+            self.value = min(returned, default=None)
+            self.reads = 0
+            self._equal_reads = 0
             return
         self.reads += 1
         has_changed = (self.value in present) != (self.value in before)

@@ -40,7 +40,8 @@ class ReplicaStates:
         self._difference: Detail | None = None
         """What the latest comparison has shown in which all servers have answered."""
         self._comparisons = self._failed_rests = self.progress = 0
-        self._compared_at, self._moved = -1, [set[str](), set[str]()]
+        self._compared_at = -1
+        self._moved = [set[str](), set[str]()]
         """The servers whose states have changed in the last two intervals in which clients worked."""
         self._began_at = self._agreed_at = self._rested_at = -1
 
@@ -50,7 +51,8 @@ class ReplicaStates:
 
     def note_fault(self) -> None:
         self._is_current = self._has_begun_since_fault = False
-        self._difference, self._agreed_at = None, -1
+        self._difference = None
+        self._agreed_at = -1
 
     def add_line(self, line: str, position: int, logs_rests: bool) -> None:
         if not line.startswith(prefix := f"{COMPARISON} "):
@@ -58,7 +60,8 @@ class ReplicaStates:
         word, _, data = line.removeprefix(prefix).partition(": ")
         with suppress(ValueError):  # The user's operations have printed it.
             if word == BEGINS:
-                self._has_begun_since_fault, self._began_at = True, position
+                self._has_begun_since_fault = True
+                self._began_at = position
             elif word == ENDS:
                 self._note_progress(states := json.loads(data), position)
                 self._note_states(states)

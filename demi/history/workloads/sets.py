@@ -19,7 +19,8 @@ from demi.core.invariant import DUPLICATE, MISSING_ON_A_SERVER, NEVER_READ, READ
 from demi.history.workloads.checker import Promises, ValueChecker
 from demi.history.workloads.relapses import RelapseWatch
 
-REMOVED_THEN_READ, KEEPS_DISAPPEARING = "removed, then read", "keeps disappearing"
+REMOVED_THEN_READ = "removed, then read"
+KEEPS_DISAPPEARING = "keeps disappearing"
 
 
 class _Read(NamedTuple):
@@ -86,7 +87,8 @@ class SetChecker(ValueChecker):
                 del self._removals[call.arguments[0]]
         if call.name != "read" or call.status != OK:
             return None
-        values, previous = from_ranges(call.result), self._reads.get(call.server)
+        values = from_ranges(call.result)
+        previous = self._reads.get(call.server)
         # A later read has overtaken it.
         if previous is not None and previous.call.began > call.began:
             return self.note_read(call, values) or self._check_freshness(call, values)
@@ -104,7 +106,8 @@ class SetChecker(ValueChecker):
         )
 
     def _watch_for_relapse(self, read: Call, values: set[int]) -> None:
-        watch, missing = self._relapses[read.server], self._missing[read.server]
+        watch = self._relapses[read.server]
+        missing = self._missing[read.server]
         watch.note(values, missing)
         if missing and watch.value in (None, *missing):
             self._wrong_reads[read.server] = read
@@ -130,7 +133,9 @@ class SetChecker(ValueChecker):
 
     def has_missing(self, fresh: Call, loss: Detail) -> bool:
         assert loss.evidence is not None
-        symptom, wrong, values = loss.evidence.symptom, loss.evidence.wrong, loss.evidence.values
+        symptom = loss.evidence.symptom
+        wrong = loss.evidence.wrong
+        values = loss.evidence.values
         if symptom != MISSING or values[0] not in from_ranges(fresh.result):
             return False
         # A value also keeps disappearing if one of a server's two clients has it, and the other never.
@@ -204,11 +209,14 @@ class SetChecker(ValueChecker):
             return None if self.legacy.ignores_disagreement else self._find_disagreement()
         value, server = min(lacking)
         if any(value in values for _, values in self._reads.values()):
-            key, text = MISSING_ON_A_SERVER, f"{server} lacks it, although other servers have it"
+            key = MISSING_ON_A_SERVER
+            text = f"{server} lacks it, although other servers have it"
         elif value in self.first_reads:
-            key, text = READ_THEN_LOST, "read back, but now no server has it"
+            key = READ_THEN_LOST
+            text = "read back, but now no server has it"
         else:
-            key, text = NEVER_READ, "no server has ever returned it"
+            key = NEVER_READ
+            text = "no server has ever returned it"
         text = f"{value} was acknowledged, and {text}"
         return self.describe(value, self._reads[server].call, text, key, f"lacks {value}", MISSING)
 
@@ -230,9 +238,11 @@ class SetChecker(ValueChecker):
         if not lacking:
             return None
         value, server = min(lacking)
-        key, text = READ_THEN_LOST, "was read back, but now no server has it"
+        key = READ_THEN_LOST
+        text = "was read back, but now no server has it"
         if value in present:
-            key, text = "servers disagree", f"is on other servers, but {server} lacks it"
+            key = "servers disagree"
+            text = f"is on other servers, but {server} lacks it"
         text = f"{value}, whose write had an unknown outcome, {text}"
         return self.describe(value, self._reads[server].call, text, key, f"lacks {value}", MISSING)
 

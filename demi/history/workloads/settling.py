@@ -53,9 +53,11 @@ class Settling:
             self.changes_at_rest += 1
         results.add(read.response)
         if verdict is None:
-            self.right_reads, self._was_right_at_rest = self.right_reads + 1, True
+            self.right_reads = self.right_reads + 1
+            self._was_right_at_rest = True
         else:
-            self.right_reads, self.wrong = 0, verdict
+            self.right_reads = 0
+            self.wrong = verdict
         self._note_call(verdict)
 
     def note_vain_rest(self) -> None:
@@ -67,7 +69,8 @@ class Settling:
             self._calls_left -= 1
             self.has_had_chance |= not self._calls_left
         if self.right_reads >= self._needed_reads or (self._needs_writes and verdict is None):
-            self.wrong, self._calls_left = None, None
+            self.wrong = None
+            self._calls_left = None
             self._needs_writes = self.has_had_chance = False
 
 

@@ -39,9 +39,13 @@ def describe_anomaly(
     cited = [calls[one.call] for one in report.transactions]
     last = max(cited, key=lambda call: call.ended)
     evidence = cite(ISOLATION, last, cited, (one for one in report.values if isinstance(one, int)))
-    text, key, involved = report.title, report.name, report.transactions
+    text = report.title
+    key = report.name
+    involved = report.transactions
     if legacy.has_unnamed_anomalies:
-        text, key, involved = anomaly.sentence, anomaly.name, anomaly.transactions
+        text = anomaly.sentence
+        key = anomaly.name
+        involved = anomaly.transactions
     servers = tuple(dict.fromkeys(calls[one.call].server for one in involved))
     former_key = None if key == anomaly.name else anomaly.name
     return Detail(servers, text, key, rows=report.rows, evidence=evidence, former_key=former_key)
@@ -90,7 +94,8 @@ class TransactionChecker(Checker):
         return [f, key, value]
 
     def _find_anomaly(self, last: Call) -> Detail | None:
-        anomaly, transactions = self._monitor.find_anomaly(), self._monitor.history
+        anomaly = self._monitor.find_anomaly()
+        transactions = self._monitor.history
         if anomaly is None:
             return self._undecided
         found = describe_anomaly(anomaly, transactions, self._transactions, self.legacy)

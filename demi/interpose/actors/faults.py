@@ -96,7 +96,8 @@ class ActorFaults(ExternalEvents):
 
     def _holds(self, event: Event) -> bool:
         """Return whether an offered input or fault is possible in the current state."""
-        world, kind = self._actors, event[0]
+        world = self._actors
+        kind = event[0]
         nodes = self._nodes[event[2]]
         if is_delay(self._all[event[2]]):
             return bool(world.in_flight(nodes[1], nodes[0])) and not world.delayed(*nodes)
@@ -112,8 +113,10 @@ class ActorFaults(ExternalEvents):
 
     def take(self, event: Event) -> None:
         """Execute an enabled external event."""
-        world, kind = self._actors, event[0]
-        external, nodes = self._all[event[2]], self._nodes[event[2]]
+        world = self._actors
+        kind = event[0]
+        external = self._all[event[2]]
+        nodes = self._nodes[event[2]]
         self.withdraw(event)
         if is_delay(external):
             world.delay(nodes[0], nodes[1], seconds_of(external))

@@ -154,7 +154,9 @@ class Context(Opaque):
         to = self._index.get(dst)
         if to is None:
             to = world.index_of(dst, self.name)
-        immutable, push = self._immutable, world.push  # calling locals is faster
+        # calling locals is faster
+        immutable = self._immutable
+        push = world.push
         if not immutable(msg):
             msg = world.serialized(self._node, msg)
         event = push(self._node, to, msg)

@@ -153,7 +153,8 @@ class ActorState:
 
     def note_clock_read(self, now: float) -> None:
         """Note that a node or an invariant has seen the time, which is thus part of the state."""
-        self.reads_clock, self.clock_read_at = True, now
+        self.reads_clock = True
+        self.clock_read_at = now
 
     def _visible_clocks(self) -> tuple[float, ...]:
         """Return the clocks that are part of the state: none until one has been read."""
@@ -225,7 +226,8 @@ class ActorState:
         data. Only nodes with a `snapshot` method are serialized later.
         """
         event = step.event
-        node, sent = event[1], [*map(self.network.peek, step.sent)] if step.sent else _NOTHING
+        node = event[1]
+        sent = [*map(self.network.peek, step.sent)] if step.sent else _NOTHING
         actor = self._nodes[node] if node >= 0 else None
         if actor is not None:
             context = self._contexts[node]
@@ -240,7 +242,8 @@ class ActorState:
         its node's digest.
         """
         found: list[Facts] = []
-        canon, shown = self._canon, self._shown
+        canon = self._canon
+        shown = self._shown
         for event, packet, sent, written, state in noted:
             digest = state if written is None else _digest(canon.update_text(written, state))
             if event[0] != DELIVER:
@@ -263,14 +266,16 @@ class ActorState:
 
     def node_digest(self, node: int) -> str:
         """Return a short hash of one node's state."""
-        actor, context = self._nodes[node], self._contexts[node]
+        actor = self._nodes[node]
+        context = self._contexts[node]
         if actor is None or context._random is not None or context.durable.kept:
             return _short_digest(self.node_text(node))
         return _digest(self._canon.node(actor, node))
 
     def node_text(self, node: int) -> str:
         """Return the canonical text of a node's state, random stream and durable items."""
-        actor, context = self._nodes[node], self._contexts[node]
+        actor = self._nodes[node]
+        context = self._contexts[node]
         text = "down" if actor is None else self._canon.node(actor, node).whole
         if context._random is None and not context.durable.kept:  # most nodes
             return text
@@ -413,7 +418,8 @@ class ActorState:
 
     def _save_node(self, node: int) -> NodeSaved:
         """Save a node's object, random stream and durable storage."""
-        actor, context = self._nodes[node], self._contexts[node]
+        actor = self._nodes[node]
+        context = self._contexts[node]
         image = None if actor is None else save_object(actor, self.freezer)
         return image, context.drawn(), context.durable.saved()
 
@@ -442,7 +448,9 @@ class ActorState:
             outside,
             seen,
         ) = saved
-        current_states, view, immutable = self._saved, self._view, self.freezer.immutable
+        current_states = self._saved
+        view = self._view
+        immutable = self.freezer.immutable
         if seed != self.seed:
             self.seed = seed
             for node, context in enumerate(self._contexts):
@@ -460,7 +468,9 @@ class ActorState:
         self._armed = dict(armed)
         self._armings = dict(armings)
         self._clocks[:] = clocks
-        self.cut, self.promised, self._late = cut, promised, dict(late)
+        self.cut = cut
+        self.promised = promised
+        self._late = dict(late)
         self._outside.load(outside)
         self.current = Step(BOOT)  # the newest step may not have happened here
 

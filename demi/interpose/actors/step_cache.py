@@ -20,7 +20,9 @@ from demi.interpose.actors.world import ActorWorld, TimerCall
 from demi.interpose.network.model import DELIVERY_SECONDS
 from demi.interpose.node_view import UNREAD
 
-DELIVER, TIMER, INJECT = int(Kind.DELIVER), int(Kind.TIMER), int(Kind.INJECT)
+DELIVER = int(Kind.DELIVER)
+TIMER = int(Kind.TIMER)
+INJECT = int(Kind.INJECT)
 MAX_CACHED_STEPS = 50_000  # a few hundred MB for large nodes
 _NOT_CREATED = Node()  # a placeholder for a node whose object has not been created
 
@@ -103,7 +105,9 @@ class KnownSteps:
     def restore(self, saved: Any) -> None:
         """Restore a checkpoint, without creating node objects until they are needed."""
         world = self._world
-        current_states, view, immutable = world._saved, world._view, world.freezer.immutable
+        current_states = world._saved
+        view = world._view
+        immutable = world.freezer.immutable
         seed, nodes, *_, seen = saved
         for node, kept in enumerate(nodes if seed == world.seed else ()):
             if kept is current_states[node] or kept[0] is None:
@@ -126,7 +130,8 @@ class KnownSteps:
 
     def _key(self, event: Event) -> tuple[object, ...] | None:
         """Return everything that determines a step, or None if the step must always be executed."""
-        world, (kind, node, peer, _) = self._world, event
+        world = self._world
+        kind, node, peer, _ = event
         if world.reads_clock or world.cut or world._late or world._outside.watching:
             return None
         if (kind > TIMER and kind != INJECT) or world._nodes[node] is None:
@@ -135,12 +140,14 @@ class KnownSteps:
         if kind == DELIVER:
             content = world._mark_packet(world.network.peek(event))
         elif kind == INJECT:
-            content, peer = id(world.external(event)), -1
+            content = id(world.external(event))
+            peer = -1
         return node, world._marks[node] or world._mark_node(node), kind, peer, content
 
     def _learn(self, key: tuple[object, ...], step: Step, timers: tuple[TimerCall, ...]) -> None:
         """Cache the result of a step, if it is repeatable."""
-        world, node = self._world, step.event[1]
+        world = self._world
+        node = step.event[1]
         if step.failure is not None or world.reads_clock:
             return
         if len(self._effects) >= MAX_CACHED_STEPS:
@@ -164,7 +171,8 @@ class KnownSteps:
 
     def _repeat(self, event: Event, known: Effect) -> Step:
         """Apply the cached result of a step instead of executing it."""
-        world, (kind, node, _, _) = self._world, event
+        world = self._world
+        kind, node, _, _ = event
         world.current = step = Step(event)
         if kind == DELIVER:
             lost: list[Event] = []
@@ -187,7 +195,8 @@ class KnownSteps:
         if known.log:
             step.log = known.log
         world._nodes[node] = _NOT_CREATED
-        world._saved[node], world._marks[node] = known.kept, known.mark
+        world._saved[node] = known.kept
+        world._marks[node] = known.mark
         if known.seen is UNREAD:
             self.wake(node)
         world._view.shows(node, known.seen, kind == INJECT)

@@ -279,7 +279,8 @@ class ActorWorld(ActorState, ActorsInside):
         key = (node, slot)
         if self.timer_calls is not None:
             self.timer_calls.append((name, after))
-        armed, step = self._armed, self.current
+        armed = self._armed
+        step = self.current
         before = armed.get(key)
         n = self._armings.get(key, 0)
         self._armings[key] = n + 1
@@ -408,7 +409,8 @@ class ActorWorld(ActorState, ActorsInside):
     def _open_unchanged(self, packet: Serialized, event: Event) -> Any:
         """Deserialize a delivered message. Raises ContractError if its sender has modified it since."""
         if not packet.unchanged():
-            src, dst = self.names[event[2]], self.names[event[1]]
+            src = self.names[event[2]]
+            dst = self.names[event[1]]
             raise ContractError(
                 f"{src} changed a message after sending it to {dst}",
                 where=self._where(),

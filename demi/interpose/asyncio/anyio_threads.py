@@ -110,7 +110,8 @@ async def _run_in_thread(
         return contextvars.copy_context().run(function, *args)
     if host.loop.wires.rules.unbounded_pools:
         return await threads.submit(host, function, *args)
-    anyio, borrower = sys.modules["anyio"], object()
+    anyio = sys.modules["anyio"]
+    borrower = object()
     limiter = limiter or sys.modules["anyio.to_thread"].current_default_thread_limiter()
     try:
         limiter.acquire_on_behalf_of_nowait(borrower)

@@ -13,9 +13,11 @@ from typing import Any
 
 from demi.interpose.asyncio.host import Host
 
-FIRST_CALLBACKS, LATER_CALLBACKS = 50_000, 1_000
+FIRST_CALLBACKS = 50_000
+LATER_CALLBACKS = 1_000
 """How many callbacks a step runs before its loop counts as busy, and once it does."""
-FIRST_PAUSE_SECONDS, LONGEST_PAUSE_SECONDS = 0.001, 1.0
+FIRST_PAUSE_SECONDS = 0.001
+LONGEST_PAUSE_SECONDS = 1.0
 MAX_BUSY_SECONDS = 10.0
 TIMER_NAME = "busy loop"
 
@@ -26,7 +28,8 @@ class BusyLoop:
     __slots__ = ("callbacks", "pause", "since", "timer")
 
     def __init__(self, since: float) -> None:
-        self.since, self.pause = since, FIRST_PAUSE_SECONDS
+        self.since = since
+        self.pause = FIRST_PAUSE_SECONDS
         self.callbacks: deque[Any] = deque()
         self.timer: Any = None
 
@@ -42,7 +45,8 @@ def run_until_idle(host: Host) -> None:
 
     Raises Stuck if it has been busy for `MAX_BUSY_SECONDS` and does not stop.
     """
-    loop, busy = host.loop, host.busy
+    loop = host.loop
+    busy = host.busy
     loop.drain(FIRST_CALLBACKS if busy is None else LATER_CALLBACKS)
     if loop.ready:
         now = host.clock.now

@@ -159,7 +159,8 @@ def _swap_loop_state(new: _LoopState) -> _LoopState:
     asyncio stores the loop for each real thread, which all greenlets share. From Python 3.14 on, it
     stores the current task there too.
     """
-    loop, task = asyncio._get_running_loop(), None
+    loop = asyncio._get_running_loop()
+    task = None
     if _swap_current_task is not None and loop is not None:
         task = _swap_current_task(loop, None)
     asyncio._set_running_loop(new[0])
@@ -213,7 +214,8 @@ class HostThread(greenlet):  # type: ignore[misc]
 
     def make_runnable(self, reason: str) -> None:
         """Add the event that resumes the thread. The reason becomes part of its name."""
-        name, overtaken = f"{self.name}.{reason}", reason == OVERTAKEN
+        name = f"{self.name}.{reason}"
+        overtaken = reason == OVERTAKEN
         self.timer = self.host.loop.timers.arm_thread(self.host, name, self.resume, overtaken)
 
 
@@ -326,7 +328,8 @@ class HostThreads:
     def _make_worker(self, host: Host, pool: WorkerPool, job: Job) -> HostThread:
         """Create the thread for a pool's job, reusing an idle thread's identity if there is one."""
         is_new = not pool.idle
-        thread_id, work = self._new_id() if is_new else pool.idle.pop(), job.work
+        thread_id = self._new_id() if is_new else pool.idle.pop()
+        work = job.work
 
         def run() -> None:
             """Run the job, then start the pool's next job or release this worker."""
@@ -357,7 +360,8 @@ class HostThreads:
     def _make_thread(self, host: Host, job: Job, thread_id: ThreadId) -> HostThread:
         """Create and register a simulated thread for a job, without starting it."""
         thread = HostThread(job.work)
-        thread.host, thread.name = host, job.name
+        thread.host = host
+        thread.name = job.name
         thread.ident, thread.key = thread_id
         thread.gr_context = job.context
         self._threads.append(thread)
@@ -473,7 +477,8 @@ def wait_for_latency(host: Host, next_action: str) -> None:
     """If the world has latency, let the scheduler preempt the running thread before it tells a loop."""
     thread = running() if host.loop.has_latency else None
     if thread is not None:
-        host.loop.has_waited, thread.just_resumed = True, False
+        host.loop.has_waited = True
+        thread.just_resumed = False
         pause(next_action)
 
 
@@ -484,9 +489,11 @@ def wait(waiting: list[HostThread], seconds: float | None, reason: str) -> bool:
         raise GreenletExit
     thread.woken = False
     waiting.append(thread)
-    host, timer = thread.host, None
+    host = thread.host
+    timer = None
     if seconds is not None:
-        name, due = f"{thread.name}.{reason}", host.clock.now + seconds
+        name = f"{thread.name}.{reason}"
+        due = host.clock.now + seconds
         timer = host.loop.timers.arm(
             host, name, due, thread.time_out, (waiting,), host.context.copy()
         )

@@ -61,7 +61,8 @@ def _cancel_and_locate(task: HeldTask, msg: object = None) -> bool:
     """Record where a suspended task is waiting, and then cancel it. This replaces `Task.cancel` during a
     recorded step, because the location is lost once the task has left its `await`.
     """
-    host, is_running = HOST.get(), getattr(task.get_coro(), "cr_running", False)
+    host = HOST.get()
+    is_running = getattr(task.get_coro(), "cr_running", False)
     is_suspended = not (task.done() or is_running or _is_connecting(task))
     if host is not None and is_suspended and len(_cancelled) < CANCELLATIONS_MAX:
         _cancelled.append(_locate_task(CANCELLED, host.index, task))
@@ -107,7 +108,8 @@ class AsyncioInside:
 
     def inside(self, node: int) -> Any:
         """Return a host's state, variables and modules for a debugger, or None if it is down."""
-        host, main = self.hosts[node], self._mains[node]
+        host = self.hosts[node]
+        main = self._mains[node]
         if host is None:
             return None
         frame = main.get_coro().cr_frame if main is not None else None
@@ -144,7 +146,8 @@ class AsyncioInside:
         """Return the threads and tasks that the watched step has preempted or cancelled."""
         type.__setattr__(HeldTask, "cancel", _plain_cancel)
         self.net.on_request = None
-        node, found = step.event[1], [*dict.fromkeys(_cancelled)]
+        node = step.event[1]
+        found = [*dict.fromkeys(_cancelled)]
         host = self.hosts[node] if step.stopped else None
         if host is not None:
             found += [
@@ -193,7 +196,8 @@ class AsyncioInside:
         if host is None:
             yield
             return
-        token, reads = HOST.set(host), host.reads
+        token = HOST.set(host)
+        reads = host.reads
         try:
             yield
         finally:

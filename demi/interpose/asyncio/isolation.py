@@ -91,7 +91,8 @@ class Finder:
 
     def __init__(self, roots: Sequence[str], kind: type[KeptModule] = KeptModule) -> None:
         self.host: Host | None = None
-        self._roots, self._kind = tuple(roots), kind
+        self._roots = tuple(roots)
+        self._kind = kind
         self._loaders: dict[str, tuple[KeptModule, list[str] | None]] = {}
 
     def find_spec(self, name: str, path: Any = None, target: Any = None) -> ModuleSpec | None:
@@ -167,7 +168,8 @@ class Modules:
         for root in self.roots:
             imported(root)
         host.modules = dict(self._loaded())
-        self._host, self._known = host, len(sys.modules)
+        self._host = host
+        self._known = len(sys.modules)
 
     def _adopt(self) -> None:
         """Assign the modules that were imported during the last step to the host that ran."""
@@ -187,7 +189,8 @@ class Modules:
             for name in self._imported_late:
                 sys.modules.pop(name, None)
         sys.modules.update(host.modules)
-        self._host, self._known = host, len(sys.modules)
+        self._host = host
+        self._known = len(sys.modules)
         self._finder.host = host
 
     def _used_twice(self, users: Sequence[str]) -> Iterator[str]:
@@ -214,12 +217,15 @@ class Modules:
         """
         self._adopt()
         shared = {id(vars(module)): name for name, module in self._before.items()}
-        entry, where, before = "", "", None
+        entry = ""
+        where = ""
+        before = None
         met = _belongs_to(host, error)
         for frame, line in walk_tb(error.__traceback__) if shared and host.modules else ():
             if name := shared.get(id(frame.f_globals)):
                 if not entry:
-                    entry, where = name, line_of(*before) if before else ""
+                    entry = name
+                    where = line_of(*before) if before else ""
                 met = met or any(_belongs_to(host, value) for value in frame.f_locals.values())
             before = frame.f_code.co_filename, line
         if not entry or not met:

@@ -49,7 +49,8 @@ def _argon2(module: Any) -> None:
     def init(self: object, *args: object, **options: object) -> None:
         """Initialize a `PasswordHasher`, with minimal cost parameters inside a host."""
         if HOST.get() is not None:
-            args, options = (), {**options, "time_cost": 1, "memory_cost": 8, "parallelism": 1}
+            args = ()
+            options = {**options, "time_cost": 1, "memory_cost": 8, "parallelism": 1}
         real(self, *args, **options)
 
     module.PasswordHasher.__init__ = init
@@ -77,7 +78,9 @@ def _django(module: Any) -> None:
     # The hash of an existing user keeps its iterations, and every run checks the same password.
     module.pbkdf2 = functools.lru_cache(maxsize=64)(module.pbkdf2)
     argon2 = module.Argon2PasswordHasher
-    argon2.time_cost, argon2.memory_cost, argon2.parallelism = 1, 8, 1
+    argon2.time_cost = 1
+    argon2.memory_cost = 8
+    argon2.parallelism = 1
     module.BCryptSHA256PasswordHasher.rounds = 4
 
 
@@ -94,7 +97,8 @@ def _django_cache(module: object) -> None:
 
         def get(cache: object) -> Any:
             """Return the running host's copy of the attribute. Reading the lock is a preemption point."""
-            host, shared = HOST.get(), vars(cache)[name]
+            host = HOST.get()
+            shared = vars(cache)[name]
             if host is None or host.loop.dead or host.loop.wires.rules.shared_django_cache:
                 return shared
             if name == "_lock":  # every operation takes it once, and is atomic from there on

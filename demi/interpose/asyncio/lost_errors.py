@@ -50,15 +50,19 @@ def report_lost_errors(loop: SimulatedLoop, host: Host, hosts: list[Host | None]
     others = [failed_futures(other) for other in hosts if other is not None and other is not host]
     failed = [id(future) for future in failed_futures(host)]
     reports: list[dict[str, Any]] = []
-    ready, loop.ready = loop.ready, deque()
-    loop.dead, loop.finalizer_reports = True, reports
+    ready = loop.ready
+    loop.ready = deque()
+    loop.dead = True
+    loop.finalizer_reports = reports
     try:
         with SilentFinalizers():
             host.futures.extend(ref(task) for task in host.tasks if task.done())
             host.tasks[:] = [task for task in host.tasks if not task.done()]
             collect_during_run()
     finally:
-        loop.dead, loop.finalizer_reports, loop.ready = False, None, ready
+        loop.dead = False
+        loop.finalizer_reports = None
+        loop.ready = ready
     del others  # Until now they were kept for their own hosts.
     by_identity = {id(report.get("future")): report for report in reports}
     for report in [by_identity[identity] for identity in failed if identity in by_identity]:

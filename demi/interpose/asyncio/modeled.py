@@ -55,12 +55,16 @@ class Modeled:
         touched: Callable[[int], None],
     ) -> None:
         self.models = models
-        self._net, self._calls = net, calls
-        self._host, self._touched = host, touched
+        self._net = net
+        self._calls = calls
+        self._host = host
+        self._touched = touched
 
     def ask(self, end: ServiceSocket, request: WirePacket) -> None:
         """Let a model answer the request that a client has sent on a connection."""
-        net, caller, index = self._net, end.out.src, end.out.dst
+        net = self._net
+        caller = end.out.src
+        index = end.out.dst
         service = self._host(index)
         self._involve(index)
         if end.framing.exchange is not None:
@@ -83,7 +87,8 @@ class Modeled:
         others: list[Event] = []
         lane = net.datagrams(index, caller)
         for possible in outcomes:
-            label, data = f"{possible.status} {request.label}", _encode(possible)
+            label = f"{possible.status} {request.label}"
+            data = _encode(possible)
             args = Alternative(end, possible, others)
             others.append(
                 net.push(lane, WirePacket(OUTCOME, label, data, request.call, "", http1.read, args))
@@ -101,7 +106,8 @@ class Modeled:
 
     def _apply(self, end: ServiceSocket, request: WirePacket, outcome: ModelOutcome) -> WirePacket:
         """Move the model to the outcome's state, and return its response."""
-        index, caller = end.out.dst, end.out.src
+        index = end.out.dst
+        caller = end.out.src
         service = self._host(index)
         self._involve(index)
         if service is not None and outcome.state != service.state:

@@ -33,7 +33,9 @@ from demi.machine.disk import Disk
 from demi.machine.lanes import DELIVER, LaneNet
 from demi.machine.tcp import DATA
 
-_MAX_CACHED, _MAX_CACHED_BYTES = 4096, 2048  # the limits of the cache of decoded messages
+# the limits of the cache of decoded messages
+_MAX_CACHED = 4096
+_MAX_CACHED_BYTES = 2048
 
 
 class ServicesView(CachingView):
@@ -46,7 +48,9 @@ class ServicesView(CachingView):
 
     def __init__(self, calls: CallTree, net: LaneNet, timers: Timers, *args: Any) -> None:
         super().__init__(*args)
-        self._calls, self._net, self._timers = calls, net, timers
+        self._calls = calls
+        self._net = net
+        self._timers = timers
         self.asked: set[str] = set()
 
     def __getitem__(self, name: str) -> NodeView:
@@ -72,7 +76,8 @@ class ServicesView(CachingView):
 
 def decode_message(packet: WirePacket) -> Any:
     """Return the content of a message as JSON data or text. The caller may modify it."""
-    read, data = packet.read, packet.data
+    read = packet.read
+    data = packet.data
     if read is None:
         return text_of(data, exact=True)
     if read is http1.read and len(data) <= _MAX_CACHED_BYTES:
@@ -177,7 +182,8 @@ class Reading(Lifecycle):
 
     def _node_text(self, node: int) -> str:
         """Return the text that represents one host in the world's digest."""
-        host, disk = self.hosts[node], self._disks[node]
+        host = self.hosts[node]
+        disk = self._disks[node]
         if host is None:
             return f"down|{disk.text() if disk.files else ''}"
         turns = "" if host.turns is None else host.turns.text()
@@ -185,9 +191,11 @@ class Reading(Lifecycle):
 
     def _encode_host(self, host: Host) -> bytes:
         """Encode the state of a host apart from its messages. Most steps leave it unchanged."""
-        random, disk = host.random.state, host.disk
+        random = host.random.state
+        disk = host.disk
         skew = (host.skew, host.ahead, host.least) if host.ahead else host.skew
-        seen, known = self._view.state(host.index), host.rest
+        seen = self._view.state(host.index)
+        known = host.rest
         if (
             known is not None
             and known.random == random

@@ -48,7 +48,8 @@ class OutsideLink:
 
     def __init__(self, sock: StreamSocket, name: str, peer: OutsidePeer) -> None:
         self.name = name
-        self._sock, self._peer = sock, peer
+        self._sock = sock
+        self._peer = peer
         self._reply = b""
         self._timer: LoopTimer | None = None
         sock.take(ACCEPTED)
@@ -84,7 +85,8 @@ class OutsideLink:
 
     def deliver(self) -> None:
         """Put the reply into the socket now."""
-        reply, self._reply = self._reply, b""
+        reply = self._reply
+        self._reply = b""
         self.cancel_event()
         if reply:
             self._sock.take(DATA, reply)

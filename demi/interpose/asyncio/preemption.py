@@ -14,7 +14,9 @@ from typing import Any
 from demi.interpose.asyncio.host_threads import call_ended
 from demi.interpose.asyncio.isolation import KeptModule
 
-_CALLED, _LOOKS, _BEGINS = "__demi_called__", "__demi_looks__", "__demi_begins__"
+_CALLED = "__demi_called__"
+_LOOKS = "__demi_looks__"
+_BEGINS = "__demi_begins__"
 _LEAVES = "__demi_leaves__"
 _PLAIN = {"len", "isinstance", "type", "super", "locals", "vars", "dir", "eval", "exec", "globals"}
 """Built-in functions that get no preemption point, because CPython has none or they inspect their caller."""
@@ -106,7 +108,8 @@ class _Stops(ast.NodeTransformer):
 
     def _body(self, node: ast.FunctionDef | ast.AsyncFunctionDef, inside: bool) -> ast.AST:
         """Visit only a function's body, leaving its annotations and defaults untouched."""
-        outside, self._inside = self._inside, inside
+        outside = self._inside
+        self._inside = inside
         node.body = [self.visit(statement) for statement in node.body]
         self._inside = outside
         return node

@@ -20,7 +20,8 @@ from demi.interpose.asyncio.host import HOST, refusal
 from demi.interpose.asyncio.sockets import INSTEAD
 from demi.machine.tcp import ERR, HUP, IN, OUT
 
-READABLE, WRITABLE = IN | ERR | HUP, OUT | ERR | HUP
+READABLE = IN | ERR | HUP
+WRITABLE = OUT | ERR | HUP
 
 
 _CANCELLED = (bool,)  # a call without effect, which saves a check before every call
@@ -111,7 +112,8 @@ class SocketReadiness:
 
     def changed(self, sock: Any) -> None:
         """Schedule the callbacks of a socket that its own host may have made ready."""
-        reader, writer = sock.reader, sock.writer
+        reader = sock.reader
+        writer = sock.writer
         if reader is not None and sock.bits & READABLE:
             self.ready.append(Ready((self._reads, sock, reader), reader.context))
         if writer is not None and sock.bits & WRITABLE:

@@ -23,7 +23,9 @@ from demi.interpose.asyncio.host import HOST, Host
 from demi.interpose.asyncio.request_scope import REQUEST_HEADER, enter_request
 
 PORT = 8000
-ASGI, WSGI, AIOHTTP = "asgi", "wsgi", "aiohttp"
+ASGI = "asgi"
+WSGI = "wsgi"
+AIOHTTP = "aiohttp"
 MAX_HEADER_BYTES = 1 << 20  # bytes of headers
 _REASONS = {200: "OK", 404: "Not Found", 500: "Internal Server Error"}
 

@@ -23,7 +23,8 @@ _ALL_PATCHES = PATCHES, threading_patches.PATCHES, thread_loop.PATCHES
 class ThreadedHosts:
     """The threads and databases of a world's hosts. known: the initial content of databases by path."""
 
-    timers, modules = host_threads.ThreadTimers, StoppableModule
+    timers = host_threads.ThreadTimers
+    modules = StoppableModule
 
     def __init__(self, known: Mapping[str, bytes]) -> None:
         """Create the store for the hosts' databases, and install the patches for threads and SQLite.
@@ -46,8 +47,10 @@ class _LoopHost:
     """The `DatabaseHost` of an asyncio host."""
 
     def __init__(self, host: Host, databases: RunDatabases) -> None:
-        self._host, self.databases = host, databases
-        self.index, self.disk = host.index, host.disk
+        self._host = host
+        self.databases = databases
+        self.index = host.index
+        self.disk = host.disk
 
     def wall(self) -> float:
         """Return the host's seconds since 1970."""

@@ -141,7 +141,8 @@ def _all_tasks(host: Host, loop: object = None) -> set[asyncio.Task[Any]]:
 
 
 _USE_MAIN = "name the coroutine function as the service's main"
-_REAL_KILL, _REAL_RUN = os.kill, asyncio.run
+_REAL_KILL = os.kill
+_REAL_RUN = asyncio.run
 _running_host: Any = HOST.get  # these functions are called only while a host runs
 _CLOCKS = time_functions(lambda: _running_host().wall(), lambda: _running_host().monotonic(), int)
 _RANDOM_FUNCTIONS = (

@@ -21,15 +21,18 @@ from demi.interpose.asyncio.timers import LoopTimer, timer_name
 from demi.interpose.python.patching import PatchTable
 
 _SelectorLoop: Any = asyncio.selector_events.BaseSelectorEventLoop
-_real_get_event_loop, _real_set_event_loop = asyncio.get_event_loop, asyncio.set_event_loop
+_real_get_event_loop = asyncio.get_event_loop
+_real_set_event_loop = asyncio.set_event_loop
 
 
 class _TimerHandle:
     """A timer whose callback can still be cancelled while it waits in the thread's queue."""
 
     def __init__(self, timer: LoopTimer, callback: Ready) -> None:
-        self._timer, self._callback = timer, callback
-        self.when, self.cancelled = timer.when, callback.cancelled
+        self._timer = timer
+        self._callback = callback
+        self.when = timer.when
+        self.cancelled = callback.cancelled
 
     def cancel(self) -> None:
         """Cancel the timer, and also its callback if that is already queued."""
@@ -43,11 +46,9 @@ class ThreadLoop(SimulatedLoop, _SelectorLoop):  # type: ignore[misc]
     def __init__(self, host: Host) -> None:
         main: Any = host.loop
         SimulatedLoop.__init__(self, main.timers, main.wires, main.hosts, main.notices)
-        self.threads, self.refusals, self._transports = (
-            main.threads,
-            main.refusals,
-            main._transports,
-        )
+        self.threads = main.threads
+        self.refusals = main.refusals
+        self._transports = main._transports
         self._host = host
         self._waiting: list[host_threads.HostThread] = []  # its thread, while it has nothing to do
         self._running = self._stopping = self._closed = False
@@ -78,7 +79,8 @@ class ThreadLoop(SimulatedLoop, _SelectorLoop):  # type: ignore[misc]
 
     def _arm(self, name: str, due: float, call: tuple[Any, ...], context: Any) -> _TimerHandle:
         """Arm a host timer for a callback of this loop, and return its handle."""
-        host, callback = self._host, Ready(call, context or contextvars.copy_context())
+        host = self._host
+        callback = Ready(call, context or contextvars.copy_context())
         host_of(callback.context)
         timer = self.timers.arm(host, name, due, self._fire, (callback,), host.context.copy())
         return _TimerHandle(timer, callback)

@@ -23,9 +23,11 @@ from demi.interpose.python.locks import BaseLock, BaseRLock, Local, register_thr
 from demi.interpose.python.patching import PatchTable
 
 _real_current_thread = threading.current_thread
-_real_start, _real_join = threading.Thread.start, threading.Thread.join
+_real_start = threading.Thread.start
+_real_join = threading.Thread.join
 _real_is_alive = threading.Thread.is_alive
-_real_submit, _real_shutdown = ThreadPoolExecutor.submit, ThreadPoolExecutor.shutdown
+_real_submit = ThreadPoolExecutor.submit
+_real_shutdown = ThreadPoolExecutor.shutdown
 _real_allocate_lock = vars(threading)["_allocate_lock"]
 
 
@@ -196,7 +198,8 @@ def pool_of(host: Host, executor: Executor) -> WorkerPool | None:
 
     The pool belongs to the run, so an executor that a library keeps across runs has no stale threads.
     """
-    threads, size = threads_of(host), getattr(executor, "_max_workers", None)
+    threads = threads_of(host)
+    size = getattr(executor, "_max_workers", None)
     if threads is None or size is None or host.loop.wires.rules.unbounded_pools:
         return None
     if getattr(executor, "_shutdown", False):

@@ -39,7 +39,8 @@ from demi.machine import lanes
 
 TIMER = int(Kind.TIMER)
 ARRIVES = (int(Kind.DELIVER), int(Kind.INJECT))
-EXECUTOR, LOOKUP = "executor", "getaddrinfo"
+EXECUTOR = "executor"
+LOOKUP = "getaddrinfo"
 """The names of the timers that stand for `latency`."""
 MAX_TURN_SECONDS = 0.01
 """A loop that loses more time between two turns is stalled, which is a condition of a violation."""
@@ -181,10 +182,16 @@ class Timers:
         key = host.index, slot
         self._nth[key] = n = self._nth.get(key, -1) + 1
         timer = LoopTimer()
-        timer._timers, timer.host, timer.event = self, host, (TIMER, host.index, slot, n)
-        timer.due, timer.delay = when, when - host.clock.now
-        timer.callback, timer.args, timer.context = callback, args, context
-        timer.step, timer.is_cancelled = host.loop.steps, False
+        timer._timers = self
+        timer.host = host
+        timer.event = (TIMER, host.index, slot, n)
+        timer.due = when
+        timer.delay = when - host.clock.now
+        timer.callback = callback
+        timer.args = args
+        timer.context = context
+        timer.step = host.loop.steps
+        timer.is_cancelled = False
         return timer
 
     def arm(
@@ -223,7 +230,8 @@ class Timers:
         """Set `condition` if a timer that is about to fire needs a stalled loop, or a message that is
         later than the policy allows. The oldest deliverable message has waited `since` then.
         """
-        host, horizon = timer.host, self._policy.horizon
+        host = timer.host
+        horizon = self._policy.horizon
         if self._policy.word != "bounded":
             return
         lost = timer.due - host.clock.now
@@ -269,7 +277,8 @@ class Timers:
 
     def _put(self, timer: LoopTimer) -> None:
         """Insert a timer into its host's deadline queue, and record it in the current step."""
-        event, step = timer.event, self.step
+        event = timer.event
+        step = self.step
         self._count += 1
         self.armed[event] = timer
         insort(self._due[timer.host.index], (timer.due, self._count, event))
@@ -359,7 +368,8 @@ class Timers:
         for timers in (self.armed, self._past_limit):
             if timers:
                 for timer in timers.values():
-                    timer.callback, timer.args = None, ()
+                    timer.callback = None
+                    timer.args = ()
                 timers.clear()
 
     def enabled(
@@ -390,7 +400,8 @@ class Timers:
         self, clocks: Sequence[HostClock], deliveries: bool, since: float | None
     ) -> list[Event]:
         """Return what `enabled` would if the paused hosts had no timers."""
-        due, paused = self._due, self.paused
+        due = self._due
+        paused = self.paused
         self._due = [[] if host in paused else timers for host, timers in enumerate(due)]
         self.paused = set()
         try:
@@ -398,7 +409,8 @@ class Timers:
                 event for event in self.enabled(clocks, deliveries, since) if event[1] not in paused
             ]
         finally:
-            self._due, self.paused = due, paused
+            self._due = due
+            self.paused = paused
 
     def _by_deadline(
         self, clocks: Sequence[HostClock], deliveries: bool, since: float | None
@@ -412,7 +424,8 @@ class Timers:
         if word == "bounded":
             limit = (clocks[0].now if since is None else since) + self._policy.horizon
             limit = max(limit, self.overtakes_until) if deliveries else limit
-        found, earliest = [], inf
+        found = []
+        earliest = inf
         for due in self._due:  # by host, and so sorted
             if due:
                 when, _, event = due[0]
@@ -523,7 +536,8 @@ class Turns:
         """Prepare a host for an event: requeue the callbacks that a preemption has left, and decide after
         how many loop iterations to preempt it next.
         """
-        loop, left = self._host.loop, self.left
+        loop = self._host.loop
+        left = self.left
         self._event = event
         self._has_sent = self._has_sent and len(left) > 0
         resumes = event[0] == TIMER and event[2] == TURN
@@ -554,7 +568,8 @@ class Turns:
 
     def run(self) -> None:
         """Continue after the event's handler, until the host is quiescent or is preempted."""
-        host, event = self._host, self._event
+        host = self._host
+        event = self._event
         loop = host.loop
         ready = loop.ready
         if not self._stop and not (self.starting_turns and self._start_until_timer()):
@@ -578,7 +593,8 @@ class Turns:
             ready.clear()
             loop.timers.arm_turn(host)
         else:
-            self.has_fired_timer, self.starting_turns = False, 0
+            self.has_fired_timer = False
+            self.starting_turns = 0
             loop.timers.disarm_turn(host)
 
     def _start_until_timer(self) -> bool:

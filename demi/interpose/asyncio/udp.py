@@ -41,7 +41,8 @@ class ServiceDatagrams(DatagramSocket):
 
     def on_datagram(self, data: bytes, sender: Address) -> None:
         """Receive a datagram, passing it straight to the protocol if nothing is buffered."""
-        host, plain = self.host, self.plain
+        host = self.host
+        plain = self.plain
         host.digest = crc32(data, host.digest)  # `Host.mix`, inlined
         if plain is None or self.buffer:
             super().on_datagram(data, sender)

@@ -21,12 +21,16 @@ from types import FrameType
 from demi.interpose.asyncio.host import Stuck, program_site
 from demi.interpose.python.own_time import OwnTime
 
-TRACING_SECONDS, TRACING_PERIODS = 0.08, 3
+TRACING_SECONDS = 0.08
+TRACING_PERIODS = 3
 """How long a blocked step is traced at most, to find the loop in which it is. On a busy machine one period
 can pass while the process does not run, and the few lines that were seen would then misname the loop."""
 MAX_TRACED_LINES = 5000
 MAX_INTERRUPTIONS = 3  # of one step, each after another wait
-_exit, _write, _set_timer = os._exit, os.write, signal.setitimer  # bound before they are patched
+# bound before they are patched
+_exit = os._exit
+_write = os.write
+_set_timer = signal.setitimer
 KNOWN_LOOP_SHARE = 0.05  # of the limit
 _endless_loops: set[str] = set()  # the first lines of the loops that have used up the limit
 _active_watchdogs: list[Watchdog] = []  # the watchdogs that share the timer
@@ -157,11 +161,14 @@ class Watchdog:
         if not self.running:
             self._seen = -1
         elif self._seen != self.ticks:
-            self._seen, self._blocked, self._stops = self.ticks, 0.0, 0
+            self._seen = self.ticks
+            self._blocked = 0.0
+            self._stops = 0
         else:
             self._blocked += own_seconds
             if self._blocked >= self.interval():
-                self._finder, self._tracing_periods = _LoopFinder(frame, self._stop), 0
+                self._finder = _LoopFinder(frame, self._stop)
+                self._tracing_periods = 0
                 _set_timer(signal.ITIMER_REAL, min(seconds, TRACING_SECONDS), seconds)
 
     def _stop(self, frame: FrameType | None) -> None:
@@ -189,7 +196,8 @@ class Watchdog:
 
     def _end_tracing(self) -> str:
         """Stop tracing a blocked step, and return the first line of its loop, or "" without one."""
-        finder, self._finder = self._finder, None
+        finder = self._finder
+        self._finder = None
         if finder is None:
             return ""
         finder.close()

@@ -136,9 +136,11 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside, ReleasedDiagnostics):
         self._services = tuple(services.values())
         self._peers = [tuple(peer for peer in services if peer != name) for name in services]
         self._models = {self.index[name]: model for name, model in self.models.items()}
-        self._inputs, self._framing = dict(inputs or {}), dict(framing or {})
+        self._inputs = dict(inputs or {})
+        self._framing = dict(framing or {})
         self._codec = codec
-        self._life, self._latency = life, latency
+        self._life = life
+        self._latency = latency
         self._prepare = prepare
         confine_connections(escapes)
         self.notices = Notices()
@@ -146,7 +148,8 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside, ReleasedDiagnostics):
         self._watch = Watchdog(step_seconds, run_seconds, self._report_slow_run)
         self._run_seconds = run_seconds
         # `closes_too` closes helper worlds, such as that of an application's sequential runs.
-        self._closed, self.closes_too = False, list[Callable[[], None]]()
+        self._closed = False
+        self.closes_too = list[Callable[[], None]]()
         own = [module for module in self._program_modules() if module.split(".")[0] != "demi"]
         self._own_modules = {"", "__main__", *own}
         for name in own:
@@ -275,7 +278,8 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside, ReleasedDiagnostics):
 
     def record_turns(self, turns: list[LoopTurn]) -> None:
         """For the rest of the run, append a record to `turns` after each turn of an event loop."""
-        self._turn_records, self.loop.has_cancelled = turns, False
+        self._turn_records = turns
+        self.loop.has_cancelled = False
         for host in self.hosts:
             if host is not None:
                 host.turns = host.turns or Turns(host)
@@ -380,7 +384,8 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside, ReleasedDiagnostics):
             if self.timers.calm:
                 self.timers.calm.clear()
             if kind == DELIVER:
-                net, clock = self.net, self.clocks[node]
+                net = self.net
+                clock = self.clocks[node]
                 lane, packet = net.take(event)
                 self._last = (event, packet)
                 if net.sent_at and (sent_at := net.sent_at.pop(event, 0.0)) > clock.now:
@@ -394,14 +399,16 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside, ReleasedDiagnostics):
         if self._follows_exchanges:
             self._exchanges.note(step, self.clocks[0].now)
         if self._passed:
-            self._view.touched, self._passed = tuple(sorted({node, *self._passed})), set()
+            self._view.touched = tuple(sorted({node, *self._passed}))
+            self._passed = set()
         if self._outside.watching:
             self._outside.refresh()
         return step
 
     def _fire(self, event: Event) -> None:
         """Fire a timer: advance its host's clock, and run its callback."""
-        timer, clock = self.timers.take(event), self.clocks[event[1]]
+        timer = self.timers.take(event)
+        clock = self.clocks[event[1]]
         turns = timer.host.turns
         if turns is not None or timer.due <= self.timers.overtakes_until:
             self.timers.note_lateness(timer, self.net.waiting_since(self.paused))
@@ -410,7 +417,8 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside, ReleasedDiagnostics):
         if self.loop.ran is not None:
             self.loop.ran.append(timer.context)
         clock.now = max(clock.now, timer.due)
-        callback, timer.callback = timer.callback, None
+        callback = timer.callback
+        timer.callback = None
         self.run(event[1], timer.context.run, callback, *timer.args)
 
     def node_time(self, node: int) -> float:
@@ -423,7 +431,8 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside, ReleasedDiagnostics):
         If the hosts share a clock, this includes the timers of all hosts. It stops early if a message
         must be delivered first, or if a program fails.
         """
-        step, until = self.current, self.clocks[node].now + seconds + CLOCK_STEP
+        step = self.current
+        until = self.clocks[node].now + seconds + CLOCK_STEP
         step.wide = True
         whose = node if self._policy.word == "free" else None
         while step.failure is None:
@@ -446,7 +455,8 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside, ReleasedDiagnostics):
         wires = self.wires
         if wires.unfinished or wires.opening:
             wires.flush()
-        main, step = self._mains[node], self.current
+        main = self._mains[node]
+        step = self.current
         if main is not None and main.done():
             self._mains[node] = None
             error = None if main.cancelled() else main.exception()

@@ -88,7 +88,8 @@ class Keeper:
 
     def close(self) -> None:
         """Close the helper's input, and wait for it to exit."""
-        process, self._process = self._process, None
+        process = self._process
+        self._process = None
         if process is not None:
             assert process.stdin is not None
             process.stdin.close()

@@ -71,7 +71,9 @@ class BoxProgram:
 
     def __init__(self, child: subprocess.Popen[bytes], number: int, keeper: Keeper) -> None:
         """Wrap a child process that `keeper` has started."""
-        self.child, self.number, self._keeper = child, number, keeper
+        self.child = child
+        self.number = number
+        self._keeper = keeper
         self.ended: int | None = None
         self.outputs: dict[int, IO[bytes] | None] = {1: child.stdout, 2: child.stderr}
 
@@ -109,7 +111,9 @@ class BoxWire:
     """A program's real TCP connection, joined to its counterpart in the simulated network."""
 
     def __init__(self, machines: BoxMachines, real: socket.socket, end: NodeSocket) -> None:
-        self._machines, self.real, self.end = machines, real, end
+        self._machines = machines
+        self.real = real
+        self.end = end
         self._reads = self._finished = False
         self._left = b""  # what the program wrote, and there was no room for
         real.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -206,7 +210,8 @@ class BoxMachines:
         self.hosts: list[Any] = [Computer(i, name, self.clock) for i, name in enumerate(names)]
         self.by_address = {key: host for host in self.hosts for key in (host.name, host.address)}
         self.selector = selectors.DefaultSelector()
-        self._address, self._tell = address, tell
+        self._address = address
+        self._tell = tell
         self.keeper = Keeper()
         self._wires: list[BoxWire] = []
         self._proxies: dict[tuple[int, int, int], socket.socket] = {}  # (src, dst, port)
@@ -224,7 +229,9 @@ class BoxMachines:
             self.selector.unregister(key.fileobj)
         for real in [*self._proxies.values(), *(wire.real for wire in self._wires)]:
             real.close()
-        self._proxies, self._wires, self._doors = {}, [], {}
+        self._proxies = {}
+        self._wires = []
+        self._doors = {}
         self.clock.now = 0
 
     def close(self) -> None:
@@ -306,7 +313,9 @@ class BoxMachines:
         """Let the programs run until the node's are idle, or until a timeout."""
         host.written = 0
         programs: list[Any] = host.processes
-        patience, before, seconds = self._patience(REST_SECONDS, host), None, LOOK_SECONDS
+        patience = self._patience(REST_SECONDS, host)
+        before = None
+        seconds = LOOK_SECONDS
         while not patience.has_expired():
             if self._exchange(seconds):
                 before = None
@@ -315,7 +324,8 @@ class BoxMachines:
             now = None if None in looks else looks
             if now is not None and now == before:
                 break
-            before, seconds = now, pause(seconds, now)
+            before = now
+            seconds = pause(seconds, now)
         else:
             self._tell(
                 f"{host.name} was still busy {REST_SECONDS:g} s after an event, so the run"
@@ -412,4 +422,5 @@ class BoxMachines:
         self._wires.append(BoxWire(self, real, end))
 
 
-STOP, GO_ON = signal.SIGSTOP, signal.SIGCONT
+STOP = signal.SIGSTOP
+GO_ON = signal.SIGCONT

@@ -30,7 +30,8 @@ def sample_cpu_use(pid: int) -> object:
     if not _PROC.is_dir():
         time.sleep(QUIET_SECONDS)
         return "quiet"
-    found, pids = [], [f"{pid}"]
+    found = []
+    pids = [f"{pid}"]
     try:
         for process in pids:
             for task in sorted(os.listdir(f"/proc/{process}/task")):
@@ -67,14 +68,16 @@ class Patience:
             self._held = _longest_cpu_wait(self._leaders)
         if now < self._end or self._held is None:
             return False
-        before, self._held = self._held, max(self._held, _longest_cpu_wait(self._leaders))
+        before = self._held
+        self._held = max(self._held, _longest_cpu_wait(self._leaders))
         self._end += self._held - before
         return time.monotonic() >= self._end
 
 
 def _longest_cpu_wait(leaders: Sequence[int]) -> float:
     """Return the longest time that any thread of these process trees has waited for a CPU."""
-    longest, pids = 0, [f"{pid}" for pid in leaders]
+    longest = 0
+    pids = [f"{pid}" for pid in leaders]
     for process in pids:
         with contextlib.suppress(OSError):  # it ended, or there is no /proc
             for task in os.listdir(f"/proc/{process}/task"):

@@ -34,7 +34,8 @@ class BlackBoxWorld(ProcessWorld):
         exactly.
         """
         super().__init__(*args, **options)
-        timers, fatal_lines = self.capabilities.timers, self.capabilities.fatal_lines
+        timers = self.capabilities.timers
+        fatal_lines = self.capabilities.fatal_lines
         self.capabilities = Capabilities(
             "fifo", timers, exact=False, tier="T2", how="black box", fatal_lines=fatal_lines
         )

@@ -26,8 +26,13 @@ from demi.interpose.framing.base import (
 )
 
 _BEGIN = b"AMQP\0\0\x09\x01"
-_HEAD, _LAST = 7, 0xCE  # bytes in front of a frame; the byte behind it
-_METHOD, _CONTENT, _BODY, _BEAT = 1, 2, 3, 8
+# bytes in front of a frame; the byte behind it
+_HEAD = 7
+_LAST = 0xCE
+_METHOD = 1
+_CONTENT = 2
+_BODY = 3
+_BEAT = 8
 _SHOWN = 1000  # bytes of JSON that are read
 _METHODS = {
     10: "connection: start=10 start-ok=11 secure=20 secure-ok=21 tune=30 tune-ok=31 open=40 open-ok=41"

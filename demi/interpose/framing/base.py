@@ -15,7 +15,9 @@ from demi.core.flags import parses_flags
 
 LABEL_MAX = 40
 
-_KNOWN_MAX, _KNOWN_SIZE = 4096, 512  # messages, and bytes of each, that are not cut again
+# messages, and bytes of each, that are not cut again
+_KNOWN_MAX = 4096
+_KNOWN_SIZE = 512
 
 FRAME_MAX = 64 * 1024 * 1024  # bytes; a longer announced length is taken as "not this framing"
 
@@ -111,7 +113,9 @@ class Header:
 
     def _cut(self, buffer: bytearray) -> Iterator[Frame]:
         """Remove and yield the complete messages at the start of the buffer."""
-        offset, size, end = 0, self.size, len(buffer)
+        offset = 0
+        size = self.size
+        end = len(buffer)
         try:
             while end - offset >= size:
                 header = bytes(buffer[offset : offset + size])
@@ -227,7 +231,9 @@ class Buffered:
         known: Mapping[bytes, Frame] = _NOTHING_KNOWN,
         scan: ScanPosition | None = None,
     ) -> None:
-        self._cut, self._whole, self.known = cut, whole, known
+        self._cut = cut
+        self._whole = whole
+        self.known = known
         self._buffer = bytearray()
         self._scan = scan or ScanPosition()
 
@@ -380,7 +386,8 @@ class Readable:
     """A decoder that wraps another one, and attaches the function `read` to each of its messages."""
 
     def __init__(self, decoder: Decoder, read: Read) -> None:
-        self._decoder, self._read = decoder, read
+        self._decoder = decoder
+        self._read = read
         self.rest = decoder.rest
         if hasattr(decoder, "pause"):
             self.pause = decoder.pause

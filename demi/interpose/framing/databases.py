@@ -31,7 +31,10 @@ from demi.interpose.framing.base import (
 )
 
 DEPTH_MAX = 32  # of nested values
-_LINES, _TEXTS, _LISTS, _PAIRS = b"+-:_,#(", b"$!=", b"*~>", b"%|"
+_LINES = b"+-:_,#("
+_TEXTS = b"$!="
+_LISTS = b"*~>"
+_PAIRS = b"%|"
 _LABELS = {
     ord("-"): "error",
     ord("!"): "error",
@@ -73,7 +76,8 @@ class Resp(WireProtocol):
 
     def pair(self) -> Pair:
         """Return new decoders for the commands and the replies of a connection."""
-        commands, replies = _RespScan(), _RespScan()
+        commands = _RespScan()
+        replies = _RespScan()
         server = _Replies(replies)
         return (
             Buffered(partial(_commands, commands), _whole_command, scan=commands),
@@ -194,7 +198,8 @@ class _RespScan(ScanPosition):
                 self.missing.pop()
             elif not self._skip_item(buffer):
                 return 0
-        end, self.offset = self.offset, 0
+        end = self.offset
+        self.offset = 0
         return end
 
     def _skip_item(self, buffer: bytearray) -> bool:
@@ -232,7 +237,9 @@ def read(data: bytes) -> Any:
 def _value(data: bytes, offset: int) -> tuple[object, int]:
     """Decode the RESP value at offset `offset`, and return it with its end offset."""
     line = data.index(b"\r\n", offset)
-    kind, head, here = data[offset], data[offset + 1 : line], line + 2
+    kind = data[offset]
+    head = data[offset + 1 : line]
+    here = line + 2
     if kind in b"-":
         return {"error": value_of(head)}, here
     if kind in _LINES:
@@ -274,9 +281,15 @@ def _reply(data: bytes) -> str:
     return _LABELS[kind]
 
 
-STARTUP, TLS, GSS, CANCEL = 196608, 80877103, 80877104, 80877102  # codes of what has no type
+# codes of what has no type
+STARTUP = 196608
+TLS = 80877103
+GSS = 80877104
+CANCEL = 80877102
 _UNTYPED = {STARTUP: "startup", TLS: "tls?", GSS: "gss?", CANCEL: "cancel"}
-_ASKS, _ANSWERS = b"QSHXFpcf", b"ZGW"  # types that end a message
+# types that end a message
+_ASKS = b"QSHXFpcf"
+_ANSWERS = b"ZGW"
 
 
 class Postgres(WireProtocol):
@@ -291,7 +304,8 @@ class Postgres(WireProtocol):
 
     def begins(self, data: bytes, answers: bool) -> bool:
         """Return whether these first bytes are a PostgreSQL start-up message."""
-        size, code = int.from_bytes(data[:4], "big"), _code(data, self._as_version_2)
+        size = int.from_bytes(data[:4], "big")
+        code = _code(data, self._as_version_2)
         return not answers and code in _UNTYPED and 8 <= size <= len(data)
 
 
@@ -306,7 +320,9 @@ class _ConnectionState:
 
     def __init__(self, as_version_2: bool) -> None:
         """Start before the start-up message; `as_version_2` keeps the labels of machine version 2."""
-        self.begun, self.offers, self.as_version_2 = False, 0, as_version_2
+        self.begun = False
+        self.offers = 0
+        self.as_version_2 = as_version_2
         self.prepared: dict[bytes, str] = {}
 
 
@@ -322,7 +338,8 @@ class _Direction(Buffered):
     def __init__(self, talk: _ConnectionState, answers: bool) -> None:
         """Create the decoder for the server's messages if `answers`, and otherwise for the client's."""
         super().__init__(self._messages)
-        self._talk, self._answers = talk, answers
+        self._talk = talk
+        self._answers = answers
 
     def pause(self, given: int) -> tuple[Frame, int]:
         """Return the unsent part of an incomplete message, labelled by what it contains so far."""
@@ -349,7 +366,8 @@ class _Direction(Buffered):
 
     def _find_sql(self, data: bytes) -> tuple[str, ...]:
         """Note the statements that a request prepares, and return those that it executes."""
-        prepared, executed = self._talk.prepared, []
+        prepared = self._talk.prepared
+        executed = []
         for kind, body, _ in postgres_messages(data):
             first, _, rest = body.partition(b"\0")
             if kind == ord("P"):
@@ -369,7 +387,8 @@ class _Direction(Buffered):
             talk.offers -= 1
             return 1, "tls" if buffer[0] == ord("S") else "no tls"
         if not self._answers and not talk.begun:
-            size, code = int.from_bytes(buffer[:4], "big"), _code(buffer, talk.as_version_2)
+            size = int.from_bytes(buffer[:4], "big")
+            code = _code(buffer, talk.as_version_2)
             if len(buffer) < 8 or (code in _UNTYPED and len(buffer) < size):
                 return 0, ""
             if code not in _UNTYPED or size < 8:

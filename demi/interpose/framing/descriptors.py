@@ -29,13 +29,21 @@ from demi.interpose.framing.protobuf import (
     read_value,
 )
 
-MAX_FILES, MAX_FILE_BYTES = 2000, 1 << 18
+MAX_FILES = 2000
+MAX_FILE_BYTES = 1 << 18
 MAX_CANDIDATES = 16
 """If the outer fields of a message fit more types, it counts as ambiguous, whatever the inner ones."""
 _GZIP = re.compile(rb"\x1f\x8b\x08\0\0\0\0\0")
 _END_OF_FILE_NAME = re.compile(rb"\.proto(?=[\x12\x1a\x22])")
-_DOUBLE, _FLOAT, _BOOL, _STRING, _MESSAGE, _BYTES, _ENUM = 1, 2, 8, 9, 11, 12, 14
-_SIGNED_BITS, _ZIGZAG = {3: 64, 5: 64, _ENUM: 64, 15: 32, 16: 64}, (17, 18)
+_DOUBLE = 1
+_FLOAT = 2
+_BOOL = 8
+_STRING = 9
+_MESSAGE = 11
+_BYTES = 12
+_ENUM = 14
+_SIGNED_BITS = {3: 64, 5: 64, _ENUM: 64, 15: 32, 16: 64}
+_ZIGZAG = (17, 18)
 _WIRE_TYPES = {
     **dict.fromkeys((_DOUBLE, 6, 16), FIXED_64),
     **dict.fromkeys((_FLOAT, 7, 15), FIXED_32),
@@ -77,7 +85,8 @@ class Descriptors:
                 self._add_file(file)
 
     def _add_file(self, data: bytes) -> None:
-        package, previous = "", 0
+        package = ""
+        previous = 0
         for number, _, value in read_fields(data):
             if number < previous:  # Another file begins.
                 return

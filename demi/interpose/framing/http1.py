@@ -29,7 +29,9 @@ from demi.interpose.framing.messaging import Inflater, WebSocketFrames
 START = re.compile(rb"[A-Z]{3,12} [^ \r\n]+ HTTP/1\.[01]\r\n")
 UPGRADES = 101
 HEAD_MAX = 1 << 20  # bytes of a head; more is something else
-_KNOWN_MAX, _KNOWN_SIZE = 4096, 2048  # heads or messages, and bytes of each, that are read once
+# heads or messages, and bytes of each, that are read once
+_KNOWN_MAX = 4096
+_KNOWN_SIZE = 2048
 Headers = Mapping[bytes, bytes]
 _DULL = frozenset(
     {
@@ -145,7 +147,8 @@ class Direction:
         """
         if self._frames is not None:
             return self._frames.pause(given)
-        buffer, body = self._buffer, self._begun
+        buffer = self._buffer
+        body = self._begun
         part = bytes(buffer[given:])
         if body is None and (end := buffer.find(b"\r\n\r\n")) >= 0:
             start, headers = head_of(bytes(buffer[:end]))
@@ -198,7 +201,8 @@ class Direction:
         """
         asked = self._exchange.asked
         if not self._responses:
-            method, path = start[0], start[1].split("?", 1)[0]
+            method = start[0]
+            path = start[1].split("?", 1)[0]
             asked.append((method, path))
             return make_label(f"{method} {path}")
         if not asked:
@@ -360,7 +364,8 @@ def next_chunk(buffer: bytes | bytearray, offset: int) -> tuple[int, bool]:
 
 def dechunked(body: bytes) -> bytes:
     """Decode a body that has chunked transfer encoding."""
-    out, offset = bytearray(), 0
+    out = bytearray()
+    offset = 0
     while (line := body.find(b"\r\n", offset)) >= 0:
         size = int(body[offset:line].split(b";")[0], 16)
         out += body[line + 2 : line + 2 + size]

@@ -67,8 +67,10 @@ class Half:
 
     def __init__(self, stream: int, answers: bool, calls: dict[int, Http2Call]) -> None:
         """Start an empty part of this stream's call: its response if `answers`, else its request."""
-        self.stream, self.over = stream, False
-        self._answers, self._calls = answers, calls
+        self.stream = stream
+        self.over = False
+        self._answers = answers
+        self._calls = calls
         self._call = calls.get(stream)
         self._headers: dict[str, str] = {}
         self._body = b""
@@ -116,7 +118,8 @@ class Half:
     def label(self) -> str:
         """Return the name of the call, preceded by its status once that is known."""
         assert self._call is not None
-        name, headers = self._call.name, self._headers
+        name = self._call.name
+        headers = self._headers
         if self._answers and self.over:
             self._calls.pop(self.stream, None)
         if not self._call.grpc:
@@ -158,7 +161,13 @@ Decompressor: Any = import_module("hpack").Decoder
 
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 HEAD = 9  # bytes before the content of a frame
-DATA, HEADERS, RESET, SETTINGS, PING, GOAWAY, CONTINUATION = 0, 1, 3, 4, 6, 7, 9
+DATA = 0
+HEADERS = 1
+RESET = 3
+SETTINGS = 4
+PING = 6
+GOAWAY = 7
+CONTINUATION = 9
 _NAMES = (
     "data",
     "headers",
@@ -171,8 +180,13 @@ _NAMES = (
     "window_update",
     "continuation",
 )
-_INTERNAL_ERROR, _TABLE_MAX = 2, 1 << 32
-_END_STREAM, _ACK, _END_HEADERS, _PADDED, _PRIORITY = 0x1, 0x1, 0x4, 0x8, 0x20
+_INTERNAL_ERROR = 2
+_TABLE_MAX = 1 << 32
+_END_STREAM = 0x1
+_ACK = 0x1
+_END_HEADERS = 0x4
+_PADDED = 0x8
+_PRIORITY = 0x20
 
 
 class Http2(WireProtocol):
@@ -199,7 +213,8 @@ class _Direction:
 
     def __init__(self, calls: dict[int, Http2Call], answers: bool) -> None:
         """Create the splitter for the server's frames if `answers`, and otherwise for the client's."""
-        self._calls, self._answers = calls, answers
+        self._calls = calls
+        self._answers = answers
         self._headers: Any = Decompressor() if http2_headers.DECODING.is_on else None
         if self._headers is not None:  # what the other side allows is for the program to check
             self._headers.max_allowed_table_size = _TABLE_MAX
@@ -241,7 +256,8 @@ class _Direction:
             size = HEAD + int.from_bytes(buffer[:3], "big")
             if len(buffer) < size:
                 return
-            kind, flags = buffer[3], buffer[4]
+            kind = buffer[3]
+            flags = buffer[4]
             stream = int.from_bytes(buffer[5:HEAD], "big") & 0x7FFFFFFF
             if self._gathered and self._starts_message(kind, stream, size):
                 yield self._message(bytes(self._gathered))
@@ -325,7 +341,8 @@ class _Direction:
 
         It is linked to its call if it is a request or the end of a response.
         """
-        half, call = self._half, self._reset if self._answers else None
+        half = self._half
+        call = self._reset if self._answers else None
         label, read = self._take()
         message = FramedMessage(data, read)
         if half is not None and (half.over or not self._answers):
@@ -335,8 +352,11 @@ class _Direction:
 
     def _take(self) -> tuple[str, Read]:
         """Return (label, decoder) for the gathered frames, and start gathering a new message."""
-        half, names = self._half, "+".join(self._names) or "preface"
-        self._half, self._names, self._reset = None, [], None
+        half = self._half
+        names = "+".join(self._names) or "preface"
+        self._half = None
+        self._names = []
+        self._reset = None
         self._gathered.clear()
         if half is None or half.call is None:
             return names, lambda data: names
@@ -348,7 +368,8 @@ def first_frame(data: bytes) -> int:
 
     Returns -1 if there is none or the bytes are not whole HTTP/2 frames.
     """
-    offset, found = len(PREFACE) if data.startswith(PREFACE) else 0, -1
+    offset = len(PREFACE) if data.startswith(PREFACE) else 0
+    found = -1
     while len(data) - offset >= HEAD:
         if found < 0 and data[offset + 3] in (DATA, HEADERS):
             found = offset

@@ -26,7 +26,8 @@ def has_raw_headers(event_ids: Iterable[str]) -> bool:
     for name in map(parse_id, relevant):
         if name.kind != Kind.DELIVER:
             continue
-        link, frames = frozenset((name.peer, name.node)), name.label.split("+")
+        link = frozenset((name.peer, name.node))
+        frames = name.label.split("+")
         if "/" in name.label:
             with_path.add(link)
         if "settings" in frames:

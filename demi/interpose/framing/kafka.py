@@ -89,7 +89,8 @@ class Kafka(WireProtocol):
 
     def _decode(self, data: bytes, kind: str, key: int, version: int) -> tuple[str, Fields]:
         """Return the label and the contents of a request or response."""
-        name, why = str(key), f"the release has no schema for version {version}"
+        name = str(key)
+        why = f"the release has no schema for version {version}"
         for release in self._releases.values():
             if (schema := release.schemas.get((key, kind))) is None:
                 continue

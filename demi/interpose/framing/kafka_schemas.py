@@ -26,7 +26,8 @@ _NUMBERS = {
     "int32": ">i", "uint32": ">I", "int64": ">q", "float64": ">d",
 }  # fmt: skip
 _ERRORS_CLASS = "org/apache/kafka/common/protocol/Errors.class"
-_COMPRESSION, _CONTROL = 0x07, 0x20
+_COMPRESSION = 0x07
+_CONTROL = 0x20
 _CODECS = {1: "gzip", 2: "snappy", 3: "lz4", 4: "zstd"}
 _BATCH_HEADER = struct.Struct(">qi4xb4xh34xi")
 """The first offset, the length of the rest, the format, the attributes and the number of records."""
@@ -56,7 +57,9 @@ def read_release(path: str) -> Release:
 
 def _read_errors(compiled: bytes) -> dict[int, str]:
     """Return the constants of the enum `Errors` by code. They are declared in order, from -1 on."""
-    reader, texts, index = Reader(compiled, 8), {}, 1
+    reader = Reader(compiled, 8)
+    texts = {}
+    index = 1
     count = reader.number(">H")
     while index < count:
         tag = reader.number(">B")
@@ -89,7 +92,8 @@ class Reader:
     """A position in some bytes. Reading past their end raises ValueError."""
 
     def __init__(self, data: bytes, offset: int = 0) -> None:
-        self.data, self.offset = data, offset
+        self.data = data
+        self.offset = offset
 
     def take(self, size: int) -> bytes:
         """Read so many bytes."""
@@ -130,8 +134,10 @@ class MessageReader(Reader):
         topic_names: dict[str, str],
     ) -> None:
         super().__init__(data)
-        self._schema, self._version = schema, version
-        self._error_names, self._topic_names = release.errors, topic_names
+        self._schema = schema
+        self._version = version
+        self._error_names = release.errors
+        self._topic_names = topic_names
         self._is_flexible = version in versions(schema.get("flexibleVersions", "none"))
         self.topics: list[str] = []
         self.errors: list[str] = []
@@ -150,7 +156,8 @@ class MessageReader(Reader):
         present = [field for field in declared if self._version in versions(field["versions"])]
         found = {field["name"]: self._read_field(field) for field in present if "tag" not in field}
         for _ in range(self.varint() if self._is_flexible else 0):
-            tag, size = self.varint(), self.varint()
+            tag = self.varint()
+            size = self.varint()
             end = self.offset + size
             for field in present:
                 if int(field.get("tag", -1)) == tag:

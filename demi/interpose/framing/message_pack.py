@@ -54,7 +54,9 @@ class _Scan:
             if item is None:
                 return 0
             self.offset, self.values_left = item[0], self.values_left - 1 + item[1]
-        end, self.offset, self.values_left = self.offset, 0, 1
+        end = self.offset
+        self.offset = 0
+        self.values_left = 1
         return end
 
 
@@ -62,7 +64,9 @@ def _measure(data: bytes | bytearray, start: int) -> tuple[int, int] | None:
     """Return where an item ends without its elements, and their number; None if it is incomplete."""
     if start >= len(data):
         return None
-    first, end, elements = data[start], start + 1, 0
+    first = data[start]
+    end = start + 1
+    elements = 0
     if 0x80 <= first <= 0x9F:
         elements = (first & 0xF) * (2 if first < 0x90 else 1)
     elif 0xA0 <= first <= 0xBF:
@@ -91,7 +95,8 @@ class _Values(Buffered):
 
     def rest(self) -> bytes:
         """Remove and return the bytes of the incomplete value, and start scanning anew."""
-        self._progress.offset, self._progress.values_left = 0, 1
+        self._progress.offset = 0
+        self._progress.values_left = 1
         return super().rest()
 
 
@@ -138,7 +143,9 @@ def _mark_binary_strings(data: bytes) -> Iterator[bytes]:
     """
     start = 0
     while item := _measure(data, start):
-        first, encoded, start = data[start], data[start : item[0]], item[0]
+        first = data[start]
+        encoded = data[start : item[0]]
+        start = item[0]
         if 0xA0 <= first <= 0xBF or first in _LONG_STRINGS:
             content = encoded[1 + _LENGTH_BYTES.get(first, 0) :]
             if content.decode(errors="replace").encode() != content:
@@ -172,7 +179,8 @@ def _guess_values(data: bytes) -> object:
 
     Most bytes are valid MessagePack by chance, but such a map hardly ever is.
     """
-    values, has_map = list[Any](), False
+    values = list[Any]()
+    has_map = False
     while data and len(values) < _MAX_GUESSED_VALUES:
         try:
             end = _Scan().find_end(data)
@@ -182,7 +190,8 @@ def _guess_values(data: bytes) -> object:
         if not end or (0xA0 <= data[0] <= 0xBF and 0 in data[:end]):
             return None
         values.append(read_value(data[:end]))
-        has_map, data = has_map or _has_named_map(values[-1]), data[end:]
+        has_map = has_map or _has_named_map(values[-1])
+        data = data[end:]
     if data or not has_map:
         return None
     return values if len(values) > 1 else values[0]

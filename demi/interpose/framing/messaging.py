@@ -52,7 +52,8 @@ class Inflater:
 
     def __init__(self, fresh: bool) -> None:
         """Create a decompressor; with `fresh`, it is reset after each message."""
-        self._fresh, self._compressed = fresh, False
+        self._fresh = fresh
+        self._compressed = False
         self._state = zlib.decompressobj(-zlib.MAX_WBITS)
 
     def content(self, data: bytes) -> bytes | None:
@@ -60,7 +61,8 @@ class Inflater:
 
         Raises zlib.error for invalid data.
         """
-        opcode, last = data[0] & 0x0F, bool(data[0] & 0x80)
+        opcode = data[0] & 0x0F
+        last = bool(data[0] & 0x80)
         if opcode:
             if opcode >= 8:  # these may stand between the frames of a message
                 return None
@@ -115,7 +117,8 @@ def frame_layout(buffer: bytes | bytearray) -> tuple[int, int, bytes] | None:
     """
     if len(buffer) < 2:
         return None
-    size, offset = buffer[1] & 0x7F, 2
+    size = buffer[1] & 0x7F
+    offset = 2
     wide = {126: 2, 127: 8}.get(size, 0)
     if len(buffer) < offset + wide:
         return None
@@ -353,7 +356,8 @@ def _read_mqtt(data: bytes, version: int) -> object:
         return data[offset:].hex()
     shown = {"id": int.from_bytes(data[offset : offset + 2], "big")}
     if kind in ("SUBSCRIBE", "UNSUBSCRIBE"):
-        offset, topics = _past_properties(data, offset + 2, version), []
+        offset = _past_properties(data, offset + 2, version)
+        topics = []
         while offset < len(data):
             topic, offset = _text(data, offset)
             offset += kind == "SUBSCRIBE"
@@ -371,7 +375,8 @@ def _past_properties(data: bytes, offset: int, version: int) -> int:
     size = shift = 0
     while True:
         size |= (data[offset] & 0x7F) << shift
-        shift, offset = shift + 7, offset + 1
+        shift = shift + 7
+        offset = offset + 1
         if not data[offset - 1] & 0x80:
             return offset + size
 

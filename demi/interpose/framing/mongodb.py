@@ -31,7 +31,10 @@ from demi.interpose.framing.base import (
 )
 
 _HEAD = 16
-_REPLY, _QUERY, _COMPRESSED, _MESSAGE = 1, 2004, 2012, 2013
+_REPLY = 1
+_QUERY = 2004
+_COMPRESSED = 2012
+_MESSAGE = 2013
 _CODES = frozenset((_REPLY, _QUERY, _COMPRESSED, _MESSAGE))
 _MORE = 2  # a flag: the server goes on without being asked
 _UNSAID = frozenset(("lsid", "$clusterTime", "operationTime", "topologyVersion", "signature"))
@@ -148,7 +151,8 @@ def unsnappy(data: bytes) -> bytes:
     position = next(index for index, byte in enumerate(data) if byte < 0x80) + 1  # behind the size
     found = bytearray()
     while position < len(data):
-        kind, size = data[position] & 3, data[position] >> 2
+        kind = data[position] & 3
+        size = data[position] >> 2
         position += 1
         if not kind:
             wide = max(0, size - 59)
@@ -160,7 +164,8 @@ def unsnappy(data: bytes) -> bytes:
         back = int.from_bytes(data[position : position + wide], "little")
         position += wide
         if kind == 1:
-            back, size = back | size >> 3 << 8, (size & 7) + 3
+            back = back | size >> 3 << 8
+            size = (size & 7) + 3
         if not 0 < back <= len(found):
             raise ValueError("a copy of nothing")
         for _ in range(size + 1):
@@ -177,7 +182,8 @@ def _document_sequences(data: bytes) -> dict[str, object]:
         size = int.from_bytes(data[offset + 1 : offset + 5], "little")
         if data[offset]:
             name_end = data.index(b"\0", offset + 5)
-            cursor, listed = name_end + 1, list[Any]()
+            cursor = name_end + 1
+            listed = list[Any]()
             while cursor < offset + 1 + size:
                 said, cursor = document(data, cursor)
                 listed.append(said)
@@ -197,7 +203,8 @@ def document(data: bytes, offset: int) -> tuple[dict[str, object], int]:
     end = offset + int.from_bytes(data[offset : offset + 4], "little")
     if not offset + 5 <= end <= len(data):
         raise ValueError("not a document")
-    offset, found = offset + 4, dict[str, Any]()
+    offset = offset + 4
+    found = dict[str, Any]()
     while data[offset]:
         stop = data.index(b"\0", offset + 1)
         name = data[offset + 1 : stop].decode("utf-8", "replace")
@@ -223,7 +230,8 @@ def _value(kind: int, data: bytes, offset: int) -> tuple[object, int]:
         said, end = document(data, offset)
         return (said if kind == 3 else [*said.values()]), end
     if kind in _SIZED:
-        size, begin = int.from_bytes(data[offset : offset + 4], "little"), offset + _SIZED[kind]
+        size = int.from_bytes(data[offset : offset + 4], "little")
+        begin = offset + _SIZED[kind]
         return value_of(data[begin : begin + size - (kind != 5)]), begin + size
     if kind in _FIXED:
         return data[offset : offset + _FIXED[kind]].hex(), offset + _FIXED[kind]

@@ -31,11 +31,23 @@ from demi.interpose.framing.databases import without_leading_comments
 
 _HEAD = 4  # bytes in front of a packet
 _FULL = 0xFFFFFF  # a packet of this size goes on in the next one
-_OK, _FILE, _END, _ERROR = 0, 0xFB, 0xFE, 0xFF  # the first byte of an answer
-_CURSOR, _MORE = 0x40, 8  # states: rows are asked for later; another result follows
+# the first byte of an answer
+_OK = 0
+_FILE = 0xFB
+_END = 0xFE
+_ERROR = 0xFF
+# states: rows are asked for later; another result follows
+_CURSOR = 0x40
+_MORE = 8
 _TLS = 0x800  # a client can encrypt
 _SHORT = 1 << 24  # it can read answers without an end of their columns
-_QUERY, _FIELDS, _STATISTICS, _USER, _PREPARE, _EXECUTE, _FETCH = 3, 4, 9, 17, 22, 23, 28
+_QUERY = 3
+_FIELDS = 4
+_STATISTICS = 9
+_USER = 17
+_PREPARE = 22
+_EXECUTE = 23
+_FETCH = 28
 _SILENT = frozenset((1, 24, 25))  # nobody answers these
 _ENDLESS = frozenset((18, 30))  # a replica asks for the log, and each packet is a message
 _COMMANDS = {
@@ -161,7 +173,8 @@ class _ConnectionState:
     def _response_end(self, buffer: bytearray, asked: _Request) -> int:
         """Return the end offset of the response to `asked`, or 0 while it is incomplete."""
         if self._walk is None:
-            self._walk, self._at = _packets(asked), 0
+            self._walk = _packets(asked)
+            self._at = 0
             next(self._walk)
         while end := _packet_end(buffer, self._at):
             packet = _content(buffer, self._at, end)
@@ -292,7 +305,8 @@ def _login(data: bytes) -> object:
 def _read_answer(asked: _Request, data: bytes) -> object:
     """Decode a response for display: its rows, the number of changed rows, or the error text."""
     shown: dict[str, Any] = {}
-    walk, offset = _packets(asked), 0
+    walk = _packets(asked)
+    offset = 0
     next(walk)
     while offset < len(data):
         end = _packet_end(data, offset)

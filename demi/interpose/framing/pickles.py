@@ -10,7 +10,9 @@ from typing import Any
 
 from demi.interpose.framing.base import value_of
 
-MAX_OPCODES, MAX_VALUES, MAX_DEPTH = 5000, 2000, 16
+MAX_OPCODES = 5000
+MAX_VALUES = 2000
+MAX_DEPTH = 16
 """References let a short pickle contain itself, or billions of values."""
 PROTO = b"\x80"
 _CONSTANTS = {"NONE": None, "NEWTRUE": True, "NEWFALSE": False}
@@ -35,7 +37,8 @@ def _read_opcodes(data: bytes) -> object:
     opcodes = pickletools.genops(data) if data.startswith(PROTO) else ()
     with suppress(LookupError, TypeError, AttributeError):
         for opcode, argument, position in islice(opcodes, MAX_OPCODES):
-            name, operands = opcode.name, opcode.stack_before
+            name = opcode.name
+            operands = opcode.stack_before
             if name == "STOP" and position == len(data) - 1:
                 return stacks[-1].pop()
             if name == "MARK":

@@ -8,7 +8,10 @@ from typing import Any
 from demi.interpose.framing.base import value_of
 
 DEPTH_MAX = 16  # of nested messages
-VARINT, FIXED_64, DELIMITED, FIXED_32 = 0, 1, 2, 5
+VARINT = 0
+FIXED_64 = 1
+DELIMITED = 2
+FIXED_32 = 5
 _FIXED_BYTES = {FIXED_64: 8, FIXED_32: 4}
 
 

@@ -129,7 +129,8 @@ class _Connection:
         of them.
         """
         self.exchange = http1.Exchange()
-        self._unknown, self._known = unknown, known
+        self._unknown = unknown
+        self._known = known
         self._found: Pair | None = None
 
     def decoder(self, data: bytes, answers: bool) -> Decoder:
@@ -242,7 +243,8 @@ class Framed:
                 "the decoder returned a message for bytes that it had treated as incomplete"
             )
         part = left[self._ahead :]
-        self._ahead, self.pending = len(left), 0
+        self._ahead = len(left)
+        self.pending = 0
         return [Frame("part", part)]
 
     def rest(self) -> list[Frame]:
@@ -277,13 +279,16 @@ class RecognizedStream(Framed):
         """Use `decoder` or, if it is a `_Connection`, detect the protocol at the first bytes. `report`
         receives decoder failures, and `answers` is true for the server's direction.
         """
-        self._report, self.answers = report, answers
+        self._report = report
+        self.answers = answers
         self._ahead = self.pending = 0
         self.exchange: http1.Exchange | None = getattr(decoder, "exchange", None)
         self._connection: _Connection | None = None  # until something is said this way
         if isinstance(decoder, _Connection):
-            self._connection, self._decoder = decoder, _UNSAID
-            self._at_once, self._known = None, _NONE_KNOWN
+            self._connection = decoder
+            self._decoder = _UNSAID
+            self._at_once = None
+            self._known = _NONE_KNOWN
         else:
             self._use(decoder)
 

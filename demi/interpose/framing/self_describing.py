@@ -19,7 +19,8 @@ from demi.interpose.framing.message_pack import with_message_pack
 from demi.interpose.framing.pickles import read_pickle
 from demi.interpose.framing.protobuf import read_fields
 
-MAX_BYTES, MAX_PARTS = 1 << 15, 32
+MAX_BYTES = 1 << 15
+MAX_PARTS = 32
 """Larger messages are not decoded. The limit also applies after decompression."""
 MAX_DEPTH = 24
 """A reader of traces refuses values that are nested much more deeply."""
@@ -64,7 +65,8 @@ def _is_shallow(value: object, levels: int) -> bool:
 def _split(data: bytes) -> Iterator[list[bytes]]:
     """Yield each way to split the bytes into length-prefixed parts, and last the bytes unsplit."""
     for skipped, size, order in _PREFIXES:
-        parts, end = list[bytes](), 0
+        parts = list[bytes]()
+        end = 0
         while end < len(data) and len(parts) < MAX_PARTS:
             start = end + skipped + size
             end = start + int.from_bytes(data[start - size : start], order)

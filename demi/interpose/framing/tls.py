@@ -11,10 +11,19 @@ from functools import cache, lru_cache
 from importlib import import_module
 from typing import Any, NamedTuple
 
-CHANGE_CIPHER_SPEC, ALERT, HANDSHAKE, APPLICATION_DATA = 20, 21, 22, 23
-CLIENT_HELLO, SERVER_HELLO, KEY_UPDATE = 1, 2, 24
-HEADER_BYTES, TAG_BYTES, MAX_PLAINTEXT_BYTES = 5, 16, 1 << 14
-_EXPLICIT_NONCE_BYTES, _NONCE_BYTES, _MASTER_SECRET_BYTES = 8, 12, 48
+CHANGE_CIPHER_SPEC = 20
+ALERT = 21
+HANDSHAKE = 22
+APPLICATION_DATA = 23
+CLIENT_HELLO = 1
+SERVER_HELLO = 2
+KEY_UPDATE = 24
+HEADER_BYTES = 5
+TAG_BYTES = 16
+MAX_PLAINTEXT_BYTES = 1 << 14
+_EXPLICIT_NONCE_BYTES = 8
+_NONCE_BYTES = 12
+_MASTER_SECRET_BYTES = 48
 
 
 class Suite(NamedTuple):
@@ -41,7 +50,8 @@ class Suite(NamedTuple):
         return not self.is_tls_13 and self.cipher == "AESGCM"
 
 
-_AES_128, _AES_256 = ("AESGCM", 16, "sha256"), ("AESGCM", 32, "sha384")
+_AES_128 = ("AESGCM", 16, "sha256")
+_AES_256 = ("AESGCM", 32, "sha384")
 _CHACHA = "ChaCha20Poly1305", 32, "sha256"
 SUITES = {
     0x1301: Suite(True, *_AES_128),
@@ -129,7 +139,8 @@ class Keys(NamedTuple):
             return cls(suite, secret, key, _expand_label(suite, secret, b"iv", _NONCE_BYTES))
         iv_size = _NONCE_BYTES - suite.has_explicit_nonce * _EXPLICIT_NONCE_BYTES
         block = _key_block(suite, secret, randoms, 2 * (size + iv_size))
-        key, iv = block[of_server * size :], block[2 * size + of_server * iv_size :]
+        key = block[of_server * size :]
+        iv = block[2 * size + of_server * iv_size :]
         return cls(suite, secret, key[:size], iv[:iv_size])
 
     def after(self, content_type: int, content: bytes) -> Keys:
@@ -148,9 +159,12 @@ class Keys(NamedTuple):
 
     def decrypt(self, record: bytes, number: int) -> tuple[int, bytes] | None:
         """Return the type and content of the record with a sequence number, or None for wrong keys."""
-        suite, header, body = self.suite, record[:HEADER_BYTES], record[HEADER_BYTES:]
+        suite = self.suite
+        header = record[:HEADER_BYTES]
+        body = record[HEADER_BYTES:]
         if suite.has_explicit_nonce:
-            nonce, body = self.iv + body[:_EXPLICIT_NONCE_BYTES], body[_EXPLICIT_NONCE_BYTES:]
+            nonce = self.iv + body[:_EXPLICIT_NONCE_BYTES]
+            body = body[_EXPLICIT_NONCE_BYTES:]
         else:
             nonce = self._implicit_nonce(number)
         if len(body) < TAG_BYTES:
@@ -168,7 +182,8 @@ class Keys(NamedTuple):
 
     def encrypt(self, content_type: int, content: bytes, number: int) -> bytes:
         """Return the record with a sequence number for content of at most `MAX_PLAINTEXT_BYTES`."""
-        suite, cipher = self.suite, _cipher(self.suite.cipher, self.key)
+        suite = self.suite
+        cipher = _cipher(self.suite.cipher, self.key)
         if suite.is_tls_13:
             header = _header(APPLICATION_DATA, len(content) + 1 + TAG_BYTES)
             inner = content + bytes([content_type])

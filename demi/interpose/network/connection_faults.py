@@ -37,7 +37,9 @@ class MessageActions:
     """Refuse, drop, delay, replace or duplicate messages in flight; implements `Wire`."""
 
     def __init__(self, world: Connecting, ports: Ports) -> None:
-        self._world, self._ports, self._net = world, ports, ports.net
+        self._world = world
+        self._ports = ports
+        self._net = ports.net
 
     def between(self, src: int, dst: int) -> Sequence[Event]:
         """Return the delivery events of the messages in flight from `src` to `dst`."""
@@ -62,7 +64,8 @@ class MessageActions:
 
     def refuse(self, event: Event) -> None:
         """Drop a message, and refuse its connection request or reset its connection."""
-        packet, lane = self.packet(event), self._net.lane_of(event)
+        packet = self.packet(event)
+        lane = self._net.lane_of(event)
         self._net.drop(event)
         if packet.op == CONNECT and packet.args.answer:
             self._net.push(packet.args.back, WirePacket(REFUSED, REFUSED))
@@ -94,7 +97,8 @@ class MessageActions:
 
     def answer(self, event: Event, label: str, data: bytes) -> None:
         """Drop a request and send the client `data` as the response instead."""
-        packet, client = self.packet(event), self._net.lane_of(event).begin
+        packet = self.packet(event)
+        client = self._net.lane_of(event).begin
         self._net.drop(event)
         if client is None:  # Nobody waits for the response to a duplicate.
             return
@@ -113,9 +117,11 @@ class MessageActions:
         The rest follows after `seconds`, or as an ordinary event if that is None. With 0, the
         connection is reset instead.
         """
-        packet, lane = self.packet(event), self._net.lane_of(event)
+        packet = self.packet(event)
+        lane = self._net.lane_of(event)
         half = len(packet.data) // 2
-        first, rest = packet.data[:half], packet.data[half:]
+        first = packet.data[:half]
+        rest = packet.data[half:]
         part = WirePacket(DATA, f"part of {packet.label}", rest, packet.call)
         self._net.replace(event, replace(part, record_type=packet.record_type))
         if seconds is None or seconds:

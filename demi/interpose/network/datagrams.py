@@ -37,7 +37,8 @@ class DatagramSocket(UdpSocket):
         is the run's network (`Ports`).
         """
         super().__init__(ports)
-        self.host, self.wires = host, wires
+        self.host = host
+        self.wires = wires
         self.known: dict[Address, _Way] = {}
         self.outgoing: list[Any] | None = None  # see `StreamSocket`
 
@@ -66,7 +67,8 @@ class DatagramSocket(UdpSocket):
 
     def send(self, data: bytes, address: Address | None = None) -> int:
         """Send a datagram, by a shortcut if its route is cached. Return its size or a negative errno."""
-        known, size = self.known.get(address or self.remote), len(data)
+        known = self.known.get(address or self.remote)
+        size = len(data)
         if known is None or self.error or self.shut or size > LARGEST:
             return super().send(data, address)
         lane, args, near = known
@@ -86,7 +88,8 @@ class DatagramSocket(UdpSocket):
 
     def _route(self, address: Address) -> _Way | None:
         """Compute the route to `address`, or return None if no node has that address."""
-        host, wires = self.host, self.wires
+        host = self.host
+        wires = self.wires
         there = wires.numeric(host, address)
         index = wires.find(host, there)
         if index is None:

@@ -12,14 +12,18 @@ from typing import Any
 from demi.interpose.network.datagrams import DATAGRAM
 from demi.interpose.network.streams import WirePacket
 
-ECHO_PORT, IPPROTO_ICMP = 1 << 16, 1
-ECHO_REQUEST, _REPLY = b"\x08\0", b"\0\0"  # type and code
+ECHO_PORT = 1 << 16
+IPPROTO_ICMP = 1
+# type and code
+ECHO_REQUEST = b"\x08\0"
+_REPLY = b"\0\0"
 HEADER_BYTES = 8
 _IP_HEADER = struct.Struct("!BxH4xBB2x4s4s")  # version, length, time to live, protocol, addresses
 
 
 def _with_checksum(data: bytes, offset: int) -> bytes:
-    before, after = data[:offset], data[offset + 2 :]
+    before = data[:offset]
+    after = data[offset + 2 :]
     words = before + after + bytes(len(data) % 2)
     total: int = sum(word for (word,) in struct.iter_unpack("!H", words))
     return before + (-total % 0xFFFF).to_bytes(2, "big") + after

@@ -40,7 +40,8 @@ class LongExchanges:
     """
 
     def __init__(self, limit: int = LONG_DEPTH, may_slow: Callable[[], bool] | None = None) -> None:
-        self._limit, self._may_slow = limit, may_slow
+        self._limit = limit
+        self._may_slow = may_slow
         self._depths: dict[Event, int] = {}
         self.arrivals: dict[Event, float] = {}
         self.has_slowed_flood = False

@@ -160,8 +160,10 @@ class ExternalEvents:
     def _follow(self, event: Event) -> None:
         """Move a fault that may apply to any link to the next link where its precondition holds."""
         kind, _, number, _ = event
-        external, here = self._all[number], self._nodes[number]
-        names, among = self._world.names, {self._world.index[name] for name in external.among}
+        external = self._all[number]
+        here = self._nodes[number]
+        names = self._world.names
+        among = {self._world.index[name] for name in external.among}
         ways = sorted(
             {
                 way
@@ -180,7 +182,8 @@ class ExternalEvents:
                 self._open[there] = True
                 insort(self._world.events, there)
                 return
-        self._all[number], self._nodes[number] = external, here
+        self._all[number] = external
+        self._nodes[number] = here
 
     def _links(self, event: Event) -> frozenset[tuple[int, int]]:
         """Return the (source, destination) directions that a cut or heal applies to."""
@@ -203,7 +206,9 @@ class ExternalEvents:
     def load(self, saved: Any) -> None:
         """Restore a snapshot from `save`; the world restores its enabled events itself."""
         every, nodes, opened, self.watching = saved
-        self._all, self._nodes, self._open = list(every), list(nodes), dict(opened)
+        self._all = list(every)
+        self._nodes = list(nodes)
+        self._open = dict(opened)
 
 
 NO_START = {
@@ -261,7 +266,8 @@ class Faults(ExternalEvents):
         messages.
         """
         super().__init__(world)
-        self._system, self._what = world, what
+        self._system = world
+        self._what = what
 
     def offer(self, externals: Sequence[External]) -> list[Event]:
         """Add external events, and return their events.
@@ -285,7 +291,8 @@ class Faults(ExternalEvents):
 
     def _holds(self, event: Event) -> bool:
         """Return whether an external event is possible now, given which nodes are up and links are cut."""
-        kind, world = event[0], self._system
+        kind = event[0]
+        world = self._system
         if kind not in (Kind.CUT, Kind.HEAL):
             return world.alive(event[1]) == (kind not in (Kind.START, Kind.RESTART))
         a, b = self._nodes[event[2]]
@@ -300,8 +307,10 @@ class Faults(ExternalEvents):
 
     def take(self, event: Event) -> None:
         """Execute an enabled input, crash, start, restart, cut or heal."""
-        world, kind = self._system, event[0]
-        external, nodes = self._all[event[2]], self._nodes[event[2]]
+        world = self._system
+        kind = event[0]
+        external = self._all[event[2]]
+        nodes = self._nodes[event[2]]
         self.withdraw(event)
         if kind == Kind.INJECT:
             world.inject(nodes[0], external)
@@ -365,7 +374,8 @@ class Pauses(ExternalEvents):
     def _holds(self, event: Event) -> bool:
         """Return whether an external event is possible now. A paused node takes no ordinary inputs."""
         world: Pausing = self._world
-        node, external = event[1], self._all[event[2]]
+        node = event[1]
+        external = self._all[event[2]]
         paused = node in world.paused
         if event[0] == Kind.INJECT:
             if (kind := kind_of(external)) in (kinds.PAUSE, kinds.RESUME):
@@ -377,7 +387,8 @@ class Pauses(ExternalEvents):
     def take(self, event: Event) -> None:
         """Execute an enabled pause or resume, and pass any other external event on."""
         world: Pausing = self._world
-        external, node = self._all[event[2]], event[1]
+        external = self._all[event[2]]
+        node = event[1]
         kind = kind_of(external)
         if kind not in (kinds.PAUSE, kinds.RESUME):
             super().take(event)

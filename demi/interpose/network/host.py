@@ -32,7 +32,9 @@ class NodeHost:
 
     def __init__(self, index: int, name: str, clock: int = 0) -> None:
         """Create the node with this index and name, which reads the clock with the index `clock`."""
-        self.index, self.name, self.clock = index, name, clock
+        self.index = index
+        self.name = name
+        self.clock = clock
         self.address = usual_address(index)
         self.further_addresses: Sequence[str] = ()
         self.epoch = 0

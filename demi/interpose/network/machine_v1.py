@@ -88,7 +88,8 @@ class SilentSocket(NodeSocket):
 
     def receive(self, packet: WirePacket) -> bool:
         """Handle a packet that has arrived, and return False if no program receives it."""
-        op, before = packet.op, self.state
+        op = packet.op
+        before = self.state
         if self.gone:
             self.host.serving = self.serving
             if op == ACCEPTED:
@@ -144,7 +145,8 @@ class SilentPorts(NodePorts):
 
     def _break(self, a: int, b: int) -> None:
         """Reset all connections between two nodes."""
-        first, other = self.kernel.hosts[a], self.kernel.hosts[b]
+        first = self.kernel.hosts[a]
+        other = self.kernel.hosts[b]
         first.past.append(("broken", other.name))
         other.past.append(("broken", first.name))
         for lane in (*self.net.lanes(a, b), *self.net.lanes(b, a)):
@@ -181,4 +183,5 @@ class SilentPorts(NodePorts):
                 self.net.lose(host.index, other.index, lambda packet: packet.op == CONNECT)
                 self._break(host.index, other.index)
         for end in host.machine.connections:
-            end.gone, end.state = True, CLOSED
+            end.gone = True
+            end.state = CLOSED

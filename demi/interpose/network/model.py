@@ -318,7 +318,8 @@ class Fifo:
         """Remove and return a message for delivery. Older ones on its channel are added to `lost`."""
         _, dst, src, k = event
         channel = dst * self._nodes + src
-        queue, oldest = self._queues[channel], event
+        queue = self._queues[channel]
+        oldest = event
         found, packet = queue.popleft()
         if found != k:
             oldest = (DELIVER, dst, src, found)
@@ -339,7 +340,8 @@ class Fifo:
 
     def allowed(self, event: Event) -> bool:
         """Return whether a message is the oldest on its channel or, if lossy, anywhere on it."""
-        queue, k = self._queues[event[1] * self._nodes + event[2]], event[3]
+        queue = self._queues[event[1] * self._nodes + event[2]]
+        k = event[3]
         if not queue or k < queue[0][0]:
             return False
         guess = k - queue[0][0]  # exact unless something in between was dropped
@@ -374,7 +376,8 @@ class Fifo:
 
     def contents(self) -> list[tuple[int, int, list[Packet]]]:
         """Return (receiver, sender, packets from oldest to newest) for each non-empty channel."""
-        nodes, queues = self._nodes, self._queues
+        nodes = self._nodes
+        queues = self._queues
         return [
             (dst, src, [packet for _, packet in queues[dst * nodes + src]])
             for kind, dst, src, _ in self._enabled
@@ -408,7 +411,8 @@ class Fifo:
 
     def digests(self, mark: Mark) -> list[bytes]:
         """Return the digest part of each non-empty channel, recomputing only those that changed."""
-        nodes, kept = self._nodes, self._kept
+        nodes = self._nodes
+        kept = self._kept
         parts = []
         for kind, dst, src, _ in self._enabled:
             if kind != DELIVER:
@@ -429,15 +433,19 @@ class Fifo:
     def load(self, saved: Any) -> None:
         """Restore a snapshot from `save`, touching only the channels that have changed since."""
         used, flights = saved
-        kept, queues, total = self._kept, self._queues, self._total
+        kept = self._kept
+        queues = self._queues
+        total = self._total
         if used != self._used:
             for channel in self._used:
                 queues[channel].clear()
-                total[channel], kept[channel] = 0, None
+                total[channel] = 0
+                kept[channel] = None
             self._used[:] = used
         for channel, flight in zip(used, flights, strict=True):
             if kept[channel] is not flight:
                 queue = queues[channel]
                 queue.clear()
                 queue.extend(flight.items)
-                total[channel], kept[channel] = flight.total, flight
+                total[channel] = flight.total
+                kept[channel] = flight

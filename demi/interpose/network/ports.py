@@ -108,8 +108,10 @@ class Ports:
         by index, or None if it is down, and `framing` returns a port's decoder factory, or None to detect
         the protocol.
         """
-        self.net, self.rules = net, rules
-        self._host, self._framing = host, framing
+        self.net = net
+        self.rules = rules
+        self._host = host
+        self._framing = framing
         self._known = FIRST if rules.few_protocols else SECOND if rules.json_chunks else KNOWN
         self._kafka: Kafka | None = None
         if rules.misreads_amqp_flags:
@@ -220,7 +222,8 @@ class Ports:
 
     def connects(self, end: Any) -> None:
         """Start connecting a client socket to its remote address, or refuse it if that is unreachable."""
-        host, net = end.host, self.net
+        host = end.host
+        net = self.net
         index = self.find(host, end.remote)
         end.begins()
         way = host.index, index
@@ -470,14 +473,17 @@ class Ports:
 
     def duplicate(self, event: Event) -> None:
         """Send a request again on a new connection, like a proxy's retry whose response is discarded."""
-        packet, lane = self.net.peek(event), self.net.lane_of(event)
+        packet = self.net.peek(event)
+        lane = self.net.lane_of(event)
         again, back = self.net.connection(lane.src, lane.dst)
         back.deaf = True
         client = lane.begin
         if client is None:  # It is a duplicate itself.
-            address, local = packet.args.address, packet.args.peer
+            address = packet.args.address
+            local = packet.args.peer
         else:
-            address, local = client.remote, (next(iter(client.ports.addresses)), 1)
+            address = client.remote
+            local = (next(iter(client.ports.addresses)), 1)
         ask, reply = streams(self._framing(address[1]), known=self._known)
         ask.feed(packet.data)  # so that the reply is recognized
         opening = PendingConnection(address, local, reply, back, False)

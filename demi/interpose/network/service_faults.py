@@ -142,7 +142,8 @@ class ServiceFaults(ExternalEvents):
 
     def _holds(self, event: Event) -> bool:
         """Return whether an external event is possible. A message fault needs a message that it can hit."""
-        external, nodes = self._all[event[2]], self._nodes[event[2]]
+        external = self._all[event[2]]
+        nodes = self._nodes[event[2]]
         kind = _service_fault(external)
         if kind is STALE_DNS:
             return bool(self._world.alive(nodes[0]))
@@ -152,7 +153,8 @@ class ServiceFaults(ExternalEvents):
 
     def _victim(self, kind: FaultKind, external: External, nodes: Sequence[int]) -> Event | None:
         """Return the oldest message in flight that the fault applies to, or None."""
-        wire, (client, server) = self._wire, nodes
+        wire = self._wire
+        client, server = nodes
         ways = (server, client) if kind in TO_ANSWERS else (client, server)
         waiting = wire.between(*ways)
         for index, event in enumerate(waiting):
@@ -198,7 +200,8 @@ class ServiceFaults(ExternalEvents):
 
     def take(self, event: Event) -> None:
         """Apply an enabled fault to its message, and pass any other external event on."""
-        external, nodes = self._all[event[2]], self._nodes[event[2]]
+        external = self._all[event[2]]
+        nodes = self._nodes[event[2]]
         kind = _service_fault(external)
         if kind is None:
             super().take(event)

@@ -26,9 +26,14 @@ from demi.machine.options import ABSENT, unsupported_option_name
 from demi.machine.tcp import ANYWHERE, LISTEN, Address, TcpSocket
 
 # Members of an enumeration would make each call microseconds longer.
-PEEK, URGENT = int(MSG_PEEK), int(MSG_OOB)
-_LEVEL, _ERROR, _TYPE, _LINGER = int(SOL_SOCKET), int(SO_ERROR), int(SO_TYPE), int(SO_LINGER)
-_REUSE, _SHARE = int(SO_REUSEADDR), int(SO_REUSEPORT)
+PEEK = int(MSG_PEEK)
+URGENT = int(MSG_OOB)
+_LEVEL = int(SOL_SOCKET)
+_ERROR = int(SO_ERROR)
+_TYPE = int(SO_TYPE)
+_LINGER = int(SO_LINGER)
+_REUSE = int(SO_REUSEADDR)
+_SHARE = int(SO_REUSEPORT)
 
 
 class SocketCalls:

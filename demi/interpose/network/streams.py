@@ -110,7 +110,10 @@ class StreamSocket(TcpSocket):
 
     def joins(self, out: Lane, inn: Lane, framing: RecognizedStream) -> None:
         """Attach the socket to the two lanes of a connection."""
-        self.out, self.inn, self.framing, self.joined = out, inn, framing, True
+        self.out = out
+        self.inn = inn
+        self.framing = framing
+        self.joined = True
         inn.end = out.begin = self
         self.ports.connections.append(self)
 
@@ -180,17 +183,20 @@ class StreamSocket(TcpSocket):
         exchange = framing.exchange
         if exchange is not None and exchange.calls:
             if framing.answers:
-                kind, call = RESPONSE, self.answers_call()
+                kind = RESPONSE
+                call = self.answers_call()
                 if exchange.upgraded and label.startswith("101"):
                     exchange.calls = False
             else:
-                kind, call = REQUEST, self.begins_call(True)
+                kind = REQUEST
+                call = self.begins_call(True)
         read = None
         if type(data) is not bytes:  # the program is given bytes, not our class
             shared = getattr(data, "call", None)
             if shared is not None:
                 kind, call = self._one_of_many(shared)
-            read, data = getattr(data, "read", None), bytes(data)
+            read = getattr(data, "read", None)
+            data = bytes(data)
         packet = WirePacket(DATA, label, data, call, kind, read)
         if self.opens is None and not self.out.deaf:
             self.net.push(self.out, packet)
@@ -216,7 +222,8 @@ class StreamSocket(TcpSocket):
 
         A control packet for a peer that has already closed its socket creates no event.
         """
-        out, net = self.out, self.net
+        out = self.out
+        net = self.net
         if out.deaf:
             self.unheard(packet)
             return
@@ -253,7 +260,9 @@ class StreamSocket(TcpSocket):
 
         With `nothing`, all of them are dropped and none is answered with a reset.
         """
-        net, out, inn = self.net, self.out, self.inn
+        net = self.net
+        out = self.out
+        inn = self.inn
         if nothing:
             inn.deaf = True
             net.clear(inn)
@@ -291,7 +300,8 @@ class StreamSocket(TcpSocket):
 
     def ends_here(self, deaf: bool) -> None:
         """Mark the socket as closed and drop its incoming packets; with `deaf`, also ignore later ones."""
-        self.gone, self.state = True, CLOSED
+        self.gone = True
+        self.state = CLOSED
         self.inn.deaf = deaf or self.inn.deaf
         self.net.clear(self.inn)
 
@@ -305,7 +315,8 @@ class StreamSocket(TcpSocket):
 
     def receive(self, packet: WirePacket) -> bool:
         """Handle a packet that has arrived; return False if no program receives it."""
-        op, heard = packet.op, not self.gone
+        op = packet.op
+        heard = not self.gone
         if op in (RESET, REFUSED) and heard:
             self.unanswered()
         self.take(op, packet.data, self)

@@ -16,7 +16,8 @@ from demi.interpose.framing.tls import ALERT, APPLICATION_DATA, HANDSHAKE, Keys,
 from demi.interpose.network.streams import WirePacket
 from demi.machine.tcp import DATA
 
-VERBATIM, WINDOW_FULL = -1, -2
+VERBATIM = -1
+WINDOW_FULL = -2
 """As `WirePacket.record_type`: the data are records already; and the sender waits for room."""
 MAX_SEARCHES = 2
 """For the keys of one direction. The first record that is tried may still belong to the handshake."""
@@ -77,7 +78,8 @@ class _Counter:
 
     def __init__(self, keys: Keys, number: int) -> None:
         """Store the keys and the sequence number of the next TLS record."""
-        self.keys, self.number = keys, number
+        self.keys = keys
+        self.number = number
 
     def advance(self, content_type: int, content: bytes) -> None:
         """Count one record. After a key update, switch to the new keys and start again from 0."""
@@ -90,7 +92,8 @@ class TlsDirection:
 
     def __init__(self, session: TlsSession, is_of_server: bool) -> None:
         """Start the direction in which the server sends, or that in which the client does."""
-        self._session, self._is_of_server = session, is_of_server
+        self._session = session
+        self._is_of_server = is_of_server
         self._buffer = bytearray()
         self._has_changed_cipher = False
         self._encrypted_records = self._searches = 0
@@ -103,7 +106,8 @@ class TlsDirection:
         self._buffer += data
         parts: list[bytes | WirePacket] = []
         while record := tls.take_record(self._buffer):
-            part, last = self._read_record(record), parts[-1] if parts else None
+            part = self._read_record(record)
+            last = parts[-1] if parts else None
             if isinstance(last, bytes) and isinstance(part, bytes):
                 parts[-1] = last + part
             elif _is_verbatim(last) and _is_verbatim(part) and last.label == part.label:  # type: ignore[union-attr]
@@ -117,7 +121,8 @@ class TlsDirection:
 
     def _read_record(self, record: bytes) -> bytes | WirePacket:
         """Convert one TLS record into the application's plaintext, or into a packet of TLS itself."""
-        session, kind = self._session, record[0]
+        session = self._session
+        kind = record[0]
         is_tls_13 = session.suite is not None and session.suite.is_tls_13
         if not (kind == APPLICATION_DATA or (self._has_changed_cipher and not is_tls_13)):
             session.read_hello(record)
@@ -139,7 +144,8 @@ class TlsDirection:
 
     def _find_keys(self, record: bytes, earlier_records: int, *, has_passed: bool) -> None:
         """Look for the keys of a record, which may already have been forwarded undecrypted."""
-        session, suite = self._session, self._session.suite
+        session = self._session
+        suite = self._session.suite
         if suite is None or self._searches >= MAX_SEARCHES:
             return
         self._searches += 1
@@ -168,7 +174,8 @@ class TlsDirection:
             return packet.data
         if self._receiver is None:  # A fault answers for a server that has sent no data yet.
             self._find_keys(self._last_encrypted, self._encrypted_records - 1, has_passed=True)
-        receiver, records = self._receiver, []
+        receiver = self._receiver
+        records = []
         if receiver is None:
             return packet.data  # The client takes this for a broken connection.
         content_type = packet.record_type or APPLICATION_DATA

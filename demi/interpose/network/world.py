@@ -34,7 +34,8 @@ from demi.interpose.released_methods import ReleasedDiagnostics
 from demi.machine.lanes import LaneNet
 from demi.machine.rules import NEWEST, Rules
 
-DELIVER, TIMER = int(Kind.DELIVER), int(Kind.TIMER)
+DELIVER = int(Kind.DELIVER)
+TIMER = int(Kind.TIMER)
 _ORDERED = TimerPolicy("ordered")
 
 
@@ -104,8 +105,10 @@ class ConnectedWorld(Lifecycle, ReleasedDiagnostics):
     def _no_messages(self) -> None:
         """Create an empty network and call tree for a new run."""
         self.calls = CallTree(self.names, self._decode_packet, self._working)
-        self.events, self.paused = [], set()
-        self._timers_race_until, self._condition = -inf, ""
+        self.events = []
+        self.paused = set()
+        self._timers_race_until = -inf
+        self._condition = ""
         self._overtakings = ()
         self._exchanges = LongExchanges()
         self._follows_exchanges = (
@@ -157,7 +160,8 @@ class ConnectedWorld(Lifecycle, ReleasedDiagnostics):
 
     def _may_fire(self, armed: Armed, deliveries: bool) -> list[Event]:
         """Return the timer events that may fire now; `deliveries` says whether other events are enabled."""
-        now, since = self._seconds(), self.links.waiting_since(self.paused)
+        now = self._seconds()
+        since = self.links.waiting_since(self.paused)
         if deliveries and now <= self._timers_race_until:
             racing = {
                 key: timer for key, timer in armed.items() if timer[2] <= self._timers_race_until

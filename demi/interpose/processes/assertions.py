@@ -21,8 +21,11 @@ OUTPUT_PATH = "/dev/demi-assertions"
 """The value of that variable in a program whose calls are intercepted. No such file exists."""
 OUTPUT_FILE = "assertions.jsonl"
 """A value that asks for the assertions to be read, and is harmless in a black box."""
-FOLDER_VARIABLE, FOLDER_FILE = "ANTITHESIS_OUTPUT_DIR", "sdk.jsonl"
-ALWAYS, SOMETIMES, REACHABILITY = "always", "sometimes", "reachability"
+FOLDER_VARIABLE = "ANTITHESIS_OUTPUT_DIR"
+FOLDER_FILE = "sdk.jsonl"
+ALWAYS = "always"
+SOMETIMES = "sometimes"
+REACHABILITY = "reachability"
 SHOWN_CHARACTERS = 200
 
 
@@ -127,8 +130,11 @@ class AssertionLog:
         fields = record.get("antithesis_assert")
         if fields is None:
             return  # The SDK's version, guidance, or an event of the program's own.
-        kind, message = fields["assert_type"], str(fields.get("message") or fields["id"])
-        is_hit, must_hit, holds = fields["hit"], fields["must_hit"], fields["condition"]
+        kind = fields["assert_type"]
+        message = str(fields.get("message") or fields["id"])
+        is_hit = fields["hit"]
+        must_hit = fields["must_hit"]
+        holds = fields["condition"]
         if kind not in (ALWAYS, SOMETIMES, REACHABILITY):
             raise ValueError(f"unknown assert_type {kind!r}")
         if must_hit:

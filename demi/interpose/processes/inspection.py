@@ -103,7 +103,8 @@ class ProcessInspection(ProcessLifecycle):
         self._code_watcher = None
         for host in self.kernel.hosts:
             host.on_send = host.on_refusal = host.on_breakpoint = host.on_signal = None
-            host.on_call, host.on_disk_point = host.lasting_on_call, None
+            host.on_call = host.lasting_on_call
+            host.on_disk_point = None
 
     def watch_code(self, query: LineQuery) -> CodeWatcher:
         """Watch which lines the servers run; see `SupportsCodeWatch`."""
@@ -134,7 +135,8 @@ class ProcessInspection(ProcessLifecycle):
             or any(map(runtime_of, host.processes[:2]))
         ):
             host.on_send = self._note_sender
-        host.on_refusal, host.on_disk_point = self._note_refusal, self._note_disk_point
+        host.on_refusal = self._note_refusal
+        host.on_disk_point = self._note_disk_point
         self._unreached = self._at_disk_point = ()
         self._waits_before = self._waits_with_timeout(event) if self._may_time_out(event) else None
         sites = self._script_sites(event[1])
@@ -148,7 +150,8 @@ class ProcessInspection(ProcessLifecycle):
         """Record the application stack of a thread as the source of the messages it has just sent."""
         if socket is not None and not socket.joined:
             return
-        host, sent = self.kernel.hosts[thread.process.host.index], self.current.sent
+        host = self.kernel.hosts[thread.process.host.index]
+        sent = self.current.sent
         if socket is not None:
             sent = [event for event in sent if event[1] == socket.out.dst]
         elif not host.speaks_maelstrom:
@@ -191,8 +194,10 @@ class ProcessInspection(ProcessLifecycle):
         """
         host = self.kernel.hosts[step.event[1]]
         host.on_send = host.on_refusal = host.on_disk_point = None
-        refusals, self._unreached = self._unreached, ()
-        node, aside = step.event[1], self._aside
+        refusals = self._unreached
+        self._unreached = ()
+        node = step.event[1]
+        aside = self._aside
         sites = self._script_sites(node)
         if sites is None and step.failure is not None and self._has_agent(node):
             sites = read_last_sites(self.folder_of(self.names[node]))
@@ -217,7 +222,8 @@ class ProcessInspection(ProcessLifecycle):
 
     def read_descriptors(self, node: str) -> Descriptors:
         """Read the running programs of a node, or if it is down, those of the nodes with its command."""
-        hosts, command = [self.kernel.hosts[self.index[node]]], self.command_of_node(node)[:1]
+        hosts = [self.kernel.hosts[self.index[node]]]
+        command = self.command_of_node(node)[:1]
         if not hosts[0].up:
             hosts = [
                 one for one in self.kernel.hosts if self.command_of_node(one.name)[:1] == command
@@ -275,7 +281,8 @@ class ProcessInspection(ProcessLifecycle):
 
     def _may_time_out(self, event: Event) -> bool:
         """Return whether a step lets time pass for a script while something is held back from it."""
-        host, is_timer = self.kernel.hosts[event[1]], event[0] == Kind.TIMER and event[2] != TURN
+        host = self.kernel.hosts[event[1]]
+        is_timer = event[0] == Kind.TIMER and event[2] != TURN
         is_late = is_timer and (self.channels() or self.paused)
         return self._servers[event[1]].ends and bool(is_late or host.stall)
 
@@ -299,11 +306,13 @@ class ProcessInspection(ProcessLifecycle):
 
     def _ended_waits(self, event: Event) -> list[Suspension]:
         """Return the waits that a step has ended, if `locate_before` thought that they might time out."""
-        before, self._waits_before = self._waits_before, None
+        before = self._waits_before
+        self._waits_before = None
         if not before:
             return []
         # The timers of a Node script that has ended can no longer be counted.
-        is_up, after = self.alive(event[1]), self._waits_with_timeout(event)
+        is_up = self.alive(event[1])
+        after = self._waits_with_timeout(event)
         # A task in a loop may wait at the same line again, but then it has sent its next request.
         sent = (self._senders[message] for message in self.current.sent if message in self._senders)
         senders = {(point.path, point.function) for sender in sent for point in sender.stack}
@@ -399,7 +408,8 @@ class ProcessInspection(ProcessLifecycle):
             return point._replace(path=path)
         folder = f"{self.folder_of(self.names[node])}/"
         if path.startswith(folder):
-            name, server = path.removeprefix(folder), self._servers[node]
+            name = path.removeprefix(folder)
+            server = self._servers[node]
             originals = self._beside / server.folder / name, self._beside / name
             path = next((str(original) for original in originals if original.is_file()), path)
             if not Path(path).is_relative_to(self._beside):
@@ -462,6 +472,7 @@ class ProcessInspection(ProcessLifecycle):
         """Replace the environment variables that the target gives to a node, for the programs that start
         from now on.
         """
-        servers, index = [*self._servers], self.index[node]
+        servers = [*self._servers]
+        index = self.index[node]
         servers[index] = replace(servers[index], environment=environment)
         self._servers = servers

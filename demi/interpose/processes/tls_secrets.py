@@ -22,7 +22,9 @@ CALLS_PER_SEARCH = 1000
 """A search costs about as much as so many system calls."""
 MAX_FAILED_SEARCHES = 6
 """In one run, between two nodes. A library that discards its secrets would cost a scan per connection."""
-_NEAR_BYTES, _CHUNK_BYTES, _WORD_BYTES = 2048, 1 << 15, 8
+_NEAR_BYTES = 2048
+_CHUNK_BYTES = 1 << 15
+_WORD_BYTES = 8
 _MAX_CACHE_ENTRIES = 50_000
 _HIGH_BITS = bytes(byte >> 7 for byte in range(256))
 _MAX_REMEMBERED_CANDIDATES = 1_000_000
@@ -39,7 +41,8 @@ class SecretFinder:
     """
 
     def __init__(self, nodes: Sequence[ProcessNode], notices: Notices) -> None:
-        self._nodes, self._notices = nodes, notices
+        self._nodes = nodes
+        self._notices = notices
         self.searches = 0
         """How many secrets were asked for, whether or not a cache had them."""
         self._failures = Counter[tuple[int, int]]()
@@ -74,7 +77,8 @@ def _candidates(processes: Sequence[Process], query: SecretQuery) -> Iterator[by
     if len(_first_tried) > _MAX_REMEMBERED_CANDIDATES:
         _first_tried.clear()
     # A secret is as young as its connection, so strings that earlier searches have tried come last.
-    known_before, older = len(_first_tried), set[bytes]()
+    known_before = len(_first_tried)
+    older = set[bytes]()
     parts: list[bytes] = []
     for process in processes:
         for part in (data for _, data in resident_memory(process)):

@@ -34,7 +34,8 @@ def list_used_files(world: ProcessWorld) -> list[Path]:
 
 def _list_candidates(world: ProcessWorld) -> Iterator[str]:
     for host in world.kernel.hosts:
-        server, folder = world.servers[host.name], world.workspace.path / host.name
+        server = world.servers[host.name]
+        folder = world.workspace.path / host.name
         if server.image:  # It has a digest of its own.
             continue
         for copy in folder.rglob("*"):

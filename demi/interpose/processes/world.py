@@ -76,7 +76,8 @@ from demi.interpose.python.clock import EPOCH_SECONDS
 from demi.machine.lanes import MODEL
 from demi.machine.tcp import ENDLESS, PACKET
 
-DELIVER, TIMER = int(Kind.DELIVER), int(Kind.TIMER)
+DELIVER = int(Kind.DELIVER)
+TIMER = int(Kind.TIMER)
 
 BOOT: Event = (int(Kind.START), -1, -1, 0)
 
@@ -194,7 +195,8 @@ class ProcessWorld(ProcessInspection):
         self.kernel = self._make_kernel()
         if any(server.addresses for server in containers):
             self.kernel.set_addresses(assign_addresses(servers, map(usual_address, count())))
-        self._decoder, self._one_machine = decoder, one_machine
+        self._decoder = decoder
+        self._one_machine = one_machine
         self._log = []
         self._printed = set()
         self._no_messages()
@@ -205,7 +207,8 @@ class ProcessWorld(ProcessInspection):
         self._senders = {}
         self.declared_assertions: Sequence[str] = ()
         """The messages of assertions that are known to exist, whether or not they are reached."""
-        self.assertions, self.function_coverage = AssertionLog(), {}
+        self.assertions = AssertionLog()
+        self.function_coverage = {}
 
     def _make_kernel(self) -> Supervisor:
         """Create the supervisor that runs the programs, after checking that this machine supports it."""
@@ -257,7 +260,8 @@ class ProcessWorld(ProcessInspection):
         self._aimed = []
         self._forget_senders()
         self.finished = set()
-        self.assertions, self.function_coverage = AssertionLog(), {}
+        self.assertions = AssertionLog()
+        self.function_coverage = {}
         self._refusals = Refusals()
         self._outside = AimedFaults(self, self.net, self._aimed)
         step.boot_logs = self._boot_all()
@@ -387,7 +391,8 @@ class ProcessWorld(ProcessInspection):
     def note_silent_ports(self) -> None:
         """Add a note for each port that refused a client and had no listener at the end of the last run."""
         for (node, port), asked in self.net.refused.items():
-            host, client = self.kernel.hosts[node], self.names[asked]
+            host = self.kernel.hosts[node]
+            client = self.names[asked]
             is_expected = host.up and self.services.standing_of(host) is Standing.MEMBER
             if is_expected and port not in host.machine.listening:
                 others = ", ".join(map(str, host.machine.listening))
@@ -445,7 +450,8 @@ class ProcessWorld(ProcessInspection):
 
     def _decode_packet(self, packet: WirePacket) -> Any:
         """Decode a packet for display. A backup or a snapshot would be megabytes of hexadecimal digits."""
-        said, data = super()._decode_packet(packet), packet.data
+        said = super()._decode_packet(packet)
+        data = packet.data
         is_long = len(data) > LONG_BINARY_BYTES and not self.legacy.shows_long_binary_whole
         return value_of(data) if is_long and said == data.hex() else said
 
@@ -466,7 +472,8 @@ class ProcessWorld(ProcessInspection):
 
     def enabled(self) -> Sequence[Event]:
         """Return the enabled events, sorted, including the clock events that the timer policy allows."""
-        events, paused = self.events, self.paused
+        events = self.events
+        paused = self.paused
         if paused:
             events = without_paused_nodes(events, paused)
         if self._exchanges.arrivals:
@@ -474,7 +481,8 @@ class ProcessWorld(ProcessInspection):
             events = self._exchanges.without_later(events, self.now, due)
         if not self._clocks:
             return events
-        middle, ordered = bisect_left(events, _TIMERS), self._policy.word == "ordered"
+        middle = bisect_left(events, _TIMERS)
+        ordered = self._policy.word == "ordered"
         if middle:
             if ordered and self.now > self._timers_race_until:
                 return events
@@ -509,7 +517,8 @@ class ProcessWorld(ProcessInspection):
         first = inf
         for node, event in self._clocks.items():
             if (due := self._due[node]) <= first and node not in self.paused:
-                found, first = [event] if due < first else sorted([*found, event]), due
+                found = [event] if due < first else sorted([*found, event])
+                first = due
         return found
 
     def _early_timers(self, deliveries: bool) -> list[Event]:
@@ -606,7 +615,8 @@ class ProcessWorld(ProcessInspection):
 
         An event that runs while another thread of the node is preempted uses up one interruption.
         """
-        node, left = event[1], self._interruptions
+        node = event[1]
+        left = self._interruptions
         is_continuation = event in self._aside
         if left[node] and not is_continuation and any(aside[1] == node for aside in self._aside):
             left[node] -= 1
@@ -627,7 +637,8 @@ class ProcessWorld(ProcessInspection):
         """Execute an enabled event, while pinned to one core."""
         step = self.current = self.links.step = Step(event)
         kind, node, _, _ = event
-        host, clock = self.kernel.hosts[node], self.kernel.clock
+        host = self.kernel.hosts[node]
+        clock = self.kernel.clock
         if self._interruptions:
             self._next_turn(event)
         aimed = None
@@ -750,9 +761,13 @@ class ProcessWorld(ProcessInspection):
 
         Short sleeps that end earlier are handled first, and their effects may end the step.
         """
-        host, clock, step = self.kernel.hosts[node], self.kernel.clock, self.current
-        due, naps = host.earliest() or 0, 0 if self.legacy.coalesce_short_sleeps else SHORT_SLEEPS
-        until, began = due + SLACK, clock.now
+        host = self.kernel.hosts[node]
+        clock = self.kernel.clock
+        step = self.current
+        due = host.earliest() or 0
+        naps = 0 if self.legacy.coalesce_short_sleeps else SHORT_SLEEPS
+        until = due + SLACK
+        began = clock.now
         while True:
             passed = self.kernel.pass_time(host, until, naps) if self.net.is_done else None
             if passed is not None:
@@ -793,7 +808,8 @@ class ProcessWorld(ProcessInspection):
         This applies after a long silence if nothing else is due first; events get longer with the
         silence.
         """
-        silence, interval = began - self._active, due - self.kernel.clock.now
+        silence = began - self._active
+        interval = due - self.kernel.clock.now
         if due > began + silence // 4 or interval > POLLS[1] or self.legacy.coalesce_short_sleeps:
             return False
         if interval >= POLLS[0]:

@@ -93,7 +93,8 @@ def application_stack(most: int = 6) -> tuple[str, ...]:
     Installed packages are skipped too, so the result may be empty.
     """
     frame: types.FrameType | None = sys._getframe(1)
-    folder, frames = os.getcwd(), list[str]()
+    folder = os.getcwd()
+    frames = list[str]()
     while frame is not None and len(frames) < most:
         if file := _application_file(frame.f_code.co_filename, folder):
             frames.append(f"{file}:{frame.f_lineno} {frame.f_code.co_name}")
@@ -118,7 +119,8 @@ def _application_file(file: str, folder: str) -> str:
 
 def first_in_program(frame: types.FrameType) -> types.FrameType:
     """Return the outermost caller of a frame that belongs to the program."""
-    first, caller = frame, frame.f_back
+    first = frame
+    caller = frame.f_back
     while caller is not None:
         if _in_program(caller.f_code.co_filename):
             first = caller
@@ -189,7 +191,8 @@ def _missing_stdlib_attribute(error: BaseException) -> str:
     if any(error.name in vars(kind) for kind in kinds):
         return ""  # it is declared, but has no value yet
     for kind in kinds:
-        module, name = kind.__module__, kind.__qualname__
+        module = kind.__module__
+        name = kind.__qualname__
         known = module.partition(".")[0] in sys.stdlib_module_names
         real = getattr(sys.modules.get(module), name, None) if known else None
         if isinstance(real, type) and any(error.name in vars(base) for base in real.__mro__):

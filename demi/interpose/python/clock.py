@@ -8,7 +8,9 @@ from collections.abc import Callable
 EPOCH_SECONDS = 1_700_000_000
 """What a wall clock shows when a run begins: 14 November 2023, 22:13:20 UTC."""
 
-_gmtime, _asctime, _strftime = time.gmtime, time.asctime, time.strftime
+_gmtime = time.gmtime
+_asctime = time.asctime
+_strftime = time.strftime
 
 
 def check_sleep(seconds: float) -> None:

@@ -125,7 +125,8 @@ def held_open(
         if not closefd and isinstance(found, Raw):
             found = found.copy(own=False)
         return wrap_raw_file(found, mode, buffering, encoding, errors, newline)
-    name, disk = _path(file), host.disk
+    name = _path(file)
+    disk = host.disk
     if not set(mode) & set("wax+") and disk.find(name) == FILE and name not in disk.files:
         return REAL_OPEN(file, mode, buffering, encoding, errors, newline, closefd, opener)
     raw = Raw(disk, name, prepare_for_writing(disk, name, mode), text)
@@ -159,10 +160,12 @@ _DEVICE = 0xDE  # of the disks of nodes
 
 def _stat_result(disk: Disk, file: File | None) -> os.stat_result:
     """Return the status of a file, or of a folder if `file` is None."""
-    user, group = os.getuid(), os.getgid()
+    user = os.getuid()
+    group = os.getgid()
     if file is None:
         return os.stat_result((modes.S_IFDIR | 0o755, 0, _DEVICE, 2, user, group, 4096, 0, 0, 0))
-    names, changed = sum(other is file for other in disk.files.values()), file.changed
+    names = sum(other is file for other in disk.files.values())
+    changed = file.changed
     head = modes.S_IFREG | 0o644, file.number, _DEVICE, names, user, group, len(file.data)
     dates = (int(changed),) * 3 + (changed,) * 3 + (int(changed * 1e9),) * 3
     return os.stat_result((*head, *dates))
@@ -182,7 +185,8 @@ def rename(host: FileHost, src: object, dst: object, **options: object) -> None:
     to = _path(dst)
     disk.check_folder(name)
     disk.check_folder(to)
-    kind, there = disk.find(name), disk.kind(to)
+    kind = disk.find(name)
+    there = disk.kind(to)
     if name == to:
         return
     if name.startswith(f"{to}/"):
@@ -224,7 +228,8 @@ def fsync(host: FileHost, fd: Any) -> None:
 def low_open(host: FileHost, path: object, flags: int, mode: int = 0o777, **options: object) -> int:
     """Implement `os.open` on a node's simulated disk."""
     disk, name = on_disk(host, path)
-    kind, writes = disk.kind(name), flags & (os.O_WRONLY | os.O_RDWR)
+    kind = disk.kind(name)
+    writes = flags & (os.O_WRONLY | os.O_RDWR)
     new = flags & os.O_CREAT
     if kind == FOLDER and not writes and not new:  # its listing always comes from the node's disk
         return open_folder(disk, name)
@@ -407,7 +412,8 @@ def list_attributes(host: FileHost, path: object = ".", **options: object) -> li
 def link(host: FileHost, src: object, dst: object, **options: object) -> None:
     """Implement `os.link` on a node's simulated disk."""
     disk, name = on_disk(host, src)
-    kind, to = disk.find(name), _path(dst)
+    kind = disk.find(name)
+    to = _path(dst)
     disk.check_folder(to)
     if disk.kind(to):
         raise os_error(errno.EEXIST, name, to)
@@ -586,7 +592,8 @@ def _for_node_files(
 
     def substitute(fd: Any, *args: object) -> object:
         """Call the simulated function for a descriptor of a node's file, and the real one otherwise."""
-        host, number = running(), fd if isinstance(fd, int) else fd.fileno()
+        host = running()
+        number = fd if isinstance(fd, int) else fd.fileno()
         own = host is not None and number in OPEN_FILES
         return simulated(host, fd, *args) if own else real(fd, *args)
 

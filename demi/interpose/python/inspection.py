@@ -201,7 +201,8 @@ class NodeNames:
     """
 
     def __init__(self, node: str, *places: object) -> None:
-        self._node, self._places = node, places
+        self._node = node
+        self._places = places
 
     def __getattr__(self, name: str) -> Any:
         """Return the first variable or attribute of this name in the node's namespaces."""

@@ -104,7 +104,8 @@ class BaseRLock:
             return True
         if not self._lock.acquire(blocking, timeout):
             return False
-        self._owner, self._count = current, 1
+        self._owner = current
+        self._count = 1
         return True
 
     def release(self, *error: object) -> None:
@@ -118,7 +119,8 @@ class BaseRLock:
             self._owner = None
             self._lock.release()
 
-    __enter__, __exit__ = acquire, release
+    __enter__ = acquire
+    __exit__ = release
 
     def locked(self) -> bool:
         """Return whether any thread holds the lock."""
@@ -127,7 +129,8 @@ class BaseRLock:
     def _at_fork_reinit(self) -> None:
         """Reset the lock to its unowned state, as the standard library does after a fork."""
         self._lock._at_fork_reinit()
-        self._owner, self._count = None, 0
+        self._owner = None
+        self._count = 0
 
     # ---- what `threading.Condition` calls
 
@@ -142,7 +145,8 @@ class BaseRLock:
     def _release_save(self) -> tuple[int, int | None]:
         """Release all levels for `Condition.wait`, and return the state that `_acquire_restore` takes."""
         saved = self._count, self._owner
-        self._count, self._owner = 0, None
+        self._count = 0
+        self._owner = None
         self._lock.release()
         return saved
 
@@ -183,7 +187,8 @@ class LocalStorage:
     """The arguments of a `Local`, and the attributes that it has for each thread."""
 
     def __init__(self, args: tuple[object, ...], kwargs: dict[str, object]) -> None:
-        self.args, self.kwargs = args, kwargs
+        self.args = args
+        self.kwargs = kwargs
         self.by_thread: dict[int, dict[str, object]] = {}
 
     def add_thread(self, key: int, attributes: dict[str, object]) -> None:
@@ -236,7 +241,8 @@ def storage_of(local: Local) -> LocalStorage:
 
 def _install_attributes(local: Local) -> None:
     """Give a thread-local object the running thread's attributes, initializing them on first use."""
-    storage, key = storage_of(local), _thread_key()
+    storage = storage_of(local)
+    key = _thread_key()
     attributes = storage.by_thread.get(key)
     if attributes is None:
         attributes = {}

@@ -31,7 +31,8 @@ class NodeStream(io.TextIOBase):
 
     def __init__(self, name: str, receive: Callable[[str], None]) -> None:
         """Make a stream with a name such as `stdout`, which passes its output to `receive`."""
-        self.name, self._receive = f"<{name}>", receive
+        self.name = f"<{name}>"
+        self._receive = receive
 
     def reconfigure(self, **options: object) -> None:
         """Ignore the options: output is always collected line by line."""
@@ -82,7 +83,8 @@ class _RoutedStream:
     __slots__ = ("__weakref__", "_index", "_original")
 
     def __init__(self, original: object, index: int) -> None:
-        self._original, self._index = original, index
+        self._original = original
+        self._index = index
 
     def _target(self) -> Any:
         """Return the running node's stream, or the original if no node is running."""

@@ -12,7 +12,8 @@ class OwnTime:
     """Tells how much of the time between two alarms a process has spent computing or in a blocking call."""
 
     def __init__(self) -> None:
-        self._cpu_seconds, self._blocks = 0.0, 0
+        self._cpu_seconds = 0.0
+        self._blocks = 0
 
     def count(self, seconds: float) -> float:
         """Given the wall-clock seconds since the last call, return how many of them count for a watchdog."""
@@ -20,5 +21,6 @@ class OwnTime:
         used = usage.ru_utime + usage.ru_stime - self._cpu_seconds
         # A call blocks anew after each alarm. Some sandboxes count no switches, and a fork resets both.
         was_runnable = 0 < usage.ru_nvcsw == self._blocks and used >= 0
-        self._cpu_seconds, self._blocks = usage.ru_utime + usage.ru_stime, usage.ru_nvcsw
+        self._cpu_seconds = usage.ru_utime + usage.ru_stime
+        self._blocks = usage.ru_nvcsw
         return min(seconds, used / LEAST_SHARE) if was_runnable else seconds

@@ -219,7 +219,8 @@ class SilentFinalizers:
     def __enter__(self) -> None:
         """Silence warnings and unraisable exceptions."""
         self._before = _warnings.filters, sys.unraisablehook
-        _warnings.filters, sys.unraisablehook = [_IGNORE], _ignore_unraisable
+        _warnings.filters = [_IGNORE]
+        sys.unraisablehook = _ignore_unraisable
         _warnings._filters_mutated()
 
     def __exit__(self, *error: object) -> None:
@@ -253,7 +254,8 @@ class ImportLimit:
     __slots__ = ("_before", "_kept", "_remedy", "_what")
 
     def __init__(self, what: str, remedy: str = _NOT_AT_IMPORT) -> None:
-        self._what, self._remedy = what, remedy
+        self._what = what
+        self._remedy = remedy
         self._before: Any = None
         self._kept: tuple[float, float] | None = None  # the timer that was there
 

@@ -381,7 +381,8 @@ def _hook(event: str, args: tuple[Any, ...]) -> None:
         return
     guard = _guards[-1]
     if event == "open":
-        path, mode = args[0], args[1] or _mode(args[2])
+        path = args[0]
+        mode = args[1] or _mode(args[2])
         if isinstance(path, (str, bytes)) and not _may_open(guard, os.fsdecode(path), mode):
             guard.refuse("file", f"open({os.fsdecode(path)!r}, {mode!r})")
     elif event in _SOCKETS:

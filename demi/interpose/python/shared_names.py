@@ -61,7 +61,8 @@ def accessed_names(
             return node.attr
         return node.id if isinstance(node, ast.Name) and node.id in variables else ""
 
-    reads, writes = set[str](), set[str]()
+    reads = set[str]()
+    writes = set[str]()
     for node in _own_nodes(statement):
         match node:
             case ast.Attribute() | ast.Name():
@@ -86,7 +87,8 @@ class FunctionScope:
     def __init__(self, function: ast.FunctionDef | ast.AsyncFunctionDef | None) -> None:
         """Analyze a function, or for None the top level of a module, which has no local names."""
         self._locals: set[str] = set()
-        self.receiver, self._is_constructor = "", False
+        self.receiver = ""
+        self._is_constructor = False
         if function is None:
             return
         nodes = list(ast.walk(function))

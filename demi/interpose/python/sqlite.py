@@ -51,7 +51,9 @@ _OPENING_FILES = {"ATTACH", "VACUUM"}
 _UNLIMITED_PAGES = 1073741823  # the smallest default of `PRAGMA max_page_count`
 _PROBE_FUNCTION = "demi_probe"
 
-_real_connect, _RealConnection, _RealCursor = sqlite3.connect, sqlite3.Connection, sqlite3.Cursor
+_real_connect = sqlite3.connect
+_RealConnection = sqlite3.Connection
+_RealCursor = sqlite3.Cursor
 _CONNECT_OPTIONS = (
     "timeout",
     "detect_types",
@@ -165,7 +167,8 @@ class SqliteCursor(sqlite3.Cursor):
     @_without_frames
     def fetchmany(self, size: int | None = None) -> Any:
         """Return up to `size` further rows, from the buffer if the statement had a RETURNING clause."""
-        count, rows = self.arraysize if size is None else size, self._returned_rows
+        count = self.arraysize if size is None else size
+        rows = self._returned_rows
         if rows is None:
             return super().fetchmany(count)
         return [rows.popleft() for _ in range(min(count, len(rows)))]
@@ -338,7 +341,8 @@ _CALCULATOR = _real_connect(":memory:", check_same_thread=False)
 
 def _call_time_function(name: str, *args: object) -> Any:
     """Call a time function of SQLite with the host's time in place of 'now'."""
-    host, values = _running_host(), list(args)
+    host = _running_host()
+    values = list(args)
     index = int(name == "strftime")  # its format comes first
     if len(values) == index:
         values.append("now")
@@ -401,7 +405,8 @@ def _log(sql: str, changed: bool = False) -> None:
 def _run_statement(connection: Any, call: Callable[..., Any], sql: str, *args: Any) -> Any:
     """Execute `call(sql, *args)` when the scheduler chooses this thread and the database is free."""
     _check_thread(connection)
-    keyword, host = first_keyword(sql), _running_host()
+    keyword = first_keyword(sql)
+    host = _running_host()
     if host is None:  # a connection of a run is used after that run
         return call(sql, *args)
     databases = host.databases
@@ -464,7 +469,8 @@ def _retry_while_locked(
     *args: object,
 ) -> Any:
     """Retry a call while the database is locked, until the busy timeout passes in virtual time."""
-    pauses, seconds_left = iter(RETRY_SECONDS), connection._busy_seconds
+    pauses = iter(RETRY_SECONDS)
+    seconds_left = connection._busy_seconds
     while True:
         try:
             return call(*args)

@@ -176,7 +176,8 @@ def _take_snapshot(path: str) -> InitialDatabase:
             remedy=f"use a database of at most {MAX_DATABASE_BYTES >> 20} MB, or move this one away",
         )
     for _ in range(SNAPSHOT_ATTEMPTS):
-        copy, states = os.path.join(_make_folder(), "snapshot"), _file_states(path)
+        copy = os.path.join(_make_folder(), "snapshot")
+        states = _file_states(path)
         with contextlib.suppress(FileNotFoundError):  # a server has just removed its log
             for suffix in states:
                 shutil.copyfile(path + suffix, copy + suffix)
@@ -330,7 +331,8 @@ class RunDatabases:
             os.makedirs(self._folder)
         copy = os.path.join(self._folder, f"{self._copy_count}-{os.path.basename(real_path)}")
         self._copy_count += 1
-        initial, written = None, host.disk.files.get(path)
+        initial = None
+        written = host.disk.files.get(path)
         if follows_disk and written is not None and written.data:  # such as a copy of a template
             with open(copy, "wb") as file:
                 file.write(written.data)

@@ -167,7 +167,8 @@ def _changed_rows(connection: Connection, name: str) -> Iterator[tuple[str, list
         )
         return Counter(_query(connection, sql)[1])
 
-    added, removed = only_in("main", "initial"), only_in("initial", "main")
+    added = only_in("main", "initial")
+    removed = only_in("initial", "main")
     yield name, _as_rows(columns, list((added - removed).elements()))
     yield name + REMOVED_SUFFIX, _as_rows(columns, list((removed - added).elements()))
 

@@ -91,7 +91,8 @@ def redirect_file(sql: str) -> str | None:
         start = words.index("INTO") + 1
     else:
         return sql
-    end, depth = start, 0
+    end = start
+    depth = 0
     while end < len(words) and not (attaches and depth == 0 and words[end] == "AS"):
         depth += (words[end] == "(") - (words[end] == ")")
         if depth < 0:
@@ -99,7 +100,8 @@ def redirect_file(sql: str) -> str | None:
         end += 1
     if end == start or depth:
         return None
-    first, last = tokens[start].start(), tokens[end - 1].end()
+    first = tokens[start].start()
+    last = tokens[end - 1].end()
     name = sql[first:last]
     if attaches and end == start + 1 and _IDENTIFIER.fullmatch(name):
         # ATTACH reads a lone identifier as a string, but the argument of a function is a column.

@@ -106,7 +106,8 @@ class TlsConnections:
 
     def start(self, sock: Any, end: TlsEnd) -> TlsEnd:
         """Begin TLS on a connected socket. Raises `ssl.SSLError` if the handshake fails."""
-        node, peer_node = sock.host.index, sock.wires.find(sock.host, sock.remote)
+        node = sock.host.index
+        peer_node = sock.wires.find(sock.host, sock.remote)
         own_key = node, sock.local, sock.remote
         peer_key = peer_node, sock.remote, sock.local
         self.ends[sock] = end
@@ -127,7 +128,8 @@ class TlsConnections:
 
 def _shake_hands(client: TlsEnd, server: TlsEnd, caller: TlsEnd) -> None:
     """Perform a real handshake in memory, and raise the error that the calling end would see."""
-    to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
+    to_server = ssl.MemoryBIO()
+    to_client = ssl.MemoryBIO()
     for end in (client, server):
         for name, args in vars(end.context).pop(_PENDING_LOADS, ()):
             _REAL[name](end.context, *args)
@@ -153,7 +155,9 @@ class PlainTlsObject:
     """The result of `SSLContext.wrap_bio`, which passes bytes through as they are."""
 
     def __init__(self, end: TlsEnd, incoming: ssl.MemoryBIO, outgoing: ssl.MemoryBIO) -> None:
-        self._end, self._incoming, self._outgoing = end, incoming, outgoing
+        self._end = end
+        self._incoming = incoming
+        self._outgoing = outgoing
         self._socket = _newest_plain_socket(end.server_side)
 
     def __getattr__(self, name: str) -> Any:
@@ -162,7 +166,8 @@ class PlainTlsObject:
 
     def do_handshake(self) -> None:
         """Begin simulated TLS on the socket that this object belongs to. Later calls do nothing."""
-        sock, self._socket = self._socket, None
+        sock = self._socket
+        self._socket = None
         if sock is not None and not sock.gone:
             sock.wires.tls.start(sock, self._end)
 
@@ -269,7 +274,8 @@ def _wrap_socket(
     session: object = None,
 ) -> object:
     """Implement `SSLContext.wrap_socket` for a simulated socket."""
-    end, connections = new_end(context, server_side, server_hostname), sock.end.wires.tls
+    end = new_end(context, server_side, server_hostname)
+    connections = sock.end.wires.tls
     if sock.end.state == LISTEN:
         connections.listen(sock.end, context)
     elif not sock.end.remote[1]:  # not connected yet

@@ -41,7 +41,8 @@ class LockedCollector:
 
     def __init__(self, host: ThreadHost, seed: int) -> None:
         self.has_finalized = False
-        self._host, self._random = host, Random(seed)
+        self._host = host
+        self._random = Random(seed)
         self._probability = 0.5 ** self._random.randrange(4)
         self._collections_left = MAX_COLLECTIONS
         self._finalize = host.modules.modules.get("weakref", weakref).finalize

@@ -69,7 +69,8 @@ def pipe(host: ThreadHost) -> tuple[HostPipe, HostPipe]:
 
 def pair(host: ThreadHost, kind: int) -> tuple[HostPair, HostPair]:
     """Create a pair of connected sockets."""
-    first, other = HostPair(host, kind), HostPair(host, kind)
+    first = HostPair(host, kind)
+    other = HostPair(host, kind)
     if host.machine.lax:
         first.most = other.most = ENDLESS
     first.pairs(other)

@@ -75,8 +75,12 @@ class Task:
         self, host: ThreadHost, ident: int, name: str, func: Any, args: Any, kwargs: Any
     ) -> None:
         """Create a thread with the id `ident` that will call `func(*args, **kwargs)`."""
-        self.host, self.ident, self.name = host, ident, name
-        self.func, self.args, self.kwargs = func, args, kwargs
+        self.host = host
+        self.ident = ident
+        self.name = name
+        self.func = func
+        self.args = args
+        self.kwargs = kwargs
         self.slot = timer_slot(name)
         self.key = host.index, self.slot  # of its timer
         self.deadline: float | None = None  # of the timer that is armed
@@ -113,7 +117,9 @@ _PROGRAMMING_ERRORS = (
     *(UnboundLocalError, ValueError),
 )
 STOPPED = -1
-SLEEPING, SLICED = "time to pass", "its next time slice"  # what a thread waits for
+# what a thread waits for
+SLEEPING = "time to pass"
+SLICED = "its next time slice"
 FIRST_SLICE_STATEMENTS = 20_000
 LONG = 4  # statements in a step, as long as nothing is known of a node
 
@@ -171,7 +177,9 @@ class ThreadHost(NodeHost):
         self.clock_spins = 0  # how often a thread was made to wait for reading the clock
         self.slices = 0  # that its threads have used up
         self.was_starved = False  # a thread has never waited, although it was not the only one
-        self.turns_until_stall, self.stall_seconds = 0, 0.0  # of an event loop; 0 turns for none
+        # of an event loop; 0 turns for none
+        self.turns_until_stall = 0
+        self.stall_seconds = 0.0
         self.longest = 0  # the most statements of a step
         self.lengths: dict[int, int] = {}  # sender or timer -> of the last such step
 

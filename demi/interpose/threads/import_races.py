@@ -56,7 +56,8 @@ class _ModuleLock(HiddenLock):
 
     def acquire(self) -> bool:
         """Wait for the lock, or raise as CPython does if threads wait for each other's modules."""
-        owner, seen = self.owner, []
+        owner = self.owner
+        seen = []
         while owner is not None and owner not in seen and isinstance(owner.lock, _ModuleLock):
             seen.append(owner)
             owner = owner.lock.owner

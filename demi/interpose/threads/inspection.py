@@ -74,7 +74,8 @@ class ThreadsInside:
 
     def inside(self, node: int) -> Any:
         """Return a node's variables and modules for a debugger, or None if it is down."""
-        host, image = self.kernel.hosts[node], self._images[node]
+        host = self.kernel.hosts[node]
+        image = self._images[node]
         if not host.up:
             return None
         own = [
@@ -97,7 +98,8 @@ class ThreadsInside:
         """Return the thread that an event resumes or that has sent its message, and watch the coming step."""
         if self._request_sites is None or self._request_sites.net is not self.links:
             self._request_sites = RequestSites(self.links)  # Each run has a network of its own.
-        sender, task = self._request_sites.before(event), self._resumes.get(event)
+        sender = self._request_sites.before(event)
+        task = self._resumes.get(event)
         return sender if task is None else [_locate(RESUMED, task)]
 
     def locate_after(self, step: Step) -> Sequence[Suspension]:
@@ -130,7 +132,8 @@ class ThreadsInside:
     @contextmanager
     def looking(self, node: int) -> Iterator[None]:
         """Make a node the current one, so that a debugger's expressions see its clock and files."""
-        host, current = self.kernel.hosts[node], CURRENT
+        host = self.kernel.hosts[node]
+        current = CURRENT
         kept = current.kernel, current.host, current.now
         current.kernel, current.host, current.now = self.kernel, host, self.kernel.now(host)
         try:

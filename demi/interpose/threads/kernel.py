@@ -59,14 +59,17 @@ def finalize_all(kernel: Threadlets, tasks: Sequence[Task], endless: set[tuple[i
     try:
         with _ENDING:
             for task in tasks:
-                green, name = task.green, (task.host.index, task.name)
+                green = task.green
+                name = (task.host.index, task.name)
                 if not green or green.dead:
                     continue
                 if name in endless:
                     set_aside(task)
                     continue
                 task.slot = 0
-                CURRENT.kernel, CURRENT.host, CURRENT.task = kernel, task.host, task
+                CURRENT.kernel = kernel
+                CURRENT.host = task.host
+                CURRENT.task = task
                 green.parent = greenlet.getcurrent()
                 _ENDING.begin()  # each has its own time
                 green.switch()  # it waits in `Kernel.block`, and ends there
@@ -144,7 +147,9 @@ class Kernel:
         self.failures.clear()
         self.looked = False
         self.has_shown_time = False  # in this step, also as the date of a file
-        self.is_starting, self.starts_loop = True, False  # has an event loop run before any event?
+        # has an event loop run before any event?
+        self.is_starting = True
+        self.starts_loop = False
         self.lost_time = ""  # describes the last stall of an event loop
         self.spun.clear()
         for host in self.hosts:
@@ -176,7 +181,8 @@ class Kernel:
 
     def begin_turn(self) -> None:
         """Count a turn of the running thread's event loop, and let it lose time if a stall is due."""
-        host, task = here(), CURRENT.task
+        host = here()
+        task = CURRENT.task
         if task is None or CURRENT.dying or collecting:
             return
         if host.recorder is not None:
@@ -202,7 +208,8 @@ class Kernel:
         """Create a thread that is ready to run."""
         base = name or name_of(func)
         taken = {task.name for task in host.tasks}
-        name, k = base, 1
+        name = base
+        k = 1
         while name in taken:
             k += 1
             name = f"{base}.{k}"
@@ -262,18 +269,22 @@ class Kernel:
 
     def run(self, task: Task) -> None:
         """Run a ready thread until it waits or ends. The modules of its node must be in place."""
-        host, green, current = task.host, task.green, CURRENT
+        host = task.host
+        green = task.green
+        current = CURRENT
         runnable = host.runnable
         if runnable[0] is task:
             runnable.popleft()
         else:
             runnable.remove(task)
-        task.ready, task.slice_used = False, 0
+        task.ready = False
+        task.slice_used = 0
         outer = _now_running()
         if green.parent is not outer:
             green.parent = outer
         before = current.task
-        current.task, current.now = task, self.clocks[host.clock]
+        current.task = task
+        current.now = self.clocks[host.clock]
         rewind(0)
         try:
             if green or green.dead:
@@ -360,7 +371,9 @@ class Kernel:
             if CURRENT.dying:
                 exit_thread()
             task.host.runnable.append(task)
-            task.woken, task.ready, task.waits = True, True, "its turn"
+            task.woken = True
+            task.ready = True
+            task.waits = "its turn"
             task.green.parent.switch()
             if _LATER.dying:
                 exit_thread()
@@ -455,7 +468,9 @@ class Kernel:
     def fire(self, host: int, slot: int) -> Task:
         """Expire the timeout of a thread: advance the clock to its deadline, and make it ready."""
         task = self.sleepers.pop((host, slot))
-        deadline, clocks, clock = task.deadline, self.clocks, task.host.clock
+        deadline = task.deadline
+        clocks = self.clocks
+        clock = task.host.clock
         assert deadline is not None
         clocks[clock] = max(clocks[clock], deadline)
         task.deadline = None
@@ -482,7 +497,8 @@ class Kernel:
             self.armings[task.key] = task.nth
             task.done = True  # what still arrives at an old connection wakes nobody
             self.graves.append(task)
-        host.tasks, host.runnable = [], deque()
+        host.tasks = []
+        host.runnable = deque()
         host.up = False
 
     def raise_own(self) -> None:

@@ -167,15 +167,20 @@ class ThreadLifecycle(ConnectedWorld):
 
     def observe_node(self, node: int) -> Any:
         """Return what invariants see of a node, or None while it is down."""
-        host, image = self.kernel.hosts[node], self._images[node]
+        host = self.kernel.hosts[node]
+        image = self._images[node]
         if not host.up or image.is_importing:
             return None
-        current, kernel = CURRENT, self.kernel
+        current = CURRENT
+        kernel = self.kernel
         kept = current.host
-        current.kernel, current.host, current.now = kernel, host, kernel.clocks[host.clock]
+        current.kernel = kernel
+        current.host = host
+        current.now = kernel.clocks[host.clock]
         try:
             threads = _new(Waits)
-            threads._host, threads._found = host, None
+            threads._host = host
+            threads._found = None
             state = self._last_observed[node] = self._observe(threads, image.modules)
             return state
         except DemiError:
@@ -191,7 +196,8 @@ class ThreadLifecycle(ConnectedWorld):
         finally:
             current.host = kept
             if kept is None:
-                current.kernel, current.now = None, 0.0
+                current.kernel = None
+                current.now = 0.0
             else:
                 current.now = kernel.clocks[kept.clock]
 
@@ -282,7 +288,8 @@ class ThreadLifecycle(ConnectedWorld):
             self._apply_fault(node, kind, external)
             return
         func, image = self.input(external), self._images[node]
-        host, modules = self.kernel.hosts[node], image.modules
+        host = self.kernel.hosts[node]
+        modules = image.modules
         host.past.append((external.label, canonical(external.args)))
         host.serving = ""
 
@@ -347,7 +354,9 @@ class ThreadLifecycle(ConnectedWorld):
 
     def _account(self, node: int) -> None:
         """Collect a node's output after it has run, and report its failures, escapes or exit."""
-        kernel, image, name = self.kernel, self._images[node], self.names[node]
+        kernel = self.kernel
+        image = self._images[node]
+        name = self.names[node]
         lines = [*map(str, image.log), *image.output.take()]
         self._log += map(without_addresses, lines)
         self._log += kernel.spun
@@ -375,7 +384,8 @@ class ThreadLifecycle(ConnectedWorld):
 def find_deadlock(host: ThreadHost) -> list[Task]:
     """Return the threads of a host that wait for each other's locks in a cycle, if there are any."""
     for first in host.tasks:
-        ring, task = [], first
+        ring = []
+        task = first
         while task is not None and task.lock is not None and task not in ring:
             if task.deadline is not None:  # it gives up in time
                 break

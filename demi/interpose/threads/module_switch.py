@@ -139,8 +139,12 @@ class ModuleSwitch:
         """Attach this switch to `host`, install the import hooks and start capturing output. `path` lists
         the folders to add to `sys.path`, and `guard` refuses real resources.
         """
-        self.kernel, self.host, self.guard = kernel, host, guard
-        self.modules, self._path, self.roots = modules, path, roots
+        self.kernel = kernel
+        self.host = host
+        self.guard = guard
+        self.modules = modules
+        self._path = path
+        self.roots = roots
         self.always = True
         self.output = CapturedOutput()
         self.finalizers = Finalizers()
@@ -157,7 +161,8 @@ class ModuleSwitch:
         self.loaded: Callable[[Modules], object] = len
         self.will_load: Callable[[], object] = tuple
         self._attempted: set[str] = set()
-        host.streams, host.modules = self.output.own, self
+        host.streams = self.output.own
+        host.modules = self
         _install()
         route_streams()
 
@@ -165,7 +170,8 @@ class ModuleSwitch:
 
     def enter(self) -> None:
         """Make this node the running one; calls may nest."""
-        current, host = CURRENT, self.host
+        current = CURRENT
+        host = self.host
         if current.host is not None:
             if current.inside is host:
                 self._again += 1
@@ -267,9 +273,13 @@ class ModuleSwitch:
         if self.is_loading or CURRENT.task is None:
             yield
             return
-        current, host, step = CURRENT, self.host, len(self.host.past)
+        current = CURRENT
+        host = self.host
+        step = len(self.host.past)
         before = current.locks, current.stopping, host.statements, host.stop
-        current.stopping, host.stop, self.is_loading = None, 0, True
+        current.stopping = None
+        host.stop = 0
+        self.is_loading = True
         watching, current.watching, self._loader = current.watching, None, current.task
         known = set(sys.modules)  # with those that are being loaded
         try:

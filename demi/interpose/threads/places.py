@@ -18,7 +18,8 @@ from typing import NamedTuple
 from demi.core.world import Access
 from demi.interpose.python.shared_names import FILES
 
-ACQUIRE, RELEASE = "acquire", "release"
+ACQUIRE = "acquire"
+RELEASE = "release"
 STATEMENT_HOOK = "__demi_statement__"
 """The global name by which an instrumented module announces each statement."""
 
@@ -61,10 +62,12 @@ def lock_place(lock: object, operation: str) -> Place | None:
         return None
     called = ""  # The function of the standard library that the program has called.
     while frame.f_back is not None and _is_library(frame.f_code.co_filename):
-        called, frame = frame.f_code.co_qualname, frame.f_back
+        called = frame.f_code.co_qualname
+        frame = frame.f_back
     if STATEMENT_HOOK in frame.f_globals and not wakes_up:
         return None  # The statements before and after it are places already.
-    code, line = frame.f_code, frame.f_lineno
+    code = frame.f_code
+    line = frame.f_lineno
     if code.co_filename.startswith(_RUNTIMES):
         # No frame of the program is on the stack: `threading` starts or ends the thread.
         return _THREAD_START if operation == RELEASE else None
@@ -94,7 +97,8 @@ def _calling_place(suffix: str, phrase: str, access: Access) -> Place:
     frame: FrameType = sys._getframe(1)
     while frame.f_back is not None and frame.f_code.co_filename.startswith(_RUNTIMES):
         frame = frame.f_back
-    code, line = frame.f_code, frame.f_lineno
+    code = frame.f_code
+    line = frame.f_lineno
     function = f"{frame.f_globals.get('__name__', '')}.{code.co_qualname}"
     return Place(
         f"{place_name(function, line - code.co_firstlineno)} {suffix}",

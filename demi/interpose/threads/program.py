@@ -165,7 +165,9 @@ class Image:
         """
         _check(program)
         watch()
-        self.program, self.kernel, self.host = program, kernel, host
+        self.program = program
+        self.kernel = kernel
+        self.host = host
         self.guard = EscapeGuard(program.files)
         path, self._function = split_main(program.main)
         self._file = Path(path) if path.endswith(".py") else None
@@ -189,8 +191,10 @@ class Image:
         self._eager: frozenset[str] = frozenset()  # what importing the main module has loaded
         self._imports: list[str] = []  # the names that the main module's source imports
         if program.switches:
-            host.switches, host.free_threaded = program.switches, program.free_threaded
-            host.time_slices, host.defers_loop = program.time_slices, program.defers_loop
+            host.switches = program.switches
+            host.free_threaded = program.free_threaded
+            host.time_slices = program.time_slices
+            host.defers_loop = program.defers_loop
             install_finder()
         self.modules: Modules = {
             "_thread": thread_module(),
@@ -236,7 +240,8 @@ class Image:
 
     def _keep_import(self, modules: Modules) -> None:
         """Make the modules that a thread has imported, and their effects, a part of every run's start."""
-        calls, self._after_import = self._after_import, []
+        calls = self._after_import
+        self._after_import = []
         if modules:
             for keep_additions in calls:
                 keep_additions()
@@ -349,7 +354,8 @@ class Image:
         code = getattr(function, "__code__", None)
         if code is None or code.co_argcount != 1:
             return ()
-        name, defaults = self.host.name, getattr(function, "__defaults__", None)
+        name = self.host.name
+        defaults = getattr(function, "__defaults__", None)
         if defaults and defaults[0] not in (name, None, ""):
             self.guard.notices.add(
                 f"{self._function}() of {name} receives the node's name {name!r} as its argument "

@@ -229,7 +229,8 @@ class Snapshot:
     def restore(self) -> None:
         """Restore, in place, everything that has changed since the snapshot."""
         self._restore_objects()
-        extended, self._extended = self._extended, []
+        extended = self._extended
+        self._extended = []
         for kept in extended:
             kept.restore()
             kept.shown = _Shown(kept.live)
@@ -270,7 +271,8 @@ class _Slot:
     __slots__ = ("_owner", "_slot")
 
     def __init__(self, owner: object, slot: Any) -> None:
-        self._owner, self._slot = owner, slot
+        self._owner = owner
+        self._slot = slot
 
     value = property(
         lambda self: self._slot.__get__(self._owner),
@@ -307,7 +309,8 @@ class _Container:
     """The saved contents of an instance of a subclass of a built-in container, whose methods it bypasses."""
 
     def __init__(self, thing: Any, base: Any) -> None:
-        self._thing, self._base = thing, base
+        self._thing = thing
+        self._base = base
         self.saved = self._contents()
 
     def _contents(self) -> list[object]:
@@ -318,7 +321,10 @@ class _Container:
 
     def restore(self) -> None:
         """Put the saved contents back, if they have changed."""
-        base, thing, saved, now = self._base, self._thing, self.saved, self._contents()
+        base = self._base
+        thing = self._thing
+        saved = self.saved
+        now = self._contents()
         if len(now) == len(saved) and all(map(is_, now, saved)):
             return
         base.clear(thing)
@@ -394,7 +400,8 @@ class _Dict:
     __slots__ = ("_saved", "found", "live", "shown")
 
     def __init__(self, found: dict[Any, object], saved: dict[Any, object], keys: bool) -> None:
-        self.found, self._saved = found, saved
+        self.found = found
+        self._saved = saved
         self.live: tuple[Any, ...] = (found.values(), found.keys()) if keys else (found.values(),)
         self.shown = _Shown(self.live)
 
@@ -414,7 +421,8 @@ class _Class:
     __slots__ = ("_owner", "_state", "found", "live", "shown")
 
     def __init__(self, owner: type, state: dict[str, object]) -> None:
-        self._owner, self._state = owner, state
+        self._owner = owner
+        self._state = state
         self.live = (vars(owner).values(),)
         self.found: dict[Any, Any] = gc.get_referents(vars(owner))[0]  # behind the proxy
         self.shown = _Shown(self.live)
@@ -475,7 +483,8 @@ class Finalizers:
 
     def collect(self) -> bool:
         """Collect garbage, and return whether any finalizers are now queued for `run`."""
-        kept, sys.unraisablehook = sys.unraisablehook, _ignored
+        kept = sys.unraisablehook
+        sys.unraisablehook = _ignored
         try:
             gc.collect()
         finally:
@@ -484,7 +493,8 @@ class Finalizers:
 
     def run(self) -> None:
         """Call the queued finalizers; this runs in a thread of the node."""
-        found, self._found = self._found, []
+        found = self._found
+        self._found = []
         for plain, thing in found:
             _call(plain, thing)
 

@@ -88,7 +88,8 @@ class _Instrumenter(ast.NodeTransformer):
 
     def generic_visit(self, node: ast.AST) -> ast.AST:
         """Visit a node, and insert a preemption hook before each statement inside a function."""
-        outer, depth = (self._function, self._function_line), len(self._scopes)
+        outer = (self._function, self._function_line)
+        depth = len(self._scopes)
         if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef):
             self._scopes.append(node.name)
             self._function = None if isinstance(node, ast.ClassDef) else FunctionScope(node)
@@ -188,7 +189,8 @@ class _Divider(ast.NodeTransformer):
     """
 
     def __init__(self, place: Place) -> None:
-        self._place, self._count = place, 0
+        self._place = place
+        self._count = 0
         self._writes = any(access.writes for access in place.accesses)
 
     def _next_place(self) -> Place:
@@ -237,7 +239,8 @@ def _call(function: str, place: Place, location: ast.AST, *arguments: ast.expr) 
     its last argument.
     """
     _places.append(place)
-    name, index = ast.Name(function, ast.Load()), ast.Constant(len(_places) - 1)
+    name = ast.Name(function, ast.Load())
+    index = ast.Constant(len(_places) - 1)
     call = ast.Call(name, [*arguments, index], [])
     for node in (name, index, call):
         ast.copy_location(node, location)
@@ -278,7 +281,8 @@ class _Loader(importlib.machinery.SourceFileLoader):
 
 def run_script(module: ModuleType) -> None:
     """Execute a new module's file under the name `__main__`, with preemption hooks if it gets any."""
-    loader, name = cast(importlib.machinery.SourceFileLoader, module.__loader__), module.__name__
+    loader = cast(importlib.machinery.SourceFileLoader, module.__loader__)
+    name = module.__name__
     if isinstance(loader, _Loader):
         loader.is_script = True
         loader.add_hooks(module)
@@ -300,7 +304,8 @@ def instrument(spec: _Spec) -> _Spec:
         return spec
     if isinstance(spec.loader, importlib.machinery.SourceFileLoader):
         spec.loader = loader = _Loader(spec.loader.name, spec.loader.path)
-        loader.free_threaded, loader.time_slices = host.free_threaded, host.time_slices
+        loader.free_threaded = host.free_threaded
+        loader.time_slices = host.time_slices
     return spec
 
 

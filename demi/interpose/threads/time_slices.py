@@ -13,11 +13,13 @@ from demi.interpose.threads.kernel import exit_thread, kernel
 from demi.interpose.threads.watchdog import stop_running
 
 MIN_SLICE_STATEMENTS = 100
-_LENGTH_STRIDE, _LENGTH_SPREAD = 37, 101
+_LENGTH_STRIDE = 37
+_LENGTH_SPREAD = 101
 """The lengths of slices vary by this pattern, so that they do not all end at one statement of a loop."""
 PAUSE_SECONDS = 0.005
 """How long a thread waits after the first slices of its node: CPython's switch interval."""
-SLICES_PER_DOUBLING, MAX_PAUSE_SECONDS = 8, 1.0
+SLICES_PER_DOUBLING = 8
+MAX_PAUSE_SECONDS = 1.0
 """Later pauses are longer, so that a run reaches the timers of other threads within its step limit."""
 MAX_LONELY_SLICES = 60
 """A thread is stuck after so many slices in a row during which no other thread could have run."""

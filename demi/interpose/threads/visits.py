@@ -43,7 +43,8 @@ class VisitRecorder:
         self.files: set[str] = set()
         self.library_modules: set[str] = set()
         self.importers = defaultdict[str, set[int]](set)
-        self._node, self._visits = node, visits
+        self._node = node
+        self._visits = visits
         self._counts = Counter[tuple[int, str]]()
         self._locks = defaultdict[int, list[Any]](list)  # that each thread has tried to acquire
         self._numbers: dict[int, tuple[int, Callable[[], object]]] = {}  # by address

@@ -41,7 +41,8 @@ _IMPORT = 0.1  # of a tick counts while the program imports, which may take long
 _KNOWN = 0.1  # of its time is left to a function that has used all of it before
 _SWITCH = __file__.replace("watchdog", "module_switch")
 _PROFILER = VisitRecorder._note_call.__code__
-_SIGNAL, _REAL = _signal.SIGALRM, _signal.ITIMER_REAL
+_SIGNAL = _signal.SIGALRM
+_REAL = _signal.ITIMER_REAL
 _INTERRUPTS = _signal.SIGINT, _signal.SIGTERM, _signal.SIGHUP
 
 
@@ -205,7 +206,8 @@ def _tick(number: int, frame: types.FrameType | None) -> Any:
 
 def suspend() -> Callable[[], None]:
     """Pause the watchdog, and return the function that resumes it."""
-    step, _ALARM.step = _ALARM.step, None
+    step = _ALARM.step
+    _ALARM.step = None
 
     def resume() -> None:
         """Resume watching the step that was running when the watchdog was paused."""
@@ -260,7 +262,8 @@ def stop_running(why: str) -> None:
 
 def _stop_running(frame: types.FrameType | None, why: str = "never waits") -> None:
     """Record a StuckError for the running thread, abandon it, and switch back to the kernel."""
-    task, kernel = CURRENT.task, CURRENT.kernel
+    task = CURRENT.task
+    kernel = CURRENT.kernel
     if task is None or kernel is None or greenlet.getcurrent() is not task.green:
         return
     if frame is None:

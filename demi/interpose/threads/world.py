@@ -135,7 +135,8 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
             turns=STATEMENTS,
             machine=self.rules.machine,
         )
-        self.seed, self._step_limit = 0, step_limit
+        self.seed = 0
+        self._step_limit = step_limit
         self._policy = parse_policy(timers)
         self._free = self._policy.word == "free"
         self._observe = observe or (lambda threads, modules: dict(threads))
@@ -145,7 +146,8 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
         self._budget = WallBudget(wall * INSTRUMENTED_SLOWDOWN if self._is_slowed else wall)
         self.kernel = Kernel(self.names, shared=not self._free)
         self.kernel.on_arm, self.kernel.on_disarm = self._armed, self._disarmed
-        self._decoder, self._log = decoder, []
+        self._decoder = decoder
+        self._log = []
         self.notices = Notices()
         self._databases = WorldDatabases()
         self.freezer = Freezer()
@@ -167,7 +169,8 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
             load_image(program, self.kernel, host)
             for program, host in zip(programs, self.kernel.hosts, strict=True)
         ]
-        failures, spun = self.kernel.failures, self.kernel.spun
+        failures = self.kernel.failures
+        spun = self.kernel.spun
         for image in self._images:
             image.host.signs = failures, spun, image.log, image.lines, image.guard.seen
             image.guard.notices = self.notices
@@ -212,7 +215,8 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
 
     def enabled(self) -> Sequence[Event]:
         """Return the events that may happen now, sorted, including the timers that the policy allows."""
-        events, paused = self.events, self.paused
+        events = self.events
+        paused = self.paused
         if paused:
             events = without_paused_nodes(events, paused)
         if self._free or not self.kernel.sleepers:
@@ -257,7 +261,8 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
     def late(self, node: int, seconds: float | None) -> None:
         """Advance the clock of a paused node by some seconds, or to the latest clock if that is None."""
         self.links.wakes(node)
-        host, clocks = self.kernel.hosts[node], self.kernel.clocks
+        host = self.kernel.hosts[node]
+        clocks = self.kernel.clocks
         now = clocks[host.clock]
         clocks[host.clock] = max(clocks) if seconds is None else now + seconds
         host.past.append(clocks[host.clock])
@@ -287,8 +292,10 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
         if kind == DELIVER:
             lane, packet = self.links.take(event)
             self._last = (event, packet)
-            host, clocks = kernel.hosts[node], kernel.clocks
-            clock, now = host.clock, clocks[host.clock]
+            host = kernel.hosts[node]
+            clocks = kernel.clocks
+            clock = host.clock
+            now = clocks[host.clock]
             host.past.append((peer, packet.label, packet.data))
             if self._free and (sent := self.links.sent_at.pop(event, 0.0)) > now:
                 now += sent - now  # a clock is never behind what its causes have waited
@@ -365,7 +372,8 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
         With a shared clock these are the timers of all nodes. Threads that they wake run, too. It
         ends early where the timer policy demands that something else happen first, or at a failure.
         """
-        step, until = self.current, self.node_time(node) + seconds + DELIVERY_SECONDS
+        step = self.current
+        until = self.node_time(node) + seconds + DELIVERY_SECONDS
         step.wide = True
         for _ in range(MAX_FOLDED_EVENTS):
             timers = [
@@ -377,7 +385,8 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
             deadline, event = min(woken or timers, default=(inf, BOOT))
             if self._resumes and (event == BOOT or not self.allowed(event)):
                 # Threads that were ready before hold back the timers, or have yet to set them.
-                deadline, event = 0.0, min(self._resumes)
+                deadline = 0.0
+                event = min(self._resumes)
             if step.failure or step.stopped or deadline > until or not self.allowed(event):
                 return
             self._forget_timer(event)
@@ -399,7 +408,8 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
         )
         if any(image.program.switches for image in self._images):
             return facts
-        executed, contested = {}, {}
+        executed = {}
+        contested = {}
         for image in self._images:
             if image.host.recorder is not None:
                 executed.update(image.modules_in(image.host.recorder.files))
@@ -481,7 +491,10 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
             self.kernel.reset(seed)
             write_globals(outer)
             self._databases.end_run()
-            self.events, self._last, self._view, self._resumes = [], None, None, {}
+            self.events = []
+            self._last = None
+            self._view = None
+            self._resumes = {}
             if should_collect_garbage() or any(
                 image.finalizers.exist or collects_in_locks(image.program, seed)
                 for image in self._images
@@ -498,7 +511,10 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
         self, host: ThreadHost, first: Callable[[], Any] | None, task: Task | None = None
     ) -> None:
         """Call `first` on a node, then run `task` or else the threads that woke up, until they wait."""
-        kernel, budget, modules, runnable = self.kernel, self._budget, host.modules, host.runnable
+        kernel = self.kernel
+        budget = self._budget
+        modules = host.modules
+        runnable = host.runnable
         host.statements = 0
         if host.stops or host.stop:
             host.next_stop()

@@ -28,10 +28,8 @@ EXTRA_STEPS = 3000
 def make_candidate_settings(problem: Problem) -> CandidateSettings:
     """Return what the scripts of a minimization have in common."""
     profile = profile_of(problem)
-    cluster, clients = (
-        describe_cluster(profile, problem.subject.world.names),
-        profile.steady_clients,
-    )
+    cluster = describe_cluster(profile, problem.subject.world.names)
+    clients = profile.steady_clients
     least_seconds = clients.least_fault_seconds if clients else 0.0
     return CandidateSettings(cluster, 2 * len(problem.first.plan) + EXTRA_STEPS, least_seconds)
 

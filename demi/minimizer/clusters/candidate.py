@@ -152,7 +152,9 @@ class CandidateRun(Lenient):
         query: LineQuery | None = None,
     ) -> None:
         super().__init__(())
-        self._orders, self._settings, self._hang_share = orders, settings, hang_share
+        self._orders = orders
+        self._settings = settings
+        self._hang_share = hang_share
         self._query = query
         self._forget_run()
 
@@ -163,7 +165,8 @@ class CandidateRun(Lenient):
         self.longest_stall = 0.0
         self.hang: Violation | None = None
         self.has_recovered = False
-        self.waited_seconds, self.starting_steps = 0.0, 0
+        self.waited_seconds = 0.0
+        self.starting_steps = 0
         self.steps_taken = StepsTaken()
         self.lines: set[CodePoint] = set()
         self.waits: Sequence[Suspension] = ()
@@ -239,7 +242,8 @@ class CandidateRun(Lenient):
                 _, detail = shortened.check(session.view, session.memory[at])
                 hang = detail and Violation(check.name, detail, len(self.log) - 1)
                 if hang and (is_long or hang.fingerprint in self._settings.known_hangs):
-                    self.hang, self.waited_seconds = hang, stall.seconds
+                    self.hang = hang
+                    self.waited_seconds = stall.seconds
 
     def _yield_orders(self) -> Orders[None]:
         for order in self._orders:

@@ -24,7 +24,9 @@ from demi.scheduler.strategies.long_faults import LONG_SECONDS
 
 LONE_FAULTS = 3
 """So many kinds of faults from the end of a chain are tried alone."""
-LEAST_SHORT_CHAINS, SHORT_CHAINS_PER_GROUP, MAX_SHORT_CHAINS = 30, 2, 120
+LEAST_SHORT_CHAINS = 30
+SHORT_CHAINS_PER_GROUP = 2
+MAX_SHORT_CHAINS = 120
 """So many short chains may pass in a row. It costs more to remove the moves of a long one in place."""
 LOAD_SECONDS = 6.0
 """If no short chain fails, the steady clients work for up to so long before further ones. The failure may
@@ -39,7 +41,8 @@ class ChainShortener:
     """Proposes the candidates for a chain. Each is made from the best run so far."""
 
     def __init__(self, problem: Problem, trials: ScriptTrials) -> None:
-        self._problem, self._trials = problem, trials
+        self._problem = problem
+        self._trials = trials
         self._clients = profile_of(problem).steady_clients
         self._reaction_seconds = estimate_reaction_seconds(trials.injections)
         self._settings = replace(trials.settings, hold_seconds=self._reaction_seconds)
@@ -64,7 +67,8 @@ class ChainShortener:
     def _find_last_move(self) -> Questioning[None]:
         """Bisect for the move that has done the damage. The clients may have noticed it much later."""
         chain = self._read_moves()
-        passing, failing = 0, len(chain.moves)
+        passing = 0
+        failing = len(chain.moves)
         # A failure that ends its chain is mostly due to the last moves, so those are tried first.
         step = 2 if chain.was_cut_short else failing
         while failing - passing > 1:
@@ -72,7 +76,8 @@ class ChainShortener:
             kept = chain.select(0, end)
             is_smaller = len(kept) < len(chain.select(0, failing))
             if not is_smaller or (yield from self._try_scripts([chain.write_in_place(kept)])):
-                failing, step = end, 4 * step
+                failing = end
+                step = 4 * step
             else:
                 passing = end
 
@@ -114,7 +119,8 @@ class ChainShortener:
         for _, rest in list_halves(lambda: groups_of(self._read_moves().injections)):
             if self._is_listable():
                 return
-            chain, names = self._read_moves(), {one.name for group in rest for one in group}
+            chain = self._read_moves()
+            names = {one.name for group in rest for one in group}
             kept = [one for one in chain.injections if one.name in names]
             later = (
                 chain.write_on_healthy(kept, attempt) for attempt in range(1, REMOVAL_ATTEMPTS)

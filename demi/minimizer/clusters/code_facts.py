@@ -37,7 +37,8 @@ class CodeFacts:
         found: Mapping[int, Sequence[Suspension]],
         waits: Sequence[Suspension],
     ) -> None:
-        self.routine, self.found = routine, found
+        self.routine = routine
+        self.found = found
         self.waits = [
             wait
             for wait in waits

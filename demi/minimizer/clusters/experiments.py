@@ -62,7 +62,10 @@ class Experimenter:
         code: CodeFacts | None,
         steps: float,
     ) -> None:
-        self._problem, self._settings, self._facts, self._code = problem, settings, facts, code
+        self._problem = problem
+        self._settings = settings
+        self._facts = facts
+        self._code = code
         self._violation = problem.best.violation
         self.is_hang = self._violation.detail.key.endswith(HANG)
         self.steps_left = steps

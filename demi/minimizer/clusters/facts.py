@@ -57,7 +57,9 @@ class Facts:
     def __init__(
         self, names: Sequence[str], log: Sequence[ExecutedStep], violation: Detail
     ) -> None:
-        self._names, self._log, self._violation = names, log, violation
+        self._names = names
+        self._log = log
+        self._violation = violation
         self.routine: set[str] = set()
         self.failing_runs = 1
         self._unrefuted = {occurrence.fact for occurrence in self._read(log, violation)}

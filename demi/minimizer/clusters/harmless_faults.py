@@ -26,7 +26,8 @@ def plan_harmless_faults(
     restarted: dict[str, None] = {}
     links: dict[tuple[str, ...], None] = {}
     for external in (one.external for episode in episodes for one in episode.injections):
-        kind, nodes = kind_of(external), external.nodes
+        kind = kind_of(external)
+        nodes = external.nodes
         if kind is kinds.RESTART:
             replicas = (one for one in least_busy_first if cluster.can_swap(one, nodes[0]))
             restarted[next(replicas, nodes[0])] = None

@@ -8,7 +8,8 @@ from demi.faults.clusters.roles import Message
 from demi.history.clusters.late_messages import find_late_messages
 from demi.trace.model import Trace
 
-MAX_SINGLE_KINDS, MAX_KINDS_TOGETHER = 6, 4
+MAX_SINGLE_KINDS = 6
+MAX_KINDS_TOGETHER = 4
 """So many are tried alone, and up to so many together. Both are guesses."""
 
 

@@ -20,11 +20,15 @@ from demi.machine.tcp import ACCEPTED, CONNECT, RESET
 from demi.minimizer.clusters.code_facts import CodeFacts
 from demi.trace.model import Entry, Trace
 
-UNHARMED, FAULTED, RESTARTED, REPAIRED = 0.35, 0.6, 0.7, 1.0
+UNHARMED = 0.35
+FAULTED = 0.6
+RESTARTED = 0.7
+REPAIRED = 1.0
 """The weight of a step, by what has last happened to its node. Most of a restart is ordinary start-up."""
 LATER_STEP = 0.93
 """The factor for each step with unusual lines that the node has made since then."""
-SHARED_LINE, CALLED_LINE = 0.1, 0.25
+SHARED_LINE = 0.1
+CALLED_LINE = 0.25
 """What a line counts if other nodes run it too, and what it counts for the callers of its function."""
 MAX_LINES = 10
 """More lines make a function longer, but no more suspect."""
@@ -32,7 +36,10 @@ SAME_STEP = 0.75
 """The factor for each likelier function of the same step, which a reader of that step sees anyway."""
 NEW_FUNCTION = 0.7
 """A rare branch of a routine function is a decision, and a new function often only its consequence."""
-CONNECTING, WRITING, TESTED, CRASHING = 0.3, 1.5, 1.5, 4.0
+CONNECTING = 0.3
+WRITING = 1.5
+TESTED = 1.5
+CRASHING = 4.0
 _CONNECTION_LABELS = CONNECT, ACCEPTED, RESET, "refused", "fin"
 
 
@@ -64,7 +71,8 @@ def rank_leads(trace: Trace, code: CodeFacts, tested: Collection[int]) -> list[L
                 new_lines[position].append(found)
     counts = {line: 1.0 if len(where) == 1 else SHARED_LINE for line, where in nodes.items()}
     routine = {line.function for line in code.routine}
-    leads, earlier = [], Counter[tuple[str, int]]()
+    leads = []
+    earlier = Counter[tuple[str, int]]()
     for position, (entry, (since, phase)) in enumerate(
         zip(trace, _find_phases(trace), strict=True)
     ):
@@ -77,7 +85,8 @@ def rank_leads(trace: Trace, code: CodeFacts, tested: Collection[int]) -> list[L
             earlier[entry.name.node, since] += 1
         writes = (one for one in code.found[position] if one.kind == WRITES)
         writing = {line.function for one in writes for line in one.stack if line in code.unusual}
-        weighted, is_restart = [], entry.name.kind == Kind.RESTART
+        weighted = []
+        is_restart = entry.name.kind == Kind.RESTART
         for found, lines in _count_by_function(new_lines[position], counts):
             function = found.stack[0].function
             factor = (1 if function in routine else NEW_FUNCTION) * log2(1 + lines)

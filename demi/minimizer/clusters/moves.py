@@ -37,7 +37,8 @@ SKIP_CHANCES = 0.0, 0.25
 """Half of the tails are whole, and the others lack about one move in four."""
 OPENING_MOVES = 0, 1, 1, 2
 """How many earlier moves with a fault precede a tail."""
-REACTION_QUANTILE, LEAST_REACTION_SECONDS = 0.8, 1.0
+REACTION_QUANTILE = 0.8
+LEAST_REACTION_SECONDS = 1.0
 """All of these numbers were chosen in a simulation of the Raft store of `benchmarks/clusters/mistakes.py`."""
 
 Move = Sequence[Injection]
@@ -99,7 +100,8 @@ class Moves:
         """
         begun = [group[0] for group in groups_of(self.injections)]
         moves = [own for move in self.moves if (own := [one for one in move if one in begun])]
-        last, chance = len(moves) - 1, random.choice(SKIP_CHANCES)
+        last = len(moves) - 1
+        chance = random.choice(SKIP_CHANCES)
         first = max(0, len(moves) - round(MAX_TAIL_MOVES ** random.random()))
         tail = [*(at for at in range(first, last) if random.random() >= chance), last]
         earlier = [at for at in range(first) if _has_fault(moves[at])]
@@ -215,7 +217,8 @@ def _inject_at_once(injection: Injection) -> Inject:
 
 
 def _aim_at_leader(injections: Sequence[Injection], attempt: int) -> AssignRoles:
-    seconds, roles = injections[0].seconds, Roles(_find_subject(injections), Counter())
+    seconds = injections[0].seconds
+    roles = Roles(_find_subject(injections), Counter())
     return AssignRoles(Episode((), seconds, seconds, roles), attempt)
 
 

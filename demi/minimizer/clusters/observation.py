@@ -34,11 +34,15 @@ class WatchedRecording(Recording):
     ) -> None:
         """`writing` are the positions of steps whose writes are located, even without an unusual line."""
         super().__init__(problem.subject)
-        self._problem, self._query, self._start, self._writing = problem, query, start, writing
+        self._problem = problem
+        self._query = query
+        self._start = start
+        self._writing = writing
         self._watch: CodeWatch | None = None
         self._position = 0
         self._is_hang = problem.best.violation.detail.key.endswith(HANG)
-        calm, end = max(problem.best.chosen or (0,)), len(problem.best.plan)
+        calm = max(problem.best.chosen or (0,))
+        end = len(problem.best.plan)
         self._sampled = {int(calm + share * (end - calm)) for share in WAIT_SAMPLES}
         self._samples: list[list[Suspension]] = []
         self.found: dict[int, Sequence[Suspension]] = {}

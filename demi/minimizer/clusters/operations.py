@@ -102,7 +102,8 @@ STOPPED = "the minimizer was stopped"
 
 def minimize_operations(problem: Problem, run: ShorterRun) -> ShorterRun:
     """Leave `problem.known.operations`, and the best run with the fewest operations. Raises BudgetSpent."""
-    known, clients = problem.known, profile_of(problem).steady_clients
+    known = problem.known
+    clients = profile_of(problem).steady_clients
     if clients is None:
         return run
     if known.operations and not known.operations.obstacle and is_listed(problem.best):
@@ -142,7 +143,8 @@ def confirm_or_repeat(problem: Problem, run: ShorterRun) -> Asking:
 
 def _minimize(problem: Problem) -> str:
     """Return the obstacle, if there is one."""
-    best, settings = problem.best, make_candidate_settings(problem)
+    best = problem.best
+    settings = make_candidate_settings(problem)
     injections = injections_of(best.moments)
     if follows_steps(injections):
         settings = replace(settings, hold_seconds=estimate_reaction_seconds(injections))
@@ -152,12 +154,14 @@ def _minimize(problem: Problem) -> str:
         return RARE_RACE
     trace = _record(problem, best)
     if listed := reproducer_of(trace):
-        source, start = listed, listed.start.position - 1
+        source = listed
+        start = listed.start.position - 1
     else:
         chosen = zip(best.chosen or (), best.moments, strict=True)
         placed = [*zip((at for at, one in chosen if one.external), injections, strict=True)]
         own = [at for at, one in placed if one.name not in settings.cluster.fixed]
-        first, shared = min(own, default=len(trace) - 1), trace.header.shared_start
+        first = min(own, default=len(trace) - 1)
+        shared = trace.header.shared_start
         if steady.starting_steps > first:
             return IN_THE_START
         fixed = [at + 1 for at, one in placed if one.name in settings.cluster.fixed]
@@ -206,8 +210,11 @@ class _Reducer:
     ) -> None:
         clients = profile_of(problem).steady_clients
         assert clients is not None
-        self._problem, self._settings, self._prefix = problem, settings, prefix
-        self._trace, self._steady = trace, problem.best
+        self._problem = problem
+        self._settings = settings
+        self._prefix = prefix
+        self._trace = trace
+        self._steady = problem.best
         self._was_reordered = is_reordered(problem)
         self._keeps_rounds = clients.has_dependent_operations
         if self._keeps_rounds:
@@ -265,7 +272,8 @@ class _Reducer:
             if self._hang_seconds == inf:
                 break
             # The damage has healed after the short wait, which therefore proves nothing here.
-            self._problem.has_slow_recovery, self._hang_seconds = True, inf
+            self._problem.has_slow_recovery = True
+            self._hang_seconds = inf
             self._tested = {key: one for key, one in self._tested.items() if not one.trial.run}
         if was_listed:
             return ""
@@ -429,7 +437,9 @@ class _Reducer:
 
         Such an operation may take effect late, or only make its client connect again.
         """
-        rounds, related, failed = {step.round for step in cited}, [], set[tuple[str, str]]()
+        rounds = {step.round for step in cited}
+        related = []
+        failed = set[tuple[str, str]]()
         for step in self._source.steps:
             if isinstance(step, OperationStep):
                 kind = step.operation.client, step.operation.name
@@ -451,7 +461,8 @@ class _Reducer:
 
     def _remove_early_operations(self) -> bool:
         """Those that have ended before the first fault seldom do more than steer its elections."""
-        best, cited = self._best, {step.group for step in self._find_cited()}
+        best = self._best
+        cited = {step.group for step in self._find_cited()}
         first = min((step.position for step in best.injections), default=0)
         ended = (one for one in best.operations if one.call.status == OK and one.call.step <= first)
         early = {step.group for step in ended} - cited
@@ -462,7 +473,8 @@ class _Reducer:
 
         A needless step draws random numbers too, so without it the wrong server may win an election.
         """
-        count, best = len(self._accepted), self._best
+        count = len(self._accepted)
+        best = self._best
         steps = [step for step in best.steps if not isinstance(step, WaitStep)]
         groups = [*dict.fromkeys(step.group for step in steps)]
         if len(steps) == len(best.steps) or not SHORT_LIST < len(groups) <= 2 * FEW_OPERATIONS:
@@ -543,7 +555,8 @@ class _Reducer:
 
     def _end_with_damage(self) -> None:
         """If the confirmation has found the cluster healthy at first, try once to make that time a wait."""
-        best, run = self._best, self._tested[repr(self._best)].trial.run
+        best = self._best
+        run = self._tested[repr(self._best)].trial.run
         assert run is not None
         late = run.course.last_healthy - injections_of(run.moments)[-1].seconds
         if best.has_confirmation and late > SHORT_WAIT_SECONDS and not self._has_moved_end:
@@ -581,7 +594,8 @@ class _Reducer:
         busy_until: dict[str, float] = {}
         names: dict[str, str] = {}
         for step in best.operations:
-            client, server = step.operation.client, server_of(step.operation.client)
+            client = step.operation.client
+            server = server_of(step.operation.client)
             if client not in names:
                 own = [
                     one.call.step or inf
@@ -703,7 +717,8 @@ class _Reducer:
         return tested if tested.trial.violation or tested.strategy.has_recovered else None
 
     def _adopt(self, reproducer: Reproducer, run: ShorterRun) -> bool:
-        problem, known = self._problem, self._problem.known
+        problem = self._problem
+        known = self._problem.known
         if problem.is_other_bug(run):
             return False
         positions = self._tested[repr(reproducer)].strategy.steps_taken.positions

@@ -73,11 +73,13 @@ LONG_RUN_GROUPS = 16
 """With more inputs and faults, a run is treated as one in episodes whatever its target's strategy."""
 PROBES = 3
 """How often the last episode is tried after an earlier one has changed."""
-PLAIN_PAIRS, RETIMINGS = 5, 8
+PLAIN_PAIRS = 5
+RETIMINGS = 8
 """How many pairs of long faults, and how many new timings of one episode, a round tries."""
 MAX_RETIMED_INJECTIONS = 8
 MAX_ROUNDS = 6
-SMALL_INJECTIONS, SMALL_GROUPS = 4, 2
+SMALL_INJECTIONS = 4
+SMALL_GROUPS = 2
 """Only a run with more of both gets rounds, and a second one even if the first has gained nothing."""
 MAX_ORIGINAL_SUBSETS = 24
 """A result with replaced faults is compared with so many smaller subsets of the original's faults."""
@@ -146,7 +148,8 @@ def _repeat_by_role(
         else:
             orders.append(Until(injection.moment))
         orders.append(Inject(injection.external, is_recorded=True, leader=injection.leader))
-        since, previous = injection.seconds, injection
+        since = injection.seconds
+        previous = injection
     return orders
 
 
@@ -154,7 +157,8 @@ class _Rebuilder:
     """Proposes the candidates of `rebuild_episodes`. Each is made from the best run so far."""
 
     def __init__(self, problem: Problem, settings: CandidateSettings, summary: RunSummary) -> None:
-        self._problem, self._settings = problem, settings
+        self._problem = problem
+        self._settings = settings
         self._trials = ScriptTrials(problem, settings, summary)
         self._original, self._first_moment = self._injections, self._trials.first_moment
         profile = profile_of(problem)
@@ -241,7 +245,8 @@ class _Rebuilder:
         ]
 
     def _leave_out(self, groups: Sequence[Group]) -> list[Order]:
-        gone, first = {injection.name for group in groups for injection in group}, groups[0][0]
+        gone = {injection.name for group in groups for injection in group}
+        first = groups[0][0]
         before = [*takewhile(lambda injection: injection.name not in gone, self._injections)]
         after = (one for one in self._list_movable()[len(before) :] if one.name not in gone)
         script = [
@@ -289,7 +294,8 @@ class _Rebuilder:
         """
         if not any(injection.external.group in self._new_groups for injection in self._injections):
             return
-        groups, size = groups_of(self._original), self._size
+        groups = groups_of(self._original)
+        size = self._size
         # Late faults come first, since they are nearest to the violation.
         usable = [group for group in reversed(groups) if len(group) < size]
         most = (size - 1) // min(map(len, usable), default=size)
@@ -415,7 +421,8 @@ class _Rebuilder:
 
     def _shrink_episode(self, index: int) -> Questioning[bool]:
         """Try to make one episode smaller. Return True if episodes were removed or replaced."""
-        episode, count = self._episodes[index], len(self._episodes)
+        episode = self._episodes[index]
+        count = len(self._episodes)
         if index < count - 1 and (yield from self._try_replacement(index, [], is_first=True)):
             return True
         is_before_last = index == count - 2

@@ -22,8 +22,13 @@ from demi.trace.locations import Location, SourceFiles
 from demi.trace.message_names import count_helpers
 from demi.trace.model import Trace
 
-MAX_LEADS, MAX_WAITS, MAX_HANDLERS, LEAD_ROWS = 8, 3, 4, 3
-MAX_FRAMES, MAX_UNUSUAL_LINES, MAX_EFFECTS = 10, 24, 2
+MAX_LEADS = 8
+MAX_WAITS = 3
+MAX_HANDLERS = 4
+LEAD_ROWS = 3
+MAX_FRAMES = 10
+MAX_UNUSUAL_LINES = 24
+MAX_EFFECTS = 2
 
 
 def choose_lead_rows(leads: Sequence[Lead]) -> list[int]:
@@ -50,7 +55,9 @@ class RowCode:
     """Converts what was watched in a run into the locations that its trace stores."""
 
     def __init__(self, trace: Trace, code: CodeFacts, leads: Sequence[Lead]) -> None:
-        self._trace, self._code, self._leads = trace, code, leads
+        self._trace = trace
+        self._code = code
+        self._leads = leads
         self._files = SourceFiles()
 
     def _locate(self, found: Suspension) -> Location:
@@ -83,7 +90,8 @@ class RowCode:
 
         `tested` are the positions of the deciding steps.
         """
-        trace, leads = self._trace, self.list_leads()
+        trace = self._trace
+        leads = self.list_leads()
         handled = [*find_first_carriers(trace)[:1], *sorted(tested, reverse=True)]
         meeting_damage = [len(trace) - 1, *(lead.step - 1 for lead in leads[:1])]
         found = (
@@ -139,7 +147,8 @@ class RowCode:
 
     def _find_start(self, wait: Suspension) -> int:
         """Return the last step that was seen to run a wait's line, or else its function, or its node."""
-        line, node = wait.stack[0], self._trace.header.nodes[wait.node]
+        line = wait.stack[0]
+        node = self._trace.header.nodes[wait.node]
         ran = [
             (one.stack[0] == line, position)
             for position, found in self._code.found.items()

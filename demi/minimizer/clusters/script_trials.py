@@ -32,7 +32,9 @@ class ScriptTrials:
     """
 
     def __init__(self, problem: Problem, settings: CandidateSettings, summary: RunSummary) -> None:
-        self._problem, self.settings, self.summary = problem, settings, summary
+        self._problem = problem
+        self.settings = settings
+        self.summary = summary
         self.first_moment = summary.plan.episodes[0].injections[0].moment
         injections = injections_of(problem.best.moments)
         fixed = [one for one in injections if one.name in settings.cluster.fixed]
@@ -59,7 +61,8 @@ class ScriptTrials:
         last_orders = [*self._write_postfix(), *(ending or [Recover(self.summary.watch_seconds)])]
         whole = ([*exactly(self.prefix), *script, *last_orders] for script in scripts)
         plans = {text: one for one in whole if (text := repr(one)) not in self._tried_texts}
-        known, best = self._problem.known, self._problem.best
+        known = self._problem.known
+        best = self._problem.best
         # A smaller run is saved before this method hears of it.
         known.is_replacing = is_replaced
         found = yield Plans(

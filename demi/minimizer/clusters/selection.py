@@ -26,7 +26,8 @@ MIN_LOOP_LINES = 6
 """A line that is repeated so often after the last row shows what the cluster is stuck in."""
 LOOP_SHARE = 0.25
 """A log line counts as part of that loop if it has this share of the repeats of the most frequent line."""
-ROWS_KEPT_FOR_LOOP, MAX_LOOP_ROWS = 2, 6
+ROWS_KEPT_FOR_LOOP = 2
+MAX_LOOP_ROWS = 6
 _STALL_NOTE = re.compile(r"a \w+ waits \S+ s before ")
 
 
@@ -60,7 +61,8 @@ def select_sequence(trace: Trace, results: StepResults) -> CausalSequence:
         room = min(max(MAX_ROWS - len(evidence), ROWS_KEPT_FOR_LOOP), MAX_LOOP_ROWS)
         for at, (count, repeated) in islice(selector.find_loop(last).items(), room):
             evidence.setdefault(at, "common")
-            lines[at], repeats[at] = tuple(repeated[:LINES_PER_ROW]), count
+            lines[at] = tuple(repeated[:LINES_PER_ROW])
+            repeats[at] = count
     # A step's time is that at which the next one begins.
     times = [step.moment.seconds for step in (*results.log[1:], *results.log[-1:])]
     first = min(evidence)
@@ -88,7 +90,9 @@ class _Selector:
     """Tells the facts that are part of the mechanism from those that are only its symptoms."""
 
     def __init__(self, trace: Trace, results: StepResults, facts: Facts) -> None:
-        self._entries, self._results, self._facts = trace.entries, results, facts
+        self._entries = trace.entries
+        self._results = results
+        self._facts = facts
         positions = {entry.id: at for at, entry in enumerate(trace)}
         self._effective: set[int] = set()
         """The steps that have sent data which arrived."""
@@ -112,7 +116,8 @@ class _Selector:
     def rank_facts(self) -> dict[int, list[Occurrence]]:
         """Return the lines that are worth a row by their step, the most telling step first."""
         by_step: defaultdict[int, list[tuple[float, Occurrence]]] = defaultdict(list)
-        seen, statements = Counter[object](), set[object]()
+        seen = Counter[object]()
+        statements = set[object]()
         for occurrence in self._facts.find_unrefuted():
             statement = self._find_statement(occurrence.position, occurrence.line)
             is_repeat = statement in statements and occurrence.fact.episode != CITED
@@ -147,8 +152,10 @@ class _Selector:
 
     def _rank(self, occurrence: Occurrence) -> float | None:
         """Return a lower number for a more telling line, and None for a symptom."""
-        at, fact = occurrence.position, occurrence.fact
-        entry, share = self._entries[at], self._facts.passing_share(fact)
+        at = occurrence.position
+        fact = occurrence.fact
+        entry = self._entries[at]
+        share = self._facts.passing_share(fact)
         if fact.episode == CITED:
             # The text of a crash only quotes the last lines, whatever their values.
             return None if fact.kind.endswith("begins") or self._entries[-1].fail else -2.0

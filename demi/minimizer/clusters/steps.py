@@ -137,12 +137,11 @@ class StepTester:
 
     def __init__(self, problem: Problem, results: StepResults, trace: Trace) -> None:
         """`trace` is that of the best run. `results` has the faults that its certificate has tested."""
-        self._trace, self._reproducer = trace, reproducer_of(trace)
-        self._problem, self._results, self._settings = (
-            problem,
-            results,
-            make_candidate_settings(problem),
-        )
+        self._trace = trace
+        self._reproducer = reproducer_of(trace)
+        self._problem = problem
+        self._results = results
+        self._settings = make_candidate_settings(problem)
         self._injections = injections_of(problem.best.moments)
         self._violation = problem.best.violation
 
@@ -213,7 +212,8 @@ class StepTester:
 
     def _compare_with_health(self) -> None:
         """Learn what a healthy cluster logs and runs, and then watch the best run for all other lines."""
-        results, (script, shared) = self._results, self._make_prefix()
+        results = self._results
+        script, shared = self._make_prefix()
         script += Branch(is_last=True), Recover(HEALTHY_SECONDS)
         healthy = CandidateRun(script, self._settings, query=LineQuery())
         self._problem.experiment(healthy)
@@ -229,7 +229,8 @@ class StepTester:
 
     def _watch_harmless_faults(self) -> CandidateRun | None:
         """Return a run that only restarts or reconnects a server, unless even that fails."""
-        episodes, cluster = self._episodes, self._settings.cluster
+        episodes = self._episodes
+        cluster = self._settings.cluster
         attempts = [plan_harmless_faults(episodes, cluster)]
         if not attempts[0] or not supports(self._problem.subject.world, SupportsCodeWatch):
             return None
@@ -265,7 +266,8 @@ class StepTester:
 
     def _watch_best_run(self, query: LineQuery, start: int) -> None:
         """Collect the lines from the position `start` on, and also earlier stacks of the cited values."""
-        results, is_short = self._results, len(self._log) - start <= SHORT_RUN_STEPS
+        results = self._results
+        is_short = len(self._log) - start <= SHORT_RUN_STEPS
         writing = {at for at, step in enumerate(self._log) if step.log or is_short}
         carriers = find_first_carriers(self._trace)
         responding = find_sending_steps(self._trace, find_acknowledgements(self._trace))
@@ -286,7 +288,8 @@ class StepTester:
         results.code = CodeFacts(query.skipped, found, waits)
 
     def _test_faults(self, is_thorough: bool) -> None:
-        experimenter, variants = self._experimenter, self._vary_moments()
+        experimenter = self._experimenter
+        variants = self._vary_moments()
         if self._results.evidence:
             for run in self._problem.known.removals:
                 if run.has_recovered:
@@ -404,16 +407,19 @@ class StepTester:
 
     def _bisect(self, steps: Sequence[int], gap: _Gap) -> ExperimentSeries[None]:
         """Bisect with the first probe alone, and try the others only on the answer."""
-        results, probes = self._results, self._list_probes(gap)
+        results = self._results
+        probes = self._list_probes(gap)
         passed: dict[int, Verdict] = {}
-        fails, failing_probe = len(steps), probes[0]
+        fails = len(steps)
+        failing_probe = probes[0]
         while fails:
             passes = max(passed, default=-1)
             is_answer = passes == fails - 1
             tried = passes if is_answer else self._choose_between(steps, passes, fails)
             for probe in probes[1:] if is_answer else probes[:1]:
                 if verdict := (yield self._freeze(steps[tried], gap, probe)):
-                    fails, failing_probe = tried, probe
+                    fails = tried
+                    failing_probe = probe
                     passed.pop(tried, None)
                     break
                 passed.setdefault(tried, verdict)
@@ -433,7 +439,8 @@ class StepTester:
 
     def _choose_between(self, steps: Sequence[int], passes: int, fails: int) -> int:
         """Return the index of the next step to freeze: the best lead and its successor come first."""
-        between, leads = range(passes + 1, fails), [one.position for one in self._results.leads]
+        between = range(passes + 1, fails)
+        leads = [one.position for one in self._results.leads]
         best = next((steps.index(at) for at in leads if at in steps), None)
         for index in () if best is None else (best, best + 1):
             if index in between:
@@ -464,7 +471,8 @@ class StepTester:
 
     def _freeze(self, position: int, gap: _Gap, probe: int | None) -> Experiment:
         """Return the experiment in which a node is frozen from just before its step until a gap ends."""
-        step, last = self._log[position], self._episodes[-1]
+        step = self._log[position]
+        last = self._episodes[-1]
         node = self._problem.subject.world.names[step.node]
         before = [injection for injection in self._injections if injection.moment < step.moment]
         after = self._injections[len(before) :]

@@ -55,7 +55,9 @@ def cut_tails(problem: Problem, run: ShorterRun) -> Asking:
     """Remove each causal tree of events, from last to first, or else ever shorter tails of it."""
     if len(run.plan) > LENGTH_MAX:
         return run
-    number, sizes = len(trees(run)), list[int]()  # those left to try of the tree with that number
+    # those left to try of the tree with that number
+    number = len(trees(run))
+    sizes = list[int]()
     while True:
         first = yield Plans(_tails(run, number, sizes), 1)
         if first is None:
@@ -66,7 +68,9 @@ def cut_tails(problem: Problem, run: ShorterRun) -> Asking:
             gone = [position for tree in trees(run)[number - count : number] for position in tree]
             if not (first := (yield Plans([(None, _plan_without(run, gone))], 1))):
                 break
-            number, count, run = number - count, 2 * count, first.run
+            number = number - count
+            count = 2 * count
+            run = first.run
         more = size < whole_tree and number < len(trees(run))
         sizes = _halves(size // 2) if more else []  # one twice as long could not go
 
@@ -126,17 +130,20 @@ def exchange_nodes(problem: Problem, run: ShorterRun) -> Asking:
         first = yield Plans(itertools.islice(_exchange_plans(run), tried, None))
         if first is None:
             break
-        tried, other = first.key + 1, first.run
+        tried = first.key + 1
+        other = first.run
         if other.size <= run.size:
             other = yield from sweep(problem, other, 1)
         if other.size < run.size:
-            tried, run = 0, other
+            tried = 0
+            run = other
     return run
 
 
 def _exchange_plans(run: ShorterRun) -> Iterator[tuple[int, Candidate]]:
     """Yield numbered plans in which two similar nodes swap roles from some event on, latest first."""
-    plan, does = run.plan, defaultdict[int, set[str]](set)
+    plan = run.plan
+    does = defaultdict[int, set[str]](set)
     for want in plan:
         if not isinstance(want.choice, External):
             does[want.choice[1]].add(want.label)
@@ -323,7 +330,8 @@ def try_adopt_subject(problem: Problem, smaller: Subject, ways: Sequence[Way] = 
 
     Ways of matching that would repeat an earlier replay are skipped.
     """
-    before, names = problem.subject, problem.subject.world.names
+    before = problem.subject
+    names = problem.subject.world.names
     plan = translate_plan(problem.best.plan, names, smaller.world.names)
     known: set[Match] = set()
     refused = problem.refusals, problem.refusal

@@ -84,7 +84,8 @@ class Inputs:
 
     def _remaining_after(self, index: int, left: int) -> int | None:
         """Return the inputs remaining after input `index`, or None if that would split an atomic group."""
-        passed, then = left & self._before[index], left & ~(1 << index)
+        passed = left & self._before[index]
+        then = left & ~(1 << index)
         for i in range(index):
             if passed >> i & 1:
                 group = self._together[i]
@@ -139,7 +140,8 @@ class ForwardSearch:
         """
         plan = self.run.plan
         self._bound = len(plan) - 1 - anchor
-        left, done = 0, sum(1 for want in plan[:anchor] if want.external is not None)
+        left = 0
+        done = sum(1 for want in plan[:anchor] if want.external is not None)
         inputs = (1 << len(self._names)) - (1 << done)
         for want in plan[anchor:]:
             if not isinstance(want.choice, External):
@@ -156,7 +158,8 @@ class ForwardSearch:
 
     def _explore(self, state: GraphState, left: int, inputs: int) -> None:
         """Search depth first from `state`, which the current path leads to."""
-        graph, path = self.graph, self.graph.path
+        graph = self.graph
+        path = self.graph.path
         remaining = self._bound - len(path)
         for move, left_then, inputs_then in self._moves(state, left, inputs):
             self._spend()
@@ -209,8 +212,10 @@ class ForwardSearch:
         """Charge one step, and any re-executed ones, to the budget. Raise StepBudgetSpent if it is
         exhausted.
         """
-        again, self.graph.again = self.graph.again, 0
-        before, self.steps = self.steps, self.steps + 1 + again
+        again = self.graph.again
+        self.graph.again = 0
+        before = self.steps
+        self.steps = self.steps + 1 + again
         self.steps_left -= 1 + again
         if self.steps_left < 0:
             raise StepBudgetSpent
@@ -250,8 +255,10 @@ def _search_from_anchors(
                     return run
                 anchor -= 1
             else:
-                run, problem.bound = _shorter_run(problem, run, engine), None
-                left, done = engine.steps_left, engine.steps
+                run = _shorter_run(problem, run, engine)
+                problem.bound = None
+                left = engine.steps_left
+                done = engine.steps
                 engine = ForwardSearch(
                     problem, run, _graph(problem, run), mover, left, ordered, steps=done
                 )
@@ -310,7 +317,8 @@ def races(problem: Problem, run: ShorterRun) -> tuple[DecidingRace, ...]:
     BudgetSpent.
     """
     homes = homes_of(problem.subject.world.names, run.plan)
-    tried, distance = 0, 1
+    tried = 0
+    distance = 1
     while tried < RACES_MAX:
         found, done = _reverse_at_distance(problem, run, homes, distance, RACES_MAX - tried)
         if found or not done:
@@ -373,7 +381,8 @@ def _both_happen(run: ShorterRun, first: int, second: int, absent: set[int]) -> 
 
 def _share_channel(plan: Candidate, first: int, second: int) -> bool:
     """Return whether two events are deliveries on the same channel."""
-    a, b = plan[first].choice, plan[second].choice
+    a = plan[first].choice
+    b = plan[second].choice
     if isinstance(a, External) or isinstance(b, External):
         return False
     return a[:3] == b[:3] and a[0] == Kind.DELIVER
@@ -386,7 +395,8 @@ def reverse_race(
 
     Its dependents are the events that it caused and the later events at the other nodes they reach.
     """
-    hanging, nodes = [first], set[str]()
+    hanging = [first]
+    nodes = set[str]()
     before = []
     for position in range(first + 1, second):
         if run.causes[position] in hanging or homes[position] in nodes:

@@ -136,7 +136,8 @@ def _plans_with_later_external(
     ]
     outside = [index for index, want in enumerate(plan) if want.external is not None]
     for number in reversed(range(min(left, len(outside)))):
-        position, places = outside[number], []
+        position = outside[number]
+        places = []
         heard = next(
             (to for to in range(position + 1, len(plan)) if senders[to] == homes[position]), -1
         )
@@ -153,7 +154,8 @@ def _plans_with_later_external(
 
 def _must_keep_order(run: ShorterRun, homes: list[str], position: int, to: int) -> bool:
     """Return whether two externals must keep their order: they are in one group or at the same node."""
-    first, second = run.plan[position].external, run.plan[to].external
+    first = run.plan[position].external
+    second = run.plan[to].external
     if first is None or second is None or passes_time(first) or passes_time(second):
         return False
     at_one = homes[position] == homes[to] and len(first.nodes) == len(second.nodes) == 1
@@ -171,11 +173,13 @@ def shrink_values(problem: Problem, run: ShorterRun) -> Asking:
     subject = problem.subject
     generator = Generator(subject.target.profile(subject.config).choices, subject.world.names)
     while True:
-        before, earlier = run.plan, -1
+        before = run.plan
+        earlier = -1
         for number in sorted(_numbers(run.plan)):
             shrinker = _DrawShrinker(run, generator, number)
             yield from shrinker.shrink(earlier + 1)
-            run, earlier = shrinker.run, shrinker.drawn.number
+            run = shrinker.run
+            earlier = shrinker.drawn.number
         if first := (
             yield Plans(_plans_with_shared_zero(run, generator), fits=_has_requested_length)
         ):
@@ -319,7 +323,8 @@ class _DrawShrinker:
 
     def _lower(self, position: int) -> Redrawn:
         """Lower one draw to 0, or else as far as a binary search can."""
-        low, high = 0, self.drawn.draws[position]
+        low = 0
+        high = self.drawn.draws[position]
         if high == 0 or (yield from self._take(_replace_draw(self.drawn, position, 0))):
             return True
         while high - low > 1 and position < len(self.drawn.draws):
@@ -363,7 +368,8 @@ class _DrawShrinker:
         """Return the plan with the arguments that other draws generate, or None if the inputs would
         differ.
         """
-        plan, length = list(self.run.plan), len(self.drawn.draws)
+        plan = list(self.run.plan)
+        length = len(self.drawn.draws)
         inputs = [
             (index, planned) for index in self._at if (planned := plan[index].external) is not None
         ]

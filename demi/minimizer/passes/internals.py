@@ -62,7 +62,8 @@ def _sizes(count: int) -> list[int]:
     """Return the numbers of trailing internal events to try keeping, in ascending order."""
     if count <= DENSE:
         return []
-    sizes, kept = [], float(SHORTEST)
+    sizes = []
+    kept = float(SHORTEST)
     while kept < count:
         sizes.append(int(kept))
         kept *= FACTOR
@@ -218,7 +219,8 @@ def fold_timers(problem: Problem, run: ShorterRun) -> Asking:
 
 def timer_rows(run: ShorterRun) -> list[tuple[int, int]]:
     """Return the (start, end) positions of each long sequence of timers and `time passes` inputs."""
-    found, start = [], 0
+    found = []
+    start = 0
     for position in range(len(run.plan) + 1):
         if position < len(run.plan) and (
             run.plan[position].is_timer or _is_time_input(run.plan[position])
@@ -248,7 +250,8 @@ def _replace_timer_rows(
             # a message less, and the row begins a moment sooner: the same timers have to fire
             until = (until + clocks.next_due[end]) / 2
         seconds = round(until - clocks.before_each[start], PLACES)
-        before, after = plan[:start], plan[end:]
+        before = plan[:start]
+        after = plan[end:]
         used = {
             want.external.nth
             for want in (*before, *after)
@@ -293,17 +296,16 @@ def shorten_time(problem: Problem, run: ShorterRun) -> Asking:
         position -= 1
         if not _is_time_input(run.plan[position]):
             continue
-        low, high, trying = (
-            0.0,
-            _seconds(run, position),
-            _seconds_until_last_timer(problem, run, position),
-        )
+        low = 0.0
+        high = _seconds(run, position)
+        trying = _seconds_until_last_timer(problem, run, position)
         while high - low > high / PRECISION and low < trying < high:
             first = yield Plans([(None, _with_duration(run.plan, position, trying))])
             if first is None:
                 low = trying
             else:
-                run, high = first.run, trying
+                run = first.run
+                high = trying
             if position >= len(run.plan) or not _is_time_input(run.plan[position]):
                 break
             trying = round((low + high) / 2, PLACES)

@@ -36,7 +36,8 @@ def _round(problem: Problem, run: ShorterRun) -> Asking:
         first = yield Plans(_plans_with_moved_event(problem, run, position), fits=fits)
         if first is None:
             return run
-        position, run = first.key + 1, first.run
+        position = first.key + 1
+        run = first.run
     return run
 
 
@@ -45,7 +46,8 @@ def _plans_with_moved_event(
 ) -> Iterator[tuple[int, Candidate]]:
     """Yield plans with fewer node switches, each moving one event next to another of its node."""
     names = problem.subject.world.names
-    homes, plan = homes_of(names, run.plan), run.plan
+    homes = homes_of(names, run.plan)
+    plan = run.plan
     before = _count_node_switches(homes)
     for position in range(start, len(plan)):
         back = next((i + 1 for i in reversed(range(position)) if homes[i] == homes[position]), None)

@@ -21,7 +21,8 @@ from demi.scheduler.execute import Subject
 from demi.scheduler.record import Taken
 
 Class = tuple[int, int, int, str]
-DELIVER, TIMER = int(Kind.DELIVER), int(Kind.TIMER)
+DELIVER = int(Kind.DELIVER)
+TIMER = int(Kind.TIMER)
 RESTART = 20  # steps that beginning again counts for, apart from the way
 INPUT = -1
 Move = tuple[int, int, int, int]
@@ -89,7 +90,8 @@ class StateGraph:
 
         `steps` executes the events. Raises Lost if the run does not repeat.
         """
-        self._steps, self._start = steps, run[:count]
+        self._steps = steps
+        self._start = run[:count]
         self.path.clear()
         checkpoints = self.subject.world.capabilities.checkpoint
         memory = self._reach_from_checkpoints(run, count) if checkpoints else self._begin()
@@ -103,9 +105,12 @@ class StateGraph:
         about twice its length in total instead of its square.
         """
         if run is not self._run:
-            self._run, self._kept = run, {}
+            self._run = run
+            self._kept = {}
         self._kept = {length: kept for length, kept in self._kept.items() if length <= count}
-        session, world, width = self._session, self.subject.world, isqrt(len(run)) + 1
+        session = self._session
+        world = self.subject.world
+        width = isqrt(len(run)) + 1
         near = max(self._kept, default=-1)
         if near < 0:
             session.start()
@@ -122,7 +127,8 @@ class StateGraph:
                 session.judge(self._steps.take(event))
             if position not in self._kept and (position % width == 0 or count - position < width):
                 self._kept[position] = world.checkpoint(), tuple(session.memory)
-        self._at, self._ahead = 0, None
+        self._at = 0
+        self._ahead = None
         return list(session.memory)
 
     def _begin(self) -> list[object]:
@@ -134,7 +140,8 @@ class StateGraph:
             if event is None:
                 raise RunNotRepeated
             session.take(event)
-        self._at, self._ahead = 0, None
+        self._at = 0
+        self._ahead = None
         return list(session.memory)
 
     def _state(self, memory: Sequence[object], texts: Sequence[bytes]) -> GraphState:
@@ -155,7 +162,8 @@ class StateGraph:
         """Return the enabled internal events of known classes in the state at the end of the path."""
         if state.moves is None:
             self._move_world_to_path_end()
-            world, classes = self.subject.world, self.classes
+            world = self.subject.world
+            classes = self.classes
             state.moves = [
                 (self._event_to_move(event), classes[class_of(world, event)])
                 for event in offers(world, world.enabled(), self._known)
@@ -179,7 +187,8 @@ class StateGraph:
     def enter(self, move: Move) -> None:
         """Extend the path by one move."""
         if self._at == len(self.path) and self._ahead == move:
-            self._at, self._ahead = self._at + 1, None
+            self._at = self._at + 1
+            self._ahead = None
         self.path.append(move)
         self._marks.append(None)
 
@@ -200,7 +209,8 @@ class StateGraph:
         broken = self._session.judge(self._steps.take(event))
         if broken is not None:
             return broken
-        self._at, self._ahead = len(self.path), move
+        self._at = len(self.path)
+        self._ahead = move
         known = zip(memory, state.memory, state.texts, strict=True)
         return self._state(
             memory, [text if new is old else _digest_memory(new) for new, old, text in known]
@@ -223,7 +233,8 @@ class StateGraph:
             event = self._move_to_event(move)
             assert event is not None  # it was possible before
             self._steps.take(event)
-        self._at, self._ahead = end, None
+        self._at = end
+        self._ahead = None
 
     def _event_to_move(self, event: Event) -> Move:
         """Convert an event of the world's current state to a move."""

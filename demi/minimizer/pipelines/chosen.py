@@ -252,7 +252,8 @@ SOONER_MAX = (
 )
 PRECISION = 16  # a wait is shortened to a sixteenth of it
 
-LONG_RUN_STEPS, LONG_RUN_SLACK = 1000, 1.25
+LONG_RUN_STEPS = 1000
+LONG_RUN_SLACK = 1.25
 """The candidates of a longer run are limited by the length of the best run, not that of the original."""
 
 SHORT = 40  # events; they fit on a screen
@@ -275,7 +276,8 @@ def read_deviations(problem: Problem, run: ShorterRun) -> ShorterRun:
     found = finder.found()
     inputs = [event.moment[0] for _, event in found if event.external is not None]
     problem.known.seconds_to_fail = finder.events[-1].moment[0] - inputs[-1] if inputs else 0.0
-    chosen, moments = tuple(at for at, _ in found), tuple(one for _, one in found)
+    chosen = tuple(at for at, _ in found)
+    moments = tuple(one for _, one in found)
     problem.better(replace(run, chosen=chosen, moments=moments))
     return problem.best
 
@@ -337,7 +339,8 @@ def remove_inputs(problem: Problem, run: ShorterRun) -> Asking:
         Earlier groups are retried only in that second form, since they may have served only as a delay.
         """
         for at in (*range(start, len(groups)), *range(start)):
-            rest, closed = groups[:at] + groups[at + 1 :], _closed_up(groups, at)
+            rest = groups[:at] + groups[at + 1 :]
+            closed = _closed_up(groups, at)
             variants = [rest] if at >= start else []
             if closed != rest:
                 variants.append(closed)
@@ -351,7 +354,8 @@ def remove_inputs(problem: Problem, run: ShorterRun) -> Asking:
     if len(groups) > max(FEW, len(uninterrupted) + 1):
         plans = [(None, plan_of(uninterrupted))]
         if found := (yield Plans(plans, fits=smaller_than(run), follow=follow)):
-            run, groups = found.run, _outside(found.run)
+            run = found.run
+            groups = _outside(found.run)
     if len(groups) > FEW:
         run = yield from fewest(run, propose_halves(groups), plan_of, follow)
         groups = _outside(run)
@@ -422,7 +426,8 @@ def halve_waits(problem: Problem, run: ShorterRun) -> Asking:
     """Halve all waits between the inputs of a long run together, which makes every later replay cheaper."""
     first = _count_fixed(problem)
     while len(problem.best.plan) > LONG_RUN_STEPS or problem.has_grown:
-        best, events = problem.best, problem.best.moments
+        best = problem.best
+        events = problem.best.moments
         for at in range(first + 1, len(events)):
             if (wait := events[at].moment[0] - events[at - 1].moment[0]) > 0:
                 events = tuple(_earlier(events, at, wait / 2))
@@ -456,7 +461,8 @@ def shorten_waits(problem: Problem, run: ShorterRun) -> Asking:
         if any(events[at] in row[1:] for row in _stretches(problem.best)):
             continue  # It follows from the timer before it.
         before = events[at - 1].moment[0] if at else 0.0
-        low, high = 0.0, events[at].moment[0] - before
+        low = 0.0
+        high = events[at].moment[0] - before
         step = high / PRECISION
         if len(problem.best.plan) > LONG_RUN_STEPS:
             # Each try takes seconds, so a gain must be worth it in relation to the whole run.
@@ -495,7 +501,9 @@ def certify_chosen(problem: Problem) -> Questioning[Whys]:
 
 def _attempt(problem: Problem) -> Questioning[Whys | None]:
     """Return the certificate of the best run, or None as soon as a smaller run also fails."""
-    best, events, follow = problem.best, problem.best.moments, _scheduled(problem)
+    best = problem.best
+    events = problem.best.moments
+    follow = _scheduled(problem)
     injections = injections_of(events)
     direct = (
         partial(CandidateRun, settings=make_candidate_settings(problem))

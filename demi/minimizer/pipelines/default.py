@@ -141,9 +141,11 @@ def searched(problem: Problem, run: ShorterRun) -> ShorterRun:
     """
     if problem.proven or problem.known.searched is run:
         return run
-    steps, known = STEPS, problem.known
+    steps = STEPS
+    known = problem.known
     if len(run.plan) <= FAR_EVENTS and known.far < FAR_TIMES:
-        known.far, known.far_events = known.far + 1, len(run.plan)
+        known.far = known.far + 1
+        known.far_events = len(run.plan)
         steps = FAR
     known.searched = search(problem, run, steps)
     return known.searched

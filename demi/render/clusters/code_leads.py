@@ -24,7 +24,8 @@ def find_code_lead(trace: Trace, step: int = 0) -> DecidingStep | None:
     if sequence is None or lead is None:
         return None
     is_wait = lead in sequence.waits
-    node, frames = lead.location.node, lead.location.frames
+    node = lead.location.node
+    frames = lead.location.frames
     basis: Basis = "blocked" if is_wait else "unusual"
     what = f"{node} waits here in the end" if is_wait else describe_step(trace, lead.step)
     event = trace.entries[lead.step - 1].id

@@ -123,7 +123,8 @@ def describe_rows(
 
 def describe_story_rows(chart: Chart, with_times: bool = True) -> dict[int, list[str]]:
     """Return the rows of a chart's causal sequence together with those of its story."""
-    trace, sequence = chart.trace, sequence_of(chart.trace)
+    trace = chart.trace
+    sequence = sequence_of(chart.trace)
     described = describe_rows(trace, sequence, with_times) if sequence else {}
     rows = {row.step: row for row in sequence.rows} if sequence else {}
     # The lanes draw messages as arrows.

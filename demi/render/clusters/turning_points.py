@@ -33,7 +33,8 @@ RARE_COUNT = 3
 MAX_FIELD_CHANGES = 4
 MIN_FIELD_MESSAGES = 20
 """A field seldom changes if a node gets it in so many messages, with at most so many changes."""
-MAX_NOTES, MAX_NOTES_BESIDE_STORY = 70, 24
+MAX_NOTES = 70
+MAX_NOTES_BESIDE_STORY = 24
 ENDING_SHARE = 0.9
 """A frequent line that still appears after this share of the run is shown again there."""
 MAX_VALUE_LENGTH = 24
@@ -81,7 +82,8 @@ def find_turning_points(trace: Trace, first_fault: int) -> dict[int, list[str]]:
             and trace.entries[note.step - 1].name.label not in _CONNECTION_LABELS
         ]
         notes += [note for note in logged if note.step >= first_fault and note.text not in told]
-        notes, most = story + notes, len(story) + MAX_NOTES_BESIDE_STORY
+        notes = story + notes
+        most = len(story) + MAX_NOTES_BESIDE_STORY
     else:
         notes += _note_log_lines(trace.entries, first_fault, cited_values(trace))
         most = MAX_NOTES
@@ -107,7 +109,8 @@ def _note_log_lines(entries: Sequence[Entry], first_fault: int, cited: set[str])
     seen: set[tuple[str, str]] = set()
     notes = []
     for step, kind, line in lines:
-        text, count = f"{kind[0]}: " + _DATE_AND_HOUR.sub(r"\1", line.strip()), counts[kind]
+        text = f"{kind[0]}: " + _DATE_AND_HOUR.sub(r"\1", line.strip())
+        count = counts[kind]
         if not cited.isdisjoint(NUMBERS.findall(line)):
             notes.append(Note(step, text, 0))
         elif count <= RARE_COUNT:

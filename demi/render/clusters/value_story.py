@@ -51,7 +51,8 @@ def follow_values(trace: Trace) -> Iterator[tuple[int, str]]:
     delivery to a node before a fault hits it while the value is in the system.
     """
     cited = sorted(cited_values(trace))
-    lines, links = Counter[str](), set[tuple[str, str, str]]()
+    lines = Counter[str]()
+    links = set[tuple[str, str, str]]()
     last_deliveries: dict[str, int] = {}
     for step, entry in enumerate(trace, 1):
         name = entry.name
@@ -78,7 +79,8 @@ def summarize_story(trace: Trace) -> list[tuple[int, str]]:
     changes of leader, and the servers that the affected one no longer hears from.
     The list is empty for any other violation.
     """
-    violation, entries = trace.violation, trace.entries
+    violation = trace.violation
+    entries = trace.entries
     is_outage = violation is not None and violation.invariant == AVAILABLE and violation.detail.rows
     if not (is_outage or has_value_story(trace)):
         return []
@@ -116,7 +118,8 @@ def _find_silences(trace: Trace) -> Iterator[tuple[int, str]]:
     """Yield the servers from which the node of the violation has got no data since the cited values were
     written, or else since the last fault.
     """
-    cited, entries = cited_values(trace), [*enumerate(trace.entries, 1)]
+    cited = cited_values(trace)
+    entries = [*enumerate(trace.entries, 1)]
     begun = {value: step for step, e in entries[::-1] for value in cited if value in "".join(e.log)}
     faults = (step for step, entry in entries if _is_fault(entry))
     since = max(begun.values()) if begun else max(faults, default=0)
@@ -142,7 +145,8 @@ def _has_half_open_connection(trace: Trace, node: str, peer: str) -> bool:
     for entry in trace:
         name = entry.name
         if (name.peer, name.node, name.label) == (node, peer, CONNECT):
-            has_connected, is_half_open = True, False
+            has_connected = True
+            is_half_open = False
         elif name.node == peer and (kind := kind_of_entry(entry)) and kind.loses_power:
             is_half_open = has_connected
     return is_half_open
@@ -153,7 +157,9 @@ def _trace_values(trace: Trace) -> Iterator[tuple[int, str]]:
     writer = find_writer(trace)
     readers = trace.violation.detail.nodes if trace.violation else ()
     for value in sorted(cited_values(trace)):
-        logged, reached, is_relayed = 0, set[str](), False
+        logged = 0
+        reached = set[str]()
+        is_relayed = False
         for step, entry in enumerate(trace, 1):
             name = entry.name
             is_delivery = name.kind == Kind.DELIVER and not entry.fell and name.node != writer
@@ -178,7 +184,9 @@ def _trace_values(trace: Trace) -> Iterator[tuple[int, str]]:
 
 def _find_elections(trace: Trace, first_step: int) -> list[tuple[int, str]]:
     """Return the changes of leader from a step on, by the nodes' observed state or else by their logs."""
-    observed, logged, previous = [], [], ""
+    observed = []
+    logged = []
+    previous = ""
     for step, entry in enumerate(trace.entries[first_step:], first_step + 1):
         node = entry.name.node
         if is_leading_role(role := str(entry.delta.get("role", ""))):

@@ -71,7 +71,9 @@ class PlanExecutor:
     def __init__(self, session: Session, boot: Step, cluster: Cluster) -> None:
         """`boot` lists the pending messages and timers, of a run that may already be under way."""
         world = session.world
-        self.session, self._world, self._cluster = session, world, cluster
+        self.session = session
+        self._world = world
+        self._cluster = cluster
         self.recorder = PlanRecorder(
             {*world.names} - {WORKLOAD_CLIENT}, cluster.fixed, now_of(world)
         )
@@ -79,7 +81,8 @@ class PlanExecutor:
         for node, lines, _ in output:
             self.recorder.tracker.note_output(world.names[node], lines, self.seconds)
         self.last_step, self.last_healthy, self.is_finished = boot, self.seconds, False
-        self.last_disturbed, self._fault_step = self.seconds, session.log.entry.last_fault_step
+        self.last_disturbed = self.seconds
+        self._fault_step = session.log.entry.last_fault_step
         self.renewed_step = -1
         self.actions = ActionTracker()
         self.upgrades = UpgradeOrder(cluster.upgradable, self.recorder.tracker)
@@ -100,7 +103,8 @@ class PlanExecutor:
         self._counts = Counter(name.rpartition("#")[0] for name in cluster.fixed)
         self.triggers = TriggerWatch(session, self.recorder)
         self._roles = RoleMap(cluster, world.names)
-        self._shift, self._branched_at = 0.0, -BRANCH_POINT_STEPS
+        self._shift = 0.0
+        self._branched_at = -BRANCH_POINT_STEPS
         self._events: Iterator[Event] = iter(())
 
     @property
@@ -110,7 +114,8 @@ class PlanExecutor:
 
     def is_healthy(self) -> bool:
         """Return whether the target's obligations are met, and no fault point still awaits its restart."""
-        memory, faults = self.session.memory, self.session.log.entry.faults
+        memory = self.session.memory
+        faults = self.session.log.entry.faults
         if faults and is_under_way(faults):
             return False
         return all(memory[position] is None for position in self.obligations)
@@ -135,11 +140,13 @@ class PlanExecutor:
 
     def cancel(self) -> None:
         """Drop the remaining orders."""
-        self._events, self.is_finished = iter(()), True
+        self._events = iter(())
+        self.is_finished = True
 
     def choose(self, last: Step | None) -> Event | None:
         """Note the last step, and return the next event, or None when the orders have ended."""
-        world, recorder = self._world, self.recorder
+        world = self._world
+        recorder = self.recorder
         if last is not None:
             self.last_step, is_healthy = last, self.is_healthy()
             self._order.note(last)
@@ -154,7 +161,8 @@ class PlanExecutor:
             if is_healthy:
                 self.last_healthy = self.seconds
             if (fault_step := self.session.log.entry.last_fault_step) != self._fault_step:
-                self.last_disturbed, self._fault_step = self.seconds, fault_step
+                self.last_disturbed = self.seconds
+                self._fault_step = fault_step
         if (event := next(self._events, None)) is None:
             return None
         kind, node, sender, _ = event
@@ -253,7 +261,8 @@ class PlanExecutor:
             yield event
         if not (is_fixed or self.upgrades.allows(external)):
             return False
-        end, sender = After(self.seconds + order.patience), external.nodes[:1]
+        end = After(self.seconds + order.patience)
+        sender = external.nodes[:1]
 
         def has_sent() -> bool:
             step = self.last_step
@@ -317,7 +326,8 @@ class PlanExecutor:
         return was_triggered
 
     def _assign_roles(self, order: AssignRoles) -> Iterator[Event]:
-        episode, tracker = order.episode, self.recorder.tracker
+        episode = order.episode
+        tracker = self.recorder.tracker
         # Multiples of the golden ratio spread evenly, and share no period with the programs' timers.
         yield from self._advance(After(self.seconds + order.attempt * 0.618 % 1 * 2))
         if episode.roles.leader and tracker.leader is None:
@@ -365,7 +375,8 @@ class PlanStrategy:
     executor: PlanExecutor
 
     def __init__(self, session: Session, cluster: Cluster) -> None:
-        self._session, self._cluster = session, cluster
+        self._session = session
+        self._cluster = cluster
 
     def orders(self) -> Orders[None]:
         """Yield the orders of the run."""

@@ -27,7 +27,8 @@ class GivenCall:
 
 class GivenCalls:
     def __init__(self, session: Session) -> None:
-        self._session, self._history = session, History()
+        self._session = session
+        self._history = History()
         self._mark: object = None
         self._waiting: list[GivenCall] = []
 

@@ -60,12 +60,14 @@ def find_last_new_line(subject: Subject, trace: Trace) -> CodePoint | None:
     faults = [at for at, one in enumerate(trace) if one.is_external and is_fault(one.external())]
     if not faults or not supports(world, SupportsCodeWatch):
         return None
-    replay, observer = StrictReplay(trace, subject.world, faults[-1]), _NewLines(world)
+    replay = StrictReplay(trace, subject.world, faults[-1])
+    observer = _NewLines(world)
     share_start(subject.world, trace.header.shared_start)
     with suppress(DemiError), starting_cold(subject.world):
         observers = Observers(replay, observer)
         execute(subject, replay, trace.header.seed, steps=faults[-1], observer=observers)
-        victims, names = trace.entries[faults[-1]].name.nodes, subject.world.names
+        victims = trace.entries[faults[-1]].name.nodes
+        names = subject.world.names
         lines = [line for node, line in observer.first_lines if names[node] in victims]
         return lines[-1] if lines else None
     return None

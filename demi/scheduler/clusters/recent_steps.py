@@ -33,7 +33,8 @@ class SeenStep(NamedTuple):
     elected: str
 
     def is_event_of(self, cue: Cue) -> bool:
-        trigger, step = cue.after, self.server_step
+        trigger = cue.after
+        step = self.server_step
         if isinstance(trigger, AtElection):
             return self.elected == cue.actor
         if self.actor != cue.actor:

@@ -47,7 +47,8 @@ class RoleMap:
     """Gives the servers that a recorded run names to those that have their roles in this run."""
 
     def __init__(self, cluster: Cluster, nodes: Sequence[str]) -> None:
-        self._cluster, self._nodes = cluster, nodes
+        self._cluster = cluster
+        self._nodes = nodes
         self.names: Renaming = {}
         self._by_group: dict[str, Renaming] = {}
 

@@ -44,7 +44,9 @@ from demi.scheduler.clusters.triggers import TriggerWatch
 from demi.scheduler.session import Session
 
 LEAST_ALARM_SECONDS = 1e-4
-LASTING_SECONDS, INTACT_SECONDS, MAX_REREADING_SECONDS = 2.0, 3.0, 60.0
+LASTING_SECONDS = 2.0
+INTACT_SECONDS = 3.0
+MAX_REREADING_SECONDS = 60.0
 """Reads alone go on until they have shown a loss, or all data, for so long. The numbers are guesses."""
 
 
@@ -98,7 +100,8 @@ class StepRunner:
     """Follows a reproducer in a cluster that is ready."""
 
     def __init__(self, executor: RunInProgress, cluster: Cluster, reproducer: Reproducer) -> None:
-        self._executor, self._reproducer = executor, reproducer
+        self._executor = executor
+        self._reproducer = reproducer
         self._tracker = executor.recorder.tracker
         self.taken = StepsTaken()
         self._roles = RoleMap(cluster, executor.session.world.names)
@@ -107,7 +110,8 @@ class StepRunner:
         self._clients = GivenCalls(executor.session)
         self._calls: dict[Call, GivenCall] = {}
         """What has become of each recorded call."""
-        self._leader, self._hit = self._tracker.elected, set[str]()
+        self._leader = self._tracker.elected
+        self._hit = set[str]()
         self._repaired: set[str] = set()
         self._delayed: list[Message] = []
         self._first_group = next((step.group for step in reproducer.injections), "")
@@ -177,7 +181,8 @@ class StepRunner:
         operations = self._reproducer.operations
         last_of_round = {step.round: step for step in operations}
         for step in operations:
-            recorded, given = step.call, self._calls.get(step.call)
+            recorded = step.call
+            given = self._calls.get(step.call)
             call = given and given.call
             # A refusal may be what has ended its round.
             matters = last_of_round[step.round] is not step or recorded.result is False
@@ -259,7 +264,8 @@ class StepRunner:
         if isinstance(step, InjectionStep) and step.follows is not None:
             sender, node, label = step.follows
             wanted = Message(self._roles[sender], self._roles[node], label)
-            since, count = step.seconds + self._shift - INSTANT_SECONDS, step.count
+            since = step.seconds + self._shift - INSTANT_SECONDS
+            count = step.count
 
             def has_come() -> bool:
                 events = self._events

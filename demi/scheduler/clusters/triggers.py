@@ -56,7 +56,9 @@ class TriggerWatch:
     """
 
     def __init__(self, session: Session, recorder: PlanRecorder) -> None:
-        self._session, self._world, self._recorder = session, session.world, recorder
+        self._session = session
+        self._world = session.world
+        self._recorder = recorder
         self.classifier = StepClassifier({*self._world.names} - {WORKLOAD_CLIENT})
         self.server_step: ServerStep | None = None
         self._counts = Counter[StepKind]()
@@ -76,19 +78,22 @@ class TriggerWatch:
     def note_step(self, step: Step, message: Message | None) -> None:
         self._step, self._message, tracker = step, message, self._recorder.tracker
         self._former_leader, self._leader = self._leader, tracker.leader_name or self._leader
-        is_claim, self._claim_count = tracker.claim_count > self._claim_count, tracker.claim_count
+        is_claim = tracker.claim_count > self._claim_count
+        self._claim_count = tracker.claim_count
         if step.event[0] >= FIRST_EXTERNAL:
             self._note_injection(self._world.external(step.event))
             return
         if self._has_injected:
-            self._fired, self._has_injected = None, False
+            self._fired = None
+            self._has_injected = False
         output = Output(bool(step.log), is_claim, tracker.claim_count > 0)
         self.server_step = self._classify(step, message, output)
         if self.server_step is not None:
             self._counts[self.server_step.kind] += 1
             self.elections.note_step(self.server_step)
         elected = self._leader if self._leader != self._former_leader else ""
-        number, seconds = self._session.steps, self._recorder.moment.seconds
+        number = self._session.steps
+        seconds = self._recorder.moment.seconds
         actor = self._world.names[step.event[1]]
         self._recent.add(
             SeenStep(number, seconds, actor, step.log, message, self.server_step, elected)
@@ -105,7 +110,8 @@ class TriggerWatch:
             self.classifier.note_stop(external.nodes[0])
 
     def _classify(self, step: Step, message: Message | None, output: Output) -> ServerStep | None:
-        world, servers = self._world, self.classifier.servers
+        world = self._world
+        servers = self.classifier.servers
         server = world.names[step.event[1]]
         if server not in servers or not (step.sent or step.cut_off or step.log):
             return None
@@ -116,14 +122,16 @@ class TriggerWatch:
         receivers = {world.names[one[1]] for one in sent if world.label(one) not in _WITHOUT_DATA}
         # A datagram to a server that is cut off is dropped at once, but is still part of a broadcast.
         receivers.update(world.names[receiver] for _, receiver, _ in step.cut_off)
-        cause, now = message.sender if message else "", self._recorder.moment.seconds
+        cause = message.sender if message else ""
+        now = self._recorder.moment.seconds
         found = self.classifier.classify(server, cause, receivers, now, output)
         faults = self._session.log.entry.faults
         return None if found and faults and is_cut_off(server, servers, faults) else found
 
     def begin_wait(self) -> None:
         """Count the steps of each kind from now on."""
-        now, fired = self._recorder.moment.seconds, self._fired
+        now = self._recorder.moment.seconds
+        fired = self._fired
         self._earlier = ()
         if fired is not None and fired.cue is not None and not self._has_injected:
             # One wait follows another, and the next injection needs both.
@@ -169,20 +177,25 @@ class TriggerWatch:
             trigger = trigger._replace(nth=self._counts[trigger.kind])
             source = self.server_step.source
         elif isinstance(trigger, AtElection):
-            actor, source = self._leader, ""
+            actor = self._leader
+            source = ""
         elif isinstance(trigger, AtEvent) and trigger.link:
             trigger = trigger._replace(link=(source, actor))
         now = self._recorder.moment
         began = max(self._began, self._injected_at)
-        pause, waited = began - self._injected_at, now.seconds - began
+        pause = began - self._injected_at
+        waited = now.seconds - began
         cue = Cue(trigger, self._session.steps, actor, source, pause, waited, self._earlier)
         self._earlier = ()
-        self._fired, self._has_injected, self.last_cue = _Fired(cue, now), False, cue
+        self._fired = _Fired(cue, now)
+        self._has_injected = False
+        self.last_cue = cue
         return cue
 
     def mark_absent(self) -> None:
         """Note that the next injections come by time, since the event of their cue has not come."""
-        self._fired, self._has_injected = _Fired(None, self._recorder.moment), False
+        self._fired = _Fired(None, self._recorder.moment)
+        self._has_injected = False
 
     def forget(self) -> None:
         self._fired = None
@@ -206,5 +219,6 @@ class TriggerWatch:
             seconds = now.seconds - moment.seconds
             delay = After(seconds) if seconds else After(0.0, now.events - moment.events)
             cue = cue._replace(after=cue.after._replace(delay=delay))
-        self._fired, self._has_injected = _Fired(cue, moment), True
+        self._fired = _Fired(cue, moment)
+        self._has_injected = True
         return replace(external, cue=cue)

@@ -39,7 +39,8 @@ from demi.scheduler.strategies.long_faults import LONG_SECONDS, LongFault
 DELAY_FACTORS = 0.25, 2.0
 FIRST_TRIGGER_SECONDS = 6.0
 """For so long, the first injection of an episode waits for its message."""
-TIMED_INTERVAL, STRETCH_INTERVAL = 4, 5
+TIMED_INTERVAL = 4
+STRETCH_INTERVAL = 5
 """One variation in so many ignores the triggers, and one in so many stretches a fault."""
 LISTED_INTERVAL = 3
 """One in so many performs only the minimized operations. The steady clients of the others hit more often."""
@@ -49,7 +50,8 @@ ROUNDING_SECONDS = 2e-6
 """A trace rounds its times, and a wait must not miss its timer by that."""
 TOGETHER_SECONDS = 0.001
 """Injections that were so close stay together."""
-MARKED_SECONDS, MARKER_PATIENCE_SECONDS = 5.0, 120.0
+MARKED_SECONDS = 5.0
+MARKER_PATIENCE_SECONDS = 120.0
 """A line can mark the moment of a fault that follows within so long, and is awaited for so long. Guesses."""
 
 
@@ -65,7 +67,8 @@ def find_marked_fault(plan: FaultPlan) -> Injection | None:
 
 def follow_marker(plan: FaultPlan, patience: float) -> list[Order]:
     """Return the recorded orders, but let the marked fault wait for its line, however late that now comes."""
-    orders, fault = vary(plan, 0, patience), find_marked_fault(plan)
+    orders = vary(plan, 0, patience)
+    fault = find_marked_fault(plan)
     if fault is None or fault.last_line is None:
         return orders
     injections = [at for at, order in enumerate(orders) if isinstance(order, Inject)]
@@ -82,7 +85,8 @@ def follow_marker(plan: FaultPlan, patience: float) -> list[Order]:
 
 def vary(plan: FaultPlan, number: int, patience: float) -> list[Order]:
     """Return the orders of a variation up to its last injection. `patience` limits each recovery."""
-    draws, orders = Draws(number), list[Order]()
+    draws = Draws(number)
+    orders = list[Order]()
     is_timed = number % TIMED_INTERVAL == 0
     stretch = _choose_stretch(plan, number)
     previous: Injection | None = None
@@ -103,7 +107,8 @@ def _begin_episode(
     episode: Episode, previous: Injection | None, number: int, draws: Draws, patience: float
 ) -> list[Order]:
     """Return the orders up to the first injection of an episode."""
-    first, is_timed = episode.injections[0], number % TIMED_INTERVAL == 0
+    first = episode.injections[0]
+    is_timed = number % TIMED_INTERVAL == 0
     factor = 1.0 if previous is None else _draw_factor(number, draws)
     if cue := _find_cue(first, is_timed):
         began = first.seconds - cue.after.delay.seconds - cue.waited - ROUNDING_SECONDS
@@ -155,7 +160,8 @@ def _draw_factor(number: int, draws: Draws) -> float:
 def _wait_between(
     previous: Injection, later: Injection, factor: float, is_timed: bool
 ) -> list[Order]:
-    gap, trigger = later.seconds - previous.seconds, later.trigger
+    gap = later.seconds - previous.seconds
+    trigger = later.trigger
     if later.shares_cue(previous):
         return []
     if cue := _find_cue(later, is_timed):
@@ -241,7 +247,8 @@ def with_other_faults(
 
 def _substitute(episode: Episode, own: Sequence[Injection], other: LongFault) -> Episode:
     """Return an episode with another fault in the place of a group, held until timeouts have expired."""
-    first, last = own[0], own[-1]
+    first = own[0]
+    last = own[-1]
     if first not in episode.injections:
         return episode
     _, longest = LONG_SECONDS
@@ -253,7 +260,8 @@ def _substitute(episode: Episode, own: Sequence[Injection], other: LongFault) ->
             moment = After(moment.seconds + added, moment.events)
         if injection in own:
             events = {first.name: other.begin, last.name: other.repair}.get(injection.name, ())
-            group, cue = first.external.group, injection.cue
+            group = first.external.group
+            cue = injection.cue
             grouped = (replace(event, group=group, cue=cue) for event in events)
             injections += (Injection(event, moment, injection.leader) for event in grouped)
         else:

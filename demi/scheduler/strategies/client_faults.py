@@ -107,7 +107,9 @@ class FaultFollower(Wrapper):
         super().__init__(inner)
         self._is_ready = is_ready
         self.offers = True
-        self._client_names, self._server_names, self._faults = clients, servers, faults
+        self._client_names = clients
+        self._server_names = servers
+        self._faults = faults
         self.moments: list[Moment] = []
         self.injected = 0
         self._counts = Counter[Exchange | None]()
@@ -135,7 +137,8 @@ class FaultFollower(Wrapper):
         if event is None and self._is_in_force:  # The run is over, or its end would be armed.
             return None
         if not (self._next or self._is_in_force):
-            self._next, self._repairs = self._repairs, []
+            self._next = self._repairs
+            self._repairs = []
         if not self._next and event is not None:
             for exchange, lane in self._exchanges_before(event):
                 if not (self._is_in_force or self._next):
@@ -154,9 +157,11 @@ class FaultFollower(Wrapper):
     def _exchanges_before(self, event: Event) -> list[tuple[Exchange, int]]:
         """Return the moments just before an event, each with the lane that it concerns, or 0 for all."""
         kind, node, peer, number = event
-        names, lane = self._world.names, number >> LANE_BITS
+        names = self._world.names
+        lane = number >> LANE_BITS
         if kind == Kind.TIMER and not is_continuation(event):
-            latest, self._latest = self._latest, {}
+            latest = self._latest
+            self._latest = {}
             return [
                 (Exchange(names[client], names[server], *state), 0)
                 for (client, server), state in latest.items()
@@ -187,7 +192,8 @@ class FaultFollower(Wrapper):
         if self._is_ready is not None and not self._is_ready():
             return
         self._is_ready = None
-        world, now = self._world, now_of(self._world)
+        world = self._world
+        now = now_of(self._world)
         clock = self._clocks.get(world.names.index(exchange.client))
         timeout = max(0.0, due_of(world, clock) - now) if clock else 0.0
         self.moments.append(Moment(exchange, self._counts[exchange], now, timeout))

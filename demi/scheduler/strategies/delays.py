@@ -26,7 +26,8 @@ LONGER_DELAYS_SECONDS = (0.1, 1.0, 2.0, 5.0, 10.0)
 STALLS_SECONDS = (0.002, 0.02, 0.1, 1.0, 5.0)
 """The lengths of stalls, for a timeout of an event loop that no wait has shown yet."""
 
-_OPENINGS, _LOSSES = ("connect", "accepted"), ("refused", "fin", "closed", "reset")
+_OPENINGS = ("connect", "accepted")
+_LOSSES = ("refused", "fin", "closed", "reset")
 """The labels of the messages with which a connection begins and ends."""
 WITHOUT_DATA = (*_OPENINGS, *_LOSSES)
 _FIRST_EXTERNAL: Event = (FIRST_EXTERNAL, -1, -1, -1)
@@ -56,7 +57,8 @@ class _TimerRacer(Inserter):
 
     def _draw_delay(self, event: Event, nodes: Sequence[int]) -> float:
         """Return a delay in seconds after which a timer of one of the nodes has expired, or 0 if none can."""
-        world, draws = self._world, self._draws
+        world = self._world
+        draws = self._draws
         now = node_time_of(world, event[1])
         timers = [timer for timer in sorted(self._timers) if timer[1] in nodes and timer != event]
         waits = [max(0.0, due_of(world, timer) - now) for timer in timers]
@@ -91,7 +93,8 @@ class Delayer(_TimerRacer):
         preempted thread. With `overrides_policy`, even `ordered` timers may overtake it.
         """
         super().__init__(inner, max_seconds, draws, numbers)
-        self._anchor, self._overrides_policy = anchor, overrides_policy
+        self._anchor = anchor
+        self._overrides_policy = overrides_policy
         self._trusted = trusted
         self._preempted: set[Event] = set()
         self._held: Event | None = None
@@ -106,7 +109,8 @@ class Delayer(_TimerRacer):
 
     def _restrict(self, enabled: Sequence[Event]) -> Sequence[Event]:
         """Return the enabled events without the delayed one, for as long as its delay lasts."""
-        held, world = self._held, self._world
+        held = self._held
+        world = self._world
         if held is None:
             return enabled
         others = [
@@ -169,7 +173,8 @@ class Overtaker(Wrapper):
 
     def __init__(self, inner: Strategy, anchor: Anchor, later: str) -> None:
         super().__init__(inner)
-        self._anchor, self._later = anchor, later
+        self._anchor = anchor
+        self._later = later
         self._held: Event | None = None
         self._has_overtaker = False
 
@@ -241,7 +246,8 @@ class LoopStaller(_TimerRacer):
     ) -> None:
         """Wrap a strategy to stall the loop iteration `turn` of the anchor's step, by up to `max_seconds`."""
         super().__init__(inner, max_seconds, draws, numbers)
-        self._anchor, self._turn = anchor, turn
+        self._anchor = anchor
+        self._turn = turn
 
     def _intercept(self, event: Event, enabled: Sequence[Event]) -> Event:
         """If the chosen event is the step to stall, return an input that stalls the event loop and plan
@@ -326,7 +332,8 @@ class RecoveryBreaker(Wrapper):
 
     def __init__(self, inner: Strategy, messages: int, is_fault: Callable[[Event], bool]) -> None:
         super().__init__(inner)
-        self._messages_left, self._is_fault = messages, is_fault
+        self._messages_left = messages
+        self._is_fault = is_fault
         self._has_failed = self._is_repaired = self._is_noticed = False
         self._sent_since: set[Event] = set()
 
@@ -362,7 +369,8 @@ class OutageKeeper(Wrapper):
         self._until: float | None = None
 
     def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
-        world, first = self._world, bisect_left(enabled, _FIRST_EXTERNAL)
+        world = self._world
+        first = bisect_left(enabled, _FIRST_EXTERNAL)
         repairs = [event for event in enabled[first:] if is_repair(world.external(event))]
         if repairs and self._until is None:
             self._until = now_of(world) + self._seconds

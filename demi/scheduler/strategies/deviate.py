@@ -42,7 +42,8 @@ SHUFFLING_MACHINE = 7
 """In traces of earlier machines a backlog arrives oldest first, which must not count as a deviation."""
 MAX_OVERTAKERS = 256
 """In a burst of clients, most messages are overtaken by a few others, and some by up to so many. A guess."""
-_LATE, _NEVER = 1 << 40, 1 << 62
+_LATE = 1 << 40
+_NEVER = 1 << 62
 _TIMER = int(Kind.TIMER)
 Due = tuple[bool, float, int]
 
@@ -108,7 +109,8 @@ class OrdinaryOrder:
         return _LATE <= self.age(event) < _NEVER
 
     def _note_external(self, step: Step) -> None:
-        order, self._backlog_order = self._backlog_order, None
+        order = self._backlog_order
+        self._backlog_order = None
         if step.event[0] == Kind.INJECT and self._world.label(step.event) == REST:
             external = self._world.external(step.event)
             self._backlog_order = read_backlog_order(external)
@@ -145,7 +147,8 @@ class OrdinaryOrder:
 
     def _ends_a_wait(self, event: Event) -> bool:
         """Return whether an event lets processes get the messages that have waited for them."""
-        world, is_boot = self._world, event[1] < 0 or event[0] == Kind.START
+        world = self._world
+        is_boot = event[1] < 0 or event[0] == Kind.START
         if (
             is_boot
             or world.capabilities.how != "processes"
@@ -198,7 +201,8 @@ class OrdinaryOrder:
 
 def _interleave(lanes: Sequence[Sequence[Event]], draws: Draws) -> list[Event]:
     """Return the messages of some connections in a random order in which those of each keep theirs."""
-    queues, merged = [deque(lane) for lane in lanes], []
+    queues = [deque(lane) for lane in lanes]
+    merged = []
     while queues:
         index = draws.below(len(queues))
         merged.append(queues[index].popleft())
@@ -241,7 +245,8 @@ class _Clock:
 
     def count_event(self) -> None:
         """Count one more event."""
-        time, count = now_of(self._world), self.moment[1] + 1
+        time = now_of(self._world)
+        count = self.moment[1] + 1
         self.moment = (time, count if time == self.moment[0] else 0)
 
 
@@ -261,7 +266,8 @@ class Deviations:
 
     def before(self, event: Event, enabled: Sequence[Event]) -> None:
         """Record the chosen event with its moment, and the older events that it overtakes."""
-        here, order = len(self._events), self._order
+        here = len(self._events)
+        order = self._order
         choice: Taken = event
         if event >= _OUTSIDE:
             choice = self._world.external(event)
@@ -336,7 +342,8 @@ class Scheduled(Lenient):
     def __init__(self, plan: Sequence[Chosen], steps: int) -> None:
         """Store the planned events, and the limit on the steps of a run."""
         super().__init__(())
-        self._events, self._most = plan, steps
+        self._events = plan
+        self._most = steps
         self._waits = {planned.name for planned in plan if planned.external is None}
 
     def begin(self, world: World, seed: int, boot: Step) -> bool:
@@ -396,7 +403,8 @@ class Scheduled(Lenient):
         messages = enabled[:middle]
         timers = enabled[middle : bisect_left(enabled, _OUTSIDE, middle)]
         if self._waits:
-            messages, timers = self._free(messages), self._free(timers)
+            messages = self._free(messages)
+            timers = self._free(timers)
         return self._order.first(messages, timers)
 
     def _free(self, events: Sequence[Event]) -> list[Event]:
@@ -426,7 +434,8 @@ class Deviate:
         self, deviations: int = 3, length: int = 1000, weights: Mapping[str, float] | None = None
     ) -> None:
         """Allow up to `deviations` deviations within the first `length` steps of a run."""
-        self._most, self._length = deviations, length
+        self._most = deviations
+        self._length = length
         self._by_class = weights or {}
 
     def begin(self, world: World, seed: int, boot: Step) -> bool:
@@ -471,7 +480,8 @@ class Deviate:
 
     def _delay(self) -> int:
         """Draw the steps until an external event happens, so that it falls within the run."""
-        steps, left = self._span() - 1, max(1, self._length - self._step)
+        steps = self._span() - 1
+        left = max(1, self._length - self._step)
         return steps if steps < left else self._draws.below(left)
 
     def _external(self, enabled: Sequence[Event], first: int) -> Event | None:

@@ -8,8 +8,12 @@ from demi.core.events import INTERRUPT, Event
 from demi.scheduler.strategies.base import Draws, Strategy
 from demi.scheduler.strategies.wrappers import RUNS_CODE, InputNumbers, Inserter
 
-GIVE_WAY, SWEEP, GATHER, CROSS = "give_way", "sweep", "gather", "cross"
-MIX, LAG = "mix", "lag"
+GIVE_WAY = "give_way"
+SWEEP = "sweep"
+GATHER = "gather"
+CROSS = "cross"
+MIX = "mix"
+LAG = "lag"
 """The names of the tactics of holds; see `demi/fuzzer/hold_plans.py`."""
 
 
@@ -25,7 +29,8 @@ class HoldArmer(Inserter):
         numbers: InputNumbers,
     ) -> None:
         super().__init__(inner, len(holds), draws, numbers)
-        self._node, self._holds = node, holds
+        self._node = node
+        self._holds = holds
 
     def _intercept(self, event: Event, enabled: Sequence[Event]) -> Event:
         if event[0] not in RUNS_CODE or event[1] != self._node:

@@ -55,7 +55,8 @@ class LoopInterrupter(Inserter):
         skip: int = 0,
     ) -> None:
         super().__init__(inner, budget, draws, numbers)
-        self._node, self._skip = node, skip
+        self._node = node
+        self._skip = skip
 
     def begin(self, world: World, seed: int, boot: Step) -> bool:
         """Start a run, and select the node to interrupt: the given one, or a random one."""

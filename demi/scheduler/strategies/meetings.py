@@ -109,7 +109,9 @@ class MeetingRecorder(ShapeRecorder):
     def after(self, step: Step) -> None:
         """Add the turns of a finished step, and the events that could have arrived between them."""
         super().after(step)
-        kind, shape, turns = self._kind, self._shape, self._turns
+        kind = self._kind
+        shape = self._shape
+        turns = self._turns
         self._origins.update(dict.fromkeys((*step.sent, *step.armed), self._origin))
         if kind is not None and self._is_program_step:
             stats = shape.kinds[kind]
@@ -193,16 +195,20 @@ class MeetingArranger(Inserter):
         numbers: InputNumbers,
     ) -> None:
         super().__init__(inner, MAX_MEETINGS * MAX_BATCHED_TIMERS, draws, numbers)
-        self._meeting, self._turn, self._node = meeting, turn, meeting.first[1]
+        self._meeting = meeting
+        self._turn = turn
+        self._node = meeting.first[1]
         self._shape = shape
         self._second: StepKind | None = meeting.second
         """The kind of event that is to arrive in the step which is being interrupted."""
-        self._horizon, self._max_seconds = horizon, max_seconds
+        self._horizon = horizon
+        self._max_seconds = max_seconds
         self._meetings_left = MAX_MEETINGS
         self._patience = self._max_patience = max(shape.length, MIN_HOLDING_STEPS)
         """For how many more steps events are held back without a meeting."""
         self._manner = manner = _draw_manner(meeting, shape, draws)
-        self._takes_any, self._keeps_input = manner.takes_any, manner.keeps_input
+        self._takes_any = manner.takes_any
+        self._keeps_input = manner.keeps_input
         self._last_input: Event | None = None
         self._kinds: dict[Event, StepKind] = {}
         self._held: list[Event] = []
@@ -256,7 +262,8 @@ class MeetingArranger(Inserter):
 
     def _seconds_to_hold(self, enabled: Sequence[Event]) -> list[Event]:
         """Return the pending events of the meeting's second kind, except those that may pass."""
-        seen, pending = self._seen, self._pending(self._meeting.second, enabled)
+        seen = self._seen
+        pending = self._pending(self._meeting.second, enabled)
         return [
             event for event in pending if seen.setdefault(event, len(seen)) >= self._manner.passes
         ]
@@ -279,7 +286,8 @@ class MeetingArranger(Inserter):
         """Hide the second event, and the first until it can be met. Piling up also hides timers."""
         if not self._budget:
             return enabled
-        world, first = self._world, self._meeting.first
+        world = self._world
+        first = self._meeting.first
         enabled = self._without_last_input(enabled)
         seconds = self._seconds_to_hold(enabled)
         firsts = [e for e in enabled if e[1] == self._node and self._kind(e) == first]
@@ -326,7 +334,9 @@ class MeetingArranger(Inserter):
 
     def _intercept(self, event: Event, enabled: Sequence[Event]) -> Event:
         """With some probability, interrupt the chosen step if it is the first of a possible meeting."""
-        draws, shape, kind = self._draws, self._shape, self._kind(event)
+        draws = self._draws
+        shape = self._shape
+        kind = self._kind(event)
         if event[1] != self._node or not (turns := shape.turns_of(kind)):
             return event
         turn = 1 + draws.below(turns) if draws.below(4) else 1
@@ -335,7 +345,8 @@ class MeetingArranger(Inserter):
                 return event
             is_first = self._meetings_left == MAX_MEETINGS
             turn = self._turn if is_first or draws.below(2) else turn
-            self._second, self._takes_any = self._meeting.second, True
+            self._second = self._meeting.second
+            self._takes_any = True
         else:
             others = [
                 meeting.second
@@ -349,7 +360,8 @@ class MeetingArranger(Inserter):
             self._second = draws.choice(others)
         self._meetings_left -= 1
         self._chain = int(self._manner.adds_cancellation or not draws.below(4))
-        self._patience, self._is_aiming = self._max_patience, True
+        self._patience = self._max_patience
+        self._is_aiming = True
         is_input_after_timer = (event[0], self._second[0]) == (Kind.TIMER, Kind.INJECT)
         if is_input_after_timer and turn == 1 and draws.below(2):
             return self._insert(INTERRUPT, {TURNS: turn, SAME_TURN: True}, event)
@@ -362,7 +374,8 @@ class MeetingArranger(Inserter):
 
     def _intrude(self, enabled: Sequence[Event]) -> Event | None:
         """Return the next event for the node that has stopped between two turns, or None if it has none."""
-        draws, second = self._draws, self._second
+        draws = self._draws
+        second = self._second
         if second is None:  # The third event of a meeting is of any kind.
             pending = _pending_at(self._world, self._node, enabled)
             seconds = [event for event in pending if not is_continuation(event)]
@@ -373,7 +386,9 @@ class MeetingArranger(Inserter):
         possible = [event for event in seconds if event in enabled]
         has_third = self._chain and len(_pending_at(self._world, self._node, enabled)) > 2
         if possible and has_third and self._budget > 0:
-            self._chain, self._second, self._is_aiming = self._chain - 1, None, True
+            self._chain = self._chain - 1
+            self._second = None
+            self._is_aiming = True
             turns = 1 + draws.below(1 + draws.below(MAX_TURNS))
             return self._insert(INTERRUPT, {TURNS: turns}, draws.choice(possible))
         if possible:
@@ -386,8 +401,10 @@ class MeetingArranger(Inserter):
 
         That is an earlier timer of its node, or else the input that lets it overtake other events.
         """
-        world, node = self._world, self._node
-        due, timers = due_of(world, timer), self._timers_of(node)
+        world = self._world
+        node = self._node
+        due = due_of(world, timer)
+        timers = self._timers_of(node)
         wait = due - node_time_of(world, node)
         if wait > self._max_seconds or timers.index(timer) >= MAX_BATCHED_TIMERS:
             return None

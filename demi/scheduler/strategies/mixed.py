@@ -34,7 +34,8 @@ class Mixed:
     offers = False
 
     def __init__(self, profile: Profile, depth: int) -> None:
-        self._profile, self._depth = profile, depth
+        self._profile = profile
+        self._depth = depth
 
     def begin(self, world: World, seed: int, boot: Step) -> bool:
         """Select the strategy for this seed, and start a run with it."""

@@ -37,7 +37,9 @@ class Behaviours:
         if step.event != self._expected:
             return False
         self._expected = None
-        world, sent, known = self._world, step.sent, len(self._seen)
+        world = self._world
+        sent = step.sent
+        known = len(self._seen)
         kind, node, _, _ = step.event
         answer = kind_of(world, sent[0])[3] if sent and sent[0] not in step.lost else ""
         self._seen.add((kind, node, self._label, answer, len(sent) > 1, bool(step.armed)))
@@ -61,12 +63,15 @@ class RepetitionLimiter(Wrapper):
         The run does not end while `must_go_on` returns True.
         """
         super().__init__(inner)
-        self._patience, self._must_go_on = patience, must_go_on
+        self._patience = patience
+        self._must_go_on = must_go_on
         self.has_ended_run = False
 
     def begin(self, world: World, seed: int, boot: Step) -> bool:
         """Start a run in which every behaviour is still new."""
-        self._behaviours, self._repeated, self.has_ended_run = Behaviours(world), 0, False
+        self._behaviours = Behaviours(world)
+        self._repeated = 0
+        self.has_ended_run = False
         return super().begin(world, seed, boot)
 
     def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:

@@ -21,7 +21,8 @@ from demi.interpose.network.model import is_continuation
 from demi.scheduler.strategies.base import Draws, event_class, weight_of
 
 MAX_STORM_EVENTS = 6
-MIN_CALM_EVENTS, MAX_CALM_EVENTS = 3, 80
+MIN_CALM_EVENTS = 3
+MAX_CALM_EVENTS = 80
 SLOW_SHARE = 0.3
 """The share of event classes that are slow."""
 SLOWEST_EXPONENT = 2.5
@@ -53,7 +54,9 @@ class _PhaseWeights(dict[_Class, float]):
     def __init__(
         self, slow_set: int, by_group: tuple[float, float, float], by_name: Mapping[str, float]
     ) -> None:
-        self._slow_set, self._by_group, self._by_name = slow_set, by_group, by_name
+        self._slow_set = slow_set
+        self._by_group = by_group
+        self._by_name = by_name
 
     def __missing__(self, key: _Class) -> float:
         """Compute and cache the weight of a (class, node, group) in this phase."""
@@ -106,7 +109,8 @@ class Phases:
 
     def _begin_phase(self) -> None:
         """Switch between storm and calm, and draw the new phase's length and weights."""
-        draws, unit = self._draws, self._draws.unit
+        draws = self._draws
+        unit = self._draws.unit
         self._in_storm = not self._in_storm
         if self._in_storm:
             slow_set = draws.below(1 << 30)

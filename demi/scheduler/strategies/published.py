@@ -127,7 +127,8 @@ class Pct:
         for event in enabled:
             found = self._priority_of(event)
             if found > top:
-                best, top = event, found
+                best = event
+                top = found
         if best is not None and self._step in self._changes:
             self._priority[self._process[best]] = self._changes.pop(self._step)
             return self.choose(enabled, last)
@@ -192,7 +193,9 @@ class Pos:
 
     def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
         """Redraw the priorities at the node that just ran, and return the event with the highest one."""
-        priority, weights, draws = self._priority, self._weights, self._draws
+        priority = self._priority
+        weights = self._weights
+        draws = self._draws
         self._left -= 1
         if self._left < 0:
             self._priority = priority = {}
@@ -208,7 +211,8 @@ class Pos:
             if found is None:
                 found = priority[event] = weights.priority(event, draws)
             if found > top:
-                best, top = event, found
+                best = event
+                top = found
         return best
 
     def draw(self, kind: str, bound: int) -> int:
@@ -237,7 +241,8 @@ class FifoOrder:
 
     def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
         """Queue the events that are new since the last step, and return the oldest enabled one."""
-        queue, known = self._queue, self._known
+        queue = self._queue
+        known = self._known
         if last is not None:
             known.difference_update((last.event, *last.lost, *last.cancelled))
             nudged = enabled if last.event != self._taken else ()  # a step that we were not shown
@@ -255,7 +260,8 @@ class FifoOrder:
 
     def _next(self, enabled: Sequence[Event]) -> Event:
         """Remove and return the oldest enabled event of the queue."""
-        queue, known = self._queue, self._known
+        queue = self._queue
+        known = self._known
         for _ in range(len(queue)):
             event = queue.popleft()
             if event not in known:
@@ -272,7 +278,8 @@ class FifoOrder:
         return 0
 
 
-_DELIVER, _TIMER = int(Kind.DELIVER), int(Kind.TIMER)
+_DELIVER = int(Kind.DELIVER)
+_TIMER = int(Kind.TIMER)
 _TIMERS: Event = (_TIMER, -1, -1, -1)
 _RETRIES = range(RETRIES_MAX)
 
@@ -315,7 +322,9 @@ class SrcDstFifo:
                 self._count(last)
         heads = bisect_left(enabled, _TIMERS)
         others = len(enabled) - heads
-        unit, weights, pending = self._unit, self._weights, others + self._flying
+        unit = self._unit
+        weights = self._weights
+        pending = others + self._flying
         for _ in _RETRIES:
             if not heads or int(unit() * pending) < others:
                 event = enabled[heads + int(unit() * others)]

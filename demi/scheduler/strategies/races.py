@@ -42,7 +42,8 @@ def find_rivals(visits: Iterable[PlaceVisit]) -> dict[PlaceKey, set[str]]:
     uses: dict[tuple[int, str], dict[int, dict[_Use, set[int]]]] = defaultdict(
         lambda: defaultdict(lambda: defaultdict(set))
     )
-    following, last_place = defaultdict[PlaceKey, set[str]](set), dict[tuple[int, int], str]()
+    following = defaultdict[PlaceKey, set[str]](set)
+    last_place = dict[tuple[int, int], str]()
     for visit in visits:
         thread = visit.node, visit.thread
         if thread in last_place:

@@ -187,7 +187,8 @@ class ShapeRecorder:
     """An observer that adds one run to a `RunShape`. Call `finish` when the run is over."""
 
     def __init__(self, world: World, shape: RunShape) -> None:
-        self._world, self._shape = world, shape
+        self._world = world
+        self._shape = shape
         self._step_visits: list[PlaceVisit] = []
         self._run_visits: list[PlaceVisit] = []
         self._counts = Counter[StepKind]()
@@ -247,7 +248,8 @@ class ShapeRecorder:
 
     def _take_lines(self) -> None:
         """Move the last step's visits of the source lines of processes into the shape."""
-        shape, visits = self._shape, self._step_visits
+        shape = self._shape
+        visits = self._step_visits
         shape.nodes_with_lines.update(visit.node for visit in visits if visit.has_lines)
         for visit in visits if not shape.runs else ():
             if visit.line is not None:
@@ -275,7 +277,8 @@ class ShapeRecorder:
         self._shape.runs += 1
         self._shape.visits += len(self._run_visits)
         visits = dict.fromkeys(self._run_visits)
-        threads, users = defaultdict[int, set[int]](set), defaultdict[Hashable, set[int]](set)
+        threads = defaultdict[int, set[int]](set)
+        users = defaultdict[Hashable, set[int]](set)
         written: set[Hashable] = set()
         for visit in visits:
             threads[visit.node].add(visit.thread)
@@ -288,10 +291,8 @@ class ShapeRecorder:
             if place is not None and len(threads[visit.node]) > 1:
                 changing = written & {(visit.node, name) for name in (*visit.reads, *visit.writes)}
                 place.matters |= bool(changing) or not visit.only_reads
-                conflicts, thread = (
-                    any(len(users[name]) > 1 for name in changing),
-                    (visit.node, visit.thread),
-                )
+                conflicts = any(len(users[name]) > 1 for name in changing)
+                thread = (visit.node, visit.thread)
                 # What a thread has just read goes stale before its next statement, whatever that is.
                 place.conflicts |= conflicts or thread in after_conflict
                 after_conflict.discard(thread)
@@ -304,7 +305,8 @@ class ShapeRecorder:
 
     def _add_thread_facts(self) -> None:
         """Add what a run of Python threads has executed, and how it has ended."""
-        shape, facts = self._shape, diagnostics_of(self._world)
+        shape = self._shape
+        facts = diagnostics_of(self._world)
         shape.executed_modules.update(facts.executed_modules)
         shape.starts_event_loop |= facts.starts_event_loop
         shape.contested_imports.update(facts.contested_imports)

@@ -26,7 +26,9 @@ from demi.scheduler.strategies.novelty import Behaviours
 from demi.scheduler.strategies.shape import kind_of
 
 # Weights are relative to a message that has just been sent within one side.
-HASTY_TIMER_WEIGHT, TIMER_WEIGHT, RESTING_TIMER_WEIGHT = 100.0, 1e-7, 1e-14
+HASTY_TIMER_WEIGHT = 100.0
+TIMER_WEIGHT = 1e-7
+RESTING_TIMER_WEIGHT = 1e-14
 CROSSING_WEIGHT = 2e-9
 """A message to the other side waits even for the timers, unless those are resting."""
 EXTERNAL_WEIGHTS = (30.0, 3.0, 0.5)
@@ -88,7 +90,8 @@ class _Types(dict[Event, tuple[_Type, float]]):
     """The type of each pending event and the target's own weight for it, computed on first use."""
 
     def __init__(self, world: World, by_name: Mapping[str, float]) -> None:
-        self._world, self._by_name = world, by_name
+        self._world = world
+        self._by_name = by_name
 
     def __missing__(self, event: Event) -> tuple[_Type, float]:
         """Compute and cache the type and the weight of an event."""
@@ -119,7 +122,9 @@ class Splits:
         self._haste_chance = draws.choice(style.haste_chances)
         self._max_timers_in_a_row = draws.choice(style.timers_in_a_row)
         self._external_weight = draws.choice(EXTERNAL_WEIGHTS)
-        self._nodes, self._steps, self._timers_in_a_row = range(len(world.names)), 0, 0
+        self._nodes = range(len(world.names))
+        self._steps = 0
+        self._timers_in_a_row = 0
         self._types, self._behaviours = _Types(world, self._by_name), Behaviours(world)
         self._sent_at: dict[Event, int] = {}
         self._counts: dict[_Type, int] = {}
@@ -128,7 +133,8 @@ class Splits:
 
     def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
         """Take note of the last step, and draw an enabled event by the weights of the current split."""
-        unit, event = self._draws.unit, None
+        unit = self._draws.unit
+        event = None
         if last is not None:
             self._note(last)
             # What a node does for the first time is often a change of role or phase, and bugs need
@@ -168,8 +174,13 @@ class Splits:
         # A hundred offered inputs of one type weigh as much as a single one.
         offered = Counter(kind for kind, _ in types[bisect_left(enabled, _FIRST_EXTERNAL) :])
         usual_timer, first_timer = self._weigh_timers()
-        side, sent_at, counts, weights = self._side, self._sent_at, self._counts, []
-        now, by_age, by_count = self._steps + 1, self._style.age_exponent, self._frequency_exponent
+        side = self._side
+        sent_at = self._sent_at
+        counts = self._counts
+        weights = []
+        now = self._steps + 1
+        by_age = self._style.age_exponent
+        by_count = self._frequency_exponent
         for event, (event_type, weight) in zip(enabled, types, strict=True):
             kind, node, peer, _ = event
             count = counts.get(event_type, 0)

@@ -71,7 +71,8 @@ class Switch:
         others = [message for message in messages if message not in self._held]
         if others:
             return min(others, key=self._order.age)
-        self._left, self._held = -1, None
+        self._left = -1
+        self._held = None
         return self._order.first(messages, timers)
 
     def _begin_group(self, inputs: Sequence[Event]) -> Event:

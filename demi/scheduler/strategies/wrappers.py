@@ -18,7 +18,8 @@ class Wrapper:
     """Passes every decision on to an inner strategy. Subclasses change some of them."""
 
     def __init__(self, inner: Strategy) -> None:
-        self.name, self.offers = inner.name, inner.offers
+        self.name = inner.name
+        self.offers = inner.offers
         self._inner = inner
 
     def begin(self, world: World, seed: int, boot: Step) -> bool:
@@ -88,7 +89,9 @@ class Inserter(Wrapper):
     def __init__(self, inner: Strategy, budget: int, draws: Draws, numbers: InputNumbers) -> None:
         """Wrap a strategy, and allow up to `budget` inserted inputs in a run."""
         super().__init__(inner)
-        self._budget, self._draws, self._numbers = budget, draws, numbers
+        self._budget = budget
+        self._draws = draws
+        self._numbers = numbers
         self._planned: list[Event] = []  # The next one is last.
 
     def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
@@ -138,7 +141,8 @@ class Anchor:
 
     def __init__(self, kind: StepKind, skip: int = 0) -> None:
         """Select the step of this kind that comes after `skip` others of the same kind."""
-        self.kind, self._skip = kind, skip
+        self.kind = kind
+        self._skip = skip
         self._seen: set[Event] = set()
 
     def is_reached(self, world: World, event: Event) -> bool:

@@ -25,7 +25,8 @@ from demi.trace.model import Trace
 
 def read_history(trace: Trace) -> list[Call]:
     """Return all calls of the workload, in the order in which they have begun."""
-    history, nodes = History(), {*trace.header.nodes}
+    history = History()
+    nodes = {*trace.header.nodes}
     if WORKLOAD_CLIENT not in nodes:
         return []
     for step, entry in enumerate(trace.entries, 1):

@@ -24,19 +24,22 @@ class _StoredCue(msgspec.Struct, omit_defaults=True):
     earlier: list[object] = []
 
 
-MAX_SECONDS, MAX_COUNT = 1e9, 1_000_000
+MAX_SECONDS = 1e9
+MAX_COUNT = 1_000_000
 """A stored cue with a greater number is damaged, and would make a run wait for ever."""
 
 
 def cue_to_json(cue: Cue) -> object:
     after = cue.after
     stored = _StoredCue(cue.step, actor=cue.actor, source=cue.source)
-    stored.pause, stored.waited = round(cue.pause, 6), round(cue.waited, 6)
+    stored.pause = round(cue.pause, 6)
+    stored.waited = round(cue.waited, 6)
     stored.earlier = [*map(cue_to_json, cue.earlier)]
     if any(after.delay):
         stored.delay = round(after.delay.seconds, 6), after.delay.events
     if isinstance(after, AtStep):
-        stored.kind, stored.nth = after.kind, after.nth
+        stored.kind = after.kind
+        stored.nth = after.nth
     elif isinstance(after, AtElection):
         stored.election = True
     elif after.link:

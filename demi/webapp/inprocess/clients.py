@@ -93,13 +93,15 @@ def client_log(host: Host) -> ClientLog:
 
 async def ask(host: Host, part: str, at: int, request: Any) -> None:
     """Send the request that has the position `at` in a part of the scenario."""
-    log, index = client_log(host), len(client_log(host).exchanges)
+    log = client_log(host)
+    index = len(client_log(host).exchanges)
     method, path, headers, body = log.session.build_request(request)
     text = describe_request(method, path, body.decode("utf-8", "replace"))
     result = HttpResult(request["operation"], 0, None, log.next_moment(), 0, text)
     log.exchanges.append(Exchange(part, at, request, result, host.name))
     headers |= request_headers(host, part, at)
-    run, fault = graded_run(host), fault_of(request)
+    run = graded_run(host)
+    fault = fault_of(request)
     if FAULT in request and run:
         watch_request(host, headers[REQUEST_HEADER], fault)
     try:
@@ -107,9 +109,14 @@ async def ask(host: Host, part: str, at: int, request: Any) -> None:
     except ConnectionRefusedError:
         if not (run and run.stub.has_restarted):
             raise
-        run.stub.is_unsteady, status, fields, data = True, 0, {}, b""
+        run.stub.is_unsteady = True
+        status = 0
+        fields = {}
+        data = b""
     if run and run.stub.is_dead:  # What a crashed application answers does not arrive.
-        status, fields, data = 0, {}, b""
+        status = 0
+        fields = {}
+        data = b""
     content = log.session.record_response(
         request, status, fields, data, at if part == FIRST else None
     )
@@ -165,7 +172,8 @@ async def _read_response(reader: asyncio.StreamReader) -> tuple[int, dict[str, s
     headers: dict[str, str] = {}
     for line in lines:
         name, _, value = line.partition(":")
-        name, value = name.lower(), value.strip()
+        name = name.lower()
+        value = value.strip()
         headers[name] = f"{headers[name]}\n{value}" if name in headers else value
     data = b""
     if "content-length" in headers:

@@ -39,7 +39,8 @@ from demi.webapp.routes import document_of, web_sockets
 from demi.webapp.slow_start import reporting_start
 
 SHARED = ("sqlmodel", "alchemical")  # packages that keep a registry of the program's classes
-SMALL_MODULES_MAX, SMALL_PATHS_MAX = 20, 20
+SMALL_MODULES_MAX = 20
+SMALL_PATHS_MAX = 20
 TEMPLATES_MAX = 80
 IMPORT_SECONDS = 300.0 * SLOWDOWN  # of a program with large packages, on a busy machine
 _SERVERS = {"uvicorn": "run", "aiohttp.web": "run_app", "flask": "Flask.run"}

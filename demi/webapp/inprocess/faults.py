@@ -45,7 +45,8 @@ class FaultyStub(Stub):
 
     def restart(self) -> None:
         """Take note that the application starts again."""
-        self.has_restarted, self.is_dead = self.is_dead or self.has_restarted, False
+        self.has_restarted = self.is_dead or self.has_restarted
+        self.is_dead = False
 
     def before_call(self, call: Call) -> bool:
         if self.is_dead:
@@ -69,7 +70,8 @@ class FaultyStub(Stub):
 
     def after_statement(self, connection: sqlite3.Connection, sql: str, changed: bool) -> None:
         """List the commit that a statement may have been."""
-        statement, tables = parse_sql(sql), self._transactions.setdefault(connection, set())
+        statement = parse_sql(sql)
+        tables = self._transactions.setdefault(connection, set())
         if self.has_restarted and not request_label():
             self.is_unsteady |= changed or statement.verb == "DROP"
         tables |= statement.writes - {ANY_TABLE} if changed else set()

@@ -37,7 +37,9 @@ from demi.webapp.inprocess.startup import raise_unless_serving
 Result = TypeVar("Result")
 START_SEED = 0
 _CHUNK_BYTES = 1 << 20
-_RETURNED, _RAISED, _ASKS = "returned", "raised", "asks"
+_RETURNED = "returned"
+_RAISED = "raised"
+_ASKS = "asks"
 
 
 class Template:
@@ -51,13 +53,15 @@ class Template:
         TargetError if it does not listen.
         """
         # A world's very first start also fills the caches of libraries, which no replay does.
-        self.world, self.boot = world, world.reset(START_SEED)
+        self.world = world
+        self.boot = world.reset(START_SEED)
         self._entries: list[Entry] = []
         self._recorder = Recorder(world, self._entries.append)
         self._recorder.began(self.boot)
         raise_unless_serving(world, run_until_quiescent(world, self._recorder), place)
         self._recorder.write()
-        self._loop, self._loop_steps = world.loop, world.loop.steps
+        self._loop = world.loop
+        self._loop_steps = world.loop.steps
         self._files = _DatabaseFiles(Path(world.loop.threads.databases.folder))
         self.parent: Connection | None = None
         """In a fork, the connection to the process that it was forked from."""
@@ -77,7 +81,8 @@ class Template:
         """Return the result of a function that runs in a fork. `answer` serves the fork's `ask_parent`."""
         self._files.restore()
         ours, theirs = Pipe()
-        parent_pid, pid = os.getpid(), os.fork()
+        parent_pid = os.getpid()
+        pid = os.fork()
         if pid == 0:
             ours.close()
             self._run_in_fork(function, theirs, parent_pid)
@@ -133,7 +138,8 @@ class Template:
         started = _StartedSubject.__new__(_StartedSubject)
         for field in fields(subject):
             setattr(started, field.name, getattr(subject, field.name))
-        started.world, started.boot = self.world, self.boot
+        started.world = self.world
+        started.boot = self.boot
         return started
 
     def record(
@@ -162,7 +168,8 @@ class _StartedSession(Session):
 
     def start(self) -> Step:
         """Check the invariants on the started world, and return the recorded start step."""
-        self.view, self.begun = self.world.observe(), True
+        self.view = self.world.observe()
+        self.begun = True
         self.memory, self.violation = check_start(self.invariants, self.view)
         return self.boot
 
@@ -208,7 +215,8 @@ class _DatabaseFiles:
         """Save a hard link to and a copy of each file of `folder` in a sibling folder whose name ends in
         `suffix`.
         """
-        self.folder, self._kept = folder, folder.with_name(folder.name + suffix)
+        self.folder = folder
+        self._kept = folder.with_name(folder.name + suffix)
         shutil.rmtree(self._kept, ignore_errors=True)
         self._kept.mkdir(parents=True)
         self._names = sorted(path.name for path in folder.glob("*"))

@@ -36,7 +36,8 @@ class _RecordedIdsRun:
         recorded = {}
         for request in program.first:
             for where, source in request["made"]:
-                made, word = word_at(said, source), word_at(request, where)
+                made = word_at(said, source)
+                word = word_at(request, where)
                 if made and word and not made.isdecimal():  # numbers also count other things
                     recorded[made] = word
         first = (

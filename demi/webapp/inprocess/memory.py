@@ -39,7 +39,8 @@ def read_variables(
         for name, module in modules.items()
         if "-packages" not in str(vars(module).get("__file__"))
     }
-    variables, too_large = {}, []
+    variables = {}
+    too_large = []
     visited: set[int] = set()
     postponed: list[tuple[str, str, object]] = []
     found = [
@@ -120,7 +121,8 @@ class _Copier:
     """Converts one variable to JSON data."""
 
     def __init__(self, own: Collection[str], copies_all: bool = False) -> None:
-        self._own, self._copies_all = own, copies_all
+        self._own = own
+        self._copies_all = copies_all
         self.bookkeeping: list[dict[str, object]] = []
         """The attributes that were left out because they are named like caches and locks."""
         self._count = 0

@@ -53,7 +53,8 @@ def _order_by_place(calls: Sequence[CallSite], random: Random) -> list[int]:
 
     Among the places, those next to a use of shared state come first.
     """
-    turns, ranks = Counter[CallSite](), {}
+    turns = Counter[CallSite]()
+    ranks = {}
     for count in random.sample(range(1, len(calls) + 1), len(calls)):
         site = path, line, _ = calls[count - 1]
         ranks[count] = turns[site], line not in _conflicting_lines(path)

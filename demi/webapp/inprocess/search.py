@@ -48,7 +48,8 @@ class InProcessSearch:
             self._subject = shared
         else:
             self._subject = Subject(shared.target, dict(shared.config))
-        self._plan, self._keep = plan, keep
+        self._plan = plan
+        self._keep = keep
         self._ordering = scope.ordering(shared.config)
         self._funnel = FunnelRecorder(self._ordering)
         self._notices: set[str] = set()
@@ -100,7 +101,8 @@ class InProcessSearch:
         """Add the result of one forked run to a block, recording the traces of new findings."""
         for name in ("sizes", "ends", "activity", "others", "refused", "notices"):
             getattr(block, name).extend(getattr(single, name))
-        block.done, block.error = single.done, single.error
+        block.done = single.done
+        block.error = single.error
         for found in single.found:
             if not (self._plan.each and any(found.kind == known.kind for known in block.found)):
                 block.found.append(self._with_trace(forks, found))

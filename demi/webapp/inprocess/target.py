@@ -100,7 +100,8 @@ class ApplicationBuilder(TargetBuilder):
         self._serve = partial(build_services, look, name, options, call)
         made = self._serve()
         super().__init__(made.name, made._adapter, made._options)
-        self._look, self._options_of_user = look, tuple(options.get("settings", {}))
+        self._look = look
+        self._options_of_user = tuple(options.get("settings", {}))
         added = [*self._choices]  # faults among the options
         _declare(self)
         self._choices[:] = added
@@ -154,7 +155,8 @@ class ApplicationBuilder(TargetBuilder):
             _declare(builder)
             return builder.target.make({name: config[name] for name in self._settings})
 
-        key, look = self._key(config), self._look
+        key = self._key(config)
+        look = self._look
         if key not in self._backends:
             self._backends[key] = (
                 ForkedBackend(world, look.place) if look.is_large else InProcessBackend(world)
@@ -165,7 +167,8 @@ class ApplicationBuilder(TargetBuilder):
         """Return the cached ordering of request pairs to race for a configuration."""
         key = self._key(config)
         if key not in self._orderings:
-            backend, inferred = self._backend(config), self._look.document
+            backend = self._backend(config)
+            inferred = self._look.document
             document = inferred if config["api"] else complete_document(inferred, backend)
             if not self._worlds:
                 backend.close()
@@ -279,7 +282,8 @@ class ApplicationBuilder(TargetBuilder):
 
     def _describe_start(self, config: Config) -> list[str]:
         """Probe the application and return the notes that precede a search."""
-        look, backend = self._look, self._backend(config)
+        look = self._look
+        backend = self._backend(config)
         files = ", ".join(
             sorted(path.removeprefix(os.getcwd() + os.sep) for path in look.databases)
         )

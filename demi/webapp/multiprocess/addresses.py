@@ -21,7 +21,8 @@ from demi.webapp.multiprocess.deployment import DatabaseNode
 MOVES_MAX = 8
 """Each move costs a start of the whole system."""
 _POSTGRES_LOGIN = b"\0\3\0\0"
-_MYSQL_USER_OFFSET, _MYSQL_WITH_DATABASE = 36, 8
+_MYSQL_USER_OFFSET = 36
+_MYSQL_WITH_DATABASE = 8
 
 
 @dataclass

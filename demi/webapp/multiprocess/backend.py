@@ -73,7 +73,8 @@ MAX_EVENTS_PER_RESPONSE = (
     3000  # events without an answer: five virtual minutes of a server that looks at its clock
 )
 WORKERS_SECONDS = 1.0  # virtual: gunicorn starts its workers one after the other
-WORKER_START_SECONDS, JOB_SECONDS = 5.0, 2.0
+WORKER_START_SECONDS = 5.0
+JOB_SECONDS = 2.0
 """Virtual seconds in which background workers start, and in which they notice and finish a job."""
 OTHER_SERVICES_SECONDS = 15.0
 """Virtual seconds by which further services may start later than the first one."""
@@ -126,7 +127,9 @@ class ProcessBackend:
         """Prepare to run a deployment in the world of `subject`, without starting it. `rules` is the
         version of the rules for comparing runs.
         """
-        self.deployment, self.subject, self._observer = deployment, subject, observer
+        self.deployment = deployment
+        self.subject = subject
+        self._observer = observer
         self.world: Any = subject.world
         self.rows: dict[str, StoredRows] = {}
         """For each store, its contents and the saved copy that every run begins with."""
@@ -163,7 +166,8 @@ class ProcessBackend:
             self._forget_runs()
             self._choose_as(Switch())
             self._numbers = Counter(self._numbers_at_start)
-            self.steps_at_start, self._is_fresh = self.steps, True
+            self.steps_at_start = self.steps
+            self._is_fresh = True
         else:
             self.start()
         if self._saved is not None:
@@ -207,7 +211,8 @@ class ProcessBackend:
             ) from None
         self._run_setup_files()
         self._wait_for_workers(WORKER_START_SECONDS)
-        self.steps_at_start, self._is_fresh = self.steps, True
+        self.steps_at_start = self.steps
+        self._is_fresh = True
         if self._observer is None and self._wants_checkpoint:
             self._numbers_at_start = Counter(self._numbers)
             self._started = StartCheckpoint(self.session)
@@ -231,7 +236,8 @@ class ProcessBackend:
 
     def _await_other_services(self) -> None:
         """Let further services start. One that does not listen in time is left out of the search."""
-        deadline, others = self.world.now + OTHER_SERVICES_SECONDS, self.deployment.other_services
+        deadline = self.world.now + OTHER_SERVICES_SECONDS
+        others = self.deployment.other_services
         self._until(
             lambda: (
                 all(map(self.ports, others)) or self.world.now >= deadline or not self._candidates()
@@ -243,7 +249,8 @@ class ProcessBackend:
         """Discard the saved logins, held jobs and clock shift of earlier runs."""
         self._logins.clear()
         self._jobs.open()
-        self._skew, self._witness = 0.0, None
+        self._skew = 0.0
+        self._witness = None
 
     def _drop_checkpoint(self) -> None:
         """Close the checkpoint of the started system, if there is one."""
@@ -315,7 +322,8 @@ class ProcessBackend:
     def _choose_as(self, strategy: Strategy, boot: Step | None = None) -> None:
         """Use `strategy` to choose all following events."""
         strategy.begin(self.world, 0, boot or Step(BOOT))
-        self._strategy, self._last = strategy, None
+        self._strategy = strategy
+        self._last = None
 
     def _candidates(self) -> Sequence[Event]:
         """Return the enabled events, without the messages that are held back."""
@@ -362,8 +370,10 @@ class ProcessBackend:
         """Record a message between two of the deployment's servers, if somebody is listening. Return
         its content then, if it is sent to a database.
         """
-        receiver, sender = self.world.names[event[1]], self.world.names[event[2]]
-        database, prepared = self.deployment.databases.get(receiver), None
+        receiver = self.world.names[event[1]]
+        sender = self.world.names[event[2]]
+        database = self.deployment.databases.get(receiver)
+        prepared = None
         if database is not None and sender in self.deployment.servers:
             self.logins.note(receiver, database.kind, self.world.packet(event).data)
         if database is not None and database.kind == "postgres":
@@ -454,7 +464,8 @@ class ProcessBackend:
         """Wait up to `JOB_SECONDS` for a worker to begin a job that can be held back, and then stop
         holding new jobs.
         """
-        group, deadline = self._jobs.catching, self.world.now + JOB_SECONDS
+        group = self._jobs.catching
+        deadline = self.world.now + JOB_SECONDS
         if group is not None:
             self._until(
                 lambda: (
@@ -487,8 +498,10 @@ class ProcessBackend:
 
         Only statements count toward the switch, since a worker exchanges dozens of messages with its broker.
         """
-        (depth, first), pending = switch.given, list[PendingRequest]()
-        services, switch.way = {self.world.index[name] for name in self.deployment.services}, []
+        depth, first = switch.given
+        pending = list[PendingRequest]()
+        services = {self.world.index[name] for name in self.deployment.services}
+        switch.way = []
 
         def begin(participant: ServiceRequest) -> None:
             """Start a participant of the race: release its job or send its request."""
@@ -641,7 +654,8 @@ class ProcessBackend:
             self.restart()
             return Observation.of_unanswered(scenario, exception)
         run, effects, ends = split_effects(run)
-        accesses, exception = tuple(self._accesses_in(heard)), exception_in_output(heard.output)
+        accesses = tuple(self._accesses_in(heard))
+        exception = exception_in_output(heard.output)
         return Observation(run, accesses, exception, effects=tuple(effects[: len(ends)]))
 
     def at_once(
@@ -702,12 +716,15 @@ class ProcessBackend:
             self.query_database(looks_into(EFFECTS), f"lose {lost_call}")
         witness = self._witness = EffectWitness(self.world, self.deployment, self._observer is None)
         try:
-            attempts, sent, is_steady = self._begin_requests(session, [request]), 0, True
+            attempts = self._begin_requests(session, [request])
+            sent = 0
+            is_steady = True
             if crash_after:
                 node = request.get("service") or self.deployment.service
                 sent, is_steady = self._crash(node, attempts[0], witness, crash_after)
             self._await_responses(attempts)
-            first, witness.request = len(witness.sent) if crash_after else 0, 1
+            first = len(witness.sent) if crash_after else 0
+            witness.request = 1
             if not attempts[0].result(session, None, self._rules).succeeded:
                 attempts += self._begin_requests(session, [request], CLIENTS[1:])
                 self._await_responses(attempts)
@@ -859,13 +876,15 @@ class ProcessBackend:
         self, scenario: Scenario, log_in_again: bool = False
     ) -> tuple[HttpSession, tuple[HttpResult, ...]]:
         """Send the setup requests, or those after the last login if its state has been saved."""
-        session, results = HttpSession(), list[HttpResult]()
+        session = HttpSession()
+        results = list[HttpResult]()
         logins = (count for count, request in enumerate(scenario.first, 1) if request.get("login"))
         login_count = max(logins, default=0)
         key = json.dumps([dict(request) for request in scenario.first[:login_count]])
         if key in self._logins and not log_in_again:
             login = self._logins[key]
-            session, results = deepcopy(login.session), [*login.results]
+            session = deepcopy(login.session)
+            results = [*login.results]
             for rows in login.rows.values():
                 rows.restore()
         remaining = [*zip(scenario.first, positions_of(scenario.first), strict=True)][
@@ -920,7 +939,8 @@ class ProcessBackend:
         clients: Sequence[str] = CLIENTS,
     ) -> list[PendingRequest]:
         """Offer each request to a client of its own."""
-        inputs, pending = [], []
+        inputs = []
+        pending = []
         for client, request in zip(clients, requests, strict=False):
             method, path, headers, body = session.build_request(request)
             message = {"method": method, "path": path, "headers": headers, "body": body.decode()}

@@ -90,7 +90,8 @@ class DeploymentBuilder:
         """Describe an application given as a command or as `module:name`, with its database servers and
         the commands of its workers.
         """
-        self.name, self._folder = name, Path.cwd()
+        self.name = name
+        self._folder = Path.cwd()
         self._words = split_command(place) if " " in place else python_server(place, self._folder)
         self._settings = {WITH: ",".join(servers), WORKER: "\n".join(workers)}
         self._nodes = [SERVICE, *(f"worker{number}" for number in range(1, len(workers) + 1))]

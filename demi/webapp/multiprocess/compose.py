@@ -106,7 +106,8 @@ class _Compose:
     """Builds targets from one Compose file."""
 
     def __init__(self, path: Path, shell: Mapping[str, str], legacy: Rules) -> None:
-        self._path, self._folder = path, path.parent
+        self._path = path
+        self._folder = path.parent
         self._legacy = legacy
         self._config: Config = read_config(path, OURS, shell, legacy)
         self._ours = dict(self._config.content.get(OURS) or {})
@@ -114,7 +115,8 @@ class _Compose:
 
     def read(self) -> tuple[TargetBuilder, str]:
         """Return the target that the services and `x-demi` define, and a note on what was ignored."""
-        ours, config = self._ours, self._config
+        ours = self._ours
+        config = self._config
         more = ours.get("servers") or {}
         for name in self._take_list("without"):
             if self._services.pop(name, None) is None:
@@ -184,7 +186,8 @@ class _Compose:
 
     def _add_test_commands(self, contained: Sequence[str]) -> dict[str, list[str]]:
         """Return the test commands in the images of a file without other work, and add their clients."""
-        ours, template = self._ours, "".join(self._take_list("test_template"))
+        ours = self._ours
+        template = "".join(self._take_list("test_template"))
         if "workload" in ours or "inputs" in ours:
             return {}
         servers = ours["servers"]
@@ -326,7 +329,8 @@ class _Compose:
                 for needed_name in needs
                 if needed_name not in found and needed_name != name
             ]
-            found, left = [*found, *new], [*left, *new]
+            found = [*found, *new]
+            left = [*left, *new]
         return found
 
     def _likely(self, name: str, databases: Iterable[str]) -> tuple[bool, bool, bool]:

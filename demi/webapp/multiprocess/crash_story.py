@@ -43,7 +43,8 @@ def _writes_of(node: str, entries: Sequence[Entry]) -> list[Effect]:
     for entry in entries:
         if entry.name.peer == node and _is_write(entry):
             message = _fields(entry)
-            words, sql = message.get("data"), str(message.get("sql", ""))
+            words = message.get("data")
+            sql = str(message.get("sql", ""))
             name = (
                 " ".join(map(str, words[:2])) if isinstance(words, list) else parse_sql(sql).label
             )
@@ -59,10 +60,12 @@ def tell_crash(trace: Trace, node: str, longer: Trace) -> Trace:
 
     `longer` is the same run with the crash one write later, which shows what the node was about to do.
     """
-    steps, violation = _request_until_crash(trace), trace.violation
+    steps = _request_until_crash(trace)
+    violation = trace.violation
     if not steps or violation is None or trace.footer is None:
         return trace
-    done, all_writes = _writes_of(node, steps), _writes_of(node, _request_until_crash(longer))
+    done = _writes_of(node, steps)
+    all_writes = _writes_of(node, _request_until_crash(longer))
     following = next(iter(all_writes[len(done) :]), None)
     story = (
         describe_crash(node, done[-1], following)

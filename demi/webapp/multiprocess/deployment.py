@@ -235,7 +235,8 @@ def run(command: list[str]) -> list[str]:
 
 
 ROUTES = "routes"
-SERVICE, SETUP_NODE = "api", "setup"
+SERVICE = "api"
+SETUP_NODE = "setup"
 _SQL_SERVERS = ("postgres", "mariadb", "mysql")
 PLACEHOLDER_REQUEST = {"method": "GET", "path": "/", "port": 8000}
 STEPS = 100_000  # of a run: servers look at their clocks

@@ -36,7 +36,9 @@ class EffectWitness:
     """Follows the events of requests that are sent one after the other."""
 
     def __init__(self, world: Any, deployment: Deployment, finds_sources: bool) -> None:
-        self._world, self._deployment, self._finds_sources = world, deployment, finds_sources
+        self._world = world
+        self._deployment = deployment
+        self._finds_sources = finds_sources
         self.request = 0
         """The position of the request that is being served."""
         self.sent: list[Sent] = []
@@ -47,11 +49,13 @@ class EffectWitness:
 
     def before(self, event: Event, message: Mapping[str, object] | None) -> None:
         """Take note of an event. `message` is its content, if it is sent to a database."""
-        world, deployment = self._world, self._deployment
+        world = self._world
+        deployment = self._deployment
         sites = world.locate_before(event) if self._finds_sources else ()
         if event[0] != Kind.DELIVER:
             return
-        receiver, sender = world.names[event[1]], world.names[event[2]]
+        receiver = world.names[event[1]]
+        sender = world.names[event[2]]
         if sender == looks_into(EFFECTS):
             self.unanswered = 0
         if sender not in (*deployment.services, *deployment.workers):
@@ -94,7 +98,8 @@ class EffectWitness:
         ):  # A worker talks to its queue.
             payload = self._world.payload(event)
             message = payload if isinstance(payload, dict) else {"data": payload}
-        sql, words = (message or {}).get("sql"), (message or {}).get("data")
+        sql = (message or {}).get("sql")
+        words = (message or {}).get("data")
         if isinstance(words, list) and words:
             statement = parse_redis([[*map(str, words)]])
             is_job = commit_of(statement, ()).kind is EffectKind.JOB
@@ -117,7 +122,8 @@ class EffectWitness:
         """
         found = [*self._own_effects(first), *((effect, 0) for effect in self._by_workers)]
         has_calls = any(effect.kind is EffectKind.CALL for effect, _ in found)
-        known, kept = [*calls()] if has_calls else [], list[tuple[Effect, int]]()
+        known = [*calls()] if has_calls else []
+        kept = list[tuple[Effect, int]]()
         for effect, end in reversed(found):  # The stub also knows the calls of the setup.
             if effect.kind is not EffectKind.CALL:
                 kept.insert(0, (effect, end))

@@ -83,7 +83,8 @@ class EffectRows:
 
     def __init__(self, ask: Ask, place: str = KEPT) -> None:
         self.limits: list[str] = []
-        self._ask, self._place = ask, place
+        self._ask = ask
+        self._place = place
 
     def keep(self) -> None:
         """Save the state of the effects node."""

@@ -59,7 +59,9 @@ _SOURCES = _PROGRAMS | {
 _ELSEWHERE = re.compile(
     r"^(\.|node_modules$|venv$|env$|tests?$|docs?$|dist$|build$|target$|__pycache__$)"
 )
-_FILES_MAX, _BYTES_MAX = 2000, 200_000  # of a folder, and of a file
+# of a folder, and of a file
+_FILES_MAX = 2000
+_BYTES_MAX = 200_000
 _URL = re.compile(
     r"\b(?:postgres(?:ql)?|mysql|mariadb|rediss?|valkey)(?:\+\w+)?://[^\s\"'`<>(){},;]+"
 )
@@ -132,7 +134,8 @@ def detect_environment(
     found += _in_parts(variables, text)
     said = _kinds(found)
     found += [url for url in _URL.findall(text) if not (_kinds([url]) & said or "$" in url)]
-    there, is_guess = _kinds(found), not (found or wanted)
+    there = _kinds(found)
+    is_guess = not (found or wanted)
     needed = _by_driver(text) if is_guess else wanted
     for kind in map(database_kind, needed):
         if kind.name not in there:
@@ -223,7 +226,8 @@ def _in_parts(variables: Mapping[str, str], text: str) -> Iterator[str]:
             """Return the value of the first variable that is set among `stem` plus each suffix, or ""."""
             return next((variables[stem + end] for end in ends if variables.get(stem + end)), "")
 
-        user, port = said("USER", "USERNAME"), said("PORT")
+        user = said("USER", "USERNAME")
+        port = said("PORT")
         yield (
             f"{kind}://{user}{'@' * bool(user)}{host}{':' * bool(port)}{port}"
             f"/{said('DB', 'NAME', 'DATABASE', 'DBNAME')}"

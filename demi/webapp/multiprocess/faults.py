@@ -38,7 +38,8 @@ class FaultTrial:
     """One request with one fault, in the system of a search. `detail` is what it shows."""
 
     def __init__(self, racer: ProcessRacer, accepted: AcceptedList, scenario: Scenario) -> None:
-        self._racer, self._scenario = racer, scenario
+        self._racer = racer
+        self._scenario = scenario
         self._once = racer.checker.serial(without_fault(scenario), (0,), PLAIN)
         self.detail: Detail | None = None
         self._seen = self._run(racer.system)
@@ -49,7 +50,8 @@ class FaultTrial:
 
     def _run(self, system: ProcessBackend) -> ServiceRun | None:
         """Make the faulty run, or return None if the request has no such effect or cannot be judged."""
-        fault, (_, effects, ends) = fault_of(self._scenario.at_once[0]), split_effects(self._once)
+        fault = fault_of(self._scenario.at_once[0])
+        _, effects, ends = split_effects(self._once)
         if fault is None or (index := int(fault.place)) >= len(ends):
             return None
         self._happened = self._scenario
@@ -66,7 +68,8 @@ class FaultTrial:
 
     def record(self) -> Trace | None:
         """Return the trace of the same run from a fresh start, if it shows a finding and replays."""
-        racer, seen = self._racer, self._seen
+        racer = self._racer
+        seen = self._seen
         assert seen is not None
         request = self._happened.at_once[0]
         attempts = (request, asking_for(request, NO_FAULT))[: len(seen.at_once)]

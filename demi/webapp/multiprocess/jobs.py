@@ -14,7 +14,8 @@ from collections.abc import Callable, Iterable, Sequence
 
 from demi.core.events import Event
 
-QUEUED, PAUSED = -1, -2
+QUEUED = -1
+PAUSED = -2
 """The groups of the jobs that no scenario names, and of the messages that wait behind a context switch."""
 
 
@@ -60,4 +61,5 @@ class JobGate:
 
     def open(self) -> None:
         """Release all withheld messages, and stop withholding new ones."""
-        self._held, self.catching = {}, None
+        self._held = {}
+        self.catching = None

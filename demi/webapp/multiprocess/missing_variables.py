@@ -72,10 +72,12 @@ def _read(file: Path) -> str:
 def _locate(module: str, folder: Path) -> Path | None:
     """Return the source file of a module in the project or its environment, without importing anything."""
     environments = sorted(folder.glob("*venv/lib/python*/site-packages"))
-    places, file = [*map(str, (folder, folder / "src", *environments)), *sys.path], None
+    places = [*map(str, (folder, folder / "src", *environments)), *sys.path]
+    file = None
     for name in module.split(".") if module else ():
         spec = importlib.machinery.PathFinder.find_spec(name, places)
         if spec is None:
             return None
-        places, file = list(spec.submodule_search_locations or ()), spec.origin
+        places = list(spec.submodule_search_locations or ())
+        file = spec.origin
     return Path(file) if file and file.endswith(".py") else None

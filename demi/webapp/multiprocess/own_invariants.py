@@ -62,7 +62,8 @@ class InvariantSearch:
         single = Scenario(scenario.first, scenario.at_once[:1])
         has_crashed: list[bool] = []
         for node in self.system.deployment.crashes:
-            writes, has_crashed[:] = 0, [True]
+            writes = 0
+            has_crashed[:] = [True]
             while has_crashed[-1]:  # until the request has no further write
                 writes += 1
 

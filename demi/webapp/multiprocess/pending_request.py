@@ -12,7 +12,8 @@ class PendingRequest:
     """A request that has been offered to a client, whose journal records its sending and its response."""
 
     def __init__(self, request: ServiceRequest, journal: Journal) -> None:
-        self._request, self._journal = request, journal
+        self._request = request
+        self._journal = journal
         self._start = len(journal.events)
         self._moments = [0, 0]
 

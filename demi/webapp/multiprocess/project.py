@@ -63,7 +63,8 @@ def original_of(path: str) -> str:
 def _copy(folder: Path, root: Path) -> Path:
     """Copy a project to a temporary folder, linking its dependencies, and return the top folder."""
     top = ScratchFolder("demi-sources-").path  # It holds `.env`, so it must not outlast a kill.
-    copy, _originals[top] = top / folder.relative_to(root), root
+    copy = top / folder.relative_to(root)
+    _originals[top] = root
     # The temporary folder may lie inside the project, and the copy must not contain itself.
     ignored = shutil.ignore_patterns(*_LEFT_OUT, *_LINKED, top.name)
     try:

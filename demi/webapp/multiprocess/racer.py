@@ -56,7 +56,10 @@ class ProcessRacer:
     def __init__(
         self, target: Target, config: Config, system: ProcessBackend, accepted: AcceptedList
     ) -> None:
-        self.target, self.config, self.system, self._accepted = target, config, system, accepted
+        self.target = target
+        self.config = config
+        self.system = system
+        self._accepted = accepted
         self.checker = self._make_checker(system.serial)
         self.finds_sources = config[RULES] >= COMMON_RULES
         """False if no run is compared with sequential ones."""
@@ -74,7 +77,8 @@ class ProcessRacer:
         stale when it resumes.
         """
         name = scenario.at_once[first].get("service") or self.system.deployment.service
-        service, way = self.system.world.index[name], self._ways[first]
+        service = self.system.world.index[name]
+        way = self._ways[first]
         return [Step(depth) for depth, (node, _) in enumerate(way[:-1], 1) if node != service], ()
 
     def run_concurrently(self, scenario: Scenario, schedule: Schedule) -> ServiceRun:
@@ -94,7 +98,8 @@ class ProcessRacer:
         self, scenario: Scenario, schedule: Schedule, finds_sources: bool = False
     ) -> ServiceRun:
         """Run a schedule, restarting the system after a hang or after many runs."""
-        system, switch = self.system, _as_switch(schedule)
+        system = self.system
+        switch = _as_switch(schedule)
         if system.steps - system.steps_at_start > RUNS_BEFORE_RESTART * MAX_SWITCH_DEPTH:
             system.restart()
         run = system.at_once(scenario, switch, finds_sources)
@@ -147,7 +152,8 @@ class ProcessRacer:
         After a fresh start a request has more events, because it opens connections and loads types. The
         point is therefore recognized by the event before it, and by its distance from the request's end.
         """
-        first, way = schedule.first, self._ways[schedule.first]
+        first = schedule.first
+        way = self._ways[schedule.first]
         if scenario.first and (trace := record(_as_switch(schedule))):
             return trace
         whole = Switch(MAX_SWITCH_DEPTH, first)

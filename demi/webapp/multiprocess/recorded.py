@@ -111,9 +111,11 @@ class RecordedSerialCheck:
         self._clients = CLIENTS[: recorded.get("clients", 0)]
         self._stores = recorded.get("databases", ())
         self._rules = config[RULES]
-        self._clues, self._headline = recorded.get("clues", {}), recorded.get("finding", "")
+        self._clues = recorded.get("clues", {})
+        self._headline = recorded.get("finding", "")
         evidence = recorded.get("gave", {})
-        self._faulty, self._accepted = recorded.get("faulty"), load_accepted(Path.cwd())
+        self._faulty = recorded.get("faulty")
+        self._accepted = load_accepted(Path.cwd())
         self._checker = RaceChecker(None, self._rules, self._accepted, evidence)
         # The recorded run began with a fresh start, like the sequential ones, and lasts about as long.
         clocks = [ServiceRun.of(data).clock for runs in evidence.values() for data in runs.values()]
@@ -167,7 +169,8 @@ class RecordedSerialCheck:
 
         The first client sends the setup, then one of the concurrent requests, then the final reads.
         """
-        scenario, session = self._scenario, HttpSession()
+        scenario = self._scenario
+        session = HttpSession()
         setup_count = len(scenario.first)
         due = [int("job" not in request) for request in scenario.at_once]
         reads_begin = setup_count + due[0]
@@ -180,7 +183,8 @@ class RecordedSerialCheck:
         ) -> HttpResult:
             """Return the result of a client's request number `index`, from its history."""
             pair = slice(2 * index, 2 * index + 2)
-            exchange, times = histories[client][pair], moments[client][pair]
+            exchange = histories[client][pair]
+            times = moments[client][pair]
             return client_result(
                 session, request, exchange, times, setup_position=position, rules=self._rules
             )

@@ -58,7 +58,8 @@ def service_engine(
     """Return a pool of `workers` search workers, each of which runs a `ServiceHunt` on its own
     deployment.
     """
-    target, config = subject.target, subject.config
+    target = subject.target
+    config = subject.config
     return Workers(workers, lambda: ServiceHunt(target, config, plan, keep, once))
 
 
@@ -79,7 +80,10 @@ class ServiceHunt:
         """Build the worker's deployment. Database servers that were only guessed are left out until the
         application needs them.
         """
-        self._target, self._plan, self._keep, self._once = target, plan, keep, once
+        self._target = target
+        self._plan = plan
+        self._keep = keep
+        self._once = once
         self._may_add_servers = WITH in target.defaults and config.get(WITH) != NO_SERVERS
         self._guessed: list[str] = []
         """The kinds of server that the project's drivers suggest, as long as it runs without them."""
@@ -92,7 +96,8 @@ class ServiceHunt:
 
     def _build(self, config: Config) -> None:
         """Create the system for a configuration, and all that depends on it."""
-        target, self._config = self._target, dict(config)
+        target = self._target
+        self._config = dict(config)
         assert target.started is not None
         self._deployment: Deployment = target.started(config)
         started = self._deployment.started
@@ -220,7 +225,8 @@ class ServiceHunt:
             return True
         reason = "connects to"
         if has_failed and not missing:
-            missing, reason = {*self._guessed}, "does not start as it is, and has a driver for"
+            missing = {*self._guessed}
+            reason = "does not start as it is, and has a driver for"
         if not missing:
             return False
         self._guessed = []
@@ -303,7 +309,8 @@ class ServiceHunt:
 
     def _try_fault(self, scenario: Scenario, number: int, block: Block) -> None:
         """Send a request with a fault, and enter in the block what that shows."""
-        plan, steps_before = self._plan, self._system.steps
+        plan = self._plan
+        steps_before = self._system.steps
         try:
             trial = FaultTrial(self._racer, self._accepted, scenario)
         except TargetError as error:
@@ -334,8 +341,10 @@ class ServiceHunt:
 
         Return False, and enter nothing, if every request is refused and other values can be tried.
         """
-        steps_before, stats = self._system.steps, Exercise(runs=1, runs_with_choice=1)
-        responses, search = Counter[str](), RaceSearch(self._racer, scenario)
+        steps_before = self._system.steps
+        stats = Exercise(runs=1, runs_with_choice=1)
+        responses = Counter[str]()
+        search = RaceSearch(self._racer, scenario)
         operations = frozenset(request["operation"] for request in scenario.at_once)
         # Whether a request is refused may depend on how far a job has come.
         has_job = any("job" in request for request in scenario.at_once)
@@ -364,7 +373,9 @@ class ServiceHunt:
 
     def _report(self, suspects: Iterable[Suspect], number: int, block: Block) -> bool:
         """Record the confirmed failures and all notes in the results; return whether there was any."""
-        plan, is_violated, has_failed = self._plan, False, False
+        plan = self._plan
+        is_violated = False
+        has_failed = False
         explained: set[str] = set()
         for suspect in suspects:
             detail = suspect.finding.detail
@@ -410,7 +421,8 @@ class ServiceHunt:
             if self._checks_serial:
                 run, suspects = search.run(schedule)
             else:
-                run, suspects = self._racer.run_concurrently(scenario, schedule), []
+                run = self._racer.run_concurrently(scenario, schedule)
+                suspects = []
             if trace := self._own.check(scenario, run, schedule):
                 self._own_traces.append(trace)
             yield run, bool(suspects)

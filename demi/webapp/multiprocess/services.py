@@ -80,7 +80,8 @@ def _add_service(joined: dict[str, Any], name: str, document: Mapping[str, Any])
     schemes |= {**own.get("components", {}).get("securitySchemes", {}), **schemes}
     taken = {}
     for path, content in own["paths"].items():
-        item, known = resolve(joined, content), joined["paths"].setdefault(path, {})
+        item = resolve(joined, content)
+        known = joined["paths"].setdefault(path, {})
         for method in (method for method in METHODS if method in item):
             spec = resolve(joined, item[method])
             if method not in known:

@@ -39,7 +39,8 @@ class PreparedStatements:
 
 def is_write(message: Mapping[str, object]) -> bool:
     """Return whether a message asks a database to change or commit something."""
-    sql, words = str(message.get("sql", "")), message.get("data")
+    sql = str(message.get("sql", ""))
+    words = message.get("data")
     accesses = (
         redis_accesses([*map(str, words)]) if isinstance(words, list) else sql_accesses(sql, True)
     )

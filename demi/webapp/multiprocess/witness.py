@@ -29,7 +29,8 @@ class Witness:
     """Follows the events of one concurrent run of a scenario."""
 
     def __init__(self, world: Any, deployment: Deployment, scenario: Scenario) -> None:
-        self._world, self._deployment = world, deployment
+        self._world = world
+        self._deployment = deployment
         jobs = [index for index, request in enumerate(scenario.at_once) if "job" in request]
         self._job = jobs[0] if len(jobs) == 1 else None
         self._owners: dict[object, int] = {}
@@ -42,13 +43,15 @@ class Witness:
     def before(self, event: Event, message: Mapping[str, object] | None) -> None:
         """Take note of an event. `message` is its content, if it is sent to a database."""
         world = self._world
-        receiver, self._owner = world.names[event[1]], self._owners.pop(event, None)
+        receiver = world.names[event[1]]
+        self._owner = self._owners.pop(event, None)
         sites = [site for site in world.locate_before(event) if site.kind == SENT]
         if receiver in CLIENTS:
             self._owner = CLIENTS.index(receiver)
         if event[0] != Kind.DELIVER:
             return
-        sender, lane = world.names[event[2]], world.links.lane_of(event)
+        sender = world.names[event[2]]
+        lane = world.links.lane_of(event)
         if sender in self._deployment.workers:
             self._owner = self._job
         elif sender not in (*CLIENTS, *self._deployment.services):
@@ -96,7 +99,8 @@ class Witness:
 
 def _describe(message: Mapping[str, object]) -> TableAccess | None:
     """Return what a message to a database touches, or None unless that is the application's data."""
-    sql, words = message.get("sql"), message.get("data")
+    sql = message.get("sql")
+    words = message.get("data")
     if isinstance(words, list) and words:
         access = parse_redis([[*map(str, words)]])
         return None if all(map(is_bookkeeping_key, access.tables)) else access

@@ -29,8 +29,10 @@ def divert_connections(
     names: dict[str, str] = {}
     socket_class: Any = socket.socket
     context_class: Any = ssl.SSLContext
-    resolve, connect = socket.getaddrinfo, socket_class.connect
-    wrap_socket, wrap_bio = context_class.wrap_socket, context_class.wrap_bio
+    resolve = socket.getaddrinfo
+    connect = socket_class.connect
+    wrap_socket = context_class.wrap_socket
+    wrap_bio = context_class.wrap_bio
 
     def outside_name(host: object) -> str:
         """Return the outside host that a name or an address stands for, or ""."""
@@ -148,7 +150,8 @@ class _PlainObject(_FakeTlsSession):
     """A replacement for `ssl.SSLObject`, which asyncio and anyio use, that does not encrypt."""
 
     def __init__(self, incoming: ssl.MemoryBIO, outgoing: ssl.MemoryBIO, hostname: str) -> None:
-        self._incoming, self._outgoing = incoming, outgoing
+        self._incoming = incoming
+        self._outgoing = outgoing
         self.server_hostname = hostname
 
     def write(self, data: bytes) -> int:

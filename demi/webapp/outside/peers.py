@@ -29,7 +29,9 @@ class HttpPeer:
 
     def __init__(self, stub: Stub, host: str, label: str) -> None:
         self.closed = False
-        self._stub, self._host, self._label = stub, host, label
+        self._stub = stub
+        self._host = host
+        self._label = label
         self._buffer = b""
         self._has_continued = False
 
@@ -59,7 +61,8 @@ class HttpPeer:
         pairs = (line.partition(":") for line in lines[1:])
         headers = {name.lower(): value.strip() for name, _, value in pairs}
         if method == "CONNECT":  # the client takes the stub for its proxy
-            self._buffer, self._host = rest, target
+            self._buffer = rest
+            self._host = target
             return b"HTTP/1.1 200 Connection established\r\n\r\n"
         body = _complete_body(headers, rest)
         if body is None:
@@ -90,7 +93,8 @@ def _complete_body(headers: dict[str, str], data: bytes) -> bytes | None:
             return None
         if not size:
             return body
-        body, data = body + data[:size], data[size + 2 :]
+        body = body + data[:size]
+        data = data[size + 2 :]
 
 
 class SmtpPeer:
@@ -140,7 +144,8 @@ class SmtpPeer:
                 self._credentials_due = max(0, needed - len(arguments[1:]))
                 return "334 VXNlcm5hbWU6" if self._credentials_due else "235 authenticated"
             case "MAIL" if address:
-                self._sender, self._recipients = address[1], []
+                self._sender = address[1]
+                self._recipients = []
             case "RCPT" if address:
                 self._recipients.append(address[1])
             case "DATA":

@@ -77,7 +77,8 @@ def _read_entry(table: Mapping[str, Any], location: str) -> StubRule:
     if request is None:
         what = "needs a request with a method, a host and a path without a query"
         raise refuse(what, 'request = "POST api.example.com/v1/charges/*"')
-    status, headers = table.get("status", 200), table.get("headers", {})
+    status = table.get("status", 200)
+    headers = table.get("headers", {})
     if type(status) is not int or not 200 <= status <= 599:
         raise refuse("needs a status from 200 to 599", "status = 201")
     if not isinstance(headers, dict) or not all(isinstance(text, str) for text in headers.values()):
@@ -94,7 +95,9 @@ def _read_entry(table: Mapping[str, Any], location: str) -> StubRule:
         **(_JSON if is_json else {}),
         **{name.lower(): text for name, text in headers.items()},
     }
-    method, host, path = request[1], request[2].lower(), request[3] or "*"
+    method = request[1]
+    host = request[2].lower()
+    path = request[3] or "*"
     return StubRule(method, host, path, status, headers, body, table.get("effect"), location)
 
 
@@ -155,7 +158,8 @@ def _locate_har_entry(path: Path, number: int) -> str:
     """Return the file and line at which an entry of a HAR file begins."""
     text = read_text(path, UsageError)
     start = re.search(r'"entries"\s*:\s*\[\s*', text)
-    position, decoder = start.end() if start else 0, json.JSONDecoder()
+    position = start.end() if start else 0
+    decoder = json.JSONDecoder()
     for _ in range(number - 1 if start else 0):
         end = decoder.raw_decode(text, position)[1]
         position = len(text) - len(text[end:].lstrip(", \t\r\n"))

@@ -33,7 +33,8 @@ class StatementPeer:
     closed = False
 
     def __init__(self) -> None:
-        self._buffer, self._has_begun = b"", False
+        self._buffer = b""
+        self._has_begun = False
 
     def feed(self, data: bytes) -> bytes:
         """Return the reply to the bytes received so far, which is empty while a message is incomplete."""
@@ -43,7 +44,8 @@ class StatementPeer:
         if len(self._buffer) < start + max(size, 4):
             return b""
         reply = _message(b"C", b"SQLITE\0") if self._has_begun else _message(b"R", bytes(4))
-        self._buffer, self._has_begun = b"", True
+        self._buffer = b""
+        self._has_begun = True
         return reply + _READY
 
 

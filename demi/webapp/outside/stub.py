@@ -106,7 +106,8 @@ class Stub:
 
     def begin_again(self, messages: dict[str, list[dict[str, Any]]], salt: str) -> None:
         """Begin another run with the given messages. Idempotency keys are forgotten."""
-        self.messages, self._salt = messages, salt
+        self.messages = messages
+        self._salt = salt
         self._calls.clear()
         self._replies.clear()
 
@@ -124,7 +125,8 @@ class Stub:
                 rather than on the order of all calls, so they are the same in every order.
         """
         parts = urlsplit(url)
-        host, path = parts.hostname or "", parts.path or "/"
+        host = parts.hostname or ""
+        path = parts.path or "/"
         key = next(
             (value for name, value in headers.items() if _IDEMPOTENCY_HEADER.search(name)), ""
         )
@@ -204,7 +206,8 @@ def _deliver(response: Response, is_lost: bool) -> Response:
 
 def call_of(destination: str, message: Mapping[str, Any]) -> Call:
     """Describe a recorded call. A field can make it harmless to repeat, and so do PUT and DELETE."""
-    path, content = message["path"], message["body"]
+    path = message["path"]
+    content = message["body"]
     fields = content.items() if isinstance(content, dict) else ()
     keys = [str(value) for name, value in fields if _IDEMPOTENCY_FIELD.fullmatch(name) and value]
     keys += [path] * destination.startswith(("PUT ", "DELETE "))

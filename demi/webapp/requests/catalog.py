@@ -192,7 +192,8 @@ class Catalog:
         }
         patterns = {}
         for match in PARAMETER.finditer(operation.path):
-            schema, prefix = schemas.get(match[1], {}), operation.path[: match.start()]
+            schema = schemas.get(match[1], {})
+            prefix = operation.path[: match.start()]
             is_typed = schema.get("type") == "integer" or schema.get("format") == "uuid"
             if is_typed and not schema.get(GUESSED):
                 patterns[match[1]] = r"\d+" if schema.get("type") == "integer" else _UUID

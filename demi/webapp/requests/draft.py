@@ -40,7 +40,8 @@ DRAWS = 8
 """Requests that are drawn where one with a certain property is wanted."""
 CHAIN_MAX = 3
 """Producers of producers."""
-FINAL_READS_MAX, LARGE_FINAL_READS_MAX = 6, 1
+FINAL_READS_MAX = 6
+LARGE_FINAL_READS_MAX = 1
 """The reads of a large application are slow, and seldom show more than its tables do."""
 RELATED_MAX = 12
 """Operations that are considered for a preparation or for the final reads."""
@@ -125,8 +126,10 @@ class Draft:
         self, operation: ApiOperation, method: LoginMethod, number: int
     ) -> dict[str, Any]:
         """Build the request that registers user `number` or logs them in."""
-        authentication, document = self.catalog.authentication, self.catalog.document
-        user, is_login = authentication.user(number), operation is method.login
+        authentication = self.catalog.authentication
+        document = self.catalog.document
+        user = authentication.user(number)
+        is_login = operation is method.login
         schema = _require_credentials(document, operation.schema, registers=not is_login)
         operation = replace(operation, schema=schema, example=None)
         style = RequestStyle(Optionals.NONE, producer=None)
@@ -167,7 +170,8 @@ class Draft:
     def _open_pages(self, operation: ApiOperation, request: ServiceRequest) -> None:
         """Fetch the pages that link to a request's path, and the page with its form."""
         segments = request["path"].partition("?")[0].split("/")
-        pages, user = self.catalog.pages_before(operation), request.get("user", 0)
+        pages = self.catalog.pages_before(operation)
+        user = request.get("user", 0)
         has_landed = any(
             entry["path"] == REDIRECT and entry.get("user", 0) == user for entry in self.setup
         )
@@ -268,7 +272,8 @@ class Draft:
         """Add to the setup up to two other writes to the objects that `request` uses, so that it does not
         meet an empty state.
         """
-        subjects, done = _subjects(request), 0
+        subjects = _subjects(request)
+        done = 0
         others = self.catalog.preparations_for(operation)[:RELATED_MAX]
         for other in self.random.sample(others, len(others)):
             for _ in range(DRAWS if done < 2 else 0):
@@ -318,9 +323,13 @@ class _RequestBuilder:
     def __init__(
         self, draft: Draft, operation: ApiOperation, style: RequestStyle, depth: int, distinct: bool
     ) -> None:
-        self._draft, self._catalog = draft, draft.catalog
-        self._operation, self._style, self._depth = operation, style, depth
-        fields, random = operation.request_fields, draft.random
+        self._draft = draft
+        self._catalog = draft.catalog
+        self._operation = operation
+        self._style = style
+        self._depth = depth
+        fields = operation.request_fields
+        random = draft.random
         self._swapped = random.random() < 0.5 and any(map(SECOND_PARTY.search, fields))
         # Where the user is one party of a transfer, the other party must be someone else.
         user_sends = self._catalog.login_for(operation) and not any(map(FIRST_PARTY.search, fields))
@@ -339,10 +348,13 @@ class _RequestBuilder:
     def build(self, credentials: Mapping[str, Mapping[str, str]]) -> dict[str, Any]:
         """Return the request with its path, query, headers, cookies and body, using `credentials`."""
         operation = self._operation
-        path, query = self._path(), list[str]()
-        headers, cookies = dict[str, str](), dict(credentials["cookie"])
+        path = self._path()
+        query = list[str]()
+        headers = dict[str, str]()
+        cookies = dict(credentials["cookie"])
         for parameter in operation.parameters:
-            name, location = parameter["name"], parameter["in"]
+            name = parameter["name"]
+            location = parameter["in"]
             if location == "header" and _IDEMPOTENCY.search(name.lower()):
                 headers[name.lower()] = f"once-{self._draft.random.randrange(1000)}"
             elif location == "path" or not self._sends(parameter):
@@ -434,7 +446,9 @@ class _RequestBuilder:
 
     def _body(self) -> dict[str, object]:
         """Generate the request's body, and return its `body`, `form` and `files` keys."""
-        operation, style, document = self._operation, self._style, self._catalog.document
+        operation = self._operation
+        style = self._style
+        document = self._catalog.document
         media_type = style.media_type or operation.media_type
         changed = {name: schema for name, schema in style.fields.items() if schema is not None}
         if not media_type and not changed:
@@ -446,7 +460,8 @@ class _RequestBuilder:
             )
             if not operation.documented or not find_schema_error(document, schema, body):
                 break
-            self._values.optionals, self._values.varied = Optionals.SOME, True
+            self._values.optionals = Optionals.SOME
+            self._values.varied = True
         if isinstance(body, dict):
             body = {name: value for name, value in body.items() if name not in style.fields}
             body |= {name: self._values.draw(inner, name) for name, inner in changed.items()}

@@ -25,7 +25,8 @@ def encode_simple(value: object) -> str:
 
 def encode_query(parameter: Schema, value: object) -> list[str]:
     """Return the `name=value` pairs of a query parameter, escaped."""
-    name, style = parameter["name"], str(parameter.get("style", "form"))
+    name = parameter["name"]
+    style = str(parameter.get("style", "form"))
     explode = parameter.get("explode", style == "form")
     if isinstance(value, dict) and (explode or style == "deepObject"):
         keys = {key: f"{name}[{key}]" if style == "deepObject" else key for key in value}

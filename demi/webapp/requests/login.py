@@ -111,7 +111,8 @@ class Authentication:
         """Find the login, registration and logout operations, and list the possible ways to log in.
         `users` holds (name, password) pairs.
         """
-        self._document, self._headers = document, headers
+        self._document = document
+        self._headers = headers
         self.given_users = [User(*pair) for pair in users]
         components = resolve(document, document.get("components"))
         declared = resolve(document, components.get("securitySchemes")).values()
@@ -299,7 +300,8 @@ class Authentication:
 
 def _api_key_placement(scheme: Schema) -> dict[str, str] | None:
     """Return where an `apiKey` security scheme puts its key, or None for other schemes."""
-    location, name = scheme.get("in"), scheme.get("name")
+    location = scheme.get("in")
+    name = scheme.get("name")
     if scheme.get("type") != "apiKey" or location not in ("header", "query", "cookie"):
         return None
     return {"in": location, "name": str(name).lower() if location == "header" else str(name)}

@@ -162,7 +162,8 @@ class ValueGenerator:
 
     def _object(self, schema: Schema, example: Any, depth: int) -> dict[str, object]:
         """Generate an object with a schema's required properties and the wanted optional ones."""
-        properties, shown = schema.get("properties", {}), example or {}
+        properties = schema.get("properties", {})
+        shown = example or {}
         required = schema.get("required", ())
         other = schema.get("additionalProperties", {})
         found = {}
@@ -297,7 +298,8 @@ def _discriminator(schema: Schema, branch: object) -> Schema | None:
         isinstance(discriminator, Mapping) and isinstance(branch, Mapping) and "$ref" in branch
     ):
         return None
-    mapping, name = discriminator.get("mapping"), str(discriminator.get("propertyName"))
+    mapping = discriminator.get("mapping")
+    name = str(discriminator.get("propertyName"))
     pairs = mapping.items() if isinstance(mapping, Mapping) else ()
     tag = next(
         (key for key, target in pairs if target == branch["$ref"]), branch["$ref"].split("/")[-1]

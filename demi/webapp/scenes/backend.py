@@ -29,7 +29,9 @@ class SceneBackend:
     switches_when_idle = False
 
     def __init__(self, pair: Pair, renew: Callable[[Pair], Pair] = lambda pair: pair) -> None:
-        self._pair, self._renew, self.checker = pair, renew, pair.checker
+        self._pair = pair
+        self._renew = renew
+        self.checker = pair.checker
         orders = [(0, 1)] if pair.is_symmetric else [(0, 1), (1, 0)]
         self._sequential = {order[0]: pair.sequential(order) for order in orders}
         locked = {
@@ -105,7 +107,8 @@ class SceneBackend:
 
     def record(self, suspect: Suspect) -> Trace | None:
         """Record a finding on new workers, with as few tables as possible. None if it does not repeat."""
-        finding, was_fresh = suspect.finding, self.is_fresh
+        finding = suspect.finding
+        was_fresh = self.is_fresh
         has_company = any(label == ALSO for label, _, _ in finding.detail.rows)
         involved = [*finding.tables]
         focuses = [involved] if involved and involved != self._contested else []

@@ -21,7 +21,8 @@ _PART = re.compile(r'(; name="([^"]*)"\r\n\r\n)(.*?)(?=\r\n--)', re.DOTALL)
 
 def fields_of(request: Request) -> object:
     """Return the JSON data or the form in a request's body, together with the fields of its query."""
-    kind, text = request.header("content-type"), request.body.decode("utf-8", "replace")
+    kind = request.header("content-type")
+    text = request.body.decode("utf-8", "replace")
     query = dict(parse_qsl(request.query))
     if "multipart/" in kind:
         return query | {name: value for _, name, value in _PART.findall(text)}
@@ -33,7 +34,8 @@ def fields_of(request: Request) -> object:
 
 def rewrite_fields(request: Request, rewrite: Rewrite) -> Request:
     """Return a request with other values in its query and body. What does not change keeps its bytes."""
-    kind, text = request.header("content-type"), request.body.decode("utf-8", "surrogateescape")
+    kind = request.header("content-type")
+    text = request.body.decode("utf-8", "surrogateescape")
     if "multipart/" in kind:
         text = _PART.sub(lambda part: part[1] + rewrite(part[2], part[3]), text)
     else:

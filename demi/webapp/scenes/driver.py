@@ -70,7 +70,8 @@ class SceneDriver(DefaultDriver):
 
 def _recheck_fault(pair: Pair, kind: FaultKind, recorded: Detail) -> RecheckResult:
     """Inject every fault of a kind into a request, and look for a recorded finding."""
-    runs, observed = FaultRuns(pair), pair.scene.observed
+    runs = FaultRuns(pair)
+    observed = pair.scene.observed
     if not observed.has_effects or runs.sequential((0,)).responses[0].status != observed.status:
         return RecheckResult(
             None, 0, f"{observed.request.operation} no longer succeeds with an effect"

@@ -108,7 +108,10 @@ class Execution:
         variant: int | str = 0,
     ) -> None:
         """Restore the database copies to `start`. No request is started yet."""
-        self._scene, self._requests, self._focus, self._variant = scene, requests, focus, variant
+        self._scene = scene
+        self._requests = requests
+        self._focus = focus
+        self._variant = variant
         self.workers: dict[int, RacingRequest] = {}
         self.accesses: list[Access] = []
         """The statements in the order in which the databases have executed them."""
@@ -124,10 +127,12 @@ class Execution:
     def start(self, index: int) -> None:
         """Start a request, and let it run to its first statement on a focus table."""
         message = StartWorker(self._requests[index], f"{self._variant}/{index}")
-        message.reports_effects, breakpoint = self.reports_effects, self.breakpoint
+        message.reports_effects = self.reports_effects
+        breakpoint = self.breakpoint
         terminal: tuple[int, ...] = ()
         if breakpoint is not None and breakpoint.request == index:
-            message.break_at, message.debugger_commands = breakpoint.call, breakpoint.commands
+            message.break_at = breakpoint.call
+            message.debugger_commands = breakpoint.commands
             terminal = breakpoint.terminal
         begin = self._scene.start_request or RacingRequest
         worker = self.workers[index] = begin(self._scene, index, message, terminal)
@@ -174,7 +179,8 @@ class Execution:
         """Let a request's pending statement run, and update its locks and the record of accesses."""
         access = worker.pending
         assert access is not None
-        statement, link = access.statement, access.link
+        statement = access.statement
+        link = access.link
         if worker.is_blocked:
             self.accesses.remove(access)
             link.resume()

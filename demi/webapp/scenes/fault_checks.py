@@ -26,7 +26,8 @@ class FaultChecks:
         """Check request A of a pair. `reached` are the tables that its repetition has written too."""
         if any(map(work.checks, OPTIONAL_CHECKS)) and work.is_out_of_time():
             return
-        runs, request = FaultRuns(own), own.requests[0]
+        runs = FaultRuns(own)
+        request = own.requests[0]
         trials: list[FaultTrial] = []
         with work.skipping("it got no faults"):
             if work.checks(CLIENTS) and request.is_http:
@@ -53,7 +54,8 @@ class FaultChecks:
 
     def _try_fault(self, work: SceneWork, runs: FaultRuns, trial: FaultTrial, fault: Fault) -> None:
         """Inject a fault. If it shows something new, record it on new workers and report it."""
-        detail, pair = trial.check(fault, trial.run(fault)), runs.pair
+        detail = trial.check(fault, trial.run(fault))
+        pair = runs.pair
         work.report.faults += 1
         work.report.faulted.add(pair.requests[0].operation)
         if detail is None:

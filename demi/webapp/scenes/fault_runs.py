@@ -48,7 +48,9 @@ class FaultRuns:
     """
 
     def __init__(self, pair: Pair) -> None:
-        self.pair, self.scene, self.request = pair, pair.scene, pair.requests[0]
+        self.pair = pair
+        self.scene = pair.scene
+        self.request = pair.requests[0]
         self._records: dict[tuple[Order, int], RunRecord] = {}
         self.checker = FaultChecker(
             self.request.operation,
@@ -65,7 +67,8 @@ class FaultRuns:
     ) -> closing[Execution]:
         """Return a run in which every statement and every effect waits for its turn."""
         execution = Execution(self.scene, self.pair.start, requests, None, variant)
-        execution.reports_effects, execution.breakpoint = True, breakpoint
+        execution.reports_effects = True
+        execution.breakpoint = breakpoint
         return closing(execution)
 
     def sequential(self, order: Order, variant: int = PLAIN) -> RunRecord:
@@ -110,7 +113,8 @@ def effects_in(record: RunRecord) -> Iterator[tuple[Effect, Access | Mark]]:
             if sent := entry.effect:
                 yield Effect(sent.kind, sent.name, sent.frames, entry.request, sent.key), entry
             continue
-        statement, frames = entry.statement, record.frames_of(entry)
+        statement = entry.statement
+        frames = record.frames_of(entry)
         tables = written.pop(entry.link, set()) | statement.writes - {ANY_TABLE}
         if entry in following:
             is_open = bool(following[entry].held_locks)

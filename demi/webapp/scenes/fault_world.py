@@ -93,7 +93,8 @@ class FaultWorld(SceneWorld):
         super().__init__(runs.scene, runs.pair.start, runs.pair.requests, None)
         self.names = (*self.names, OUTSIDE)
         self.touched = range(len(self.names))
-        self._fault, self._trial = fault, make_trial(runs, fault.kind)
+        self._fault = fault
+        self._trial = make_trial(runs, fault.kind)
         self._run: FaultyRun | None = None
         self._steps: dict[Event, Access | Mark] = {}
         self._taken = 0

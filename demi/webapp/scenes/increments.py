@@ -70,7 +70,8 @@ class IncrementTrial:
     """Probes the tables that a request updates, apart from those that a second request has `reached`."""
 
     def __init__(self, runs: FaultRuns, reached: Collection[str] = ()) -> None:
-        self._runs, self._reached = runs, reached
+        self._runs = runs
+        self._reached = reached
 
     def plan(self) -> Sequence[Fault]:
         own = self._runs.pair.sequential((0, 1)).accesses_of(0)
@@ -108,7 +109,8 @@ class IncrementTrial:
 
     def _run(self, name: str, is_late: bool, breakpoint: Breakpoint | None = None) -> FaultyRun:
         """Run the request, and add 1 to its counters before it begins, or just before it writes them."""
-        counters, requests = self._find_counters(name), [self._runs.request]
+        counters = self._find_counters(name)
+        requests = [self._runs.request]
         with self._runs.execution(requests, breakpoint) as execution:
             execution.start(0)
             while (access := execution.workers[0].pending) is not None:
@@ -121,7 +123,9 @@ class IncrementTrial:
             return FaultyRun(execution.record(), requests, frozenset([name]))
 
     def check(self, fault: Fault, run: FaultyRun) -> Detail | None:
-        runs, name, record = self._runs, fault.place, run.record
+        runs = self._runs
+        name = fault.place
+        record = run.record
         counters = self._find_counters(name)
         has_added = any(mark.request == 1 for mark in record.marks)
         if (
@@ -138,7 +142,8 @@ class IncrementTrial:
         if not (columns := [column for column in lost if column in derived]) or not index:
             return None
         read, write = own[index - 1 : index + 1]
-        lines, value = lines_of(*map(record.frames_of, (read, write))), counters.values[columns[0]]
+        lines = lines_of(*map(record.frames_of, (read, write)))
+        value = counters.values[columns[0]]
         finding = FaultFinding(
             f"lost update: {TABLE}{name}{within(lines[1])}",
             f"{runs.request.operation} reads {name}.{columns[0]}{at(lines[0])} and writes it back"

@@ -31,7 +31,8 @@ class EarlyJobTrial:
     """Lets a worker take each job as soon as it is enqueued, if its request commits something later."""
 
     def __init__(self, runs: FaultRuns) -> None:
-        self._runs, self._effects = runs, runs.own_effects()
+        self._runs = runs
+        self._effects = runs.own_effects()
 
     def plan(self) -> Sequence[Fault]:
         first: dict[str, int] = {}
@@ -72,10 +73,12 @@ class EarlyJobTrial:
             return FaultyRun(execution.record(), requests, tables)
 
     def check(self, fault: Fault, run: FaultyRun) -> Detail | None:
-        index, runs = int(fault.place), self._runs
+        index = int(fault.place)
+        runs = self._runs
         if fault not in self.plan():
             return None
-        (job, mark), commits = self._effects[index], self._commits_after(index)
+        job, mark = self._effects[index]
+        commits = self._commits_after(index)
         assert isinstance(mark, Mark) and mark.effect is not None
         has_run = len(run.requests) > 1
 
@@ -95,7 +98,8 @@ class EarlyJobTrial:
             REQUEST_NODES,
         )
         normal = late((0,), PLAIN)
-        seen, expected = runs.attempts(run.record), runs.attempts(normal)
+        seen = runs.attempts(run.record)
+        expected = runs.attempts(normal)
         has_worked = has_run and expected.statuses[1:] == [200]
         used = {table for access in normal.accesses_of(1) for table in access.statement.tables}
         commit, last = next((entry for entry in commits if entry[0].tables & used), commits[0])
@@ -120,7 +124,8 @@ class EarlyJobTrial:
         enqueued, committed = lines_of(job.frames, commit.frames)
         text = f"{runs.request.operation} enqueues {job.name}{at(enqueued)},"
         text += f" before {commit.name}{at(committed)}."
-        severity, condition = Severity.POSSIBLE, mark.effect.condition
+        severity = Severity.POSSIBLE
+        condition = mark.effect.condition
         if problem:
             text += f" If a worker starts it at once, it misses that write and {problem}."
             severity = Severity.POSSIBLE if condition else Severity.FAILURE
@@ -181,8 +186,10 @@ class SecondDeliveryTrial:
             return FaultyRun(execution.record(), requests)
 
     def check(self, fault: Fault, run: FaultyRun) -> Detail | None:
-        runs, operation = self._runs, self._runs.request.operation
-        seen, once = runs.attempts(run.record), runs.attempts(runs.sequential((0,)))
+        runs = self._runs
+        operation = self._runs.request.operation
+        seen = runs.attempts(run.record)
+        once = runs.attempts(runs.sequential((0,)))
         # A job that is enqueued again is delivered twice itself, which its own task must bear.
         sent = [
             name

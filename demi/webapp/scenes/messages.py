@@ -26,7 +26,8 @@ TARGET_NAME = "pytest-races"
 """The target that the traces of races name."""
 FUNCTION = "CALL"
 """The method of a `Request` that calls a Python function instead of an HTTP handler."""
-TASK, COMMAND = "TASK", "COMMAND"
+TASK = "TASK"
+COMMAND = "COMMAND"
 """The methods of a `Request` that runs a background task or a management command."""
 LOGIN = "LOGIN"
 """The method of a `Request` that opens a session of Django for the user whose key is its path.
@@ -37,12 +38,15 @@ SIGN = "SIGN"
 """The method of a `Request` that signs the token in its path again, with the claims in its body."""
 RETURNED = 200
 """The status of a function or task that returns. One that raises gets 500, like a handler."""
-FIRST_REFUSAL_STATUS, FIRST_ERROR_STATUS = 400, 500
+FIRST_REFUSAL_STATUS = 400
+FIRST_ERROR_STATUS = 500
 FAULTS, TASKS, CLIENTS = OPTIONAL_CHECKS = "faults", "tasks", "clients"
 """What `--demi-races-without` can leave out."""
-ROUTES_ONLY, WITH_EFFECTS = 1, 2
+ROUTES_ONLY = 1
+WITH_EFFECTS = 2
 """The versions of what is captured in a test. The first knows no tasks, mocks or procedures."""
-DEFAULT_RUNS, DEFAULT_EXHAUSTIVE_RUNS = 24, 400
+DEFAULT_RUNS = 24
+DEFAULT_EXHAUSTIVE_RUNS = 400
 IDEMPOTENCY_KEY = "idempotency key"
 """The field of an outgoing message that a provider would carry out only once."""
 SKIPPED = "--skip leaves it out"
@@ -190,7 +194,8 @@ class RaceOptions(Struct):
     @classmethod
     def from_arguments(cls, root: str, given: Mapping[str, Any]) -> RaceOptions:
         """Make options of the parsed `--demi-races-*` arguments. Raises UsageError."""
-        runs, exhaustive = given.get("demi_races_runs"), bool(given.get("demi_races_exhaustive"))
+        runs = given.get("demi_races_runs")
+        exhaustive = bool(given.get("demi_races_exhaustive"))
         if runs is not None and runs < 1:
             raise UsageError("--demi-races-runs must be at least 1")
         without = ",".join(given.get("demi_races_without") or ()).replace(",", " ").split()
@@ -199,7 +204,8 @@ class RaceOptions(Struct):
                 problem = f"--demi-races-without does not know {name!r}"
                 raise UsageError(problem, remedy=nearest(name, OPTIONAL_CHECKS))
         default = DEFAULT_EXHAUSTIVE_RUNS if exhaustive else DEFAULT_RUNS
-        hosts, since = given.get("demi_races_host") or [], given.get("demi_races_since") or ""
+        hosts = given.get("demi_races_host") or []
+        since = given.get("demi_races_since") or ""
         skip = given.get("demi_races_skip") or ""
         check_skip_pattern(skip)
         options = cls(

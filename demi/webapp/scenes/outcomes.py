@@ -48,8 +48,11 @@ class PairOutcomes:
         sequential: Callable[[Order, int], RunRecord],
         rules: int = REFUSAL_RULES,
     ) -> None:
-        self._scene, self._start, self._rules = scene, start, rules
-        self._requests, self._sequential = requests, sequential
+        self._scene = scene
+        self._start = start
+        self._rules = rules
+        self._requests = requests
+        self._sequential = sequential
         self._latest = RunRecord({}, [], {})
         """The concurrent run that is being checked."""
         # `same as` tells two different requests of one operation from two equal ones.
@@ -83,10 +86,12 @@ class PairOutcomes:
         ]
         for index, response in record.responses.items():
             operation = self._requests[index].operation
-            asked, answered = f"{REQUEST_NODES[index]}: {operation}", 3 - finished.index(index)
+            asked = f"{REQUEST_NODES[index]}: {operation}"
+            answered = 3 - finished.index(index)
             body = _content_of(response) if self._rules >= REFUSAL_RULES else response.body
             results[index] = HttpResult(operation, response.status, body, 1, answered, asked)
-        state, references = [], {}
+        state = []
+        references = {}
         for name, copy in self._scene.databases.items():
             prefix = "" if name == "db" else f"{name}."
             tables = self._start.rows[name] | record.tables.get(name, {})

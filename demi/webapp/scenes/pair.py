@@ -130,7 +130,10 @@ class Pair:
         """Adapt the partner's request to the scene, and build the checker and the target that race the
         two requests.
         """
-        self.scene, self.start, self.partner, self.accepted = scene, start, partner, accepted
+        self.scene = scene
+        self.start = start
+        self.partner = partner
+        self.accepted = accepted
         self.requests = scene.observed.request, partner.request_in(scene)
         self.is_symmetric = self.requests[0] == self.requests[1]
         self.config = msgspec.structs.replace(

@@ -113,7 +113,8 @@ class PairSearch:
         for index, (pair, backend, search, schedules) in enumerate(waiting):
             if pair.checker.is_unsteady(pair.scenario):
                 continue
-            budget, known = max(0, -(-self.runs_left // (len(waiting) - index))), search.suspects
+            budget = max(0, -(-self.runs_left // (len(waiting) - index)))
+            known = search.suspects
             self.runs_left -= len(schedules[:budget])
             self._run(search, schedules[:budget])
             if schedules[budget:]:

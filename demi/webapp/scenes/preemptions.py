@@ -52,7 +52,8 @@ class Preemptions:
 def find_schedule(world: SceneWorld, events: Sequence[Event]) -> Schedule:
     """Run some events, and return the schedule that stops wherever they leave a request that could go on."""
     world.reset(0)
-    found, current = list[Stop](), events[0][2]
+    found = list[Stop]()
+    current = events[0][2]
     for event in events:
         left = [other for other in world.enabled() if other[2] == current != event[2]]
         found += [(current, world.access_of(other).ordinal) for other in left]

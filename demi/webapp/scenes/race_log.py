@@ -22,7 +22,8 @@ class RaceLog:
     """The races that a session has reported."""
 
     def __init__(self, options: RaceOptions) -> None:
-        self._spool, self._writes_baseline = options.spool, options.writes_baseline
+        self._spool = options.spool
+        self._writes_baseline = options.writes_baseline
         self._baseline = Baseline.load(Path(options.root))
         self._races: list[Race] = []
 

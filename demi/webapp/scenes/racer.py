@@ -91,7 +91,8 @@ class Racer:
 
     def race(self, scene: Scene, report: SceneReport) -> None:
         """Race a scene. `report` is filled as the work goes, so that it survives a `SceneError`."""
-        self._scene, self._report = scene, report
+        self._scene = scene
+        self._report = report
         self._work = SceneWork(scene, report, self._options, self._accepted, self._log, self.time)
         if not self._is_selected():
             return None
@@ -128,7 +129,9 @@ class Racer:
 
     def _race_scene(self) -> None:
         """Check that the request works on the copy, and race it against itself and against other requests."""
-        scene, report, self._pairs = self._scene, self._report, PairSearch(self._work)
+        scene = self._scene
+        report = self._report
+        self._pairs = PairSearch(self._work)
         own = self._work.pair(Partner(Donor(scene.observed)), self._make_config())
         if scene.is_other_body:
             if scene.observed.is_refused_write:
@@ -168,7 +171,8 @@ class Racer:
 
     def _check_copy(self, record: RunRecord) -> None:
         """Raise SceneError unless the request does on the copy what it did in its test."""
-        response, expected = record.responses[0], self._scene.observed.status
+        response = record.responses[0]
+        expected = self._scene.observed.status
         if response.status != expected:
             cause = f" ({response.error})" if response.error else ""
             raise SceneError(
@@ -309,7 +313,8 @@ class Racer:
 
     def _pair_key(self, partner: Partner) -> frozenset[str]:
         """Return what identifies a pair across scenes, so that it is raced only once."""
-        own, other = self._scene.observed, partner.donor.observed
+        own = self._scene.observed
+        other = partner.donor.observed
         scope = (
             own.test
             if own.request.method == FUNCTION
@@ -388,7 +393,8 @@ def _may_have_limit(twice: RunRecord) -> bool:
     """Return whether a request looks at a number that it changes. It cannot be refused by way of a race
     for a counter that it only raises, such as one of page views.
     """
-    statements, written = [access.statement for access in twice.accesses_of(0)], twice.writes_of(0)
+    statements = [access.statement for access in twice.accesses_of(0)]
+    written = twice.writes_of(0)
     queried = {table for one in statements if not one.writes for table in one.reads}
     return any(
         _COUNTS.search(one.text)

@@ -82,7 +82,8 @@ class RacingRequest:
         """Start request number `index` on a worker. `terminal` holds the descriptors for a debugger, if
         one is wanted.
         """
-        self._scene, self.index = scene, index
+        self._scene = scene
+        self.index = index
         self._is_debugged = bool(terminal)
         self._slot = index % WORKERS_PER_SCENE
         self._worker = scene.workers.start(self._slot, start, terminal)
@@ -110,7 +111,8 @@ class RacingRequest:
     def run_until_rest(self) -> None:
         """Relay its traffic until it has a new statement, waits for a lock, or has responded."""
         self.is_blocked = self.can_resume = False
-        deadline, timeout = monotonic() + PATIENCE_SECONDS, 0.0
+        deadline = monotonic() + PATIENCE_SECONDS
+        timeout = 0.0
         while self.response is None:
             if self._relay(timeout):
                 timeout = 0.0
@@ -202,7 +204,8 @@ class RacingRequest:
 
     def crash(self) -> None:
         """Kill the worker before its pending statement. Its open transactions are rolled back."""
-        self.response, self.pending = Response(0), None
+        self.response = Response(0)
+        self.pending = None
         self.stop()
 
     def stop(self) -> None:

@@ -26,7 +26,8 @@ class RacingTime:
         try:
             yield
         finally:
-            seconds, self._began = monotonic() - began, None
+            seconds = monotonic() - began
+            self._began = None
             self._spent += seconds
             report.seconds += seconds
 

@@ -88,7 +88,8 @@ class PausedTest:
 
     def await_pair(self) -> Pair | None:
         """Return the recorded pair, or None if the tests end without having sent its requests."""
-        config, donors = self._config, []
+        config = self._config
+        donors = []
         while isinstance(offer := self._channel.receive(), SceneOffer):
             if offer.problem or not (offer.snapshots or offer.observed.sends):
                 Channel(self._channel.descriptors[0]).close()

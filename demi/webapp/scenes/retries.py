@@ -33,7 +33,8 @@ class RetryTrial:
     """The crashes and lost responses of one request. `is_complete` is False if a limit drops some."""
 
     def __init__(self, runs: FaultRuns) -> None:
-        self._runs, self._effects = runs, runs.own_effects()
+        self._runs = runs
+        self._effects = runs.own_effects()
         # Nobody repeats a function, a command, or a task that is acknowledged before it runs.
         self._is_retried = runs.request.is_http or runs.scene.observed.is_redelivered
         self._faults, self.is_complete = plan_faults(

@@ -98,7 +98,8 @@ class Scene:
         """Restore the offered snapshots into database copies, open a proxy port for each server copy, and
         tell the fork where they are.
         """
-        self.observed, self.neighbours = offer.observed, offer.neighbours
+        self.observed = offer.observed
+        self.neighbours = offer.neighbours
         self.is_other_body = offer.is_other_body
         self.runs = 0
         self.workers = Workers(fork)
@@ -112,7 +113,8 @@ class Scene:
                 stem = "redis" if snapshot.address.engine == REDIS else "db"
                 count = sum(name.startswith(stem) for name in self.databases)
                 name = f"{stem}{count + 1}" if count else stem
-                self.databases[name], snapshots[name] = copy, snapshot
+                self.databases[name] = copy
+                snapshots[name] = snapshot
             self.start = self._start_state(snapshots)
         except SceneError:
             copies.end_scene()
@@ -149,7 +151,8 @@ class Scene:
 
     def capture(self, start: StartState, tables: Collection[str] | None = None) -> StartState:
         """Return `start` with what the last run has changed in these tables, or in all."""
-        chosen, with_parents = {}, {}
+        chosen = {}
+        with_parents = {}
         for name, copy in self.databases.items():
             changed = copy.changed_tables()
             kept = [table for table in changed if tables is None or statement_name(table) in tables]

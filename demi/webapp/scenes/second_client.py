@@ -46,7 +46,9 @@ from demi.webapp.scenes.second_user import (
     signed_claims,
 )
 
-SESSION, USER, OWNER = "session", "user", "owner"
+SESSION = "session"
+USER = "user"
+OWNER = "owner"
 """What is new about the second client. The values are part of stored traces.
 
 A `USER` repeats the test's earlier requests. An `OWNER` gets a copy of all rows of the first user instead.
@@ -111,7 +113,8 @@ def build_second_client(scene: Scene, start: StartState, kind: str) -> tuple[Sta
 
     Raises SceneError.
     """
-    own, earlier = scene.observed, _earlier_requests(scene)
+    own = scene.observed
+    earlier = _earlier_requests(scene)
     if len(earlier) > REPLAYED_MAX and kind != OWNER:
         raise SceneError(f"its test sends more than {REPLAYED_MAX} requests before it")
     requests: list[Request] = []

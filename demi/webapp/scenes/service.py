@@ -80,7 +80,8 @@ def serve(descriptor: str, options_json: str) -> None:
 
     with suppress(KeyboardInterrupt, BrokenPipeError), closing(Copies()) as copies:
         while isinstance(offer := channel.receive(), SceneOffer):
-            report, reason = SceneReport(), ""
+            report = SceneReport()
+            reason = ""
             is_failure = False
             try:
                 with closing(Channel(channel.descriptors[0])) as fork:

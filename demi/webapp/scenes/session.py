@@ -150,7 +150,8 @@ class RaceSession:
 
     def take_report(self) -> SceneReport:
         """Return the report of the scenes since the last call."""
-        report, self.recorder.report = self.recorder.report, SceneReport()
+        report = self.recorder.report
+        self.recorder.report = SceneReport()
         return report
 
     def finish(self) -> SceneReport:

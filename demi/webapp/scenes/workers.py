@@ -92,7 +92,8 @@ class Workers:
     @contextmanager
     def reusing(self, may_reuse: bool) -> Iterator[None]:
         """Set, inside this context, whether a worker process may serve more than one request."""
-        before, self.may_reuse = self.may_reuse, may_reuse
+        before = self.may_reuse
+        self.may_reuse = may_reuse
         try:
             yield
         finally:

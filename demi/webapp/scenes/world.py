@@ -51,7 +51,10 @@ class SceneWorld(View):
         requests: Sequence[Request],
         focus: Collection[str] | None,
     ) -> None:
-        self._scene, self._start, self._requests, self._focus = scene, start, requests, focus
+        self._scene = scene
+        self._start = start
+        self._requests = requests
+        self._focus = focus
         self.names = (*REQUEST_NODES, *scene.databases)
         self.touched = range(len(self.names))
         self._node_of = {copy: self.names.index(name) for name, copy in scene.databases.items()}
@@ -71,7 +74,8 @@ class SceneWorld(View):
         """Start a new execution of both requests, each up to its first database access."""
         self.close()
         self._execution = Execution(self._scene, self._start, self._requests, self._focus)
-        self._events, self._enabled = {}, {}
+        self._events = {}
+        self._enabled = {}
         self._execution.breakpoint = self.breakpoint
         for index in range(len(REQUEST_NODES)):
             self._execution.start(index)
@@ -117,7 +121,8 @@ class SceneWorld(View):
 
     def take(self, event: Event) -> Step:
         """Let a request make its held database access and run up to its next one."""
-        execution, access = self.execution, self.access_of(event)
+        execution = self.execution
+        access = self.access_of(event)
         worker = execution.workers[access.request]
         del self._enabled[access.request]
         before = set(execution.accesses)
@@ -238,7 +243,8 @@ def _summarize(accesses: Sequence[Access]) -> str:
 
 def _table_access(accesses: Sequence[Access], dropped_locks: set[str]) -> TableAccess:
     """Return what a step reads and writes, which tells exploration whether two steps commute."""
-    reads, writes = {ANY_TABLE}, set(dropped_locks)
+    reads = {ANY_TABLE}
+    writes = set(dropped_locks)
     for access in accesses:
         statement = access.statement
         locks = access.held_locks if statement.ends_transaction else statement.locks

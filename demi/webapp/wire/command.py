@@ -45,7 +45,8 @@ class RunningCommand:
         route: Router | None,
         output: int | None,
     ) -> None:
-        self._route, self._pending = route, b""
+        self._route = route
+        self._pending = b""
         self.questions, theirs = socket.socketpair()
         """Readable when `answer` has to be called."""
         plan = {

@@ -65,8 +65,10 @@ class HttpFront:
     """The HTTP proxy, and the stub for outside services and mail."""
 
     def __init__(self, options: CommandOptions, stub: Stub) -> None:
-        self._options, self.stub = options, stub
-        self._main, self._mail = listen(options.port, "--port"), listen(0)
+        self._options = options
+        self.stub = stub
+        self._main = listen(options.port, "--port")
+        self._mail = listen(0)
         self.port: int = self._main.getsockname()[1]
         self.mail_port: int = self._mail.getsockname()[1]
         self._routes: dict[HostPort, socket.socket] = {}
@@ -128,7 +130,8 @@ class HttpFront:
         first = client.recv(1 << 16, socket.MSG_PEEK)
         if first.startswith(PREAMBLE):
             host, port = client.recv(first.index(b"\n") + 1).decode().split()[1:]
-            destination, first = (host, int(port)), client.recv(1 << 16, socket.MSG_PEEK)
+            destination = (host, int(port))
+            first = client.recv(1 << 16, socket.MSG_PEEK)
         if not REQUEST_LINE.match(first):
             return self._pass_on(client, destination if first else None, b"")
         reader = RecordingReader(client)
@@ -219,7 +222,8 @@ class HttpFront:
 
     def _serve_mail(self, client: socket.socket) -> None:
         """Accept mail, without offering TLS."""
-        peer, received = SmtpPeer(self.stub), RecordingReader(client)
+        peer = SmtpPeer(self.stub)
+        received = RecordingReader(client)
         client.sendall(peer.greeting)
         while not peer.closed and (data := received.read(1 << 16)):
             with self._stub_lock:

@@ -38,7 +38,8 @@ class RecordingReader(io.RawIOBase):
     """Reads from a socket, and keeps all that it has read so that it can still be passed on unchanged."""
 
     def __init__(self, source: socket.socket) -> None:
-        self._source, self.data = source, bytearray()
+        self._source = source
+        self.data = bytearray()
 
     def readable(self) -> bool:
         """Return True."""
@@ -161,7 +162,8 @@ def announce_close(response: bytes) -> bytes:
     if head is None:
         return response
     headers = _PERSISTENCE.sub(b"", head["headers"])
-    before, after = response[: head.start("headers")], response[head.end("headers") :]
+    before = response[: head.start("headers")]
+    after = response[head.end("headers") :]
     return before + headers + b"Connection: close\r\n" + after
 
 
@@ -182,7 +184,8 @@ def _read_reply(server: socket.socket, request: Request) -> Reply:
     except (OSError, ValueError, http.client.HTTPException):
         return Reply(0, bytes(reader.data))
     data = _decode_json(response.headers, body)
-    status, location = status_of(request.protocol, status, data), response.getheader("location", "")
+    status = status_of(request.protocol, status, data)
+    location = response.getheader("location", "")
     return Reply(status, bytes(reader.data), data, location=location)
 
 

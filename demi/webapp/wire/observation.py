@@ -16,7 +16,8 @@ from demi.webapp.wire.front import Exchange
 from demi.webapp.wire.http import Reply, Sending
 from demi.webapp.wire.traffic import POLL_SECONDS, Connection, Sender, Traffic
 
-NESTED_SECONDS, LONG_SECONDS = 0.1, 5.0
+NESTED_SECONDS = 0.1
+LONG_SECONDS = 5.0
 """A request that arrives while another one has been idle for the first of these times, or has taken the
 second, may be a call for which that one waits.
 """
@@ -42,7 +43,9 @@ class ObservedRequest:
     """
 
     def __init__(self, exchange: Exchange, traffic: Traffic, wants: Callable[[str], bool]) -> None:
-        self.exchange, self._traffic, self._wants = exchange, traffic, wants
+        self.exchange = exchange
+        self._traffic = traffic
+        self._wants = wants
         self.observed = Observation("", 0, exchange.request)
         self.used: dict[ServerCopy, None] = {}
         self.before: dict[ServerCopy, Snapshot] = {}
@@ -77,11 +80,11 @@ class ObservedRequest:
 
     def _await_reply(self) -> Reply:
         """Let all statements through, until the response is there and the writes after it are done."""
-        traffic, sender, front = self._traffic, self._sender, self._traffic.front
-        sending, has_reply = (
-            Sending(self.exchange.destination, self.exchange.request, front.wake),
-            False,
-        )
+        traffic = self._traffic
+        sender = self._sender
+        front = self._traffic.front
+        sending = Sending(self.exchange.destination, self.exchange.request, front.wake)
+        has_reply = False
         began = monotonic()
         while True:
             traffic.relay(POLL_SECONDS if has_reply or front.arrived else 0.1)
@@ -89,7 +92,8 @@ class ObservedRequest:
                 self._note(connection)
             if sending.reply is not None:
                 if not has_reply:
-                    has_reply, began = True, monotonic()
+                    has_reply = True
+                    began = monotonic()
                     sender.last_heard = began
                 is_working = traffic.running_for(sender) or traffic.is_queued(sender)
                 if not self.before or monotonic() - began > LONG_SECONDS:

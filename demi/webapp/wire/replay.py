@@ -42,7 +42,9 @@ class PausedCommand:
                 "demi did not start the server or send the requests of this race, so it cannot repeat it",
                 remedy="run demi races again, or give it both --start and a command",
             )
-        self._config, self._owner, self._problem = config, os.getpid(), ""
+        self._config = config
+        self._owner = os.getpid()
+        self._problem = ""
         named = (_REQUEST.match(test) for test in (config.test, config.partner_test))
         self._operation, self._partner_operation = (found[1] if found else "" for found in named)
         self._output = tempfile.TemporaryFile()  # noqa: SIM115 - it lives as long as the command
@@ -88,7 +90,8 @@ class PausedCommand:
 
     def _pairs(self) -> Iterator[Pair]:
         """Let the command go on to each request that can stand for the recorded one."""
-        config, donor = self._config, None
+        config = self._config
+        donor = None
         for scene in self._scenes:
             if config.partner_test == config.test:
                 donor = Donor(scene.observed)
@@ -151,7 +154,8 @@ class CommandDriver(DefaultDriver):
         least: int = 0,
     ) -> RecheckResult:
         """Search the recorded request, and later ones of its operation, since a test may have been added."""
-        recorded, results = trace.violation, []
+        recorded = trace.violation
+        results = []
         if recorded is None:
             return RecheckResult(None, 0, "the trace has no violation")
         (paused,) = _paused.values()  # Building the subject has started it.

@@ -84,7 +84,9 @@ class ServerScene(Scene):
         before: Mapping[ServerCopy, Snapshot],
         traffic: Traffic,
     ) -> None:
-        self.destination, self.traffic, self.stores = destination, traffic, [*before]
+        self.destination = destination
+        self.traffic = traffic
+        self.stores = [*before]
         self.requests: list[ServerRequest] = []
         """Those of the present run."""
         self.longest_silence = 0.0
@@ -135,9 +137,12 @@ class ServerRequest(RacingRequest):
         self, scene: ServerScene, index: int, start: StartWorker, terminal: tuple[int, ...] = ()
     ) -> None:
         """Send the request, after the server has sent all statements of the one before."""
-        self._server, self._traffic, self.index = scene, scene.traffic, index
+        self._server = scene
+        self._traffic = scene.traffic
+        self.index = index
         self.sender = Sender(scene.stores)
-        self.pending, self.response = None, None
+        self.pending = None
+        self.response = None
         self.is_blocked = self.can_resume = False
         self._statement_count = 0
         self._has_heard_reply = False
@@ -155,7 +160,8 @@ class ServerRequest(RacingRequest):
 
     def _take_turn(self) -> None:
         """Become the running request. The one before may still be sending statements in parallel."""
-        traffic, earlier = self._traffic, self._traffic.active
+        traffic = self._traffic
+        earlier = self._traffic.active
         if earlier is self.sender:
             return
         deadline = monotonic() + PATIENCE_SECONDS
@@ -173,15 +179,19 @@ class ServerRequest(RacingRequest):
         """Relay its traffic until it has a new statement, waits for the other request, or has ended."""
         self._take_turn()
         self.is_blocked = self.can_resume = False
-        traffic, sender, scene = self._traffic, self.sender, self._server
+        traffic = self._traffic
+        sender = self.sender
+        scene = self._server
         has_rival = any(other is not self and not other.sender.is_over for other in scene.requests)
         timeout = 0.0
         while True:
             traffic.relay(timeout)
             if self.sending.reply is not None and not self._has_heard_reply:
                 self._has_heard_reply, sender.last_heard = True, monotonic()
-            silence, timeout = monotonic() - sender.last_heard, POLL_SECONDS
-            running, held = traffic.running_for(sender), traffic.held_for(sender)
+            silence = monotonic() - sender.last_heard
+            timeout = POLL_SECONDS
+            running = traffic.running_for(sender)
+            held = traffic.held_for(sender)
             is_locked = silence > LOCK_SECONDS and all(one.link.is_waiting() for one in running)
             if held and (not running or is_locked):
                 return self._stop_at(*held[0])
@@ -250,7 +260,8 @@ class ServerRequest(RacingRequest):
         """Turn the reply into the response."""
         reply = self.sending.reply or Reply()
         error, frames = self.sender.error if reply.status >= FIRST_ERROR_STATUS else ("", [])
-        self.pending, self.sender.is_over = None, True
+        self.pending = None
+        self.sender.is_over = True
         self.response = Response(reply.status, reply.body, error[:200], frames, self.sender.effects)
         self.response.location = reply.location
         self._traffic.activate(None)
@@ -264,7 +275,8 @@ class ServerRequest(RacingRequest):
 
     def stop(self) -> None:
         """Let the request run freely to its end, since a server cannot be made to forget it."""
-        traffic, deadline = self._traffic, monotonic() + PATIENCE_SECONDS
+        traffic = self._traffic
+        deadline = monotonic() + PATIENCE_SECONDS
         if self.sender.is_over:
             return
         unfinished = [other for other in self._server.requests if not other.sender.is_over]
@@ -283,7 +295,9 @@ class _Turn(Link):
     def __init__(
         self, request: ServerRequest, database: ServerCopy, connection: Connection | None
     ) -> None:
-        self._request, self.database, self.connection = request, database, connection
+        self._request = request
+        self.database = database
+        self.connection = connection
 
     @property
     def locks(self) -> set[str]:

@@ -65,19 +65,23 @@ class CommandSearch:
         on_tick: Callable[[str], None],
     ) -> None:
         self._options = options
-        self._notify, self._on_tick = notify, on_tick
+        self._notify = notify
+        self._on_tick = on_tick
         self._racer = Racer(race_options)
         self.report = CommandReport(skip_pattern=options.skip)
         self.runners: list[Runner] = []
         """The Python runners that the command has started."""
         self._shapes: defaultdict[str, set[frozenset[tuple[str, str]]]] = defaultdict(set)
-        self._fruitless, self._attempts = Counter[str](), Counter[str]()
+        self._fruitless = Counter[str]()
+        self._attempts = Counter[str]()
 
     def run(self, output: int | None = None) -> None:
         """Run the command until it passes, or until it has failed without any racing."""
-        report, options = self.report, self._options
+        report = self.report
+        options = self._options
         while True:
-            report.passes, report.exit_code = report.passes + 1, None
+            report.passes = report.passes + 1
+            report.exit_code = None
             with closing(CommandRun(options, output)) as run:
                 if options.server and report.passes == 1:
                     self._announce(run)
@@ -138,11 +142,9 @@ class CommandSearch:
 
     def takes(self, observed: Observation, has_snapshot: bool) -> bool:
         """Count a request, and return whether it has made a new kind of successful write."""
-        report, operation, shape = (
-            self.report,
-            observed.request.operation,
-            frozenset(observed.writes),
-        )
+        report = self.report
+        operation = observed.request.operation
+        shape = frozenset(observed.writes)
         report.requests += 1
         report.database_requests += bool(observed.databases)
         is_skipped = observed.request.matches(self._options.skip)
@@ -181,7 +183,8 @@ class CommandSearch:
 
     def _race(self, scene: ServerScene) -> None:
         """Race a scene, and add what it shows to the report, also after Ctrl-C."""
-        part, operation = SceneReport(), scene.observed.request.operation
+        part = SceneReport()
+        operation = scene.observed.request.operation
         relay = scene.traffic.on_relay
 
         def on_relay() -> None:

@@ -89,7 +89,8 @@ class CommandRun:
 
     def __init__(self, options: CommandOptions, output: int | None = None) -> None:
         options.check()
-        self._options, self._output = options, output
+        self._options = options
+        self._output = output
         self._is_routed = _check_confinement(options)
         self._cleanup = ExitStack()
         self.missing_server: TargetError | None = None
@@ -115,8 +116,10 @@ class CommandRun:
 
     def _set_up(self) -> None:
         """Start the main database and open the ports."""
-        options, folder = self._options, Path(self._options.folder)
-        known, ports = project_variables(folder), parse_servers(options.servers)
+        options = self._options
+        folder = Path(self._options.folder)
+        known = project_variables(folder)
+        ports = parse_servers(options.servers)
         kind, original = parse_copy(options.copy, options.hosts) if options.copy else ("", None)
         if not ports and not kind:
             kind = guess_sql_server(folder, known)
@@ -152,7 +155,8 @@ class CommandRun:
 
     def _start_command(self) -> None:
         """Start the command, once a server that the user starts is listening."""
-        options, traffic = self._options, self.traffic
+        options = self._options
+        traffic = self.traffic
         address = options.server_address
         while options.is_self_started and address and not is_listening(address):
             for _ in range(20):  # Its migrations may be running.
@@ -187,7 +191,8 @@ class CommandRun:
 
     def _route(self, host: str, port: int, is_inside: bool) -> int:
         """Return the port of demi's to which a connection of the command goes, or 0."""
-        front, server = self._front, self._options.server_address
+        front = self._front
+        server = self._options.server_address
         self.has_sought_internet |= not (is_local(host) or self._options.allows_outside)
         if port == NAME_LOOKUP:
             self.blocked[host] = None
@@ -217,7 +222,8 @@ class CommandRun:
         """
         load_parser()  # Otherwise the first request would wait for that.
         self._start_command()
-        traffic, arrived = self.traffic, self._front.arrived
+        traffic = self.traffic
+        arrived = self._front.arrived
         while traffic.command is None or traffic.command.exit_code is None:
             on_tick()
             traffic.relay(0 if arrived else IDLE_SECONDS)
@@ -233,7 +239,8 @@ class CommandRun:
     def _serve(self, exchange: Exchange, selection: Selection) -> Iterator[ServerScene]:
         """Send a request for its test, and perhaps offer its scene before the test gets the response."""
         sent = ObservedRequest(exchange, self.traffic, selection.wants)
-        observed, operation = sent.observed, sent.observed.request.operation
+        observed = sent.observed
+        operation = sent.observed.request.operation
         self._called |= {call.destination[1] for call in sent.nested} - {exchange.destination[1]}
         if observed.is_successful_write:
             self._writes[operation] += 1
@@ -288,7 +295,8 @@ class CommandRun:
                     # The application's caches hold what it did last, so the test goes on from there.
                     record, reply = scene.repeat()
                     if not _difference(sent.observed, record):
-                        sent.reply, after = reply, {}
+                        sent.reply = reply
+                        after = {}
             finally:
                 for database, snapshot in after.items():
                     database.restore(snapshot)
@@ -296,7 +304,8 @@ class CommandRun:
     @contextmanager
     def _racing(self, sent: ObservedRequest) -> Iterator[None]:
         """Hold back other requests, apart from the calls that the raced one makes."""
-        front, command = self._front, self.traffic.command
+        front = self._front
+        command = self.traffic.command
         # A partner may call other servers. Requests to this one come from other tests, unless it has
         # just been seen to call itself.
         called = self._called - {sent.exchange.destination[1]} | {
@@ -320,7 +329,8 @@ class CommandRun:
         try:
             yield
         finally:
-            front.is_racing, self.traffic.on_relay = False, lambda: None
+            front.is_racing = False
+            self.traffic.on_relay = lambda: None
             self._preload.toggle_racing()
 
     def close(self) -> None:

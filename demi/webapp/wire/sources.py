@@ -18,7 +18,8 @@ class Preload:
     """The files through which demi and `preload.cjs` talk. A file keeps its order with the sockets."""
 
     def __init__(self, folder: Path) -> None:
-        self._state, self._calls = folder / "state", folder / "calls"
+        self._state = folder / "state"
+        self._calls = folder / "calls"
         self._state.touch()
         self._calls.touch()
         self._wanted = folder / "wanted"

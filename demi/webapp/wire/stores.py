@@ -48,7 +48,8 @@ class Store:
     """
 
     def __init__(self, kind: DatabaseKind, expected_port: int, binds: bool) -> None:
-        self.kind, self.engine = kind, _ENGINES[kind.name]
+        self.kind = kind
+        self.engine = _ENGINES[kind.name]
         self.expected_port = expected_port or kind.port
         self.listener = listen(expected_port if binds else 0, "--with")
         self.port: int = self.listener.getsockname()[1]
@@ -84,8 +85,11 @@ class Store:
             remedy = "check the address, and that its account may create databases"
             raise TargetError(error.reason, where="--copy", remedy=remedy) from None
         login = copy.login or address
-        self._database, self.is_copy = copy, True
-        self.user, self.password, self.name = login.user, login.password, copy.name
+        self._database = copy
+        self.is_copy = True
+        self.user = login.user
+        self.password = login.password
+        self.name = copy.name
 
     def _start(self) -> ServerCopy:
         """Start a server in a temporary folder. It has no port, so only demi's relay reaches it."""

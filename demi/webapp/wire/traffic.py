@@ -29,7 +29,8 @@ from demi.webapp.wire.sources import Preload, frames_in_comment
 from demi.webapp.wire.stores import Store
 
 POLL_SECONDS = 0.002
-QUIET_SECONDS, BUSY_SECONDS = 0.03, 0.5
+QUIET_SECONDS = 0.03
+BUSY_SECONDS = 0.5
 """An application is quiescent when none of its threads runs. Where demi cannot see that, it is after the
 first of these times without a statement, and in any case after the second.
 """
@@ -99,7 +100,9 @@ class Connection:
             self.has_altered = False
         elif statement.verb in ("ALTER", "DROP"):
             self.has_altered = True
-        self.last, self.link.error, self.unanswered_bytes = self.origins.popleft(), "", 0
+        self.last = self.origins.popleft()
+        self.link.error = ""
+        self.unanswered_bytes = 0
         with suppress(OSError):  # The next read notices that the server has hung up.
             self.link.release()
 
@@ -111,7 +114,9 @@ class Traffic:
         self, stores: Sequence[Store], front: HttpFront, preload: Preload, root: str
     ) -> None:
         self._stores = {store.listener: store for store in stores}
-        self.front, self.preload, self._root = front, preload, root
+        self.front = front
+        self.preload = preload
+        self._root = root
         self.command: RunningCommand | None = None
         self.has_own_server = False
         """Whether the application is among the processes of `command`."""
@@ -131,7 +136,8 @@ class Traffic:
 
     def activate(self, sender: Sender | None) -> None:
         """Attribute what follows to another request."""
-        self.active, self._used = sender, set()
+        self.active = sender
+        self._used = set()
         self.front.stub.messages = sender.effects if sender else {}
 
     def _observe(self, database: ServerCopy, sql: str) -> bool:
@@ -236,7 +242,8 @@ class Traffic:
 
     def _attribute(self, connection: Connection) -> None:
         """Note who has sent the new entries in the queue of a connection."""
-        link, sender = connection.link, connection.last[0]
+        link = connection.link
+        sender = connection.last[0]
         if not link.has_open_transaction or sender is None or sender.is_over:
             sender = self.active
         if sender and sender.databases is not None and connection.database not in sender.databases:

@@ -75,7 +75,8 @@ def make_variables(
         if store.engine == POSTGRES:
             variables["PGSSLMODE"] = "disable"
     for name, value in known.items():
-        url, address = _URL.fullmatch(value), DatabaseAddress.of(value)
+        url = _URL.fullmatch(value)
+        address = DatabaseAddress.of(value)
         if url and address and (target := _store_for(address, stores)):
             variables[name] = _redirected(url, target)
     fields = {"url": main.url, "host": LOOPBACK, "port": str(main.port), "user": main.user}
@@ -123,9 +124,11 @@ def _redirected(url: re.Match[str], store: Store) -> str:
     """Return a project's URL with demi's address, and without TLS, which would hide the statements."""
     scheme, login, path, query = (part or "" for part in url.groups())
     if store.is_copy:
-        login, path = store.url.partition("://")[2].partition("@")[0] + "@", f"/{store.name}"
+        login = store.url.partition("://")[2].partition("@")[0] + "@"
+        path = f"/{store.name}"
     elif store.engine == REDIS:
-        scheme, login = scheme.replace("rediss", "redis"), ""
+        scheme = scheme.replace("rediss", "redis")
+        login = ""
     options = _TLS_OPTION.sub(r"\1=disable", query)
     return f"{scheme}{login}{LOOPBACK}:{store.port}{path}{options}"
 

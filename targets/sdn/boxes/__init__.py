@@ -61,7 +61,8 @@ def _make(config: Config) -> World:
     from demi.targets.sdn.controllers.routes import Routes
     from demi.targets.sdn.store import Store
 
-    plan, store = _plan(config), Store()
+    plan = _plan(config)
+    store = Store()
     routed = config["app"] == ROUTES and not config["command"]
     controllers: list[Controller] = (
         [Routes("c1", plan.topology)] if routed else chosen({**config, **_CONTROLLER}, store)

@@ -42,10 +42,13 @@ def decide(config: Config, world: World) -> Decision:
             where=network.plan.topology.name,
             remedy='add "policy": {"isolate": [["guests", "db"]]}',
         )
-    plan, found, questions = network.plan, dict[Rule, Proposal](), 0
+    plan = network.plan
+    found = dict[Rule, Proposal]()
+    questions = 0
     hosts: Sequence[str] = ()
     limited = any(box.size or box.bans for box in plan.boxes.values())
-    by, notes = {"saturation": None}, dict[str, None]()
+    by = {"saturation": None}
+    notes = dict[str, None]()
     cuts = list(_failure_sets(plan, config["failures"]))
     for cut in cuts:
         _fail_links(network, cut)
@@ -120,7 +123,8 @@ def representatives(every: Saturation) -> tuple[str, ...]:
     """Return the hosts that suffice for the analysis: two of each group that the network treats alike, or
     all hosts if the flow tables match on more than destinations.
     """
-    plan, wiring = every.plan, every.wiring
+    plan = every.plan
+    wiring = every.wiring
     if not every.fields <= ONLY_DESTINATIONS:
         return plan.topology.hosts
     kinds: dict[object, list[str]] = {}
@@ -190,7 +194,8 @@ def _unreachable(
     arrived: dict[tuple[str, str], int] = {}
     for at_step, host, packet in every.arrivals():
         arrived.setdefault((packet.by, host) if packet.asks else (host, packet.origin), at_step)
-    parts, locations = islands(every.wiring), every.wiring.hosts
+    parts = islands(every.wiring)
+    locations = every.wiring.hosts
     for src in hosts:
         for dst in hosts if src in rule.src else ():
             if dst not in rule.dst or src == dst:

@@ -56,7 +56,8 @@ class Reached:
         world = view.world
         if not view.settled or not world.asked:
             return memory, None
-        parts, hosts = islands(world.wiring), world.wiring.hosts
+        parts = islands(world.wiring)
+        hosts = world.wiring.hosts
         arrived = {
             (packet.by, host) if packet.asks else (host, packet.origin)
             for host, packet in world.arrived

@@ -21,7 +21,8 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import NamedTuple
 
-ECHO, CLIENT = 7, 1000
+ECHO = 7
+CLIENT = 1000
 """The UDP ports of requests: hosts serve the first and send from the second."""
 TRANSLATED = 20_000  # and above: ports of a box that speaks for a host, one for each host
 Pairs = tuple[tuple[frozenset[str], frozenset[str]], ...]
@@ -144,7 +145,8 @@ def _firewall(given: Settings) -> Callable[[Packet, int, Knows], Done]:
         """Pass allowed packets and responses to known flows; drop the rest, and all traffic of banned
         hosts.
         """
-        src, dst = packet.src, packet.dst
+        src = packet.src
+        dst = packet.dst
         if any(host in watched and knows(ban_of(host)) for host in (src, dst)):
             return DROPPED
         banned = (ban_of(src),) if among(given.ban, src, dst) else ()

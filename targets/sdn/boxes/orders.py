@@ -99,7 +99,9 @@ def _next_visits(
     every: Saturation, rule: Rule, out: Iterable[Visit]
 ) -> tuple[tuple[Visit, ...], str]:
     """Follow packets to the next middleboxes. Also return any violation that they cause on the way."""
-    todo, visits, breaks = list(out), dict[Visit, None](), ""
+    todo = list(out)
+    visits = dict[Visit, None]()
+    breaks = ""
     while todo:
         place, packet = todo.pop()
         if place.name in every.plan.boxes:
@@ -205,7 +207,8 @@ def _find_shortest_order(
         solver.add(z3.PbEq([(variable, 1) for variable in now], 1))
         known = {fact: z3.Bool(f"k{moment}.{index}") for index, fact in enumerate(facts)}
         solver.add(*[known[fact] == knows(fact) for fact in facts])
-        after, makes = dict(since), dict(possible)
+        after = dict(since)
+        makes = dict(possible)
         for is_taken, event in zip(now, events, strict=True):
             needs = [possible[event.visit], *(known[fact] for fact in event.known)]
             solver.add(
@@ -216,7 +219,8 @@ def _find_shortest_order(
             for visit in event.makes:
                 makes[visit] = z3.Or(is_taken, makes.get(visit, False))
         wrong = z3.Or(*[o for o, e in zip(now, events, strict=True) if e.breaks])
-        answer, found = solver.check(wrong), None
+        answer = solver.check(wrong)
+        found = None
         while answer == z3.sat:  # of the orders of this length, one with the fewest questions
             model = solver.model()
             order = [
@@ -236,5 +240,6 @@ def _find_shortest_order(
             return found
         if answer != z3.unsat:
             break
-        since, possible = after, makes
+        since = after
+        possible = makes
     return Order(None)

@@ -156,7 +156,8 @@ def read_plan(text: str, found: object) -> Plan:
                     where=text,
                     remedy="put a switch between them",
                 )
-            enters[near], leaves[name, end] = (name, end), arrives
+            enters[near] = (name, end)
+            leaves[name, end] = arrives
     return Plan(topology, boxes, enters, leaves, reader.rules(own["policy"]))
 
 
@@ -174,7 +175,9 @@ class _Reader:
         """Resolve the host groups in `own`, the parsed sections of the plan file named `text`. Raises
         TargetError if a group or box reuses a name.
         """
-        self._where, self._topology, self._boxes = text, topology, own["boxes"]
+        self._where = text
+        self._topology = topology
+        self._boxes = own["boxes"]
         self._groups: dict[str, frozenset[str]] = {ANY: frozenset(topology.hosts)}
         taken = self._places = frozenset((*topology.hosts, *topology.switches))
         for name, members in own["groups"].items():
@@ -280,7 +283,8 @@ class _Reader:
         self, name: str, given: Mapping[str, object]
     ) -> Sequence[tuple[Port | str, Port | str]]:
         """Find a box's link. For each end, return where frames enter the box from and where they leave to."""
-        on, topology = given.get("on"), self._topology
+        on = given.get("on")
+        topology = self._topology
         if isinstance(on, list) and len(on) == 2 and _is_known_name(on[0], self._places):
             for a, p, b, q in topology.links:
                 if [a, b] == on:
@@ -334,7 +338,8 @@ class _Reader:
     def _reject_contradiction(self, reach: Rule, isolate: Rule) -> None:
         """Raise TargetError if a pair of hosts is covered by both a reach rule and an isolation rule."""
         word = next(word for word, name in RULES.items() if name == isolate.invariant)
-        senders, receivers = sorted(reach.src & isolate.src), sorted(reach.dst & isolate.dst)
+        senders = sorted(reach.src & isolate.src)
+        receivers = sorted(reach.dst & isolate.dst)
         both = next(((a, b) for a in senders for b in receivers if a != b), None)
         if both is not None:
             raise self._error(

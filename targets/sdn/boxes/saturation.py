@@ -215,7 +215,8 @@ class Saturation:
         headers = self.headers(hosts[packet.src], hosts[packet.dst], start[1])
         if oxm.UDP_DST in self.fields or oxm.UDP_SRC in self.fields:
             whole = list(headers)
-            whole[oxm.UDP_SRC], whole[oxm.UDP_DST] = packet.sport, packet.dport
+            whole[oxm.UDP_SRC] = packet.sport
+            whole[oxm.UDP_DST] = packet.dport
             headers = tuple(whole)
         found = self._ways.get((start, headers))
         if found is None:

@@ -56,7 +56,8 @@ class BoxWorld(NetworkWorld):
     def reset(self, seed: int) -> Step:
         """Start a new run with empty middlebox memories."""
         self._memories = {name: {} for name in self.plan.boxes}
-        self.arrived, self.asked = [], []
+        self.arrived = []
+        self.asked = []
         step = super().reset(seed)
         self.view = BoxView(self)
         self.view.update(self.events)

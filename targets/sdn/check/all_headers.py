@@ -51,14 +51,16 @@ class AllHeaders:
 
     def everything(self, src: Host | None = None) -> Set:
         """Return the set of all valid packets, or only those with the source address of `src`."""
-        symbols, found = self.symbols, self.symbols.tags()
+        symbols = self.symbols
+        found = self.symbols.tags()
         if src is not None and oxm.ETH_SRC in symbols.fields:
             found &= symbols.exactly(oxm.ETH_SRC, src.mac)
         return found
 
     def follow(self, start: Port, some: Set) -> Ends:
         """Compute where a set of packets that enters at a port ends up, including loops."""
-        none, found = self.symbols.none, Ends()
+        none = self.symbols.none
+        found = Ends()
         reached: dict[Port, Set] = {}
         todo: dict[Port, Set] = {start: some}
         while todo:
@@ -79,7 +81,8 @@ class AllHeaders:
         """Return the packets that circulate forever, by port: the limit of repeatedly forwarding
         `reached`.
         """
-        none, now = self.symbols.none, reached
+        none = self.symbols.none
+        now = reached
         while now:
             image: dict[Port, Set] = {}
             for entry_port, some in now.items():
@@ -122,7 +125,9 @@ class _Run:
     """The symbolic run of one set of packets through the pipeline of one switch."""
 
     def __init__(self, symbols: Symbols, forwarding: Forwarding, port: int) -> None:
-        self._symbols, self._forwarding, self._port = symbols, forwarding, port
+        self._symbols = symbols
+        self._forwarding = forwarding
+        self._port = port
         self._found: list[Outcome] = []
 
     def outcomes(self, some: Set) -> list[Outcome]:
@@ -139,7 +144,8 @@ class _Run:
         `written` is the action set so far, and `told` says whether an outcome was already recorded for
         these packets.
         """
-        symbols, left = self._symbols, some
+        symbols = self._symbols
+        left = some
         entries = sorted(self._forwarding.tables[table], key=lambda entry: -entry.priority)
         for entry in entries:
             if not self._matches_port_and_metadata(entry.match, metadata):
@@ -167,7 +173,8 @@ class _Run:
         told: bool,
     ) -> None:
         """Execute a flow entry's instructions on the packets that it matches."""
-        todo, count = entry.instructions, len(self._found)
+        todo = entry.instructions
+        count = len(self._found)
         some = self._apply(todo.apply, some, 0)
         told = told or len(self._found) > count
         written = {**({} if todo.clear else written), **by_kind(todo.write)}
@@ -202,7 +209,9 @@ class _Run:
 
     def _output(self, port: int, some: Set) -> None:
         """Record the outcome of an output action, including flooding and other reserved ports."""
-        ports, came, found = self._forwarding.ports, self._port, self._found
+        ports = self._forwarding.ports
+        came = self._port
+        found = self._found
         forbids = self._forwarding.forbids
         if forbids(came, NO_RECEIVE) or forbids(
             came if port == Ports.IN_PORT else port, NO_FORWARD
@@ -229,7 +238,8 @@ class _Run:
 
     def _group(self, group: int, some: Set, depth: int) -> None:
         """Apply the buckets of a group to a set of packets."""
-        mod, ports = self._forwarding.groups.get(group), self._forwarding.ports
+        mod = self._forwarding.groups.get(group)
+        ports = self._forwarding.ports
         if mod is None or depth >= DEPTH_MAX:
             why = f"no group {group}" if mod is None else "group loop"
             self._found.append(("lost", why, some))

@@ -73,7 +73,8 @@ class Traffic:
 
     def between(self, src: Host, dst: Host) -> Headers:
         """Return the header class of a datagram from `src` to `dst` as it enters the network."""
-        headers, hosts = self._model.copy(), ((src.mac, src.ip), (dst.mac, dst.ip))
+        headers = self._model.copy()
+        hosts = ((src.mac, src.ip), (dst.mac, dst.ip))
         headers[oxm.IN_PORT] = src.at[1]
         for index, who, which in self._ends:
             headers[index] = hosts[who][which]

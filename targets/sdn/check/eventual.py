@@ -137,7 +137,8 @@ def _check_installed(part: Part) -> Iterator[Detail]:
         for who, informed in part.controllers.items():
             wanted = informed.wants(switch.dpid)
             if has != wanted:
-                lacks, more = len(wanted - has), len(has - wanted)
+                lacks = len(wanted - has)
+                more = len(has - wanted)
                 text = f"{name} lacks {lacks} entries that {who} wants, and has {more} others"
                 yield Detail((who, name), text)
 
@@ -160,7 +161,8 @@ class Churn:
         """
         assert isinstance(view, NetworkView)
         world = view.world
-        now, switches = world.clock.now, world.wiring.switches
+        now = world.clock.now
+        switches = world.wiring.switches
         versions = [
             -1 if switch is None else switch.forwarding.version for switch in switches.values()
         ]

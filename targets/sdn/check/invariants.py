@@ -18,7 +18,9 @@ from demi.targets.sdn.network.switch import AS_OPEN_VSWITCH
 from demi.targets.sdn.view import NetworkView
 
 DEAD = "dead port"  # held against a controller even where hosts are parted: the entry must go
-CHATTER, CHATTER_EACH = 2000, 200  # control messages that may follow an input: all, and per switch
+# control messages that may follow an input: all, and per switch
+CHATTER = 2000
+CHATTER_EACH = 200
 
 
 @dataclass(slots=True)
@@ -119,7 +121,8 @@ def _check_reachability(policy: Policy, pair: Pair, fate: Fate) -> Broken | None
         or fate.of("loop")
     ):
         return None
-    src, dst = pair.src.name, pair.dst.name
+    src = pair.src.name
+    dst = pair.dst.name
     ends = ", ".join(f"{end.kind} at {end.at}" for end in fate.ends) or "nowhere"
     role = "astray" if fate.of("delivered") else "dropped"
     nodes = tuple(dict.fromkeys(end.at for end in fate.ends))
@@ -128,7 +131,8 @@ def _check_reachability(policy: Policy, pair: Pair, fate: Fate) -> Broken | None
 
 def _check_isolation(policy: Policy, pair: Pair, fate: Fate) -> Broken | None:
     """Report packets that arrive although the policy isolates the two hosts."""
-    src, dst = pair.src.name, pair.dst.name
+    src = pair.src.name
+    dst = pair.dst.name
     if (src, dst) not in policy.isolate or not fate.reaches(dst):
         return None
     return Broken("", (dst,), f"{src} must not reach {dst}, and does ({' '.join(fate.path)})")
@@ -136,7 +140,8 @@ def _check_isolation(policy: Policy, pair: Pair, fate: Fate) -> Broken | None:
 
 def _check_waypoint(policy: Policy, pair: Pair, fate: Fate) -> Broken | None:
     """Report packets that arrive without passing the switch that the policy requires."""
-    src, dst = pair.src.name, pair.dst.name
+    src = pair.src.name
+    dst = pair.dst.name
     point = (policy.waypoint or {}).get((src, dst))
     if point is None or not (bypass := pair.walker.find_bypass(pair.start, dst, point)):
         return None
@@ -176,7 +181,8 @@ class Storm:
     def check(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:
         """Report too many packet hops or control messages that have one cause."""
         assert isinstance(view, NetworkView)
-        world, topology = view.world, view.world.topology
+        world = view.world
+        topology = view.world.topology
         if world.model < AS_OPEN_VSWITCH:
             return memory, self._check_totals(view)
         caused = world.causes.current
@@ -221,11 +227,13 @@ class PingsAnswered:
     def check(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:
         """Report a final ping that has been given up although it should have been answered."""
         assert isinstance(view, NetworkView)
-        traffic, policy = view.world.traffic, self.policy
+        traffic = view.world.traffic
+        policy = self.policy
         ping = traffic.failed
         if ping is None:
             return memory, None
-        src, dst = ping.src.name, ping.dst.name
+        src = ping.src.name
+        dst = ping.dst.name
         has_worked = (src, dst) in traffic.answered
         if policy.allows_drops and (ping.was_dropped or not has_worked):
             return memory, None

@@ -94,7 +94,8 @@ class ControllerMap:
         if not view.settled:
             return memory, None
         world = view.world
-        version, now = world.wiring.version, world.clock.now
+        version = world.wiring.version
+        now = world.clock.now
         if not memory or memory[0] != version:
             memory = (version, now)
         late = now - memory[1] >= self.seconds
@@ -125,7 +126,8 @@ def _map_errors(app: object, wiring: Wiring, late: bool) -> Iterator[Wrong]:
 
     Links that the application lacks are included only if `late` is set.
     """
-    believed, real = believed_links(app, wiring.topology), real_links(wiring)
+    believed = believed_links(app, wiring.topology)
+    real = real_links(wiring)
     if believed is not None:
         for a, b in sorted(believed - real):
             yield (

@@ -40,7 +40,8 @@ class Copy:
 
     def feed(self, told: Told) -> None:
         """Deliver one recorded switch message to the copy, and let it react."""
-        controller, dpid = self._controller, told.dpid
+        controller = self._controller
+        dpid = told.dpid
         controller.advance(max(0.0, next(self._times) - controller.now))
         if told.ports is not None:
             self.imagined.ports(dpid, dict(told.ports))
@@ -88,7 +89,8 @@ class OrderIndependent:
             return memory, None
         if not self._spare:
             self._spare.append(self.make())
-        notes, seed = tuple(first.notes), view.world.seed
+        notes = tuple(first.notes)
+        seed = view.world.seed
 
         def tables_after(order: Order) -> Tables:
             """Return the flow tables that a fresh copy installs when it gets the messages in this order."""

@@ -41,7 +41,8 @@ def needed(fields: Iterable[int]) -> frozenset[int]:
     """Return these header fields with those that they presuppose, such as `eth_type` for an IPv4 address.
     The ingress port is left out.
     """
-    todo, found = list(fields), set[int]()
+    todo = list(fields)
+    found = set[int]()
     while todo:
         field = todo.pop()
         if field not in found:
@@ -106,10 +107,12 @@ class Symbols:
         """Return the set of headers with a valid VLAN stack, that is, with no tag below a missing one."""
         if oxm.VLAN_VID not in self.fields:
             return self.all
-        tagged, none = self.has(oxm.VLAN_PCP), self.exactly(oxm.VLAN_VID, 0)
+        tagged = self.has(oxm.VLAN_PCP)
+        none = self.exactly(oxm.VLAN_VID, 0)
         if oxm.INNER not in self.fields:
             return tagged | none
-        below, empty = self.all, self.all
+        below = self.all
+        empty = self.all
         for depth in reversed(range(DEEP)):
             there = self.bdd.var(_tag(depth)[-1])
             empty &= self.bdd.cube(dict.fromkeys(_tag(depth), False))

@@ -101,7 +101,8 @@ class Walker:
                 changed.append(name)
         fields = frozenset().union(*self._reads.values()) if changed else self.fields
         if wiring.version != self._wired or fields != self.fields:
-            self._wired, self.fields = wiring.version, fields
+            self._wired = wiring.version
+            self.fields = fields
             self.epoch += 1
             self._hops = {name: {} for name in wiring.switches}
             self._before.clear()
@@ -112,7 +113,8 @@ class Walker:
 
     def _recompute_switch(self, name: str) -> None:
         """Recompute the cached hops of a switch, and invalidate the outcomes that depend on changed ones."""
-        hops, stale = self._hops[name], []
+        hops = self._hops[name]
+        stale = []
         for headers, old in hops.items():
             new = self._run(name, headers)
             if new != old:
@@ -144,7 +146,8 @@ class Walker:
 
     def find_bypass(self, start: Node, host: str, waypoint: str) -> tuple[str, ...]:
         """Return the switches by which a copy reaches a host without passing a waypoint, or none."""
-        fate, switch = self.at(start), self._wiring.switches[start[0]]
+        fate = self.at(start)
+        switch = self._wiring.switches[start[0]]
         if switch is not None and switch.model < FOLLOWS_EACH_COPY:
             return fate.path if fate.reaches(host) and waypoint not in fate.path else ()
         routes: dict[Node, tuple[str, ...]] = {start: (start[0],)}
@@ -179,7 +182,9 @@ class Walker:
             fate = self._fates[node] = Fate(tuple(sorted(hop.ends)), (name,))
             return fate, False
         above[node] = None
-        ends, path, looped = set(hop.ends), {name: None}, False
+        ends = set(hop.ends)
+        path = {name: None}
+        looped = False
         for onward in hop.onward:
             if onward in above or len(above) >= HOPS_MAX:
                 ends.add(End("loop", onward[0]))
@@ -187,7 +192,8 @@ class Walker:
                 continue
             known = self._fates.get(onward)
             if known is None:
-                known, deeper = partial.get(onward), True
+                known = partial.get(onward)
+                deeper = True
                 if known is None:
                     known, deeper = self._search(onward, above, partial)
                 looped = looped or deeper

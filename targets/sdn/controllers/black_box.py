@@ -67,7 +67,8 @@ class BlackBox:
         self._environ = dict(environ or {})
         self._path = list(path)
         self._directory = directory
-        self._wall, self._start = wall, start
+        self._wall = wall
+        self._start = start
         self._child: subprocess.Popen[bytes] | None = None
         self._output: IO[bytes] | None = None
         self._lines = Lines()
@@ -94,7 +95,8 @@ class BlackBox:
     def start(self, seed: int) -> None:
         """Kill any previous controller process, and start a new one for a new run."""
         self._kill()
-        self._lines, self._noted = Lines(), []
+        self._lines = Lines()
+        self._noted = []
         self._began, self._left = time.monotonic(), self._wall
         self._seed = seed
         self._boot()
@@ -183,7 +185,8 @@ class BlackBox:
     def _kill(self) -> None:
         """End the whole process tree, and wait until it is gone."""
         self._lines.hang_up()
-        child, self._child = self._child, None
+        child = self._child
+        self._child = None
         if child is not None and os.getpid() == self._owner:
             end_tree(child)
             self._keeper.forget(child.pid)
@@ -258,7 +261,8 @@ class BlackBox:
             now = self._sample_cpu_use()
             if now is not None and now == before:
                 return True
-            before, seconds = now, pause(seconds, now)
+            before = now
+            seconds = pause(seconds, now)
         return False
 
     def _sample_cpu_use(self) -> object:
@@ -301,7 +305,8 @@ class BlackBox:
             tail = (self.log() or [""])[-1]
             self._noted.append(Trouble("died", f"exit code {self._child.poll()} {tail}".strip()))
             self._kill()
-        found, self._noted = self._noted, []
+        found = self._noted
+        self._noted = []
         return found
 
     def log(self) -> list[str]:

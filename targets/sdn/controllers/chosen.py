@@ -55,7 +55,9 @@ def chosen(config: Config, store: Store) -> list[Controller]:
 
 def _create(config: Config, store: Store, configuration: str) -> list[Controller]:
     """Create the controllers. `configuration` is the file that changes with a reload, or empty."""
-    way, app, command = config["controller"], config["app"], config["command"]
+    way = config["controller"]
+    app = config["app"]
+    command = config["command"]
     if way not in WAYS:
         raise TargetError(f"there is no controller {way!r}", remedy="known: " + ", ".join(WAYS))
     names = [f"c{number + 1}" for number in range(config["controllers"])]

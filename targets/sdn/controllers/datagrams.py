@@ -40,7 +40,8 @@ class Datagrams(NodePorts):
 
     def sent(self) -> list[tuple[str, Between]]:
         """Return the (receiver name, datagram) pairs sent since the last call."""
-        found, self._sent = self._sent, []
+        found = self._sent
+        self._sent = []
         return found
 
     def comes(self, host: ThreadHost, name: str, message: Between) -> None:

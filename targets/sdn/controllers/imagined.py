@@ -70,7 +70,8 @@ class Imagined:
         them.
         """
         whole, self._rest[dpid] = split(self._rest[dpid] + data)
-        switch, changes = self.switches[dpid], []
+        switch = self.switches[dpid]
+        changes = []
         for message in whole:
             if message[1] in CHANGES:
                 changes.append(message)

@@ -64,7 +64,9 @@ class ChannelEnd(NodeSocket):
         `ends` when it closes the connection.
         """
         super().__init__(host.machine, host, wires)
-        self.says, self.ends, self.over = says, ends, False
+        self.says = says
+        self.ends = ends
+        self.over = False
 
     def send(self, data: bytes) -> int:
         """Send bytes to the switch, or return -EPIPE if it has disconnected."""
@@ -177,9 +179,12 @@ class InProcess:
         """Reset all state, and boot the controller for a new run."""
         self._kernel.reset(seed)
         self.call_sites.clear()
-        self._channels, self._outbox, self._closed = {}, [], []
+        self._channels = {}
+        self._outbox = []
+        self._closed = []
         self._half_open = {}
-        self._noted, self._lines = [], []
+        self._noted = []
+        self._lines = []
         self._open_for_runs()
         self._give_disk(self._image.program)
         start_alarm()
@@ -262,7 +267,8 @@ class InProcess:
         """Open a switch's channel to the controller's listening socket. Returns False if there is none."""
         if dpid in self._channels:
             raise ValueError(f"switch {dpid} is connected to {self.name}")
-        machine, own = self._host.machine, (self._host.address, self._port)
+        machine = self._host.machine
+        own = (self._host.address, self._port)
         listener = machine.listener(own) or machine.listener(("127.0.0.1", self._port))
         if not self.alive or listener is None:
             return False
@@ -339,7 +345,8 @@ class InProcess:
 
     def closed(self) -> list[int]:
         """Return the datapath ids whose channels the controller has closed since the last call."""
-        found, self._closed = self._closed, []
+        found = self._closed
+        self._closed = []
         return found
 
     def said(self) -> list[tuple[str, Between]]:
@@ -358,7 +365,8 @@ class InProcess:
         host = self._host
         if not host.runnable:
             return
-        image, budget = self._image, self._budget
+        image = self._image
+        budget = self._budget
         image.enter()
         budget.begin()
         try:
@@ -379,7 +387,8 @@ class InProcess:
 
     def advance(self, seconds: float) -> None:
         """Advance virtual time by `seconds`, firing the controller's timers in order."""
-        kernel, end = self._kernel, self.now + seconds
+        kernel = self._kernel
+        end = self.now + seconds
         self.quiesce()
         fired = 0
         while (due := kernel.due()) is not None and (kernel.sleepers[due].deadline or 0.0) <= end:
@@ -405,7 +414,8 @@ class InProcess:
 
     def _collect_errors(self) -> None:
         """Record new thread failures, sandbox escapes, busy waiting and the controller's exit as errors."""
-        kernel, image = self._kernel, self._image
+        kernel = self._kernel
+        image = self._image
         for _, error in kernel.failures:
             if error in image.guard.seen:
                 continue  # told below, with the call site
@@ -453,14 +463,16 @@ class InProcess:
 
     def errors(self) -> list[Trouble]:
         """Return the errors recorded since the last call."""
-        found, self._noted = self._noted, []
+        found = self._noted
+        self._noted = []
         for trouble in found:
             check_python_3_error(trouble.text, trouble.where)
         return found
 
     def log(self) -> list[str]:
         """Return the lines logged since the last call."""
-        found, self._lines[:] = self._lines[:], []
+        found = self._lines[:]
+        self._lines[:] = []
         return found
 
     def reload(self) -> None:

@@ -59,12 +59,15 @@ class Lines:
 
     def collect(self) -> list[tuple[int, bytes]]:
         """Return the (datapath id, bytes) read since the last call, in order."""
-        found, self._read, self.written = self._read, [], 0
+        found = self._read
+        self._read = []
+        self.written = 0
         return found
 
     def closed(self) -> list[int]:
         """Return the datapath ids whose connections the controller has closed since the last call."""
-        found, self._lost = self._lost, []
+        found = self._lost
+        self._lost = []
         return found
 
     def _lose(self, dpid: int) -> None:

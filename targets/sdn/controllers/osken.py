@@ -100,7 +100,9 @@ def _timeout_class(threading: Any) -> type[BaseException]:
         """Raises itself or the given exception in the thread that has created it, unless cancelled."""
 
         def __init__(self, seconds: float | None = None, exception: Any = None) -> None:
-            self.seconds, self.exception, self._task = seconds, exception, CURRENT.task
+            self.seconds = seconds
+            self.exception = exception
+            self._task = CURRENT.task
             self._is_cancelled = False
             self._timer = threading.Timer(seconds or 0, self._expire)
             if seconds is not None:

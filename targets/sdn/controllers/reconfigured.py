@@ -37,7 +37,8 @@ class Reconfigured(Wrapped):
 
     def __init__(self, inner: Controller, configurations: Configurations) -> None:
         super().__init__(inner)
-        self._configurations, self._reloads = configurations, 0
+        self._configurations = configurations
+        self._reloads = 0
 
     def start(self, seed: int) -> None:
         """Start the controller with the first configuration."""

@@ -33,7 +33,8 @@ class Routes:
         self._switches = {dpid: switch for switch, dpid in topology.dpids.items()}
         self._links: dict[str, dict[int, str]] = {name: {} for name in topology.switches}
         for a, p, b, q in topology.links:
-            self._links[a][p], self._links[b][q] = b, a
+            self._links[a][p] = b
+            self._links[b][q] = a
         self._said: list[tuple[int, bytes]] = []
         self._given: dict[int, dict[str, int]] = {}
         self._down: set[Place] = set()
@@ -41,22 +42,28 @@ class Routes:
 
     def start(self, seed: int) -> None:
         """Reset the controller for a new run."""
-        self.alive, self.now = True, 0.0
-        self._said, self._given, self._down = [], {}, set()
+        self.alive = True
+        self.now = 0.0
+        self._said = []
+        self._given = {}
+        self._down = set()
 
     def restart(self) -> None:
         """Bring the controller back up, with no switches connected."""
-        self.alive, self._given = True, {}
+        self.alive = True
+        self._given = {}
 
     def crash(self) -> None:
         """Take the controller down, and forget the installed routes."""
-        self.alive, self._given = False, {}
+        self.alive = False
+        self._given = {}
 
     # ---- channels
 
     def connect(self, dpid: int) -> bool:
         """Greet a switch, and clear its flow table."""
-        self._given[dpid], self._stale = {}, True
+        self._given[dpid] = {}
+        self._stale = True
         self._said.append((dpid, pack(Type.HELLO)))
         everything = FlowMod(DELETE, 0, 0, (), Instructions())
         self._said.append((dpid, encode_flow_mod(everything)))
@@ -88,7 +95,8 @@ class Routes:
 
     def collect(self) -> list[tuple[int, bytes]]:
         """Return the (datapath id, message) pairs produced since the last call."""
-        said, self._said = self._said, []
+        said = self._said
+        self._said = []
         return said
 
     # ---- routes
@@ -100,7 +108,8 @@ class Routes:
         self._stale = False
         towards = {switch: self._towards(switch) for switch in dict.fromkeys(self._places())}
         for dpid, given in self._given.items():
-            here, wanted = self._switches[dpid], {}
+            here = self._switches[dpid]
+            wanted = {}
             for host, (switch, port) in self._topology.at.items():
                 out = port if switch == here else towards[switch].get(here)
                 if out is not None:

@@ -13,7 +13,9 @@ class Wrapped:
 
     def __init__(self, inner: Controller) -> None:
         self.inner = inner
-        self.name, self.how, self.exact = inner.name, inner.how, inner.exact
+        self.name = inner.name
+        self.how = inner.how
+        self.exact = inner.exact
 
     @property
     def alive(self) -> bool:

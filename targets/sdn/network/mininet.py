@@ -109,7 +109,8 @@ def _assemble(text: str, path: Path, found: Mapping[str, Any]) -> Topology:
             raise TargetError(f"port {port} of {switch} has two links", where=str(path))
     dpids = numbers(list(given), {name: dpid for name, dpid in given.items() if dpid})
     base = IPv4Network(found["ip_base"], strict=False)
-    macs, addresses = {}, {}
+    macs = {}
+    addresses = {}
     for number, (name, options) in enumerate(found["hosts"].items(), start=1):
         if hosts[name] in at:
             macs[hosts[name]] = int(str(options.get("mac") or f"{number:x}").replace(":", ""), 16)

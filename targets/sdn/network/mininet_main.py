@@ -135,7 +135,8 @@ def _describe(path: Path, choice: str) -> dict[str, object]:
 
 def main() -> None:
     """Describe the file that the command line names."""
-    path, choice = Path(sys.argv[1]), sys.argv[2]
+    path = Path(sys.argv[1])
+    choice = sys.argv[2]
     confine_to_reading()
     result = os.fdopen(os.dup(1), "w")
     os.dup2(2, 1)  # What the script prints is no part of the result.

@@ -81,7 +81,8 @@ def _flows(switch: Switch, message: Message, now: float) -> list[bytes]:
     """Encode the statistics of each flow entry (OFPMP_FLOW)."""
     items = []
     for number, entry in _selected(switch, message):
-        mod, age = entry.mod, now - entry.created
+        mod = entry.mod
+        age = now - entry.created
         tail = encode_match(entry.match) + encode_instructions(entry.instructions)
         times = int(age), int(age % 1 * 1e9), entry.priority, mod.idle, mod.hard
         counts = mod.flags, mod.cookie, entry.packets, entry.bytes
@@ -94,7 +95,8 @@ def _aggregate(switch: Switch, message: Message, now: float) -> list[bytes]:
     entries = [entry for table in switch.forwarding.tables for entry in table]
     if switch.is_open_vswitch:
         entries = [entry for _, entry in _selected(switch, message)]
-    packets, size = sum(entry.packets for entry in entries), sum(entry.bytes for entry in entries)
+    packets = sum(entry.packets for entry in entries)
+    size = sum(entry.bytes for entry in entries)
     return [struct.pack("!QQI4x", packets, size, len(entries))]
 
 

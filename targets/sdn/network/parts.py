@@ -16,7 +16,8 @@ from demi.targets.sdn.openflow.wire import Type, unpack
 from demi.targets.sdn.packets import ARP, IPV4, LLDP, Packet
 
 _BY_TYPE = {ARP: 1, IPV4: 2, LLDP: 4}
-_OTHER_TYPES, _EVERY_TYPE = 8, 15
+_OTHER_TYPES = 8
+_EVERY_TYPE = 15
 _CAPACITY = 16
 """What flow-mods share whatever they match: the room in the tables, and the next timeout."""
 

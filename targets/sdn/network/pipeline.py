@@ -254,7 +254,8 @@ class _Run:
 
     def _output(self, port: int, reason: int, table: int) -> None:
         """Execute an output action, including flooding and the other reserved ports."""
-        ports, came = self.forwarding.ports, self.headers[oxm.IN_PORT]
+        ports = self.forwarding.ports
+        came = self.headers[oxm.IN_PORT]
         may_be_muted = reason == NO_MATCH and self.entry is None
         if self.forwarding.forbids(came if port == Port.IN_PORT else port, NO_FORWARD) or (
             port == Port.CONTROLLER
@@ -276,7 +277,8 @@ class _Run:
             if not everywhere:
                 self.lost.append("drop")
         elif port == Port.CONTROLLER:
-            edits, metadata = tuple(self.edits), self.headers[oxm.METADATA]
+            edits = tuple(self.edits)
+            metadata = self.headers[oxm.METADATA]
             self.controller.append(ToController(reason, table, self.entry, edits, metadata))
         elif port == Port.IN_PORT and ports.get(came):
             self.outputs.append(Output(came, self.headers, tuple(self.edits)))
@@ -301,10 +303,12 @@ class _Run:
         if not chosen:
             self.lost.append("drop")
         for bucket in chosen:
-            headers, edits = self.headers, list(self.edits)
+            headers = self.headers
+            edits = list(self.edits)
             todo = ordered(list(by_kind(bucket.actions).values()))  # a bucket is an action set too
             self.apply(todo, BY_ACTION, table, depth + 1)
-            self.headers, self.edits = headers, edits
+            self.headers = headers
+            self.edits = edits
 
     def _select(self, mod: GroupMod) -> tuple[Bucket, ...]:
         """Choose one bucket of a select group, by weight and by the packet's addresses."""

@@ -34,7 +34,8 @@ from demi.targets.sdn.openflow.wire import (
 )
 from demi.targets.sdn.packets import Packet, parse
 
-TABLES, ALL_TABLES = 12, 254
+TABLES = 12
+ALL_TABLES = 254
 """A switch begins with the first number of tables. Like Open vSwitch, it may use the second."""
 AS_OPEN_VSWITCH = 3
 """The first version of the model that follows Open vSwitch."""
@@ -103,7 +104,8 @@ class Switch:
         self.lost: tuple[str, ...] = ()
         self.matched: Sequence[Entry] = ()
         self.refusal: Malformed | None = None
-        self.model, self.name = 1, f"s{dpid}"
+        self.model = 1
+        self.name = f"s{dpid}"
         self.counters: defaultdict[int, PortCounters] = defaultdict(PortCounters)
         self._configuration = struct.pack("!HH", 0, 128)
         self.expiring = 0  # entries with a timeout: most switches have none
@@ -120,7 +122,8 @@ class Switch:
 
     def withholds(self, who: int, data: bytes) -> bool:
         """Return whether a controller's role or its SET_ASYNC keeps a message for all from it."""
-        is_secondary, masks = self.roles.get(who) == _SECONDARY, self.async_masks.get(who)
+        is_secondary = self.roles.get(who) == _SECONDARY
+        masks = self.async_masks.get(who)
         for index, (kind, offset) in enumerate(_REASON_AT.items()):
             if masks and data[1] == kind:
                 for_primary, for_secondary = masks[2 * index : 2 * index + 2]
@@ -215,7 +218,8 @@ class Switch:
 
     def _answer(self, message: Message, who: int, now: float) -> Iterator[Effect]:
         """Yield the reply to a message that does not change the forwarding, if it has one."""
-        kind, xid = message.type, message.xid
+        kind = message.type
+        xid = message.xid
         if kind == Type.ECHO_REQUEST:
             yield ToChannel(who, pack(Type.ECHO_REPLY, message.body, xid))
         elif kind == Type.BARRIER_REQUEST:
@@ -392,7 +396,8 @@ class Switch:
         entry = Entry(mod, now)
         keeps_counts = not (self.forwarding.is_1_0 or mod.flags & messages.RESET_COUNTS)
         if same is not None and self.is_open_vswitch and keeps_counts:
-            entry.packets, entry.bytes = same.packets, same.bytes
+            entry.packets = same.packets
+            entry.bytes = same.bytes
         table.add(entry)
         self.expiring += bool(mod.idle or mod.hard)
         self.forwarding.changed()

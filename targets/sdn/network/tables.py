@@ -33,7 +33,8 @@ def content(switch: Switch) -> frozenset[bytes]:
 
 def repair(has: frozenset[bytes], wanted: frozenset[bytes]) -> list[bytes]:
     """Return the flow-mods and group-mods that change a switch's contents from `has` to `wanted`."""
-    (old_flows, old_groups), (new_flows, new_groups) = _decode_content(has), _decode_content(wanted)
+    old_flows, old_groups = _decode_content(has)
+    new_flows, new_groups = _decode_content(wanted)
     changes = [
         encode_group_mod(group._replace(command=MODIFY_GROUP if key in old_groups else ADD_GROUP))
         for key, group in new_groups.items()

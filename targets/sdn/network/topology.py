@@ -36,7 +36,8 @@ from demi.targets.sdn.network.topology_file import (
     read_json,
 )
 
-WITHOUT, ONLY = " without ", " only "
+WITHOUT = " without "
+ONLY = " only "
 _NAME = re.compile(r"(line|ring|mesh|grid|cube|fattree|single):(\d{1,3})")
 _NUMBERED = re.compile(r"[sh]([1-9]\d{0,2})")
 
@@ -116,7 +117,8 @@ def find_topology(text: str) -> Topology:
         return without(find_topology(base), less.split(","))
     base, _, left = text.partition(ONLY)
     if left:
-        whole, kept = find_topology(base), left.split(",")
+        whole = find_topology(base)
+        kept = left.split(",")
         return without(
             whole, [part for part in whole.parts() if part not in _check_part_names(whole, kept)]
         )

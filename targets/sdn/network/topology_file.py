@@ -14,7 +14,8 @@ from typing import Any
 from demi.core.errors import TargetError, nearest
 from demi.core.text_files import read_text
 
-SWITCHES_MAX, HOSTS_MAX = 200, 2000
+SWITCHES_MAX = 200
+HOSTS_MAX = 2000
 DPID_MAX = (1 << 64) - 1
 _NODE = re.compile(r"(?!c\d+$)[A-Za-z_][\w.]{0,30}")  # c1, c2... are controllers
 Hosts = list[tuple[str, str]]
@@ -83,7 +84,9 @@ def _check_structure(path: Path, found: object) -> tuple[dict[str, int], Hosts, 
     """Check the types and names in a topology file, and return its switches, hosts and links."""
     known: dict[str, Any] = found if isinstance(found, dict) else {"hosts": None}
     kept: dict[str, Any] = {key: known.get(key, kind) for key, kind in _KINDS.items()}
-    switches, hosts, links = kept["switches"], kept["hosts"], kept["links"]
+    switches = kept["switches"]
+    hosts = kept["hosts"]
+    links = kept["links"]
     if any(type(kept[key]) is not type(kind) for key, kind in _KINDS.items()):
         raise TargetError("this file does not describe a topology", where=str(path), remedy=_SHAPE)
     if "boxes" in known:
@@ -161,7 +164,8 @@ def _check_ids(path: Path, switches: dict[str, Any]) -> None:
 
 def _check_connected(path: Path, names: list[str], links: Links) -> None:
     """Raise TargetError if the switches are not all connected, which usually means a misspelt name."""
-    reached, todo = {names[0]}, [names[0]]
+    reached = {names[0]}
+    todo = [names[0]]
     while todo:
         here = todo.pop()
         for a, b in links:

@@ -27,9 +27,15 @@ _PREREQUISITES: dict[int, tuple[int, tuple[int, ...]]] = {
     oxm.ND_TARGET: (oxm.ICMPV6_TYPE, (135, 136)),
 }
 """For each field, the field that a match must have as well, with its possible values."""
-_BAD_PREREQUISITE, _INCONSISTENT, _BAD_GROUP, _BAD_TABLE = (4, 9), (2, 10), (2, 9), (3, 2)
-_BAD_VALUE, _INVALID_GROUP = (2, 15), (6, 1)
-_SELECT, _INDIRECT, _FAILOVER = 1, 2, 3
+_BAD_PREREQUISITE = (4, 9)
+_INCONSISTENT = (2, 10)
+_BAD_GROUP = (2, 9)
+_BAD_TABLE = (3, 2)
+_BAD_VALUE = (2, 15)
+_INVALID_GROUP = (6, 1)
+_SELECT = 1
+_INDIRECT = 2
+_FAILOVER = 3
 
 
 def check_match(match: Match) -> None:
@@ -43,7 +49,8 @@ def check_match(match: Match) -> None:
 
 def check_instructions(mod: FlowMod) -> None:
     """Refuse instructions that do not fit the match or the table of their entry."""
-    tags, pops_nothing = int(_is_tagged(mod.match)), False
+    tags = int(_is_tagged(mod.match))
+    pops_nothing = False
     for action in (*mod.instructions.apply, *mod.instructions.write):
         pops_nothing |= action[0] == "pop_vlan" and not tags
         tags += {"push_vlan": 1, "pop_vlan": -1}.get(str(action[0]), 0)

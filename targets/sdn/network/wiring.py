@@ -69,7 +69,8 @@ class Wiring:
         self.table_size = table_size
         self.cables: dict[Port, Port] = {}
         for a, p, b, q in topology.links:
-            self.cables[a, p], self.cables[b, q] = (b, q), (a, p)
+            self.cables[a, p] = (b, q)
+            self.cables[b, q] = (a, p)
         self.hosts = {
             name: Host(name, topology.macs[name], topology.at[name], topology.addresses.get(name))
             for name in topology.hosts

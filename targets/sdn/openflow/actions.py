@@ -15,10 +15,20 @@ from demi.targets.sdn.openflow.oxm import decode_field, encode_field
 from demi.targets.sdn.openflow.wire import Malformed, NotSimulated
 
 Action = tuple[str | int, ...]
-_OUTPUT, _PUSH_VLAN, _POP_VLAN, _QUEUE, _GROUP, _SET = 0, 17, 18, 21, 22, 25
+_OUTPUT = 0
+_PUSH_VLAN = 17
+_POP_VLAN = 18
+_QUEUE = 21
+_GROUP = 22
+_SET = 25
 _IGNORED = {11: 8, 12: 8, 15: 8, 16: 8, 23: 8, 24: 8}  # copies and changes of a TTL: not modelled
 _OF_OTHER_SWITCHES = (19, 20, 26, 27, 0xFFFF)  # MPLS, PBB and the actions of vendors
-_GOTO, _METADATA, _WRITE, _APPLY, _CLEAR, _METER = 1, 2, 3, 4, 5, 6
+_GOTO = 1
+_METADATA = 2
+_WRITE = 3
+_APPLY = 4
+_CLEAR = 5
+_METER = 6
 NO_GOTO = -1
 DUPLICATE_INSTRUCTION = 0xFFFF, 2600
 """OpenFlow 1.3 has this error only as an extension of the ONF."""

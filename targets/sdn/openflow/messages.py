@@ -24,14 +24,24 @@ from demi.targets.sdn.openflow.oxm import Match, decode_match, encode_match
 from demi.targets.sdn.openflow.wire import NO_BUFFER, Malformed, Message, Port, Type, pack
 
 ADD, MODIFY, MODIFY_STRICT, DELETE, DELETE_STRICT = range(5)
-SEND_FLOW_REMOVED, CHECK_OVERLAP, RESET_COUNTS = 1, 2, 4
+SEND_FLOW_REMOVED = 1
+CHECK_OVERLAP = 2
+RESET_COUNTS = 4
 TABLE_ALL = 255
 _FLOW_MOD = struct.Struct("!QQBBHHHIIIHxx")
 _PORT = struct.Struct("!I4x6s2x16sIIIIIIII")
-LINK_DOWN, PORT_DOWN, LIVE = 1, 1, 4
-NO_RECEIVE, NO_FLOOD, NO_FORWARD, NO_PACKET_IN = 4, 16, 32, 64  # bits of a port's configuration
+LINK_DOWN = 1
+PORT_DOWN = 1
+LIVE = 4
+# bits of a port's configuration
+NO_RECEIVE = 4
+NO_FLOOD = 16
+NO_FORWARD = 32
+NO_PACKET_IN = 64
 TEN_GIGABIT = 0x0840  # 10GB_FD | COPPER
-NO_MATCH, BY_ACTION = 0, 1  # reasons of a PacketIn
+# reasons of a PacketIn
+NO_MATCH = 0
+BY_ACTION = 1
 IDLE, HARD, DELETED, GROUP_DELETED = range(4)  # reasons of a flow_removed
 EXPERIMENTER = 0x64656D69  # whose messages of type EXPERIMENTER are ours
 PORT_ADDED, PORT_DELETED, PORT_MODIFIED = range(3)
@@ -174,7 +184,8 @@ def decode_group_mod(message: Message) -> GroupMod:
         raise Malformed(
             f"group_mod command {command} of type {kind}", (6, 11 if command > 2 else 10)
         )
-    buckets, offset = [], 16
+    buckets = []
+    offset = 16
     while offset < len(data):
         if len(data) - offset < 16:
             raise Malformed("a bucket is cut short", (6, 12))
@@ -257,7 +268,8 @@ def port_status(port: PortInfo, reason: int) -> bytes:
 
 def port_state(message: Message) -> tuple[int, bool]:
     """Decode a port-status message into the port number and whether that port exists and has a link."""
-    reason, port = message.data[8], _PORT.unpack_from(message.data, 16)
+    reason = message.data[8]
+    port = _PORT.unpack_from(message.data, 16)
     return port[0], reason != PORT_DELETED and not port[4] & LINK_DOWN
 
 

@@ -93,7 +93,8 @@ INNER = len(FIELDS)
 Each takes `TAG_BITS`, the outermost in the lowest bits. Only `DEEP` tags are kept, so that the set of
 headers is finite.
 """
-TAG_BITS, DEEP = 16, 2
+TAG_BITS = 16
+DEEP = 2
 
 Headers = tuple[int, ...]
 """One number per field of FIELDS, ABSENT where the packet has none; and the inner tags."""
@@ -161,7 +162,8 @@ def decode_field(data: bytes, offset: int, end: int) -> tuple[int, int, int, int
         raise Malformed("a match field is cut short", (4, 1))  # BAD_MATCH, BAD_LEN
     kind, what, length = struct.unpack_from("!HBB", data, offset)
     offset += 4
-    number, masked = what >> 1, what & 1
+    number = what >> 1
+    masked = what & 1
     if kind != _BASIC or number not in _BY_NUMBER:
         problem = Malformed if kind == _BASIC and number > _LAST_FIELD else NotSimulated
         raise problem(f"match field {kind:#x}/{number} is not known here", (4, 6))  # BAD_FIELD

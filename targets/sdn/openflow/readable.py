@@ -105,7 +105,8 @@ def _term_text(index: int, value: int, mask: int) -> str:
 
 def value_text(index: int, value: int) -> str:
     """Format a field's value in its usual notation, such as a MAC or IPv4 address."""
-    name, size = FIELDS[index].name, FIELDS[index].size
+    name = FIELDS[index].name
+    size = FIELDS[index].size
     if size == 6:
         return ":".join(f"{byte:02x}" for byte in value.to_bytes(6, "big"))
     if name in ("ipv4_src", "ipv4_dst", "arp_spa", "arp_tpa"):

@@ -26,7 +26,8 @@ EXACT_PRIORITY = 0xFFFF
 REQUESTS_KEPT = 1000
 BUFFERS = 4096
 _PORT_MOD, _STATS_REQUEST, _STATS_REPLY, _BARRIER_REQUEST, _BARRIER_REPLY = range(15, 20)
-_QUEUES_REQUEST, _QUEUES_REPLY = 20, 21
+_QUEUES_REQUEST = 20
+_QUEUES_REPLY = 21
 _DESCRIPTION, _FLOWS, _AGGREGATE, _TABLES, _PORTS, _QUEUES = range(6)
 _PORT_DESCRIPTIONS = 13
 _CAPABILITIES = 0x87  # statistics of flows, tables and ports, and IP addresses in ARP packets
@@ -47,7 +48,8 @@ class Translator:
     """Translates the messages of one connection, for a version of the model."""
 
     def __init__(self, table_size: int, model: int = 2, has_buffers: bool = True) -> None:
-        self._table_size, self._has_buffers = table_size, has_buffers
+        self._table_size = table_size
+        self._has_buffers = has_buffers
         self._is_open_vswitch = model >= AS_OPEN_VSWITCH
         self._flows = b""
         """The parts of a reply with statistics so far."""
@@ -142,7 +144,9 @@ class Translator:
     def _packet_in(self, body: bytes) -> bytes:
         """Buffer the packet of a packet-in, and return the message's body, which has all its bytes."""
         match, end = oxm.decode_match(body, 16)
-        port, packet, number = match[0][1], body[end + 2 :], self._next_buffer
+        port = match[0][1]
+        packet = body[end + 2 :]
+        number = self._next_buffer
         if self._has_buffers:
             self._next_buffer += 1
             self._buffers[number] = port, packet
@@ -196,10 +200,13 @@ class Translator:
         self._flows += body
         if int.from_bytes(reply[2:4]) & MORE:
             return b""
-        request, body, self._flows = self._statistics.popleft(), self._flows, b""
+        request = self._statistics.popleft()
+        body = self._flows
+        self._flows = b""
         if request[1] == _QUEUES_REQUEST:
             return _pack(_QUEUES_REPLY, request[8:10] + bytes(6), xid)
-        kind, parts = int.from_bytes(request[8:10]), list[bytes]()
+        kind = int.from_bytes(request[8:10])
+        parts = list[bytes]()
         if kind == _FLOWS:
             *parts, body = in_parts(_selected_flows(body, request, self._is_open_vswitch))
         elif kind == _AGGREGATE:

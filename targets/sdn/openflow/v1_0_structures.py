@@ -63,7 +63,10 @@ _NAMES = {
     for fields in (_ETHERNET, *_NETWORK.values(), *_TRANSPORT.values())
     for name, index in fields.items()
 }
-_OUTPUT, _STRIP_VLAN, _ENQUEUE, _VENDOR = 0, 3, 11, 0xFFFF
+_OUTPUT = 0
+_STRIP_VLAN = 3
+_ENQUEUE = 11
+_VENDOR = 0xFFFF
 _SETTERS = {
     1: (2, (oxm.VLAN_VID,)),
     2: (1, (oxm.VLAN_PCP,)),

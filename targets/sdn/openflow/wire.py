@@ -108,7 +108,8 @@ def split(buffer: bytes) -> tuple[list[bytes], bytes]:
     Raises Malformed if a length field is smaller than a header.
     """
     messages: list[bytes] = []
-    offset, size = 0, len(buffer)
+    offset = 0
+    size = len(buffer)
     while size - offset >= 8:
         length = (buffer[offset + 2] << 8) | buffer[offset + 3]
         if length < 8:

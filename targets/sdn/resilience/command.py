@@ -21,7 +21,8 @@ if TYPE_CHECKING:
     from demi.targets.sdn.resilience.synthesis import Answer, Rules, Synthesis
 
 ROWS_MAX = 40  # of tables and certificates that people see without -v
-GROUPS, TABLES = "groups", "tables"
+GROUPS = "groups"
+TABLES = "tables"
 _KINDS = {GROUPS: "fast-failover groups", TABLES: "tables"}
 
 

@@ -48,7 +48,8 @@ class Graph:
     @cached_property
     def distance(self) -> list[int]:
         """The number of hops from each switch to the destination."""
-        found, todo = {self.to: 0}, [self.to]
+        found = {self.to: 0}
+        todo = [self.to]
         for here in todo:
             for number in bits(self.at[here]):
                 there = self.far(number, here)
@@ -64,7 +65,8 @@ class Graph:
 
     def connected(self, failed: int) -> tuple[int, ...]:
         """Return the sources that can still reach the destination when the links in `failed` are down."""
-        reached, todo = {self.to}, [self.to]
+        reached = {self.to}
+        todo = [self.to]
         for here in todo:
             for number in bits(self.at[here] & ~failed):
                 there = self.far(number, here)
@@ -107,7 +109,8 @@ def question(topology: Topology, host: str, failures: int | None) -> tuple[Graph
     to = place[topology.at[host][0]]
     graph = Graph(topology.switches, links, to, tuple(sorted(starts - {to})))
     most = len(links) if failures is None else min(failures, len(links))
-    possible, cases = 0, 1
+    possible = 0
+    cases = 1
     while possible < most and cases + comb(len(links), possible + 1) <= FAILURES_MAX:
         possible += 1
         cases += comb(len(links), possible)
@@ -126,5 +129,6 @@ def ports(topology: Topology) -> dict[tuple[int, int], int]:
     place = {name: number for number, name in enumerate(topology.switches)}
     found = {}
     for number, (a, p, b, q) in enumerate(topology.links):
-        found[place[a], number], found[place[b], number] = p, q
+        found[place[a], number] = p
+        found[place[b], number] = q
     return found

@@ -49,7 +49,8 @@ class Row(NamedTuple):
 
 def rows(topology: Topology, graph: Graph, groups: Groups, true: frozenset[int]) -> list[Row]:
     """Return the failover rules of every switch except the destination's, from the solver's assignment."""
-    plug, names = ports(topology), graph.names
+    plug = ports(topology)
+    names = graph.names
     found = []
     for switch, name in enumerate(names):
         if switch == graph.to:

@@ -53,7 +53,8 @@ class Failures:
 
     def walk(self, start: Node, cut: Cut) -> Way:
         """Follow a packet from `start` while the links in `cut` are down."""
-        wiring, todo = self._wiring, [start]
+        wiring = self._wiring
+        todo = [start]
         seen: set[Node] = set()
         path: dict[str, None] = {}
         used: set[Link] = set()
@@ -100,7 +101,8 @@ class Failures:
             changed = Forwarding(
                 0, {port: up and port not in down for port, up in now.ports.items()}
             )
-            changed.tables, changed.groups = now.tables, now.groups
+            changed.tables = now.tables
+            changed.groups = now.groups
             changed.config = now.config
             changed.is_1_0 = now.is_1_0
             self._changed[name, down] = changed
@@ -126,7 +128,8 @@ class Failures:
         for near in wiring.cables:
             for link in self._link(near):
                 if link not in cut and parts[link[0][0]] != parts[link[1][0]]:
-                    old, new = parts[link[0][0]], parts[link[1][0]]
+                    old = parts[link[0][0]]
+                    new = parts[link[1][0]]
                     parts = {name: new if part == old else part for name, part in parts.items()}
         return parts
 
@@ -145,7 +148,8 @@ class Lost(NamedTuple):
 
     def broken(self) -> Broken:
         """Describe this counterexample as a violation."""
-        src, dst = self.pair.src.name, self.pair.dst.name
+        src = self.pair.src.name
+        dst = self.pair.dst.name
         text = f"with {self.links} down, packets {src} > {dst} do not arrive, though links lead there: "
         return Broken(
             f"{len(self.cut)} down",

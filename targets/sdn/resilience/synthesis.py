@@ -67,7 +67,8 @@ class _Preferences:
 
     def rest(self) -> Iterable[list[int]]:
         """Return the structural clauses for variables created since the last call."""
-        new, self._new = self._new, []
+        new = self._new
+        self._new = []
         return new
 
 
@@ -94,7 +95,8 @@ class Groups(_Preferences):
 
     def choose(self, switch: int, came: int, up: int, true: frozenset[int]) -> int:
         """Return the first live link in the order that the assignment `true` defines."""
-        before, best = self._pairs(switch, came), -1
+        before = self._pairs(switch, came)
+        best = -1
         for link in bits(up):
             if best < 0 or _holds(before[link, best], true):
                 best = link
@@ -107,7 +109,8 @@ class Groups(_Preferences):
 
     def order(self, switch: int, came: int, true: frozenset[int]) -> list[int]:
         """Return the full failover order of the links for one ingress of a switch."""
-        up, found = self.graph.at[switch], []
+        up = self.graph.at[switch]
+        found = []
         while up:
             found.append(self.choose(switch, came, up, true))
             up &= ~(1 << found[-1])
@@ -175,7 +178,8 @@ class Synthesis:
         """Create a SAT solver for tables on `graph` in the encoding `rules`. Raises TargetError if
         python-sat is not installed.
         """
-        self._graph, self._rules = graph, rules
+        self._graph = graph
+        self._rules = rules
         self._solver: Any = _solver()
         self._asked: dict[
             int, int
@@ -235,7 +239,8 @@ class Synthesis:
         self, here: int, failed: int, true: frozenset[int], known: dict[tuple[int, int, int], int]
     ) -> list[Choice]:
         """Follow a packet under an assignment. Return its choices if it loops, or [] if it arrives."""
-        graph, came = self._graph, HOST
+        graph = self._graph
+        came = HOST
         way: list[Choice] = []
         seen: set[tuple[int, int]] = set()
         while here != graph.to:
@@ -247,7 +252,8 @@ class Synthesis:
             if out is None:
                 out = known[here, came, up] = self._rules.choose(here, came, up, true)
             way.append(Choice(here, came, up, out))
-            here, came = graph.far(out, here), out
+            here = graph.far(out, here)
+            came = out
         return []
 
     def _learn(self, failed: int, way: Sequence[Choice]) -> bool:

@@ -68,7 +68,8 @@ class Cause:
         return f"a second start {'helps' if self.result.second_start_helps else 'does not help'}"
 
     def explains(self, trial: PointTrial, result: PointResult) -> bool:
-        own, seen = self.violation, result.violation
+        own = self.violation
+        seen = result.violation
         assert seen is not None
         if seen.invariant != own.invariant or worst_first(seen) < worst_first(own):
             return False

@@ -79,7 +79,8 @@ def _list_interruptions(trace: Trace, clients: SteadyClients) -> dict[int, str]:
 
 def find_handlers(subject: Subject, trace: Trace) -> set[str]:
     """Return the handlers that the crashes and pauses of a trace interrupt. This makes two short runs."""
-    profile, seed = subject.target.profile(subject.config), trace.header.seed
+    profile = subject.target.profile(subject.config)
+    seed = trace.header.seed
     clients = profile.steady_clients
     if clients is None or subject.world.capabilities.how != "processes":
         return set()
@@ -119,7 +120,8 @@ class _RequestWatcher:
     """An observer that tells a `RequestLog` of each step."""
 
     def __init__(self, session: Session, log: RequestLog) -> None:
-        self._session, self._log = session, log
+        self._session = session
+        self._log = log
 
     def began(self, boot: Step) -> None: ...
 

@@ -52,13 +52,15 @@ class RequestVisit:
 
 class RequestLog:
     def __init__(self, world: ProcessWorld, clients: SteadyClients) -> None:
-        self._world, self._reader = world, RequestReader()
+        self._world = world
+        self._reader = RequestReader()
         self._programs = dict(zip(clients.servers, clients.programs, strict=False))
         self.visits: list[RequestVisit] = []
         self.replicas: set[str] = set()
         """The servers whose requests were left out, since they go to the same program."""
         self._marked = clients.marked_workers
-        self._step, self._counts = 0, Counter[tuple[str, str]]()
+        self._step = 0
+        self._counts = Counter[tuple[str, str]]()
         self._values = deque[list[bytes]](maxlen=RECENT_VALUES)
         self._distances: dict[str, int] = {}
         self._awaited: dict[Lane, RequestVisit] = {}
@@ -73,7 +75,8 @@ class RequestLog:
         return any(form in data for forms in self._values for form in forms)
 
     def begin_step(self, step: int, event: Event) -> None:
-        world, self._step = self._world, step
+        world = self._world
+        self._step = step
         self._counts.clear()
         if event[0] == Kind.DELIVER and self._has_value(world.packet(event).data):
             self._distances[world.names[event[1]]] = 0
@@ -90,7 +93,8 @@ class RequestLog:
         """Return the visit that a write adds, unless it is no request or goes to a replica."""
         if not (requests := self._reader.read(socket).requests):
             return None
-        node, server = self._world.names[socket.out.src], self._world.names[socket.out.dst]
+        node = self._world.names[socket.out.src]
+        server = self._world.names[socket.out.dst]
         self._counts.update((node, name) for name in requests)
         if server not in self._programs:
             return None
@@ -105,7 +109,8 @@ class RequestLog:
         )
         distance = self._distances.get(node, _BEFORE_ANY_JOB)
         self._distances[node] = 0 if with_value else distance + 1
-        callers, nth = self._callers[process].read(thread), self._counts[node, names[0]]
+        callers = self._callers[process].read(thread)
+        nth = self._counts[node, names[0]]
         visit = RequestVisit(
             self._step, node, server, names, nth, callers, distance, bool(with_value)
         )

@@ -16,7 +16,8 @@ from demi.fuzzer.clusters.points.request_log import RequestVisit
 from demi.fuzzer.clusters.points.survey import MAX_PATTERNS, STEADY_WORK, Survey
 from demi.interpose.framing.request_names import UNKNOWN_REQUEST
 
-JOB_DISTANCE, JOB_SHARE = 2, 0.25
+JOB_DISTANCE = 2
+JOB_SHARE = 0.25
 """A request without a value belongs to a job if it mostly follows one within so many writes, and has this
 share of the visits of the commonest request with a value. Both are guesses, and decide only the order."""
 _LOSES_RESPONSES = {kinds.CUT.name, kinds.FAIL_AFTER.name, kinds.RESET_MIDWAY.name}
@@ -141,7 +142,8 @@ def name_visit(visit: RequestVisit) -> str:
 def _make_point(visits: Sequence[RequestVisit], visit: RequestVisit, effect: str) -> AtRequest:
     own = [one for one in visits if one.node == visit.node]
     at = own.index(visit)
-    before, after = own[max(0, at - NEIGHBOURS) : at], own[at + 1 : at + 1 + NEIGHBOURS]
+    before = own[max(0, at - NEIGHBOURS) : at]
+    after = own[at + 1 : at + 1 + NEIGHBOURS]
     return AtRequest(
         name_visit(visit),
         effect,

@@ -25,7 +25,9 @@ from demi.linux.disk_calls import (
 
 CHECKPOINT_STEPS = 100
 """The trials within so many steps share a checkpoint."""
-FURTHER_VISIT_RANK, SCRATCH_FILE_RANK, MAX_LIKENESS_RANK = 3, 4, 3
+FURTHER_VISIT_RANK = 3
+SCRATCH_FILE_RANK = 4
+MAX_LIKENESS_RANK = 3
 """What puts a trial off: its point has had one, its file lasts less than a step, or its like was tried."""
 
 
@@ -76,7 +78,8 @@ def _list_disk_trials(survey: Survey, is_wanted: Callable[[PointTrial], bool]) -
     by_goal = defaultdict[object, list[_Candidate]](list)
     for node in filter(survey.may_kill, survey.declared):
         own = [at for at, visit in enumerate(survey.visits) if visit.node == node]
-        visits, indexes = [survey.visits[at] for at in own], [points[at] for at in own]
+        visits = [survey.visits[at] for at in own]
+        indexes = [points[at] for at in own]
         for goal, candidate in _list_candidates(visits, indexes, survey):
             if is_wanted(candidate.trial):
                 by_goal[goal].append(candidate)
@@ -105,10 +108,12 @@ def _list_candidates(
     visits: Sequence[Visit], points: Sequence[int], survey: Survey
 ) -> Iterator[tuple[object, _Candidate]]:
     """Yield each possible trial of one server, once for each goal that it would meet."""
-    scratch, syncs = _find_scratch_files(visits), list[int]()
+    scratch = _find_scratch_files(visits)
+    syncs = list[int]()
     last_change: int | None = None
     for at, visit in enumerate(visits):
-        call, following = visit.call, visits[at + 1 : at + 1 + NEIGHBOURS]
+        call = visit.call
+        following = visits[at + 1 : at + 1 + NEIGHBOURS]
         point = AtDiskCall(
             call.pattern,
             nth=visit.nth,
@@ -141,7 +146,8 @@ def _list_candidates(
             yield ("before", covered), candidate
         if last_change is not None:
             yield ("after", points[last_change]), candidate
-        syncs, last_change = [], None if call.kind == SYNC else at
+        syncs = []
+        last_change = None if call.kind == SYNC else at
 
 
 def _choose_error(call: DiskCall, declared: set[str]) -> tuple[str, bool]:
@@ -154,7 +160,8 @@ def _choose_error(call: DiskCall, declared: set[str]) -> tuple[str, bool]:
 
 def _find_scratch_files(visits: Sequence[Visit]) -> set[tuple[int, str]]:
     """Return the files that are created and removed in one step, as when a server tests its folder."""
-    created, scratch = set[tuple[int, str]](), set[tuple[int, str]]()
+    created = set[tuple[int, str]]()
+    scratch = set[tuple[int, str]]()
     for visit in visits:
         file = visit.step, visit.call.file
         if visit.call.kind == CREATE:

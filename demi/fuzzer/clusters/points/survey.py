@@ -54,14 +54,19 @@ from demi.scheduler.strategies.long_faults import SAMPLES_PER_CHOICE
 
 BOOT = -1
 """The step of the calls that precede the first event."""
-STEADY_WORK, UPGRADE = "steady work", "an upgrade"
-QUIET_SECONDS, QUIET_STEPS = 60.0, 2_500
+STEADY_WORK = "steady work"
+UPGRADE = "an upgrade"
+QUIET_SECONDS = 60.0
+QUIET_STEPS = 2_500
 """Steady work ends when no new place has appeared for either of these. Both are guesses."""
 WORKERS_QUIET_SECONDS = 10.0
 """The same for workers, which have no files to compact. It is a guess."""
-WORK_SECONDS, WORK_STEPS, WORK_VISITS = 300.0, 10_000, 8_000
+WORK_SECONDS = 300.0
+WORK_STEPS = 10_000
+WORK_VISITS = 8_000
 """It ends after any of these at the latest. A store that writes single pages has many calls per step."""
-SETTLING_SECONDS, ABSENT_SECONDS = 2.0, 10.0
+SETTLING_SECONDS = 2.0
+ABSENT_SECONDS = 10.0
 BRIEF_PAUSE_SHARE = 2 / 3
 """A producer's pause ends within this share of the timeout, since only an acknowledged job is owed."""
 MAX_PATTERNS = 6
@@ -145,7 +150,8 @@ class Survey:
 
     def list_growing_files(self) -> list[str]:
         """Return the patterns of which a server has created several files at work, and removed none."""
-        created, removed = Counter[tuple[str, str]](), set[str]()
+        created = Counter[tuple[str, str]]()
+        removed = set[str]()
         for visit in self.visits:
             if visit.call.kind in (CREATE, RENAME, UNLINK) and visit.node not in self.ready_made:
                 file = visit.call.pattern.partition(" ")[2].partition(" to ")[0]
@@ -161,7 +167,9 @@ def make_survey(subject: Subject, seed: int, max_calls: int = 0) -> Survey | Non
 
     Return None as soon as it has taken more than a positive `max_calls` system calls.
     """
-    left_out, failures, calls = dict[str, str](), list[FailedPhase](), 0
+    left_out = dict[str, str]()
+    failures = list[FailedPhase]()
+    calls = 0
     record = Exercise()
     while True:
         run = _SurveyRun(subject, seed, left_out, max_calls - calls if max_calls else inf)
@@ -170,7 +178,8 @@ def make_survey(subject: Subject, seed: int, max_calls: int = 0) -> Survey | Non
         except _OutOfCalls:
             return None
         calls += count_system_calls(subject.world)
-        survey, phase = run.survey, run.phase
+        survey = run.survey
+        phase = run.phase
         record.add(survey.record)
         if violation is not None:
             failures.append(FailedPhase(phase, survey.injections, violation))
@@ -194,7 +203,8 @@ def make_survey(subject: Subject, seed: int, max_calls: int = 0) -> Survey | Non
 
 def list_declared(profile: Profile, names: Sequence[str]) -> dict[str, set[str]]:
     """Return the names of the faults that a target has for each node, without those that demi assumes."""
-    declared, below = {name: set[str]() for name in names}, Draws(0).below
+    declared = {name: set[str]() for name in names}
+    below = Draws(0).below
     for choice in profile.choices:
         for _ in range(SAMPLES_PER_CHOICE):
             events = offer(choice, below, names, 0)
@@ -215,14 +225,20 @@ class _SurveyRun(PlanStrategy):
     def __init__(
         self, subject: Subject, seed: int, skipped: Mapping[str, str], max_calls: float
     ) -> None:
-        profile, world = subject.target.profile(subject.config), subject.world
+        profile = subject.target.profile(subject.config)
+        world = subject.world
         super().__init__(subject.session(seed), Cluster(list_fixed(profile)))
         assert profile.steady_clients is not None
-        self._subject, self._profile, self._clients = subject, profile, profile.steady_clients
-        self._skipped, self._max_calls = skipped, max_calls
-        self.survey, self.phase = Survey(list_declared(profile, world.names)), FIRST_START
+        self._subject = subject
+        self._profile = profile
+        self._clients = profile.steady_clients
+        self._skipped = skipped
+        self._max_calls = max_calls
+        self.survey = Survey(list_declared(profile, world.names))
+        self.phase = FIRST_START
         self._draws = EpisodeDraws(world, profile.choices, Draws(seed), True, True)
-        self._step, self._counts = BOOT, Counter[tuple[str, str]]()
+        self._step = BOOT
+        self._counts = Counter[tuple[str, str]]()
         self._callers = CallerReader()
         self._patterns = defaultdict[tuple[str, ...], set[str]](set)
         self._has_new_pattern = self._is_complete = False
@@ -255,7 +271,9 @@ class _SurveyRun(PlanStrategy):
 
     def make(self) -> tuple[str, Violation | None]:
         """Make the run. Return why its last phase has not passed, if so, and the violation."""
-        subject, session, began = self._subject, self._session, time.monotonic()
+        subject = self._subject
+        session = self._session
+        began = time.monotonic()
         world = self._world
         hosts = world.kernel.hosts
         share_start(world, None)
@@ -283,9 +301,11 @@ class _SurveyRun(PlanStrategy):
         return "" if self._is_complete else "the servers did not recover in time", None
 
     def _watch(self, host: ProcessNode) -> None:
-        name, clients = host.name, self._clients
+        name = host.name
+        clients = self._clients
         if name == WORKLOAD_CLIENT and name in self._senders:
-            host.lasting_on_call, host.lasting_on_send = lambda thread: None, self._note_operation
+            host.lasting_on_call = lambda thread: None
+            host.lasting_on_send = self._note_operation
         elif name in clients.servers:
             has_requests = name in self._senders and self.survey.declared[name]
             if not clients.workers or has_requests or self.survey.may_kill(name):
@@ -293,7 +313,8 @@ class _SurveyRun(PlanStrategy):
                 host.lasting_on_send = self._note_send if name in self._senders else None
 
     def _note_omissions(self) -> None:
-        clients, watched = self._clients, {*self._senders} - self._requests.replicas
+        clients = self._clients
+        watched = {*self._senders} - self._requests.replicas
         own = [name for name in clients.servers if name not in clients.ready_made]
         if len(clients.servers) > 1:
             self.survey.unwatched = [name for name in own if name not in watched]
@@ -304,7 +325,8 @@ class _SurveyRun(PlanStrategy):
     def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
         if count_system_calls(self._session.world) > self._max_calls:
             raise _OutOfCalls
-        event, self._step = super().choose(enabled, last), self._session.steps
+        event = super().choose(enabled, last)
+        self._step = self._session.steps
         self._counts.clear()
         if self._senders and event is not None:
             if last is not None and self._world.names[last.event[1]] == WORKLOAD_CLIENT:
@@ -321,7 +343,9 @@ class _SurveyRun(PlanStrategy):
         if call.kind == MAP:
             self.survey.mapped_files.add(call.pattern.partition(" ")[2])
             return
-        node, stack, is_boot = node_of(thread).name, self._callers.read(thread), self._step == BOOT
+        node = node_of(thread).name
+        stack = self._callers.read(thread)
+        is_boot = self._step == BOOT
         counted = node, call.kind if is_boot else call.pattern
         self._counts[counted] += 1
         is_leader = not is_boot and self.executor.recorder.tracker.leader_name == node
@@ -418,7 +442,8 @@ class _SurveyRun(PlanStrategy):
 
     def _rank(self) -> list[str]:
         """Return the servers that may crash, with the leader first, without idle spares and mere workers."""
-        clients, active = self._clients, self.executor.recorder.tracker.roles().rank()
+        clients = self._clients
+        active = self.executor.recorder.tracker.roles().rank()
         members = [name for name in clients.servers if name not in clients.spares]
         stateless = {one.node for one in self.survey.requests} - self._list_storing()
         ranked = filter(self.survey.may_kill, dict.fromkeys([*active, *members]))
@@ -433,10 +458,15 @@ class _SurveyRun(PlanStrategy):
     def _work_steadily(self) -> Orders[None]:
         for name in self._clients.background:
             yield Inject(External(Kind.INJECT, (WORKLOAD_CLIENT,), BACKGROUND, {"name": name}))
-        executor, session, draws = self.executor, self._session, self._draws
-        news_seconds, news_step = executor.seconds, session.steps
-        end_seconds, end_step = news_seconds + WORK_SECONDS, news_step + WORK_STEPS
-        visits, end_visits = self.survey.visits, len(self.survey.visits) + WORK_VISITS
+        executor = self.executor
+        session = self._session
+        draws = self._draws
+        news_seconds = executor.seconds
+        news_step = session.steps
+        end_seconds = news_seconds + WORK_SECONDS
+        end_step = news_step + WORK_STEPS
+        visits = self.survey.visits
+        end_visits = len(self.survey.visits) + WORK_VISITS
         while (
             executor.seconds < end_seconds and session.steps < end_step and len(visits) < end_visits
         ):
@@ -445,11 +475,9 @@ class _SurveyRun(PlanStrategy):
                 yield Inject(event)
             yield Proceed(SETTLING_SECONDS)
             if self._has_new_pattern:
-                self._has_new_pattern, news_seconds, news_step = (
-                    False,
-                    executor.seconds,
-                    session.steps,
-                )
+                self._has_new_pattern = False
+                news_seconds = executor.seconds
+                news_step = session.steps
             self.survey.is_saturated = (
                 executor.seconds > news_seconds + self._choose_quiet_seconds()
                 or session.steps > news_step + QUIET_STEPS

@@ -204,19 +204,22 @@ class _TrialRun(PlanStrategy):
     def __init__(self, subject: Subject, task: TrialTask) -> None:
         self._profile = profile = subject.target.profile(subject.config)
         super().__init__(subject.session(task.seed), Cluster(list_fixed(profile)))
-        self._subject, self._task = subject, task
+        self._subject = subject
+        self._task = task
         self._deadline = time.monotonic() + task.seconds
         self._pending = dict(task.injections)
         self._repeated: list[External] = []
         assert profile.steady_clients is not None
         self._clients = profile.steady_clients
         self._lease_seconds = max(task.lease_seconds, self._clients.recovery_seconds)
-        self._is_reached, self._recovered_after = False, 0.0
+        self._is_reached = False
+        self._recovered_after = 0.0
         self._calls_before = self._steps_before = 0
         self._flaw = "the servers neither recovered nor failed a check"
 
     def make(self, observer: Observer | None = None) -> Outcome:
-        session, world = self._session, self._subject.world
+        session = self._session
+        world = self._subject.world
         if supports(world, SupportsBranching):
             world.shared_start = None
             world.expect_repeats(session.seed)
@@ -225,7 +228,8 @@ class _TrialRun(PlanStrategy):
         )
 
     def check(self) -> PointResult:
-        session, outcome = self._session, self.make()
+        session = self._session
+        outcome = self.make()
         if (violation := outcome.violation) is None:
             stopped = (f"the check {name} gave up: {why}" for name, why in session.stopped_checks())
             if self._flaw == MISSED:
@@ -269,7 +273,8 @@ class _TrialRun(PlanStrategy):
 
     def _start_again(self, violation: Violation) -> bool:
         """Continue a failed run with one more start, and return whether it then recovers."""
-        session, world = self._session, self._subject.world
+        session = self._session
+        world = self._subject.world
         assert self._task.trial is not None
         is_crash = violation.invariant == CRASH
         node = violation.detail.nodes[0] if is_crash else self._task.trial.node
@@ -282,7 +287,8 @@ class _TrialRun(PlanStrategy):
 
         pending = Step((int(Kind.START), -1, -1, 0))
         pending.sent = [event for event in world.enabled() if event[0] == Kind.DELIVER]
-        session.violation, session.invariants = None, self._subject.invariants
+        session.violation = None
+        session.invariants = self._subject.invariants
         self._deadline = time.monotonic() + self._task.seconds
         self.begin(world, session.seed, pending)
         self.executor.follow(orders())
@@ -345,7 +351,8 @@ class _TrialRun(PlanStrategy):
 
     def _disturb(self, trial: PointTrial) -> Orders[bool]:
         """Apply the point or the control. Return False if the point's call never came."""
-        control, point = self._task.control, trial.point
+        control = self._task.control
+        point = trial.point
         stop = kinds.POWER_LOSS if trial.loses_power else kinds.CRASH
         if isinstance(point, AtRequest) and trial.is_pause_for_lease:
             point = replace(point, seconds=self._lease_seconds)
@@ -377,7 +384,8 @@ class _TrialRun(PlanStrategy):
             if is_repair(event) and event.group in groups:
                 yield Inject(event)
         if self._task.trial is not None and self._task.trial.point.phase == FIRST_START:
-            done, items = {event.id for event in self._repeated}, number(self._profile.prefix)
+            done = {event.id for event in self._repeated}
+            items = number(self._profile.prefix)
             rest = [one for one in items if not (isinstance(one, External) and one.id in done)]
             yield FollowItems(rest, self._subject.target)
 

@@ -40,7 +40,8 @@ class ClusterCheckpoint:
         """Inspect the world's processes and snapshot demi's own objects; `freeze` completes the
         checkpoint. Raise CheckpointError if some state could not be restored.
         """
-        self._world, self._workspace = world, world.workspace
+        self._world = world
+        self._workspace = world.workspace
         self._nodes = [
             [FrozenProcess(process, _saved_paths(self._workspace)) for process in node.processes]
             for node in world.kernel.hosts
@@ -58,7 +59,8 @@ class ClusterCheckpoint:
 
     def _save_objects(self) -> None:
         """Take a snapshot of demi's own Python objects that represent the world."""
-        world, kernel = self._world, self._world.kernel
+        world = self._world
+        kernel = self._world.kernel
         # A node that starts later has no disk yet.
         inodes = [inode_numbers(node.synced) for node in kernel.hosts if node.synced is not None]
         lasting = [
@@ -134,7 +136,8 @@ class ClusterCheckpoint:
         self, restored: Sequence[RestoredProcess], replaced: Mapping[FileKey, FileKey]
     ) -> None:
         """Restore demi's own state, and make it refer to the new processes and files."""
-        world, kernel = self._world, self._world.kernel
+        world = self._world
+        kernel = self._world.kernel
         has_workers = world.has_workers  # This is about all runs so far.
         self._objects.restore()
         world.forget_view()

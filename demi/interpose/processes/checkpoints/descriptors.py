@@ -52,7 +52,8 @@ def inspect_open_files(process: Process, own_paths: tuple[str, ...]) -> list[Ope
     files = []
     for number in sorted(map(int, os.listdir(f"/proc/{process.pid}/fd"))):
         link = f"/proc/{process.pid}/fd/{number}"
-        path, status = os.readlink(link), os.stat(link)
+        path = os.readlink(link)
+        status = os.stat(link)
         is_file = stat.S_ISREG(status.st_mode) or stat.S_ISDIR(status.st_mode)
         if number in process.files or not is_file or path.startswith(("anon_inode:", _CLOCK_PAGE)):
             continue

@@ -109,7 +109,8 @@ class FolderSnapshot:
         """Save all entries of a folder, reusing the contents in the `earlier` snapshot for unchanged
         files. `mapped_inodes` are the files that processes have mapped as shared memory.
         """
-        self.folder, self.size = folder, 0
+        self.folder = folder
+        self.size = 0
         self._mapped_inodes = mapped_inodes
         self._files: dict[str, _SavedFile] = {}  # A folder comes before its entries.
         by_key: dict[FileKey, _SavedFile] = {}
@@ -142,7 +143,8 @@ class FolderSnapshot:
 
     def _read(self, name: str, status: os.stat_result, key: FileKey) -> _SavedFile:
         """Return the saved form of a file or symbolic link, including its content."""
-        path, saved = self.folder.path + name, _SavedFile(status, key, key, _stamp_of(status))
+        path = self.folder.path + name
+        saved = _SavedFile(status, key, key, _stamp_of(status))
         if stat.S_ISREG(status.st_mode):
             saved.blocks = read_blocks(path)
             self.size += sum(map(len, saved.blocks.values()))
@@ -166,7 +168,8 @@ class FolderSnapshot:
         paths = {id(self._files[name]): self.folder.path + name for name in present}
         touched: dict[int, _SavedFile] = {}
         for name, saved in self._files.items():
-            path, status = self.folder.path + name, present.get(name)
+            path = self.folder.path + name
+            status = present.get(name)
             if status is not None and not self._may_differ(saved, status):
                 continue
             if status is None and id(saved) in paths:
@@ -195,7 +198,8 @@ class FolderSnapshot:
         """
         present = {}
         for name, status in self._walk(""):
-            saved, path = self._files.get(name), self.folder.path + name
+            saved = self._files.get(name)
+            path = self.folder.path + name
             if saved and (_stamp_of(status) == saved.stamp or key_of_path(path) == saved.key):
                 present[name] = status
             elif self.folder.lower and os.path.lexists(self.folder.lower + name):
@@ -232,7 +236,8 @@ def _create(path: str, saved: _SavedFile) -> None:
 
 def _restore_metadata(path: str, saved: _SavedFile) -> None:
     """Give a file its saved owner, permissions and times, and remember its new change stamp."""
-    wanted, status = saved.status, os.lstat(path)
+    wanted = saved.status
+    status = os.lstat(path)
     if (status.st_uid, status.st_gid) != (wanted.st_uid, wanted.st_gid):
         os.lchown(path, wanted.st_uid, wanted.st_gid)
     if status.st_mode != wanted.st_mode:

@@ -20,7 +20,8 @@ from demi.linux.constants import (
     PTRACE_SETSIGMASK,
 )
 
-SCRATCH_ADDRESS, SCRATCH_BYTES = 0x6FFE_0000_0000, 1 << 18
+SCRATCH_ADDRESS = 0x6FFE_0000_0000
+SCRATCH_BYTES = 1 << 18
 """Memory for the arguments of injected calls. A process has it only while demi works on it."""
 ALL_SIGNALS = (1 << 64) - 1
 _MAX_ERRNO = 4095
@@ -36,7 +37,8 @@ def ptrace(request: int, tid: int, address: int, data: int) -> int:
 
 def swap_signal_mask(tid: int, mask: int) -> int:
     """Set the blocked signals of a stopped thread, and return those that were blocked before."""
-    old, new = ctypes.c_ulonglong(), ctypes.c_ulonglong(mask)
+    old = ctypes.c_ulonglong()
+    new = ctypes.c_ulonglong(mask)
     ptrace(PTRACE_GETSIGMASK, tid, ctypes.sizeof(old), ctypes.addressof(old))
     ptrace(PTRACE_SETSIGMASK, tid, ctypes.sizeof(new), ctypes.addressof(new))
     return old.value
@@ -53,7 +55,8 @@ class Injector:
     """
 
     def __init__(self, tracee: Tracee, registers: list[int], memory: int) -> None:
-        self.tracee, self.memory = tracee, memory
+        self.tracee = tracee
+        self.memory = memory
         self._registers = registers
         self._newborn = 0
 

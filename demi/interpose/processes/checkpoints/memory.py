@@ -90,7 +90,8 @@ class SharedMemory:
 
     def __init__(self, frozen: Injector, mapping: Mapping) -> None:
         """Copy the used parts of a shared mapping out of the frozen process."""
-        self._frozen, self._mapping = frozen, mapping
+        self._frozen = frozen
+        self._mapping = mapping
         self._parts = {
             address: os.pread(frozen.memory, size, address) for address, size in self._used_parts()
         }
@@ -98,7 +99,8 @@ class SharedMemory:
 
     def _used_parts(self) -> Iterator[tuple[int, int]]:
         """Yield the address and size of each part with content; reading the others would allocate them."""
-        first, last = self._mapping.first, self._mapping.last
+        first = self._mapping.first
+        last = self._mapping.last
         if not self._is_anonymous() or _may_be_swapped():
             yield first, last - first
             return
@@ -138,13 +140,15 @@ def remap_replaced_files(thread: Injector, files: Iterable[tuple[Mapping, int]])
     Returns:
         The old and the new inode of each such file, as `/proc/PID/maps` shows them.
     """
-    pid, replaced = thread.tracee.tid, {}
+    pid = thread.tracee.tid
+    replaced = {}
     for mapping, inode in files:
         if os.stat(f"/proc/{pid}/root{mapping.path}").st_ino == inode:
             continue
         rights = sum(bit for letter, bit in _RIGHTS.items() if letter in mapping.rights)
         descriptor = thread.open(mapping.path, os.O_RDWR if "w" in mapping.rights else os.O_RDONLY)
-        size, flags = mapping.last - mapping.first, mmap.MAP_SHARED | MAP_FIXED
+        size = mapping.last - mapping.first
+        flags = mmap.MAP_SHARED | MAP_FIXED
         thread.call("mmap", mapping.first, size, rights, flags, descriptor, mapping.offset)
         thread.call("close", descriptor)
         now = next(new for new in shared_mappings(pid) if new.first <= mapping.first < new.last)

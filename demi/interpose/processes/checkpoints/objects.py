@@ -47,7 +47,9 @@ _TRANSPARENT_BASES = frozenset(
     | {OrderedDict, defaultdict, *msgspec.Struct.__mro__}
 )
 """The classes written in C whose whole state this module can read."""
-_HEAP_TYPE, _IMMUTABLE_TYPE = 1 << 9, 1 << 8  # bits of `type.__flags__`
+# bits of `type.__flags__`
+_HEAP_TYPE = 1 << 9
+_IMMUTABLE_TYPE = 1 << 8
 _UNSET = object()
 
 
@@ -143,7 +145,8 @@ class ObjectSnapshot:
             self._cells.append((item, item.cell_contents))
             return (item.cell_contents,)
         kind: type = type(item)
-        layout, references = _layout_of(kind), self._save_elements(item)
+        layout = _layout_of(kind)
+        references = self._save_elements(item)
         attributes: list[tuple[str, object]] = []
         if layout.slots:
             values = [_read_slot(slot, item) for slot in layout.slots]

@@ -52,7 +52,8 @@ class BranchingView(View):
     """What invariants see of a `BranchingWorld` during one run."""
 
     def __init__(self, world: _Observed) -> None:
-        self._world, self.names = world, world.names
+        self._world = world
+        self.names = world.names
         self.touched: Sequence[int] = range(len(world.names))
         self._checks_every_step = False
         self.live: ProcessView | None = None
@@ -80,11 +81,13 @@ class BranchingView(View):
         self, invariants: Sequence[Invariant], memory: list[Memory], step: int
     ) -> Violation | None:
         """Like `check_all`, but pass over the invariants that would see the same as before."""
-        settled, self._is_log_behind = self._settled, False
+        settled = self._settled
+        self._is_log_behind = False
         for position, invariant in enumerate(invariants if self.touched else ()):
             if settled.get(id(invariant), _UNSETTLED) is memory[position]:
                 continue
-            state_reads, other_reads = self._state_reads, self._other_reads
+            state_reads = self._state_reads
+            other_reads = self._other_reads
             memory[position], detail = invariant.check(self, memory[position])
             if detail is not None:
                 return Violation(invariant.name, detail, step)
@@ -96,7 +99,8 @@ class BranchingView(View):
         if key in self._answers:
             known: _Answer = self._answers[key]
             return known
-        state_reads, other_reads = self._state_reads, self._other_reads
+        state_reads = self._state_reads
+        other_reads = self._other_reads
         answer = compute(self)
         if self._has_read_only_states(state_reads, other_reads):
             self._answers[key] = answer
@@ -120,7 +124,8 @@ class BranchingView(View):
         other_reads = self._other_reads
         news = super().read_log(mark)
         if not self._is_log_behind:
-            self._state_reads, self._other_reads = self._state_reads + 1, other_reads
+            self._state_reads = self._state_reads + 1
+            self._other_reads = other_reads
         return news
 
     def finished_nodes(self) -> Collection[int]:

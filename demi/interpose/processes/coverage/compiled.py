@@ -38,7 +38,8 @@ class MachineCode:
     """The code of an ELF file, and the lines at its link-time addresses."""
 
     def __init__(self, elf: ElfFile, lines: Mapping[int, CodePoint]) -> None:
-        self._text, self._start = elf.section(".text"), elf.section_address(".text")
+        self._text = elf.section(".text")
+        self._start = elf.section_address(".text")
         self.lines = {address: line for address, line in lines.items() if self.may_trap(address)}
 
     def may_trap(self, address: int) -> bool:

@@ -51,7 +51,8 @@ class _GoCode(MachineCode):
     def __init__(self, elf: ElfFile) -> None:
         table = line_table(elf)
         assert table is not None
-        self._table, self.spans = table, table.spans()
+        self._table = table
+        self.spans = table.spans()
         names = filter(is_own_function, self.spans)
         self._functions = {
             name: first
@@ -107,7 +108,8 @@ class GoTraps(CompiledTraps):
     def __init__(self, module: Module, query: LineQuery) -> None:
         if module.elf.checksum not in _programs:
             _programs[module.elf.checksum] = _GoCode(module.elf)
-        self._program, self._bias = _programs[module.elf.checksum], module.load_bias
+        self._program = _programs[module.elf.checksum]
+        self._bias = module.load_bias
         super().__init__({module: self._program}, query)
 
     def read_stack(self, thread: Thread, site: int | None = None) -> Stack:

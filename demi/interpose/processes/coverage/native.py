@@ -37,7 +37,8 @@ class NativeCode(MachineCode):
     """The lines or functions of one file."""
 
     def __init__(self, module: Module) -> None:
-        elf, file = module.elf, os.path.basename(module.path)
+        elf = module.elf
+        file = os.path.basename(module.path)
         named = ((at, demangle(symbol)) for symbol, at in elf.functions().items())
         self._functions = {
             at: CodePoint(file, 0, name) for at, name in named if not _RUNTIME.match(name)
@@ -98,7 +99,8 @@ class NativeTraps(CompiledTraps):
         super().__init__({}, query)
         self._own: dict[Module, NativeCode] = {}
         self._add_modules(modules)
-        program, name = self._own[modules[0]], os.path.basename(modules[0].path)
+        program = self._own[modules[0]]
+        name = os.path.basename(modules[0].path)
         if not program.lines:
             self.limit = f"{name} has no symbols; a build with -g would show its code"
         elif program.is_too_large:

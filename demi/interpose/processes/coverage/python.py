@@ -27,8 +27,11 @@ from demi.interpose.processes.languages.python_stack import PythonInterpreter
 from demi.interpose.processes.languages.stacks import is_standard_library, runtime_of
 from demi.interpose.processes.tracer.processor import instructions
 
-UNIT, _OPCODES = 2, 256
-_TYPE, _CONSTANTS, _BYTES_DATA = 8, 24, 32
+UNIT = 2
+_OPCODES = 256
+_TYPE = 8
+_CONSTANTS = 24
+_BYTES_DATA = 32
 OTHER_BUILD = "this build of Python does not reveal its lines; try an optimized one"
 _MAX_REFERENCES = 1 << 20
 """In place of its reference count, a freed object has zero or an address."""
@@ -107,7 +110,8 @@ class CodeReader(PythonInterpreter):
             if is_startup_hook(self._process, path):
                 return None
             name = self._string(layout, self._pointer(address + layout.name))
-            table, start = self._pointer(address + layout.line_table), address + layout.bytecode
+            table = self._pointer(address + layout.line_table)
+            start = address + layout.bytecode
             return CodeObject(
                 address,
                 CodePoint(path, self._process.word(address + layout.first_line), name),
@@ -215,7 +219,8 @@ class PythonTraps(LineTraps):
         self, process: Process, module: Module, query: LineQuery, name_file: Callable[[str], str]
     ) -> None:
         super().__init__()
-        self._name_file, self._query = name_file, query
+        self._name_file = name_file
+        self._query = query
         self._listed: set[CodeObject] = set()
         self._owners: dict[int, CodeObject] = {}
         self._replaced: dict[int, bytes] = {}
@@ -234,13 +239,16 @@ class PythonTraps(LineTraps):
         return [address for code in loaded for address in self._add_sites(process, code)]
 
     def _add_sites(self, process: Process, code: CodeObject) -> Iterator[int]:
-        start, units, first = code.instructions.start, len(code.instructions), code.first
+        start = code.instructions.start
+        units = len(code.instructions)
+        first = code.first
         is_valid = _find_instructions(code.line_table, first.line, units)
         data = process.read(start, UNIT * units) if is_valid else b""
         for number, offset in find_line_offsets(code, data, self._opcodes):
             line = CodePoint(self._name_file(first.path), number, first.function)
             if self._query.wants(line):
-                self.sites[start + offset], self._owners[start + offset] = line, code
+                self.sites[start + offset] = line
+                self._owners[start + offset] = code
                 self._replaced.pop(start + offset, None)  # Freed code may have had this address.
                 yield start + offset
 

@@ -73,7 +73,8 @@ class Meter:
 
     def take_news(self) -> Reach | None:
         """Return what has been measured since the last call, if anything has."""
-        news, self._news = self._news, Reach()
+        news = self._news
+        self._news = Reach()
         return news if news.files or news.limits else None
 
     def _declare(self, point: CodePoint) -> None:
@@ -168,7 +169,8 @@ class Meter:
 
         Return None if the breakpoint has another owner.
         """
-        process, tracee = thread.process, thread.tracee
+        process = thread.process
+        tracee = thread.tracee
         state: ProcessReach = process.reach
         address = tracee.breakpoint_address
         if address == state.entry:
@@ -190,7 +192,8 @@ class Meter:
         return False
 
     def _leave_interpreter(self, thread: Thread, state: InterpreterState) -> int | None:
-        process, tracee = thread.process, thread.tracee
+        process = thread.process
+        tracee = thread.tracee
         address = tracee.breakpoint_address
         if address in state.hooks:
             process.reach = ProcessReach(interpreter=self._python.handle_hook(thread, state))
@@ -206,7 +209,8 @@ class Meter:
 
 def _step_over(thread: Thread, address: int, code: bytes) -> int:
     """Resume a thread at a breakpoint that is to stay, and return the status of its next stop."""
-    process, tracee = thread.process, thread.tracee
+    process = thread.process
+    tracee = thread.tracee
     process.write(address, code)
     tracee.pc = address
     tracee.step_singly(True)

@@ -27,9 +27,12 @@ from demi.interpose.processes.kernel.process import Process, Thread
 from demi.interpose.processes.languages.native_stack import Module
 from demi.interpose.processes.tracer.processor import instructions
 
-_TP_HASH, _TP_METHODS, _TP_GETSET = 120, 232, 248
+_TP_HASH = 120
+_TP_METHODS = 232
+_TP_GETSET = 248
 """Offsets in `PyTypeObject`."""
-_METHOD_BYTES, _GETSET_BYTES = 32, 40
+_METHOD_BYTES = 32
+_GETSET_BYTES = 40
 _OWN_AGENTS = "/interpose/processes/agent/"
 
 
@@ -206,7 +209,8 @@ class PythonReach:
                 if not following:
                     continue
                 start, index = planted[following - 1]
-                function, offset = self._functions[index], address - start
+                function = self._functions[index]
+                offset = address - start
                 if offset in function.lines:
                     process.write(address, function.original[offset : offset + UNIT])
                     return function, offset

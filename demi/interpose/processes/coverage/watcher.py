@@ -42,7 +42,8 @@ from demi.linux.calls import numbers_of
 
 MAX_STACKS_PER_STEP = 40
 _WRITES = numbers_of("write", "writev", "pwrite64", "pwritev", "pwritev2", "fsync", "fdatasync")
-_OPEN_AT, _OPEN = numbers_of("openat"), numbers_of("open")
+_OPEN_AT = numbers_of("openat")
+_OPEN = numbers_of("open")
 _CRASH_SIGNALS = signal.SIGABRT, signal.SIGBUS, signal.SIGFPE, signal.SIGILL, signal.SIGSEGV
 _COMPLAINT = re.compile(r"\b(error|fatal|failed|cannot|can't|corrupt\w*|abort\w*)\b", re.IGNORECASE)
 """Words that make a line an error although it has no level, if its server ends in the same step."""
@@ -89,7 +90,9 @@ class CodeWatcher:
         count_lines: Callable[[], int],
     ) -> None:
         self._nodes = {node.index: node for node in nodes}
-        self._query, self._name_file, self._count_lines = query, name_file, count_lines
+        self._query = query
+        self._name_file = name_file
+        self._count_lines = count_lines
         self._unreadable: dict[Process, str] = {}
         self._spent: defaultdict[tuple[Process, LineTraps], list[int]] = defaultdict(list)
         self._traps: list[LineTraps] = []
@@ -100,7 +103,8 @@ class CodeWatcher:
         self._is_after_external = False
         self._restarting: ProcessNode | None = None
         for node in nodes:
-            node.on_breakpoint, node.on_signal = self._leave_breakpoint, self._note_signal
+            node.on_breakpoint = self._leave_breakpoint
+            node.on_signal = self._note_signal
             self._attach(node)
 
     def _attach(self, node: ProcessNode) -> None:
@@ -124,7 +128,8 @@ class CodeWatcher:
             traps.plant(process, traps.sites)
 
     def _make_traps(self, process: Process) -> LineTraps | None:
-        modules, query = list_modules(process), self._query
+        modules = list_modules(process)
+        query = self._query
         language = language_of(process, modules)
         if language is Language.JAVA:
             return JavaTraps()
@@ -138,7 +143,8 @@ class CodeWatcher:
     def begin_step(self, event: Event, with_writes: bool = False) -> None:
         is_external = event[0] >= FIRST_EXTERNAL
         begins_burst = is_external and not self._is_after_external
-        restarted, self._restarting = self._restarting, None
+        restarted = self._restarting
+        self._restarting = None
         for process in restarted.processes if restarted else ():
             if process.threads and process.line_traps:
                 with suppress(Exception):  # As in `_attach_to`.
@@ -153,10 +159,13 @@ class CodeWatcher:
             self._attach(node)
             self._restarting = node if event[0] == Kind.RESTART else None
             node.on_call = self._note_call if with_writes or self._restarting else None
-        self._stacks_left, self._signalled = MAX_STACKS_PER_STEP, ()
+        self._stacks_left = MAX_STACKS_PER_STEP
+        self._signalled = ()
 
     def take_stacks(self) -> Sequence[Suspension]:
-        found, self._found, self._callers = self._found, {}, {}
+        found = self._found
+        self._found = {}
+        self._callers = {}
         return (*found,)
 
     def _leave_breakpoint(self, thread: Thread) -> bool:
@@ -178,7 +187,8 @@ class CodeWatcher:
         return traps.leave(thread, address)
 
     def _note_call(self, thread: Thread) -> None:
-        process, tracee = thread.process, thread.tracee
+        process = thread.process
+        tracee = thread.tracee
         if self._restarting and not process.line_traps and _opens_data(self._restarting, thread):
             self._attach_to(process)
         if tracee.number not in _WRITES or not process.line_traps or not tracee.may_begin_call():

@@ -59,7 +59,8 @@ class CallerReader:
 
         Reading the process's memory mappings is slow, so it is done only for a stack that is new.
         """
-        process, site = thread.process, thread.tracee.call_site
+        process = thread.process
+        site = thread.tracee.call_site
         address = process.sites.get(site, site)
         frames = [*_unwind_own(thread, address, self._latest_modules.get(process.pid, ()))]
         if not frames or _key_of(frames) not in self._names:
@@ -117,7 +118,8 @@ def name_caller(symbol: str) -> str:
         for escape, text in _RUST_ESCAPES.items():
             name = name.replace(escape, text)
         return name
-    names, position = [], 0
+    names = []
+    position = 0
     while found := _RUST_PART.search(symbol, position):
         position = found.end() + int(found["length"] or 0)
         names += [symbol[found.end() : position]] if found["length"] else []

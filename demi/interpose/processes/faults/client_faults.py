@@ -40,7 +40,8 @@ _LAST_WORDS = {Effect.CLOSE: FIN, Effect.TRUNCATE: FIN, Effect.RESET: RESET}
 
 
 def _cut_out(whole: WirePacket, start: int, end: int) -> WirePacket:
-    label, data = f"part of {whole.label}", whole.data[start:end]
+    label = f"part of {whole.label}"
+    data = whole.data[start:end]
     return WirePacket(DATA, label, data, record_type=whole.record_type)
 
 
@@ -109,7 +110,8 @@ class ClientFaults:
 
     def begin(self, client: int, external: External) -> None:
         """Apply an effect to the connections between a client and a server."""
-        world, fault = self._world, self.parse(external)
+        world = self._world
+        fault = self.parse(external)
         self._end(self.in_force)
         self._client, self._server = client, world.names.index(fault.server)
         self.has_begun = True
@@ -158,7 +160,8 @@ class ClientFaults:
         if not packets or packets[0].op != DATA or len(packets[0].data) < 2:
             return
         whole, *later = packets
-        random, size = Stream(len(whole.data)), len(whole.data)
+        random = Stream(len(whole.data))
+        size = len(whole.data)
         ends = sorted({size, *(random.randint(1, size - 1) for _ in range(MAX_PIECES))})
         links.clear(lane)
         for start, end in zip([0, *ends], ends, strict=False):

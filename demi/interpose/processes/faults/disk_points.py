@@ -29,8 +29,11 @@ _IN_FIRST_START = "a server is meant to recover from a fault in its very first s
 class DiskPoint(NodePoint):
     def __init__(self, node: ProcessNode, services: ServiceManager, point: AtDiskCall) -> None:
         super().__init__(node, services, point.nth)
-        self._point, self._cut_write, self._later_changes = point, "", 0
-        self._progress, self._stops_without_progress = (0, 0), 0
+        self._point = point
+        self._cut_write = ""
+        self._later_changes = 0
+        self._progress = (0, 0)
+        self._stops_without_progress = 0
 
     def find_victim(self, thread: Thread) -> DiskCall | None:
         """Count the call at which a thread has stopped, and return it if `strike` must take it over."""
@@ -59,7 +62,9 @@ class DiskPoint(NodePoint):
 
     def strike(self, thread: Thread, call: DiskCall) -> int | None:
         """Apply the effect, and return the thread's next stop if it is still alive."""
-        node, tracee, effect = self._node, thread.tracee, self._point.effect
+        node = self._node
+        tracee = thread.tracee
+        effect = self._point.effect
         is_first = not self.is_reached
         is_cut = is_first and effect == NO_SPACE and call.fitting_bytes > 0
         if is_first:
@@ -80,7 +85,8 @@ class DiskPoint(NodePoint):
         return tracee.answer(-getattr(errno, effect))
 
     def _note_arrival(self, thread: Thread, call: DiskCall, is_cut: bool) -> None:
-        node, self._stage = self._node, Stage.FAILED
+        node = self._node
+        self._stage = Stage.FAILED
         stack = CallerReader(with_lines=not node.legacy.crude_disk_points).read(thread)
         # A new start may have other names.
         self._facts = list_facts(replace(self._point, call=call.pattern), stack[:FRAMES_SHOWN])
@@ -95,7 +101,8 @@ class DiskPoint(NodePoint):
         """End a step that retries for ever. A count repeats exactly, unlike the usual limit in CPU time."""
         progress = self._node.time.step_began, len(self._node.opened)
         if progress != self._progress:
-            self._progress, self._stops_without_progress = progress, 0
+            self._progress = progress
+            self._stops_without_progress = 0
         self._stops_without_progress += 1
         if self._stops_without_progress > FLOOD:
             where = " < ".join(CallerReader().read(thread)[:FRAMES_SHOWN])

@@ -13,9 +13,13 @@ from demi.interpose.processes.kernel.node import Delay, ProcessNode
 from demi.interpose.processes.syscalls.sockets import Socket
 from demi.machine.tcp import RESET, TcpSocket
 
-_ENABLED, _IDLE, _INTERVAL, _COUNT = (1, 9), (6, 4), (6, 5), (6, 6)
+_ENABLED = (1, 9)
+_IDLE = (6, 4)
+_INTERVAL = (6, 5)
+_COUNT = (6, 6)
 """The level and number of SO_KEEPALIVE, TCP_KEEPIDLE, TCP_KEEPINTVL and TCP_KEEPCNT."""
-_DEFAULT_INTERVAL_SECONDS, _DEFAULT_COUNT = 75, 9
+_DEFAULT_INTERVAL_SECONDS = 75
+_DEFAULT_COUNT = 9
 _NS = 1_000_000_000
 
 

@@ -35,8 +35,10 @@ class NodePoint:
     """
 
     def __init__(self, node: ProcessNode, services: ServiceManager, nth: int) -> None:
-        self._node, self._services = node, services
-        self._stage, self._calls_left = Stage.SET, nth
+        self._node = node
+        self._services = services
+        self._stage = Stage.SET
+        self._calls_left = nth
         self._facts: list[str] = []
 
     @property

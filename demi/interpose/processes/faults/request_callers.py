@@ -35,7 +35,8 @@ class RequestCallers:
     """Reads the stacks of one process."""
 
     def __init__(self, process: Process, *, with_lines: bool = False) -> None:
-        self._process, self._native = process, CallerReader(with_lines=with_lines)
+        self._process = process
+        self._native = CallerReader(with_lines=with_lines)
         words = os.fsdecode(Path(f"/proc/{process.pid}/cmdline").read_bytes()).split("\0")
         self._has_agent = f"./{AGENT_FILE}" in words
         classes = filter(None, map(_CLASS_NAME.fullmatch, [*words, *self._read_main_class(words)]))
@@ -64,7 +65,8 @@ class RequestCallers:
 
     def read(self, thread: Thread) -> Callers:
         """Return the callers of a thread that is in the call which sends a request."""
-        sites, runtime = self._read_sites(), runtime_of(self._process)
+        sites = self._read_sites()
+        runtime = runtime_of(self._process)
         whole = sites.last_write if sites else runtime.stack(thread) if runtime else ()
         if not whole:
             return Callers(self._native.read(thread))

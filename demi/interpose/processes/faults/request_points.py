@@ -56,7 +56,8 @@ class RequestReader:
         self._seen: set[Event] = set()
 
     def read(self, socket: NodeSocket) -> Write:
-        write, links = Write([], {}), socket.net
+        write = Write([], {})
+        links = socket.net
         if not socket.joined or socket.framing.answers:
             return write
         for event in links.on(socket.out):
@@ -73,7 +74,9 @@ class RequestReader:
 class RequestPoint(NodePoint):
     def __init__(self, node: ProcessNode, world: PointWorld, point: AtRequest) -> None:
         super().__init__(node, world.services, point.nth)
-        self._world, self._point, self._reader = world, point, RequestReader()
+        self._world = world
+        self._point = point
+        self._reader = RequestReader()
         self._held: list[Lane] = []
 
     def note_send(self, thread: Thread, socket: NodeSocket) -> None:
@@ -99,14 +102,16 @@ class RequestPoint(NodePoint):
             self._hold(socket.out)
             self._world.paused.add(self._node.index)
             # The alarms of a paused node do not ring.
-            kernel, is_client = self._world.kernel, self._node.name == WORKLOAD_CLIENT
+            kernel = self._world.kernel
+            is_client = self._node.name == WORKLOAD_CLIENT
             awake = (
                 kernel.hosts[socket.out.dst] if is_client else kernel.by_address[WORKLOAD_CLIENT]
             )
             self._call_on(awake, point.seconds, self._resume)
 
     def _note_arrival(self, thread: Thread) -> None:
-        node, reader = self._node, RequestCallers(thread.process, with_lines=True)
+        node = self._node
+        reader = RequestCallers(thread.process, with_lines=True)
         stack, own = reader.read(thread)
         waiting = () if own else reader.list_waiting(thread)
         self._facts = list_facts(self._point, (own or stack)[:FRAMES_SHOWN], waiting)

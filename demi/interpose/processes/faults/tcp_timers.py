@@ -21,9 +21,14 @@ from demi.interpose.processes.syscalls.sockets import Socket
 from demi.machine.lanes import Lane
 from demi.machine.tcp import CONNECT, DATA, FIN, FIN_WAIT, RESET, SYN_SENT
 
-_SECOND, _MILLISECOND = 10**9, 10**6
+_SECOND = 10**9
+_MILLISECOND = 10**6
 _KEEPALIVE = 1, 9
-_KEEPIDLE, _KEEPINTVL, _KEEPCNT, _SYNCNT, _USER_TIMEOUT = (6, 4), (6, 5), (6, 6), (6, 7), (6, 18)
+_KEEPIDLE = (6, 4)
+_KEEPINTVL = (6, 5)
+_KEEPCNT = (6, 6)
+_SYNCNT = (6, 7)
+_USER_TIMEOUT = (6, 18)
 _DEFAULTS = {_KEEPINTVL: 75, _KEEPCNT: 9, _SYNCNT: 6}
 """Linux's default idle time of two hours outlasts any run, so only a socket that sets one is probed."""
 RETRANSMISSION_LIMIT = 924_600 * _MILLISECOND
@@ -95,7 +100,8 @@ class TcpTimers:
             net.clear(end.out)
 
     def _is_silent(self, end: StreamSocket) -> bool:
-        own, peer = end.out.src, end.out.dst
+        own = end.out.src
+        peer = end.out.dst
         is_dropped = not self._ports.net.held.isdisjoint([(own, peer), (peer, own)])
         return is_dropped or peer in self._ports.powered_off
 

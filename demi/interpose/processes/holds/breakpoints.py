@@ -22,9 +22,11 @@ from demi.interpose.processes.languages.stacks import FRAMES_SHOWN
 from demi.interpose.processes.tracer.processor import instructions
 
 _SMALL_PROGRAM_PLACES = 600
-_SURVEYED_VISITS_IF_SMALL, _SURVEYED_VISITS = 12, 3
+_SURVEYED_VISITS_IF_SMALL = 12
+_SURVEYED_VISITS = 3
 """A survey counts the visits of a place up to this number, since each costs three stops."""
-_PROBED_STOPS, _EQUAL_ROUNDS = 600, 5
+_PROBED_STOPS = 600
+_EQUAL_ROUNDS = 5
 _STACK_BYTES_SEARCHED = 16_384
 
 Stack = tuple[str, tuple[CodePoint, ...]]
@@ -37,7 +39,9 @@ class ThreadTraps:
     gate_functions: tuple[str, ...] = ("main",)
 
     def __init__(self, holds: NodeHolds, program: ProgramLines, process: Process) -> None:
-        self.holds, self.program, self.process = holds, program, process
+        self.holds = holds
+        self.program = program
+        self.process = process
         first = next(one for one in mapped(process.pid) if one.inode and not one.offset)
         self.bias = program.elf.load_bias(first)
         self._planted: set[int] = set()
@@ -49,7 +53,8 @@ class ThreadTraps:
     def for_child(self, child: Process) -> ThreadTraps:
         """Return the breakpoints that a forked process inherits. Its visits count with its parent's."""
         inherited = copy.copy(self)
-        inherited.process, inherited._planted = child, {*self._planted}
+        inherited.process = child
+        inherited._planted = {*self._planted}
         return inherited
 
     def plant(self, addresses: Iterable[int]) -> None:
@@ -85,7 +90,8 @@ class ThreadTraps:
 
     def _add_libraries(self) -> None:
         """Add the places of the project's own shared libraries to those of the program."""
-        holds, pid = self.holds, self.process.pid
+        holds = self.holds
+        pid = self.process.pid
         libraries = []
         for mapping in mapped(pid, ".so"):
             if not mapping.offset and is_in_project(mapping.path, holds.project):
@@ -97,7 +103,8 @@ class ThreadTraps:
 
     def follow_plan(self) -> None:
         """Set the breakpoints that the node's holds and its survey need."""
-        addresses, survey = self.program.addresses, self.holds.survey
+        addresses = self.program.addresses
+        survey = self.holds.survey
         is_early = self.holds.is_early
         # Holds are armed before the run says when their visits count.
         for address in sorted(self._planted & self.program.sites.keys()) if is_early else ():
@@ -136,7 +143,8 @@ class ThreadTraps:
             return thread.tracee.go_on()
         if address not in self.program.sites:
             return self._hit_in_runtime(thread, address)
-        number, taken = self._number_of(thread), None
+        number = self._number_of(thread)
+        taken = None
         if (number, address) in self._returning:
             self._returning.remove((number, address))
         else:
@@ -168,11 +176,9 @@ class ThreadTraps:
 
     def _is_needed(self, address: int) -> bool:
         """Return whether a further visit of a place matters."""
-        place, visits, survey = (
-            self.program.sites[address].place,
-            self._visits[address],
-            self.holds.survey,
-        )
+        place = self.program.sites[address].place
+        visits = self._visits[address]
+        survey = self.holds.survey
         is_small = len(self.program.sites) < _SMALL_PROGRAM_PLACES
         has_timeline = survey is not None and survey.timeline is not None
         most = _SURVEYED_VISITS_IF_SMALL if is_small or has_timeline else _SURVEYED_VISITS
@@ -186,7 +192,8 @@ class ThreadTraps:
 
         The run cannot go on afterwards.
         """
-        tracee, states = thread.tracee, Counter[tuple[int, ...]]()
+        tracee = thread.tracee
+        states = Counter[tuple[int, ...]]()
         self.plant(self.program.sites)
         for _ in range(_PROBED_STOPS):
             stop = tracee.go_on() >> 8

@@ -149,7 +149,8 @@ def is_at_function(thread: Thread) -> bool:
 
 def leave_breakpoint(node: ProcessNode, thread: Thread) -> int | None:
     """Remove the breakpoint that a thread has hit. Return its next stop, or None if it is stalled."""
-    process, tracee = thread.process, thread.tracee
+    process = thread.process
+    tracee = thread.tracee
     traps: FunctionTraps = process.function_traps
     tracee.pc = tracee.breakpoint_address
     address = tracee.pc - traps.load_bias

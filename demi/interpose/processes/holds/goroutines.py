@@ -25,11 +25,14 @@ from demi.interpose.processes.tracer.processor import go_abi
 from demi.interpose.random_stream import Stream
 from demi.linux.constants import CLOCK_MONOTONIC
 
-DRAIN_SECONDS, _DRAIN_IDLES = 60, 120
+DRAIN_SECONDS = 60
+_DRAIN_IDLES = 120
 """After its last test, a program goes on for this long, or until it has been idle this often."""
 _DRAIN_NS = DRAIN_SECONDS * 10**9
 _NEVER = 1 << 61
-_WAITING, _DEAD = 4, 6  # values of `g.atomicstatus`
+# values of `g.atomicstatus`
+_WAITING = 4
+_DEAD = 6
 _MARK = 1  # as `g.waitsince`, which the runtime clears when the goroutine runs
 _SPILL_BYTES = 64  # room in which a function of the runtime may spill its arguments
 
@@ -85,7 +88,8 @@ class GoroutineTraps(ThreadTraps):
 
     def reseed(self, seed: int) -> None:
         """Change the random numbers by which `select` chooses and maps are ordered."""
-        offsets, stream = self.program.offsets, Stream(seed)
+        offsets = self.program.offsets
+        stream = Stream(seed)
         field = offsets.get("m.cheaprand") or offsets.get("m.fastrand")
         machine = self._word(self._address("allm") + self.bias)
         while machine and field:
@@ -153,8 +157,10 @@ class GoroutineTraps(ThreadTraps):
 
     def _answer_idle_scheduler(self, thread: Thread) -> int | None:
         """Return from `stealWork`, which has nothing to do when there is one processor."""
-        tracee, node = thread.tracee, self.holds.node
-        has_new_work, until = self._interrupted is not None, 0
+        tracee = thread.tracee
+        node = self.holds.node
+        has_new_work = self._interrupted is not None
+        until = 0
         if self._interrupted is not None:
             tracee.restore(self._interrupted)
             self._interrupted = None
@@ -174,7 +180,8 @@ class GoroutineTraps(ThreadTraps):
                 until = min(until, self.exit_time + _DRAIN_NS // (1 if self._is_marked else 2))
         if not self._parked:
             self.lift(self._address("stealWork"))
-        now, until = go_abi.first_argument(tracee), until and until + node.offset(CLOCK_MONOTONIC)
+        now = go_abi.first_argument(tracee)
+        until = until and until + node.offset(CLOCK_MONOTONIC)
         # The results: no goroutine, its flag, the time that was passed in, when to poll until, new work.
         go_abi.return_from(tracee, self.process, 0, 0, now, until, has_new_work)
         return thread.tracee.go_on(changed=True)

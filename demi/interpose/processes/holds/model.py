@@ -11,9 +11,12 @@ from demi.core.errors import TargetError
 from demi.core.events import External, Kind
 from demi.faults.sentences import HOLD
 
-SYSTEM_CALL, LOOPBACK, ENTRY = "<system call>", "<loopback>", "<entry>"
+SYSTEM_CALL = "<system call>"
+LOOPBACK = "<loopback>"
+ENTRY = "<entry>"
 """These stand for the file in places that are not source lines."""
-EVERY_VISIT, MAX_REPEATS = 0, 24
+EVERY_VISIT = 0
+MAX_REPEATS = 24
 """A hold with the visit `EVERY_VISIT` takes effect at the first `MAX_REPEATS` visits."""
 _INSTALLED = re.compile(r".*/(?:site-packages|dist-packages|pkg/mod|lib(?:64)?/python3\.\d+t?)/")
 

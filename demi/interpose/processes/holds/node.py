@@ -27,7 +27,9 @@ from demi.interpose.processes.kernel.process import Process, Thread
 MAX_YIELDS = 1500
 """A thread that gives way at every place does so at most this often in a run."""
 MAX_SURVEYED_VISITS = 20_000
-_SLICE_VISITS, _FIRST_SLICE_SECONDS, _MAX_SLICE_DOUBLINGS = 8, 1e-6, 20
+_SLICE_VISITS = 8
+_FIRST_SLICE_SECONDS = 1e-6
+_MAX_SLICE_DOUBLINGS = 20
 SLICE_RANK = 1 << 30
 _MOMENT_SECONDS = 0.001
 """In a target, a hold without a length lasts this long. Timers that were set one after the other then all
@@ -126,9 +128,12 @@ class NodeHolds:
     def __init__(
         self, node: ProcessNode, project: str, has_lines: Callable[[str], bool] | None = None
     ) -> None:
-        self.node, self.project, self.has_lines = node, project, has_lines
+        self.node = node
+        self.project = project
+        self.has_lines = has_lines
         self.locate: Callable[[Thread, str], str] = _as_it_is
-        self.has_agents, self.is_in_target = False, True
+        self.has_agents = False
+        self.is_in_target = True
         self.keeps_one_processor = False
         self.unresolved: list[Hold] = []
         self.loaded_files: dict[str, None] = {}
@@ -194,7 +199,8 @@ class NodeHolds:
 
     def is_switch(self, thread: str) -> bool:
         """Note that a thread runs, and return whether another one did before."""
-        last, self._last_thread = self._last_thread, thread
+        last = self._last_thread
+        self._last_thread = thread
         return last != thread
 
     def visit(self, visit: Visit) -> TakenHold | None:

@@ -22,7 +22,8 @@ def holds_at_call(holds: NodeHolds, thread: Thread) -> bool:
     Programs with places at their source lines have none here, and neither has Go, where a stopped thread
     would stop all goroutines.
     """
-    process, call = thread.process, thread.tracee.number
+    process = thread.process
+    call = thread.tracee.number
     if call not in _CALLS or process.has_agent or process.hold_traps or process.monitor:
         return False
     if holds.counts.pop(thread, 0):  # It comes back from this hold.
@@ -49,7 +50,8 @@ class LateLoopback:
     """Stands between a machine's TCP sockets and its network, and delays packets within the machine."""
 
     def __init__(self, holds: NodeHolds, post: Post) -> None:
-        self._holds, self._post = holds, post
+        self._holds = holds
+        self._post = post
         self._late: dict[TcpSocket, list[tuple[str, TcpSocket, bytes]]] = {}
 
     def __call__(self, op: str, src: Any, dst: TcpSocket | None, data: bytes) -> None:

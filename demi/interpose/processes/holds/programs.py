@@ -17,7 +17,8 @@ from demi.interpose.processes.kernel.process import Process
 
 def attach(holds: NodeHolds, process: Process) -> None:
     """Give a process that has just loaded a program the breakpoints that it needs."""
-    process.has_agent, process.hold_traps = False, None
+    process.has_agent = False
+    process.hold_traps = None
     if holds.has_lines is None:
         return
     if not holds.chosen_runner and (

@@ -36,7 +36,8 @@ def is_request(thread: Thread) -> bool:
 
 def send_to_gate(holds: NodeHolds, thread: Thread) -> None:
     """Make a thread that is stopped at an instruction wait at the gate once it resumes."""
-    tracee, process = thread.tracee, thread.process
+    tracee = thread.tracee
+    process = thread.process
     holds.gate_state = tracee.save(), process.read(tracee.pc, len(instructions.SYSCALL))
     holds.is_open = False
     process.write(tracee.pc, instructions.SYSCALL)
@@ -54,7 +55,8 @@ def open_gate(holds: NodeHolds) -> None:
 
 def answer_request(holds: NodeHolds, thread: Thread) -> int | None:
     """Answer a request. Return the status of the thread's next stop, or None if it waits."""
-    tracee, process = thread.tracee, thread.process
+    tracee = thread.tracee
+    process = thread.process
     if not tracee.argument(1):
         if _waits_at_gate(holds, thread):
             return None
@@ -73,7 +75,9 @@ def answer_request(holds: NodeHolds, thread: Thread) -> int | None:
         return _hold(holds, thread, TakenHold(visit, _SLICE_SECONDS, SLICE_RANK))
     if kind == "next plan" and process.number in holds.up_to_date:
         holds.listeners += [thread] * (thread not in holds.listeners)
-        thread.waits, thread.result, thread.signaled = True, None, False
+        thread.waits = True
+        thread.result = None
+        thread.signaled = False
         return None
     if kind in ("plan", "next plan"):
         process.has_agent = True
@@ -153,7 +157,9 @@ def find_python_loop(holds: NodeHolds, thread: Thread) -> Place | None:
 def _waits_at_gate(holds: NodeHolds, thread: Thread) -> bool:
     """Make a thread wait in its request unless the gate is open, and return whether it does."""
     holds.gate = None if holds.is_open else thread
-    thread.waits, thread.result, thread.signaled = not holds.is_open, None, False
+    thread.waits = not holds.is_open
+    thread.result = None
+    thread.signaled = False
     return thread.waits
 
 
@@ -175,7 +181,8 @@ def _plan_of(holds: NodeHolds, process: Process) -> list[str]:
 def _answer_visit(holds: NodeHolds, thread: Thread, fields: list[str]) -> int | None:
     """Hold a Python thread at the line that it reports, if that is due."""
     name, path, line, function, nth, overall, flags = fields
-    path, taken = holds.locate(thread, path), None
+    path = holds.locate(thread, path)
+    taken = None
     is_place = may_hold(path, int(line), function, has_gil="g" in flags)
     name = holds.prefix_of(thread.process) + name
     place = Place(portable_name(path, holds.project), int(line), function)

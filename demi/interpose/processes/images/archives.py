@@ -30,7 +30,8 @@ from demi.interpose.processes.images.zstd import ZstdReader
 from demi.linux.paths import link_target, resolve_links
 
 ARCHITECTURE = "arm64" if platform.machine() in ("aarch64", "arm64") else "amd64"
-_DOCUMENT_BYTES_MAX, _NESTING_MAX = 16 << 20, 4
+_DOCUMENT_BYTES_MAX = 16 << 20
+_NESTING_MAX = 4
 _NAME_KEYS = "io.containerd.image.name", "org.opencontainers.image.ref.name"
 _DEFAULT_HOST = re.compile(r"^((index\.)?docker\.io/|localhost/)?(library/)?")
 _DAMAGE = OSError, ValueError, LookupError, TypeError, AttributeError, EOFError, OverflowError

@@ -22,7 +22,8 @@ from demi.interpose.processes.images.archives import Image, decompressed, report
 from demi.interpose.processes.images.layers import Tree
 from demi.interpose.processes.images.root import DEVICES, MACHINE_FILES
 
-SIZE_VARIABLE, DEFAULT_MEGABYTES = "DEMI_IMAGE_CACHE_MB", 20_000
+SIZE_VARIABLE = "DEMI_IMAGE_CACHE_MB"
+DEFAULT_MEGABYTES = 20_000
 _FORMAT = 1
 _locks: dict[Path, int] = {}
 
@@ -73,7 +74,9 @@ def _size_limit() -> int:
 
 def _add(image: Image, entry: Path) -> None:
     """Unpack an image, and remove the least recently used others that no longer fit."""
-    draft, limit, size = entry.with_name("incomplete"), _size_limit(), 0
+    draft = entry.with_name("incomplete")
+    limit = _size_limit()
+    size = 0
     name = next(iter(image.names), image.archive.path.name)
 
     def require_room(needed: int) -> None:
@@ -126,7 +129,9 @@ def _add_system_files(tree: Tree) -> None:
 
     def add(name: str, kind: bytes, mode: int, target: str = "") -> None:
         member = tarfile.TarInfo(name)
-        member.type, member.mode, member.linkname = kind, mode, target
+        member.type = kind
+        member.mode = mode
+        member.linkname = target
         tree.add(member)
 
     for name in ("/dev", "/proc", "/sys"):

@@ -21,7 +21,9 @@ from demi.interpose.processes.images.root import PROGRAMS, ImageRoot
 
 _PATH_BYTES = 1024
 """Paths are padded with slashes, since their lengths depend on the user and would move a program's stack."""
-_INTERPRETERS_MAX, _FIRST_LINE_BYTES, _PT_INTERP = 5, 256, 3
+_INTERPRETERS_MAX = 5
+_FIRST_LINE_BYTES = 256
+_PT_INTERP = 3
 _MACHINE = 183 if ARCHITECTURE == "arm64" else 62
 _HEADER = struct.Struct("<5s13xH12xQ14xHH")  # magic, machine, and the place of the program headers
 _SEGMENT = struct.Struct("<I4xQ16xQ")  # type, offset and size in the file
@@ -34,7 +36,8 @@ def prepare_program(
 
     `find` returns the physical path for one that the program names. Raises the OSError of `execve`.
     """
-    words, name = list[str](), os.path.basename(path)
+    words = list[str]()
+    name = os.path.basename(path)
     for _ in range(_INTERPRETERS_MAX):
         physical = find(path)
         if not (interpreter := read_interpreter(physical)):

@@ -19,15 +19,18 @@ from typing import IO, Any
 from demi.confinement.scratch import remove_tree
 from demi.linux.paths import link_target, resolve_links
 
-_WHITEOUT, _OPAQUE = ".wh.", ".wh..wh..opq"
-_BLOCK_BYTES, _ENTRY_BYTES = 1 << 16, 4096
+_WHITEOUT = ".wh."
+_OPAQUE = ".wh..wh..opq"
+_BLOCK_BYTES = 1 << 16
+_ENTRY_BYTES = 4096
 
 
 class _HashedLayer:
     """Reads a layer, and computes its digest."""
 
     def __init__(self, file: IO[bytes], algorithm: str) -> None:
-        self._file, self._has_ended = file, False
+        self._file = file
+        self._has_ended = False
         self.digest = hashlib.new(algorithm)
 
     def read(self, size: int) -> bytes:
@@ -43,7 +46,9 @@ class Tree:
     """A new folder that receives layers. `reserve` is told the bytes of each entry before it is written."""
 
     def __init__(self, root: str, reserve: Callable[[int], None]) -> None:
-        self._root, self._reserve, self._layer = root, reserve, 0
+        self._root = root
+        self._reserve = reserve
+        self._layer = 0
         self._last_folder = "", ""  # as the last entry has named it, and resolved
         # A temporary database on disk, so that memory does not grow with the number of files.
         self._entries = sqlite3.connect("")
@@ -56,7 +61,8 @@ class Tree:
 
     def apply(self, file: IO[bytes], digest: str) -> None:
         """Apply an uncompressed layer. Raises ValueError if it does not have this digest."""
-        self._layer, self._last_folder = self._layer + 1, ("", "")
+        self._layer = self._layer + 1
+        self._last_folder = ("", "")
         algorithm, _, wanted = digest.partition(":")
         stream: Any = _HashedLayer(file, algorithm)
         with tarfile.open(fileobj=stream, mode="r|", bufsize=_BLOCK_BYTES) as layer:
@@ -110,7 +116,8 @@ class Tree:
         return path
 
     def _create(self, path: str, member: tarfile.TarInfo, content: IO[bytes] | None) -> None:
-        real, mode = self._root + path, member.mode & 0o1777
+        real = self._root + path
+        mode = member.mode & 0o1777
         if not (member.isdir() and _is_folder(real)):
             self._remove(path)
         # The real owner gets the rights that root would have.

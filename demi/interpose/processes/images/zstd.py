@@ -41,7 +41,8 @@ class ZstdReader(io.RawIOBase):
     """The content of a compressed file. Seeking backwards reads it again from its start."""
 
     def __init__(self, file: IO[bytes]) -> None:
-        self._file, self._library = file, load_library()
+        self._file = file
+        self._library = load_library()
         self._stream = ctypes.c_void_p(self._library.ZSTD_createDStream())
         finalize(self, self._library.ZSTD_freeDStream, self._stream)
         self._rewind()
@@ -49,7 +50,8 @@ class ZstdReader(io.RawIOBase):
     def _rewind(self) -> None:
         self._library.ZSTD_initDStream(self._stream)
         self._file.seek(0)
-        self._input, self._position = _Buffer(), 0
+        self._input = _Buffer()
+        self._position = 0
 
     def readable(self) -> bool:
         return True

@@ -152,7 +152,8 @@ def _map_page(tracee: Tracee, call: int) -> bool:
     kept = tracee.save()
     tracee.pc = call
     tracee.prepare_call(NUMBERS["mmap"])
-    rights, flags = PROT_READ | PROT_WRITE, MAP_SHARED | MAP_FIXED
+    rights = PROT_READ | PROT_WRITE
+    flags = MAP_SHARED | MAP_FIXED
     tracee.set_arguments([shared_page.ADDRESS, mmap.PAGESIZE, rights, flags, PAGE_FD, 0])
     tracee.perform()  # up to the entry of the call
     result = tracee.perform()

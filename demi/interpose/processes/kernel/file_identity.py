@@ -20,7 +20,8 @@ from demi.linux.calls import NUMBERS
 from demi.linux.constants import AT_EMPTY_PATH, O_PATH
 from demi.machine.synced import SyncedFiles
 
-DEVICE_MAJOR, DEVICE_MINOR = 8, 1
+DEVICE_MAJOR = 8
+DEVICE_MINOR = 1
 """The device of every file, as in the `/proc/self/mountinfo` that nodes see."""
 _MAX_HANDLE_BYTES = 128
 
@@ -100,7 +101,8 @@ def file_key(descriptor: int) -> FileKey:
     """
     status = os.fstat(descriptor)
     header = _MAX_HANDLE_BYTES.to_bytes(4, "little")
-    handle, mount_id = ctypes.create_string_buffer(header, 8 + _MAX_HANDLE_BYTES), ctypes.c_int()
+    handle = ctypes.create_string_buffer(header, 8 + _MAX_HANDLE_BYTES)
+    mount_id = ctypes.c_int()
     call = NUMBERS["name_to_handle_at"]
     failed = libc().syscall(call, descriptor, b"", handle, ctypes.byref(mount_id), AT_EMPTY_PATH)
     return FileKey(status.st_dev, status.st_ino, b"" if failed else handle.raw)

@@ -15,7 +15,8 @@ from demi.linux.calls import IS_ARM64
 from demi.machine.tcp import IN, OUT
 
 RANDOM_DEVICES = ("/dev/urandom", "/dev/random")
-_BOOT_ID, _UUID_BYTES = "/proc/sys/kernel/random/boot_id", 16
+_BOOT_ID = "/proc/sys/kernel/random/boot_id"
+_UUID_BYTES = 16
 _HOSTS = "/etc/hosts"
 _UUID = "/proc/sys/kernel/random/uuid"
 _OLD_DEVICE_BYTES = 65536
@@ -234,4 +235,6 @@ def describe_machine(node: ProcessNode, folder: Path, addresses: Iterable[tuple[
         if _HOSTS in written:
             Path(written[_HOSTS]).write_text(texts[_HOSTS], "utf-8")
 
-    node.substitute, node.room, node.rewrite_hosts = substitute, room, rewrite_hosts
+    node.substitute = substitute
+    node.room = room
+    node.rewrite_hosts = rewrite_hosts

@@ -59,7 +59,9 @@ class OpenFileDescription:
 
     def __init__(self, pollable: Any, flags: int = 2) -> None:
         """Wrap a simulated object with its status flags and one reference."""
-        self.pollable, self.flags, self.links = pollable, flags, 1
+        self.pollable = pollable
+        self.flags = flags
+        self.links = 1
 
     @property
     def waits(self) -> bool:
@@ -139,13 +141,11 @@ class Process:
         self, pid: int, number: int, memory: int, host: NodeHost, parent: Process | None = None
     ) -> None:
         """Register a process with its real `pid`, its virtual pid `number` and a descriptor of its memory."""
-        self.pid, self.number, self.memory, self.host, self.parent = (
-            pid,
-            number,
-            memory,
-            host,
-            parent,
-        )
+        self.pid = pid
+        self.number = number
+        self.memory = memory
+        self.host = host
+        self.parent = parent
         self.command: int = (
             parent.command if parent is not None else number
         )  # the launched ancestor, to whose operation its output belongs
@@ -216,7 +216,10 @@ class Process:
         """Point this object at the process that was restored from a checkpoint, given its real id and its
         `/proc/PID/mem` descriptor.
         """
-        self.pid, self.memory, self._name, self.is_restored = pid, memory, -1, True
+        self.pid = pid
+        self.memory = memory
+        self._name = -1
+        self.is_restored = True
 
     def name(self) -> str:
         """Return the process's current name from `/proc`, which the program may have changed."""
@@ -282,7 +285,8 @@ class Process:
         self, number: int, opened: OpenFileDescription, *, close_by_exec: bool = False
     ) -> None:
         """Install an open file under a descriptor number."""
-        self.files[number], self.masks = opened, None
+        self.files[number] = opened
+        self.masks = None
         self.closed_by_exec.discard(number)
         if close_by_exec:
             self.closed_by_exec.add(number)
@@ -300,7 +304,8 @@ class Process:
         if not descriptor:
             self.has_input = False
         self.closed_by_exec.discard(descriptor)
-        opened, self.masks = self.files.pop(descriptor, None), None
+        opened = self.files.pop(descriptor, None)
+        self.masks = None
         if opened is not None:
             self.release(opened)
 
@@ -429,7 +434,9 @@ class Thread:
 
     def __init__(self, owner: Owner, process: Process, tid: int, number: int) -> None:
         """Register a thread with its real `tid` and the virtual thread id `number`."""
-        self.owner, self.process, self.number = owner, process, number
+        self.owner = owner
+        self.process = process
+        self.number = number
         self.tracee = Tracee(tid)
         self.deadline: int | None = None
         self.result: int | None = None
@@ -465,7 +472,8 @@ class Thread:
     def block_on(self, opened: OpenFileDescription, name: str) -> None:
         """Make the thread wait in the call `name` until a blocking descriptor changes."""
         node: Any = self.owner
-        self.name, self.blocked = name, not node.network.rules.rereads_blocking_mode
+        self.name = name
+        self.blocked = not node.network.rules.rereads_blocking_mode
         self.wait_for([opened.pollable])
 
     def wait_for(self, pollables: Iterable[Any]) -> None:
@@ -487,7 +495,8 @@ class Thread:
 
         It lies below the stack, where another goroutine's stack may be, so the old bytes are restored.
         """
-        process, address = self.process, self.tracee.sp - _BELOW_STACK - len(data) & ~15
+        process = self.process
+        address = self.tracee.sp - _BELOW_STACK - len(data) & ~15
         kept = process.read(address, len(data))
         process.write(address, data)
         try:

@@ -81,7 +81,8 @@ class Work:
             return
         if waits and end.serving:
             self._readers[thread] = end.serving
-        process, port = thread.process, end.local[1]
+        process = thread.process
+        port = end.local[1]
         if self._workers.setdefault(port, process.number) != process.number and process.is_worker:
             self._workers[port] = self.other = process.number
 

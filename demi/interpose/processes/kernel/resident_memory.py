@@ -9,7 +9,8 @@ from collections.abc import Iterator
 
 from demi.interpose.processes.kernel.process import Mapping, Process, mapped
 
-_MAX_REGION_BYTES, _ENTRY_BYTES = 1 << 36, 8
+_MAX_REGION_BYTES = 1 << 36
+_ENTRY_BYTES = 8
 _MAX_WHOLE_BYTES = 256 << 20
 """A kernel may be built without `pagemap`. A mapping of up to this size is then read as a whole."""
 
@@ -22,7 +23,8 @@ def resident_memory(process: Process) -> Iterator[tuple[int, bytes]]:
 
 def resident_parts(process: Process, region: Mapping) -> Iterator[tuple[int, bytes]]:
     """Yield the address and the content of each used stretch of one mapping."""
-    size, path = region.last - region.first, f"/proc/{process.pid}/pagemap"
+    size = region.last - region.first
+    path = f"/proc/{process.pid}/pagemap"
     if size > _MAX_REGION_BYTES:
         return
     if size <= _MAX_WHOLE_BYTES and not os.path.exists(path):

@@ -197,7 +197,8 @@ def end_call(node: ProcessNode, thread: Thread) -> int:
         if Trait.NEVER_RESTARTS in traits
         else -ERESTARTNOHAND
     )
-    tracee.number, tracee.result = call, result
+    tracee.number = call
+    tracee.result = result
     return tracee.go_on(changed=True)
 
 
@@ -241,7 +242,8 @@ class Signals(Pollable):
 
     def __init__(self, node: ProcessNode, process: Process, mask: int) -> None:
         """Create a signalfd for the signals of a process that are in the bit set `mask`."""
-        self._process, self.mask = process, mask
+        self._process = process
+        self.mask = mask
         super().__init__(node)
 
     @property

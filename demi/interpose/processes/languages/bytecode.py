@@ -40,7 +40,8 @@ def cached_bytecode(node: ProcessNode, process: Process, path: str) -> str | Non
     match = _BYTECODE.fullmatch(path)
     if match is None or path.startswith(node.own[:2]) or os.path.exists(path):
         return None
-    source, tag = f"{match[1]}{match[2]}.py", match[3]
+    source = f"{match[1]}{match[2]}.py"
+    tag = match[3]
     with suppress(OSError, py_compile.PyCompileError, subprocess.SubprocessError):
         status = os.stat(source)
         name = blake2b(os.fsencode(f"{path} {status.st_mtime_ns} {status.st_size}"), digest_size=16)
@@ -70,7 +71,8 @@ def _ask_compiler(python: str, source: str, cached: str) -> bool:
     """Have another Python compile a file. Return False if the one that was running has exited."""
     key = os.getpid(), python  # A forked worker needs one of its own.
     if key not in _compilers:
-        command, pipe = [python, "-I", "-S", "-B", "-c", _COMPILER], subprocess.PIPE
+        command = [python, "-I", "-S", "-B", "-c", _COMPILER]
+        pipe = subprocess.PIPE
         _compilers[key] = subprocess.Popen(command, 0, None, pipe, pipe, subprocess.DEVNULL)
     compiler = _compilers[key]
     assert compiler.stdin is not None and compiler.stdout is not None

@@ -16,8 +16,12 @@ from demi.interpose.processes.languages.heap import find_in_heap
 from demi.interpose.processes.languages.python_stack import FRAMES_MAX, Layout, PythonInterpreter
 
 _TYPE = 8
-_AWAITING, _AWAITING_SINCE_3_15 = b"\xff", b"\x02"  # A state of a frame.
-_STACK_TOP, _VALUES = 64, 72  # Offsets in a frame.
+# A state of a frame.
+_AWAITING = b"\xff"
+_AWAITING_SINCE_3_15 = b"\x02"
+# Offsets in a frame.
+_STACK_TOP = 64
+_VALUES = 72
 _TAG_BITS = 7
 
 
@@ -32,16 +36,20 @@ def read_tasks(process: Process) -> dict[int, tuple[CodePoint, ...]]:
 
 class _CoroutineReader(PythonInterpreter):
     def tasks(self) -> dict[int, tuple[CodePoint, ...]]:
-        layout, kind = self._layout(), self._coroutine_type()
+        layout = self._layout()
+        kind = self._coroutine_type()
         if self._minor < 11 or layout is None or not kind:
             return {}
-        points, awaited = dict[int, CodePoint](), dict[int, int]()
+        points = dict[int, CodePoint]()
+        awaited = dict[int, int]()
         for address in find_in_heap(self._process, kind.to_bytes(8, "little")):
             if found := self._read_coroutine(layout, address - _TYPE):
                 points[address - _TYPE], awaited[address - _TYPE] = found
-        tasks, inner = {}, {*awaited.values()}
+        tasks = {}
+        inner = {*awaited.values()}
         for outermost in (address for address in points if address not in inner):
-            stack, address = list[CodePoint](), outermost
+            stack = list[CodePoint]()
+            address = outermost
             while address in points and len(stack) < FRAMES_MAX:
                 stack.append(points[address])
                 address = awaited[address]

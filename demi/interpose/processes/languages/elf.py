@@ -16,8 +16,12 @@ from demi.interpose.processes.kernel.process import Mapping, mapped_file
 from demi.linux.elf import DYNAMIC_SYMBOLS, MAGIC, SYMBOLS, Section, read_sections
 
 FILES_CACHED = 16
-_COMPRESSED, _COMPRESSION_HEADER, _OLD_COMPRESSION_HEADER = 0x800, 24, 12
-_LOAD, _FUNCTION, _VARIABLE = 1, 2, 1
+_COMPRESSED = 0x800
+_COMPRESSION_HEADER = 24
+_OLD_COMPRESSION_HEADER = 12
+_LOAD = 1
+_FUNCTION = 2
+_VARIABLE = 1
 
 
 class _Segment(NamedTuple):

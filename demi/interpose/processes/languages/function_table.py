@@ -79,7 +79,8 @@ def _read_functions(elf: ElfFile, pattern: str) -> FunctionTable:
         start, end = spans.get(name, (text_start, text_start))
         return start, text[start - text_start : end - text_start]
 
-    morestack, functions = code_of("runtime.morestack_noctxt")[0], {}
+    morestack = code_of("runtime.morestack_noctxt")[0]
+    functions = {}
     for name in filter(re.compile(pattern or OWN_GO_FUNCTIONS).search, spans):
         if function := _go_function(*code_of(name), morestack):
             functions.setdefault(re.sub(r"^[^(\[]*/", "", name), function)

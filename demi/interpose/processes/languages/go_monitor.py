@@ -18,7 +18,8 @@ from demi.linux.constants import FUTEX_WAIT_PRIVATE
 _GO_ELF_NOTE = b"\4\0\0\0Go\0\0"  # the ELF note that Go's linker puts in a program's first page
 _FIRST_SLEEP_NS = 20_000  # the monitor's first sleep, before any code of the program has run
 _IDLE_INTERVAL_NS = 10 * 10**9
-_POLL, _GO_POLL_EVENTS = NUMBERS["epoll_pwait"], 128
+_POLL = NUMBERS["epoll_pwait"]
+_GO_POLL_EVENTS = 128
 
 
 def is_of_go(process: Process) -> bool:
@@ -65,7 +66,8 @@ def time_monitors(node: ProcessNode) -> bool:
             if len(node.sleepers) > 1 and _has_no_work(thread):
                 thread.deadline = until + -until % _IDLE_INTERVAL_NS
             elif not until % _IDLE_INTERVAL_NS and until > node.time.now:
-                thread.deadline, sooner = node.time.now, True
+                thread.deadline = node.time.now
+                sooner = True
     return sooner
 
 

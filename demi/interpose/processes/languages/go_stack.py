@@ -22,7 +22,8 @@ _BAD_FRAME = OSError, ValueError, OverflowError, struct.error
 _RECORD_BYTES = {b"\xf0\xff\xff\xff": 40, b"\xf1\xff\xff\xff": 44}
 """The fixed size of a function's record, by the magic number of Go 1.18 and of Go 1.20."""
 _QUANTUM = 6  # This byte of the header is the unit of sizes of code.
-_TEXT_IN_HEADER, _TEXT_IN_MODULE = 24, 176
+_TEXT_IN_HEADER = 24
+_TEXT_IN_MODULE = 176
 """Where the start of the code is stored: in the table's header, and since Go 1.26 in `runtime.moduledata`."""
 _SAFE = -1, -3, -4  # The last two mark sequences at whose start a goroutine can be preempted.
 _INLINE_TABLE = 2  # Among the tables that follow a record, this one marks inlined code.
@@ -33,12 +34,14 @@ class _LineTable:
 
     def __init__(self, elf: ElfFile, data: bytes, text_start: int) -> None:
         """Parse the section's bytes; `text_start` is the address at which the program's code begins."""
-        self._elf, self._data = elf, data
+        self._elf = elf
+        self._data = data
         header = struct.unpack_from("<8Q", data, 8)
         count, _, _, self._names, self._units, self._files, self._values, self._functions = header
         self._text_start = text_start
         rows = struct.unpack_from(f"<{2 * count + 1}I", data, self._functions)
-        self._starts, self._records = rows[::2], rows[1::2]
+        self._starts = rows[::2]
+        self._records = rows[1::2]
         self._points: dict[int, CodePoint | None] = {}
 
     def point_at(self, address: int) -> CodePoint | None:
@@ -117,12 +120,10 @@ class _LineTable:
                 continue
             position += _RECORD_BYTES[self._data[:4]]  # The first table marks the unsafe points.
             unsafe = [*self._ranges(tables and struct.unpack_from("<I", self._data, position)[0])]
-            file_ranges, entry, begin, ranges = (
-                [*self._ranges(files)],
-                self._text_start + start,
-                0,
-                [],
-            )
+            file_ranges = [*self._ranges(files)]
+            entry = self._text_start + start
+            begin = 0
+            ranges = []
             for end, line in self._ranges(lines):
                 file = next(
                     (value for last, value in file_ranges if begin < last), file_ranges[0][1]
@@ -140,7 +141,9 @@ class _LineTable:
         position += _RECORD_BYTES[self._data[:4]] + 4 * _INLINE_TABLE
         has_table = tables > _INLINE_TABLE
         inlined = self._ranges(has_table and struct.unpack_from("<I", self._data, position)[0])
-        begin, until, call = 0, 0, -1
+        begin = 0
+        until = 0
+        call = -1
         for end, line in self._ranges(lines):
             while until <= begin:
                 until, call = next(inlined, (end, -1))
@@ -195,18 +198,22 @@ class _LineTable:
         """Yield the variable-length integers that start at `position`."""
         value = shift = 0
         for byte in memoryview(self._data)[position:]:
-            value, shift = value | (byte & 0x7F) << shift, shift + 7
+            value = value | (byte & 0x7F) << shift
+            shift = shift + 7
             if byte < 0x80:
                 yield value
                 value = shift = 0
 
     def _ranges(self, table: int) -> Iterator[tuple[int, int]]:
         """Yield the end offset and the value of each range, from pairs of a zigzag change and a size."""
-        value, end, numbers = -1, 0, self._varints(self._values + table)
+        value = -1
+        end = 0
+        numbers = self._varints(self._values + table)
         for change, size in zip(numbers, numbers, strict=False):
             if not table or (end and not change):
                 return
-            value, end = value + (-(change & 1) ^ change >> 1), end + size * self._data[_QUANTUM]
+            value = value + (-(change & 1) ^ change >> 1)
+            end = end + size * self._data[_QUANTUM]
             yield end, value
 
     def _value(self, table: int, offset: int) -> int:
@@ -243,7 +250,8 @@ class GoRuntime:
 
     def __init__(self, table: _LineTable, load_bias: int) -> None:
         """Store a Go program's line table, and the offset at which the program was loaded."""
-        self._table, self._load_bias = table, load_bias
+        self._table = table
+        self._load_bias = load_bias
 
     @classmethod
     def find(cls, process: Process, mappings: list[Mapping]) -> GoRuntime | None:

@@ -28,7 +28,9 @@ class JvmMemory:
     """The memory of a JVM. Its methods raise KeyError for an unknown field, and OSError for a bad address."""
 
     def __init__(self, process: Process, layout: Layout) -> None:
-        self.read, self.offsets, self.sizes = process.read, layout.offsets, layout.sizes
+        self.read = process.read
+        self.offsets = layout.offsets
+        self.sizes = layout.sizes
 
     def get(self, address: int, form: str = "Q") -> int:
         value: int = struct.unpack(form, self.read(address, struct.calcsize(form)))[0]
@@ -74,7 +76,8 @@ def read_layout(process: Process, symbols: Mapping[str, int], load_bias: int) ->
 
 def read_compressed(stream: Iterator[int], release: int) -> int:
     """Read a number in the encoding UNSIGNED5, which from Java 20 on avoids the byte 0."""
-    value, least = 0, 1 if release >= 20 else 0
+    value = 0
+    least = 1 if release >= 20 else 0
     for shift, byte in zip(range(0, 30, 6), stream, strict=False):
         value += byte - least << shift
         if byte < _LAST_BYTE_BELOW:

@@ -22,10 +22,16 @@ UNKNOWN_JVM = (
     f" {RELEASES[0]} to {RELEASES[-1]} on x86-64"
 )
 _MAX_FRAMES = 200
-_METHOD_SLOT, _BYTECODE_SLOT, _SENDER_SLOT, _WRAPPER_SLOT = -24, -64, -8, -48
+_METHOD_SLOT = -24
+_BYTECODE_SLOT = -64
+_SENDER_SLOT = -8
+_WRAPPER_SLOT = -48
 """Offsets from the frame pointer: three of an interpreted frame, and one of a call from C++."""
-_HAS_LINES, _LONG_ENTRY, _FREE_SEGMENT = 1, 0xFF, 0xFF
-_LINE_TABLE_BYTES, _SCOPE_BYTES = 1 << 14, 15
+_HAS_LINES = 1
+_LONG_ENTRY = 0xFF
+_FREE_SEGMENT = 0xFF
+_LINE_TABLE_BYTES = 1 << 14
+_SCOPE_BYTES = 15
 _BAD_FRAME = OSError, OverflowError, ValueError, RecursionError, struct.error
 
 
@@ -76,7 +82,8 @@ class _Walker:
 
     def walk(self, stack_pointer: int) -> Iterator[CodePoint]:
         """Yield the frames of the thread with this stack pointer, innermost first."""
-        memory, field = self._memory, self._memory.field
+        memory = self._memory
+        field = self._memory.field
         threads = field(0, "ThreadsSMRSupport_java_thread_list")
         pointers = memory.read(
             field(threads, "ThreadsList_threads"), 8 * field(threads, "ThreadsList_length", "I")
@@ -88,7 +95,9 @@ class _Walker:
                 return
 
     def _walk_from(self, anchor: int) -> Iterator[CodePoint]:
-        memory, field, get = self._memory, self._memory.field, self._memory.get
+        memory = self._memory
+        field = self._memory.field
+        get = self._memory.get
         sp, fp, pc = (
             field(anchor, f"JavaFrameAnchor_last_Java_{name}") for name in ("sp", "fp", "pc")
         )
@@ -96,17 +105,17 @@ class _Walker:
             return
         pc = pc or get(sp - 8)
         interpreter = field(0, "AbstractInterpreter_code")
-        first, size = (
-            field(interpreter, "StubQueue_stub_buffer"),
-            field(interpreter, "StubQueue_buffer_limit", "i"),
-        )
+        first = field(interpreter, "StubQueue_stub_buffer")
+        size = field(interpreter, "StubQueue_buffer_limit", "i")
         entry = field(0, "StubRoutines_call_stub_return_address")
         while pc != entry:
             if 0 <= pc - first < size:
                 method = get(fp + _METHOD_SLOT)
                 code = field(method, "Method_constMethod") + memory.sizes["ConstMethod"]
                 yield self._name(method, get(fp + _BYTECODE_SLOT) - code)
-                sp, pc, fp = get(fp + _SENDER_SLOT), get(fp + 8), get(fp)
+                sp = get(fp + _SENDER_SLOT)
+                pc = get(fp + 8)
+                fp = get(fp)
                 continue
             blob = self._find_blob(pc)
             if not blob or (words := field(blob, "CodeBlob_frame_size", "i")) <= 0:
@@ -114,14 +123,16 @@ class _Walker:
             if memory.text(field(blob, "CodeBlob_name")).endswith("nmethod"):
                 yield from self._expand(blob, pc)
             sp += 8 * words
-            pc, fp = get(sp - 8), get(sp - 16)
+            pc = get(sp - 8)
+            fp = get(sp - 16)
         yield from self._walk_from(
             get(fp + _WRAPPER_SLOT) + memory.offsets["JavaCallWrapper_anchor"]
         )
 
     def _find_blob(self, pc: int) -> int:
         """Return the piece of generated code that holds an address, or 0."""
-        memory, field = self._memory, self._memory.field
+        memory = self._memory
+        field = self._memory.field
         heaps = field(0, "CodeCache_heaps")
         for index in range(field(heaps, "GrowableArrayBase_len", "i")):
             heap = memory.get(field(heaps, "GrowableArray<int>_data") + 8 * index)
@@ -141,20 +152,19 @@ class _Walker:
 
     def _expand(self, blob: int, pc: int) -> Iterator[CodePoint]:
         """Yield the methods that one compiled frame stands for."""
-        memory, field = self._memory, self._memory.field
+        memory = self._memory
+        field = self._memory.field
         first = field(blob, "nmethod_scopes_pcs_offset", "i")
         if "nmethod_immutable_data" in memory.offsets:
-            base, last = (
-                field(blob, "nmethod_immutable_data"),
-                field(blob, "nmethod_scopes_data_offset", "i"),
-            )
-            scopes, code = base + last, blob + field(blob, "CodeBlob_code_offset", "i")
+            base = field(blob, "nmethod_immutable_data")
+            last = field(blob, "nmethod_scopes_data_offset", "i")
+            scopes = base + last
+            code = blob + field(blob, "CodeBlob_code_offset", "i")
         else:
-            base, last = blob, field(blob, "nmethod_dependencies_offset", "i")
-            scopes, code = (
-                field(blob, "CompiledMethod_scopes_data_begin"),
-                field(blob, "CodeBlob_code_begin"),
-            )
+            base = blob
+            last = field(blob, "nmethod_dependencies_offset", "i")
+            scopes = field(blob, "CompiledMethod_scopes_data_begin")
+            code = field(blob, "CodeBlob_code_begin")
         scope = dict(struct.iter_unpack("ii8x", memory.read(base + first, last - first))).get(
             pc - code
         )
@@ -168,7 +178,8 @@ class _Walker:
 
     def _find_methods(self, blob: int) -> int:
         """Return the table of the methods that compiled code refers to, which moved in Java 23 and 25."""
-        offsets, field = self._memory.offsets, self._memory.field
+        offsets = self._memory.offsets
+        field = self._memory.field
         if "CodeBlob_mutable_data" in offsets:
             return field(blob, "CodeBlob_mutable_data") + field(
                 blob, "CodeBlob_relocation_size", "i"
@@ -182,7 +193,8 @@ class _Walker:
         return blob + field(blob, "nmethod_metadata_offset", "i")
 
     def _name(self, method: int, index: int) -> CodePoint:
-        memory, field = self._memory, self._memory.field
+        memory = self._memory
+        field = self._memory.field
         constant = field(method, "Method_constMethod")
         # After a checkpoint is restored or a class is unloaded, another method may have this address.
         key = constant, index, memory.read(constant, memory.sizes["ConstMethod"])
@@ -220,11 +232,14 @@ class _Walker:
         stream = iter(memory.read(table, _LINE_TABLE_BYTES))
         index = line = best_index = best_line = 0
         while byte := next(stream, 0):
-            bytecodes, lines = byte >> 3, byte & 7
+            bytecodes = byte >> 3
+            lines = byte & 7
             if byte == _LONG_ENTRY:
                 zigzags = (read_compressed(stream, self._release) for _ in range(2))
                 bytecodes, lines = (one >> 1 ^ -(one & 1) for one in zigzags)
-            index, line = index + bytecodes, line + lines
+            index = index + bytecodes
+            line = line + lines
             if best_index <= index <= wanted:
-                best_index, best_line = index, line
+                best_index = index
+                best_line = line
         return best_line

@@ -61,8 +61,10 @@ class _FrameTable:
         from elftools.dwarf.callframe import CallFrameInfo  # slow to import
         from elftools.dwarf.structs import DWARFStructs
 
-        index, base = elf.section(".eh_frame_hdr"), elf.section_address(".eh_frame_hdr")
-        data, start = elf.section(".eh_frame"), elf.section_address(".eh_frame")
+        index = elf.section(".eh_frame_hdr")
+        base = elf.section_address(".eh_frame_hdr")
+        data = elf.section(".eh_frame")
+        start = elf.section_address(".eh_frame")
         pairs = struct.iter_unpack("<ii", index[12:] if index[:4] == _SORTED_INDEX else b"")
         self._functions = [(base + entry, base + record - start) for entry, record in pairs]
         layout = DWARFStructs(little_endian=True, dwarf_format=32, address_size=8)

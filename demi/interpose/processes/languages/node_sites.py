@@ -20,10 +20,14 @@ from demi.interpose.processes.languages.heap import find_in_heap
 
 AGENT_FILE = ".demi-sites.cjs"
 LAST_NOTES_FILE = ".demi-sites"
-LINES_AGENT_FILE, _LINES_FILE = ".demi-lines.cjs", ".demi-lines"
+LINES_AGENT_FILE = ".demi-lines.cjs"
+_LINES_FILE = ".demi-lines"
 _MARKER = b"demi-node-sites!"
-_MAX_SITES, _HEADER_WORDS, _TEXT_BYTES = 4096, 8, 1 << 20
-_LENGTH, _LAST_WRITE = 4, 5
+_MAX_SITES = 4096
+_HEADER_WORDS = 8
+_TEXT_BYTES = 1 << 20
+_LENGTH = 4
+_LAST_WRITE = 5
 _AWAIT_HELPERS = "__awaiter", "adopt", "step", "fulfilled", "rejected", ""
 _AWAIT_HELPER_LINES = 4
 _WORDS = struct.Struct(f"<{_HEADER_WORDS + 3 * _MAX_SITES}i")

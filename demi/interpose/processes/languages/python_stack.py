@@ -22,7 +22,11 @@ FRAMES_MAX = 400
 THREADS_MAX = 4096
 OBJECT_BYTES_MAX = 1 << 20
 _VERSION = re.compile(r"python3\.(\d+)")
-_TYPE, _SIZE, _STRING_STATE, _BYTES_DATA = 8, 16, 32, 32  # the same in all versions with the GIL
+# the same in all versions with the GIL
+_TYPE = 8
+_SIZE = 16
+_STRING_STATE = 32
+_BYTES_DATA = 32
 _FREE_THREADED_HEADER = 16  # Without it, every object begins with so many more bytes.
 _TAG_BITS = 7  # Python 3.14 keeps flags in the low bits of a frame's pointer to its code.
 
@@ -77,8 +81,10 @@ class PythonInterpreter:
 
     def __init__(self, process: Process, minor: int, runtime: int, code_type: int) -> None:
         """Store Python's minor version, and the addresses of `_PyRuntime` and of the code type."""
-        self._process, self._minor = process, minor
-        self._runtime, self._code_type = runtime, code_type
+        self._process = process
+        self._minor = minor
+        self._runtime = runtime
+        self._code_type = code_type
         self.is_free_threaded = minor in _PUBLISHED_LAYOUTS and bool(
             self._pointer(runtime + _IS_FREE_THREADED)
         )
@@ -101,14 +107,16 @@ class PythonInterpreter:
             elf = elf_of(process.pid, mapping)
             if elf is None or "_PyRuntime" not in elf.exported:
                 continue
-            bias, symbols = elf.load_bias(mapping), elf.exported
+            bias = elf.load_bias(mapping)
+            symbols = elf.exported
             if "Py_Version" in symbols:
                 minor = process.word(bias + symbols["Py_Version"]) >> 16 & 0xFF
             else:
                 named = _VERSION.search(os.path.basename(mapping.path))
                 minor = int(named[1]) if named else 0
             if minor:
-                runtime, code_type = bias + symbols["_PyRuntime"], bias + symbols["PyCode_Type"]
+                runtime = bias + symbols["_PyRuntime"]
+                code_type = bias + symbols["PyCode_Type"]
                 return cls(process, minor, runtime, code_type)
         return None
 
@@ -175,12 +183,11 @@ class PythonInterpreter:
 
     def _string(self, layout: Layout, address: int) -> str:
         """Read the Python `str` object at `address`."""
-        length, state = (
-            self._size(address),
-            self._process.word(address + self._header + _STRING_STATE),
-        )
+        length = self._size(address)
+        state = self._process.word(address + self._header + _STRING_STATE)
         state >>= 6 * self.is_free_threaded  # Its first field then has eight bits, not two.
-        width, is_ascii = state >> 2 & 7, state & 0x40
+        width = state >> 2 & 7
+        is_ascii = state & 0x40
         # Other strings have a longer header, with the fields of their UTF-8 form.
         header = layout.ascii_data + (0 if is_ascii else 16 if self._minor >= 12 else 24)
         encoding = {2: "utf-16-le", 4: "utf-32-le"}.get(width, "latin-1")

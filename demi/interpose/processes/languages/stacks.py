@@ -64,7 +64,8 @@ def runtime_of(process: Process) -> Runtime | None:
         found: Runtime | None = next(filter(None, candidates), None)
     except (OSError, struct.error):  # The process is gone, or its program is damaged.
         return None
-    process.runtime, process.has_known_runtime = found, True
+    process.runtime = found
+    process.has_known_runtime = True
     return found
 
 
@@ -109,11 +110,13 @@ def stack_of(thread: Thread) -> str:
 
 def _native_frames(thread: Thread) -> list[str]:
     """Guess a thread's native call stack by scanning its stack memory for return addresses."""
-    process, tracee = thread.process, thread.tracee
+    process = thread.process
+    tracee = thread.tracee
     code = [mapping for mapping in mapped(process.pid) if "x" in mapping.rights]
     site = tracee.call_site
     behind = process.sites.get(site, site) + instructions.SYSCALL_SIZE
-    names, size = [_describe_address(process.pid, code, behind)], instructions.MAX_CALL_SIZE
+    names = [_describe_address(process.pid, code, behind)]
+    size = instructions.MAX_CALL_SIZE
     stack = process.read(tracee.sp, _STACK_BYTES_SEARCHED)
     for word in (tracee.link, *struct.unpack_from(f"<{len(stack) // 8}Q", stack)):
         if len(names) == FRAMES_SHOWN:

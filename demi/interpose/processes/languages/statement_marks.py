@@ -13,21 +13,21 @@ from collections.abc import Iterator
 
 from demi.interpose.processes.languages.elf import ElfFile
 
-_EXTENDED, _COPY, _ADVANCE_PC, _NEGATE_STATEMENT, _CONSTANT_ADVANCE, _FIXED_ADVANCE = (
-    0,
-    1,
-    2,
-    6,
-    8,
-    9,
-)
-_END_SEQUENCE, _SET_ADDRESS = 1, 2
+_EXTENDED = 0
+_COPY = 1
+_ADVANCE_PC = 2
+_NEGATE_STATEMENT = 6
+_CONSTANT_ADVANCE = 8
+_FIXED_ADVANCE = 9
+_END_SEQUENCE = 1
+_SET_ADDRESS = 2
 _DWARF_64 = 0xFFFFFFFF
 
 
 def list_statements(elf: ElfFile) -> list[int]:
     """Return the sorted link-time addresses of a file's statements; none if it has no readable table."""
-    data, start = elf.debug_section("line"), 0
+    data = elf.debug_section("line")
+    start = 0
     found: set[int] = set()
     try:
         while start < len(data):
@@ -50,7 +50,9 @@ def _run_program(unit: bytes) -> Iterator[int]:
     default, _, line_range, first_special = unit[fields : fields + 4]
     operand_counts = unit[fields + 3 : fields + 3 + first_special]
     advances = [(code - first_special) // line_range * quantum for code in range(256)]
-    at, address, is_marked = at + 4 + header_size, 0, bool(default)
+    at = at + 4 + header_size
+    address = 0
+    is_marked = bool(default)
     while at < len(unit):
         code = unit[at]
         at += 1
@@ -66,13 +68,15 @@ def _run_program(unit: bytes) -> Iterator[int]:
         elif code == _CONSTANT_ADVANCE:
             address += advances[255]
         elif code == _FIXED_ADVANCE:
-            address, at = address + struct.unpack_from("<H", unit, at)[0], at + 2
+            address = address + struct.unpack_from("<H", unit, at)[0]
+            at = at + 2
         elif code == _EXTENDED:
             size, at = _read_number(unit, at)
             if unit[at] == _SET_ADDRESS:
                 address = int.from_bytes(unit[at + 1 : at + size], "little")
             elif unit[at] == _END_SEQUENCE:
-                address, is_marked = 0, bool(default)
+                address = 0
+                is_marked = bool(default)
             at += size
         else:
             for _ in range(operand_counts[code]):
@@ -83,5 +87,7 @@ def _read_number(data: bytes, at: int) -> tuple[int, int]:
     """Return an unsigned LEB128 number, and the position behind it."""
     value = shift = 0
     while data[at] & 0x80:
-        value, shift, at = value | (data[at] & 0x7F) << shift, shift + 7, at + 1
+        value = value | (data[at] & 0x7F) << shift
+        shift = shift + 7
+        at = at + 1
     return value | data[at] << shift, at + 1

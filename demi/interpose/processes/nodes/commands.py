@@ -58,7 +58,8 @@ class NodeCommands(NodeDisks):
 
     def start_program(self, node: int) -> None:
         """Create the main process of a node that is up; it has not run yet."""
-        host, server = self.kernel.hosts[node], self._release_of(node)
+        host = self.kernel.hosts[node]
+        server = self._release_of(node)
         assert self._place is not None
         if self._containers and server.image and not self.legacy.tmpfs_lies_on_disk:
             self._containers.empty_memory(host)
@@ -83,7 +84,8 @@ class NodeCommands(NodeDisks):
         """Raise TargetError if the program is missing that a node would run after its upgrade."""
         host = self.kernel.hosts[node]
         for server in self._servers[node].releases[1:]:
-            program, where = server.words[0], f"the upgrade of {host.name}"
+            program = server.words[0]
+            where = f"the upgrade of {host.name}"
             if not server.image:
                 require_program(program, self.folder_of(host.name), where)
             elif self._containers and not find_program(
@@ -109,7 +111,8 @@ class NodeCommands(NodeDisks):
 
     def _start(self, node: int, words: Sequence[str]) -> Process:
         """Create a process for a command on a node; it has not run yet."""
-        host, server = self.kernel.hosts[node], self._servers[node]
+        host = self.kernel.hosts[node]
+        server = self._servers[node]
         assert self._place is not None
         folder = self._place.path / host.name
         forget_inodes()
@@ -122,7 +125,8 @@ class NodeCommands(NodeDisks):
             link_node_modules(words, folder, self._beside)
             named = words if self.legacy.shells_hide_packages else with_shell_words(words)
             copy_packages(named, folder, self._beside)
-        place, command = self._place, self._build_command(host, words)
+        place = self._place
+        command = self._build_command(host, words)
         if self._has_private_files(host):
             host.shadow = self._view_of(host)
             command = replace(command, writable=str(place.path))
@@ -139,7 +143,8 @@ class NodeCommands(NodeDisks):
         return process
 
     def _build_command(self, host: ProcessNode, words: Sequence[str]) -> Command:
-        server, place = self._release_of(host.index), self._place
+        server = self._release_of(host.index)
+        place = self._place
         assert place is not None
         environment = {
             **(line_buffering.ENVIRONMENT if host.prints_lines else {}),
@@ -152,7 +157,8 @@ class NodeCommands(NodeDisks):
         is_current = not self.legacy.host_shows_through
         user_namespace = place.spaces.user_namespace if is_current else -1
         fills_after_at = not self.legacy.ignores_nodes_after_at
-        folder, addresses = place.path / host.name, self.addresses(host.index)
+        folder = place.path / host.name
+        addresses = self.addresses(host.index)
         return replace(
             command_of(words, folder, addresses, environment, is_current, fills_after_at),
             seen_as=str(place.seen_as),
@@ -188,7 +194,8 @@ class NodeCommands(NodeDisks):
                 with_traps(entry.command, host), stops.open_memory, host.time.descriptor
             )
             process = stops.begin(host, pid, memory, StartupState(host, self.seed))
-        process.root, process.identity = entry.root, entry.identity
+        process.root = entry.root
+        process.identity = entry.identity
         name_program(process, entry.path)
         process.limit_writes(host.disk_fails)
         self._new_input(host, process).close()
@@ -201,7 +208,8 @@ class NodeCommands(NodeDisks):
 
     def _view_of(self, host: ProcessNode) -> Shadow:
         """Return the view in which a node with private files sees those outside the run."""
-        server, place = self._servers[host.index], self._place
+        server = self._servers[host.index]
+        place = self._place
         assert place is not None
         # Programs on one machine share their view. A node without a program only runs commands that
         # look at the application, which must leave no trace.
@@ -229,7 +237,8 @@ class NodeCommands(NodeDisks):
         client.shadow = own
         if not thread.server:
             return
-        host, process = self.kernel.by_address[thread.server], thread.process
+        host = self.kernel.by_address[thread.server]
+        process = thread.process
         if not (self._containers and self._servers[host.index].image):
             client.shadow = self._view_of(host)
         else:
@@ -241,7 +250,9 @@ class NodeCommands(NodeDisks):
 
     def _make_folders(self, node: int) -> dict[str, str]:
         """Create the folders that a node has beside its own; return their names by environment variable."""
-        host, server, folders = self.kernel.hosts[node], self._servers[node], {}
+        host = self.kernel.hosts[node]
+        server = self._servers[node]
+        folders = {}
         assert self._place is not None
         # Programs with private files have a private copy of `/tmp`.
         if not (server.private_files or server.image):

@@ -40,10 +40,8 @@ class NodeDisks(ProcessState):
 
     def _write_files(self, node: int) -> None:
         """Create a node's folder, with the files that it first starts with."""
-        folder, reads_shell = (
-            self.folder_of(self.names[node]),
-            not self.legacy.overlooks_files_in_shell,
-        )
+        folder = self.folder_of(self.names[node])
+        reads_shell = not self.legacy.overlooks_files_in_shell
         if self._servers[node].image:  # Its files lie in its container.
             folder.mkdir()
             return
@@ -190,7 +188,8 @@ class NodeDisks(ProcessState):
         if self._damaged not in (None, host):
             self._log.append(NO_SECOND_DISK)
             return False
-        self._damaged, self._damage = host, damage
+        self._damaged = host
+        self._damage = damage
         return True
 
     def replace_disk(self, host: ProcessNode) -> None:

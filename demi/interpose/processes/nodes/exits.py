@@ -23,7 +23,9 @@ from demi.interpose.processes.output.exits import (
 )
 from demi.interpose.processes.output.unsupported import UnsupportedFeatureError
 
-_SUCCESS, FATAL_LINE = "code 0", "a fatal line"  # values of `ProcessNode.ended`
+# values of `ProcessNode.ended`
+_SUCCESS = "code 0"
+FATAL_LINE = "a fatal line"
 
 _LOOP_LINES = 20  # that are kept of the output of an endless loop
 
@@ -95,7 +97,8 @@ class NodeExits(NodeCommands):
 
     def _handle_exit(self, node: int) -> None:
         """Handle the exit or fatal output of a node's program: a normal end, a start-up error, or a crash."""
-        host, server = self.kernel.hosts[node], self._servers[node]
+        host = self.kernel.hosts[node]
+        server = self._servers[node]
         ended = host.ended
         if server.ends and ended == _SUCCESS and self.outputs[node].fatal:
             ended = FATAL_LINE  # The exit in the same step has overwritten this reason.

@@ -41,7 +41,8 @@ from demi.interpose.processes.programs.program import (
 from demi.interpose.processes.programs.workspace import Workspace
 from demi.interpose.processes.supervisor import Supervisor
 
-DELIVER, TIMER = int(Kind.DELIVER), int(Kind.TIMER)
+DELIVER = int(Kind.DELIVER)
+TIMER = int(Kind.TIMER)
 Observe = Callable[[str, NodeOutput], object]
 
 _RESTART_ADVICE = (

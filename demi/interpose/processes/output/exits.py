@@ -14,7 +14,8 @@ from demi.interpose.processes.programs.program import INSTALLS, Server
 _SIGNALS_OF_BAD_CODE = "SIGSEGV", "SIGILL", "SIGTRAP"
 _MISSING_FILE = re.compile(r"No module named|was not found|No such file|Cannot find module")
 _JAVA_FRAME = re.compile(r"(\t|\\t)(at \S+\(.*\)|\.\.\. \d+ more)$")
-_GO_PANIC, _GO_STACK = re.compile(r"panic: |fatal error: "), re.compile(r"goroutine \d+ ")
+_GO_PANIC = re.compile(r"panic: |fatal error: ")
+_GO_STACK = re.compile(r"goroutine \d+ ")
 _SHOWN_LINES = 5  # the output lines that are quoted when a program ends
 _ABSENT = re.compile(r"(?:exec: |: )?([\w./+-]+): (?:command )?not found")  # the error of a shell
 _NO_LIBRARY = re.compile(r"loading shared libraries: ([^\s:]+): cannot open")
@@ -71,7 +72,8 @@ def diagnose_start(server: Server, last: str) -> tuple[str, str]:
 
 def advise_start(host: ProcessNode, server: Server, output: str, beside: Path) -> str:
     """Return those remedies that fit what a program did before it exited at its start."""
-    has_succeeded, advice = host.ended == "code 0", []
+    has_succeeded = host.ended == "code 0"
+    advice = []
     if server.image:
         return f"check that {server.image} starts in a container with the same command, variables and volumes"
     if host.runs_workload:

@@ -65,7 +65,8 @@ class NodeOutput:
         self.journal = Journal()
         self.replies: list[Reply] = []
         self.fields: dict[str, object] = dict.fromkeys(server.shows)
-        self.fatal, self.fatal_line = False, ""
+        self.fatal = False
+        self.fatal_line = ""
         self._patterns = {name: re.compile(pattern) for name, pattern in server.shows.items()}
         self._fatal = [re.compile(pattern) for pattern in server.fatal_patterns]
         # The main program's pending operations, oldest first, with None for a set-up step.
@@ -87,7 +88,8 @@ class NodeOutput:
                 groups = found.groups()
                 self.fields[name] = groups if len(groups) > 1 else groups[0] if groups else line
         if self._fatal and not self.fatal and any(pattern.search(line) for pattern in self._fatal):
-            self.fatal, self.fatal_line = True, line
+            self.fatal = True
+            self.fatal_line = line
 
     def begins(self, label: str | None, args: Any, process: int | None) -> None:
         """Record the start of an operation, in its own `process` or, for None, in the main program.

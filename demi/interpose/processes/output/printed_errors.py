@@ -38,7 +38,8 @@ def find_printed_error(lines: Sequence[str]) -> PrintedError | None:
 
 def _python_error(lines: Sequence[str]) -> PrintedError | None:
     """Python prints the outermost frame first, and the error below the last."""
-    found, stack = None, None
+    found = None
+    stack = None
     for before, line in zip(("", *lines), lines, strict=False):
         if line == "Traceback (most recent call last):":
             # Finalizers often fail at the exit, which is not its reason.
@@ -46,16 +47,20 @@ def _python_error(lines: Sequence[str]) -> PrintedError | None:
         elif stack is not None and (frame := _PYTHON_FRAME.fullmatch(line)):
             stack.append(_code_point(frame))
         elif stack and not line.startswith(" "):
-            found, stack = PrintedError(line[:TEXT_MAX], tuple(reversed(stack))), None
+            found = PrintedError(line[:TEXT_MAX], tuple(reversed(stack)))
+            stack = None
     return found
 
 
 def _node_error(lines: Sequence[str]) -> PrintedError | None:
     """Node prints the error first, and then its frames from the innermost on."""
-    found, text, stack = None, "", list[CodePoint]()
+    found = None
+    text = ""
+    stack = list[CodePoint]()
     for line in lines:
         if _NODE_ERROR.fullmatch(line):
-            text, stack = line[:TEXT_MAX], []
+            text = line[:TEXT_MAX]
+            stack = []
         elif text and (frame := _NODE_FRAME.fullmatch(line)):
             stack.append(_code_point(frame))
             found = PrintedError(text, tuple(stack))
@@ -64,11 +69,14 @@ def _node_error(lines: Sequence[str]) -> PrintedError | None:
 
 def _java_error(lines: Sequence[str]) -> PrintedError | None:
     """Java prints an uncaught exception as Node does. The frames of its causes are left out."""
-    found, text, stack = None, "", list[CodePoint]()
+    found = None
+    text = ""
+    stack = list[CodePoint]()
     for line in lines:
         if not line.startswith("\tat ") and (stack or not text):
             error = _JAVA_ERROR.fullmatch(line)
-            text, stack = error[1][:TEXT_MAX] if error else "", []
+            text = error[1][:TEXT_MAX] if error else ""
+            stack = []
         elif text and (frame := _JAVA_FRAME.fullmatch(line)):
             path = frame["package"].replace(".", "/") + frame["file"]
             stack.append(CodePoint(path, int(frame["line"]), frame["function"]))

@@ -31,7 +31,8 @@ class Refusals:
 
         One explains it if the program has never gone on without it, or if the output has its error.
         """
-        survived, said = self._survived.get(program, {}), output.lower()
+        survived = self._survived.get(program, {})
+        said = output.lower()
         return [
             feature
             for feature, code in {**survived, **denied}.items()

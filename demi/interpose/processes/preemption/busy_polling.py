@@ -20,8 +20,11 @@ SUSPICIOUS_TURNS = 50
 """After so many full turns without a wait, a thread is suspected of polling."""
 MAX_LOOP_CALLS = 8
 """The turns of a suspected thread last so many calls longer, to see one round of its loop."""
-_FIRST_DELAY_NS, _MAX_DOUBLINGS = 16_000_000, 6
-_TURN_NS, _TURNS_PER_DOUBLING, _MAX_TURN_DOUBLINGS = 100_000, 64, 13
+_FIRST_DELAY_NS = 16_000_000
+_MAX_DOUBLINGS = 6
+_TURN_NS = 100_000
+_TURNS_PER_DOUBLING = 64
+_MAX_TURN_DOUBLINGS = 13
 """What a turn costs a thread that may be working, at first as much as on a real machine. The first 100,000
 calls take about a second.
 """
@@ -34,7 +37,8 @@ _ASKS = POLLS | numbers_of("wait4", "waitid")
 
 def end_turn(node: ProcessNode, thread: Thread, extra_calls: int) -> bool:
     """Queue or suspend a thread that has used up its turn. Return False to let it make one more call."""
-    legacy, turns = node.legacy, thread.full_turns - SUSPICIOUS_TURNS
+    legacy = node.legacy
+    turns = thread.full_turns - SUSPICIOUS_TURNS
     cost = _TURN_NS << min(max(turns, 0) // _TURNS_PER_DOUBLING, _MAX_TURN_DOUBLINGS)
     if node.holds and thread.full_turns:  # It may be polling for what a held thread is to do.
         node.holds.ring(node.time.now)

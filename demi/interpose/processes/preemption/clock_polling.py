@@ -11,7 +11,8 @@ from demi.interpose.processes.kernel.node import ProcessNode
 from demi.interpose.processes.kernel.process import Thread
 from demi.interpose.processes.tracer.shared_page import CLOCK_PERIOD_NS
 
-_READS_PER_NS, _MAX_READ_NS = 400, 3000
+_READS_PER_NS = 400
+_MAX_READ_NS = 3000
 """A read costs one more nanosecond for so many earlier ones, up to a limit. The thread may also be working,
 so these guesses let its first million reads take little more than a second."""
 START_READS = 50_000_000
@@ -23,7 +24,8 @@ def sleeps_before_read(node: ProcessNode, thread: Thread) -> bool:
     """Return True if a thread has to wait before it gets the time, and arrange for it to wake."""
     if node.legacy.loops_never_yield:
         return False
-    now, cost = node.time.now, node.time.read_cost
+    now = node.time.now
+    cost = node.time.read_cost
     period = (now + cost) // CLOCK_PERIOD_NS
     if thread.deadline is None:
         if period == now // CLOCK_PERIOD_NS or node.is_timeless(thread.process):

@@ -17,7 +17,8 @@ FLOOD = 100_000
 """The most calls of a step without opening another file. Most large programs need 7,000 to start."""
 FLOOD_SECONDS = 45.0 * SLOWDOWN
 """A packaged server is limited by CPU time instead, since Erlang makes more calls to load its code."""
-_CALLS_PER_CHECK, _SECONDS_PER_CHECK = 1000, 1.0
+_CALLS_PER_CHECK = 1000
+_SECONDS_PER_CHECK = 1.0
 _MUST_WAIT = "a program must eventually wait for a message or for time to pass"
 
 
@@ -34,7 +35,9 @@ class FloodLimit:
         """Begin a step of a node, when all nodes together have made `calls` calls."""
         node.opened.clear()
         node.busy_since = 0
-        self._node, self._opened, self._renewed = node, -1, 0.0
+        self._node = node
+        self._opened = -1
+        self._renewed = 0.0
         self.next_check = calls + (_CALLS_PER_CHECK if node.is_packaged else FLOOD)
         self._deadline = time.monotonic() + _SECONDS_PER_CHECK if node.is_packaged else inf
 
@@ -49,7 +52,8 @@ class FloodLimit:
     def check(self, calls: int, thread: Thread) -> None:
         """Raise TargetError if the step has gone on for too long; `thread` is the next one to run."""
         node = self._node
-        has_opened, self._opened = len(node.opened) > self._opened, len(node.opened)
+        has_opened = len(node.opened) > self._opened
+        self._opened = len(node.opened)
         if not node.is_packaged:
             self.next_check = calls + FLOOD
             if not (has_opened and node.opened):

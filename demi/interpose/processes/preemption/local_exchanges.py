@@ -15,8 +15,11 @@ FREE_WAKEUPS = 10_000
 """More than a large program needs to start, which should take one step."""
 FREE_SENDS = CLUSTER_DEPTH
 """After so many messages to itself, a node is slowed when an exchange between nodes would be."""
-_WAKEUPS_PER_SLICE, _SENDS_PER_SLICE = 200, 2
-_PAUSE_NS, _PAUSES_PER_DOUBLING, _MAX_DOUBLINGS = 1_000_000, 32, 4
+_WAKEUPS_PER_SLICE = 200
+_SENDS_PER_SLICE = 2
+_PAUSE_NS = 1_000_000
+_PAUSES_PER_DOUBLING = 32
+_MAX_DOUBLINGS = 4
 """A wake-up costs 5 microseconds at first, as on a real machine, and at most 80."""
 
 

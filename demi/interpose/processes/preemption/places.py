@@ -78,7 +78,8 @@ def visit_of(node: int, thread: Thread) -> PlaceVisit:
     tracee = thread.tracee
     if tracee.number in POLLS:
         return PlaceVisit(node, POLL_PLACE, thread.number)
-    call, file = NAMES[tracee.number], _DIGITS.sub("#", _file_name(thread))
+    call = NAMES[tracee.number]
+    file = _DIGITS.sub("#", _file_name(thread))
     if not file:
         return PlaceVisit(node, call, thread.number)
     if call in _READS or (call in _OPENS and not tracee.argument(_OPENS[call]) & _WRITING_FLAGS):
@@ -88,7 +89,8 @@ def visit_of(node: int, thread: Thread) -> PlaceVisit:
 
 def _file_name(thread: Thread) -> str:
     """Return the name of the file that a call refers to, or "" for a socket or a pipe."""
-    process, tracee = thread.process, thread.tracee
+    process = thread.process
+    tracee = thread.tracee
     call = CALLS[NAMES[tracee.number]]
     position = call.paths[0].argument if call.paths else None
     if position is not None and call.name not in _NAMED_WITHOUT_PATH:

@@ -66,7 +66,8 @@ def _read_signature(path: str, place: int) -> str:
 
 def _save_loop(path: str, place: int) -> None:
     """Remember and save that a spin loop is stopped at this offset of a mapped file."""
-    name, code = _identify_file(path), _read_signature(path, place)
+    name = _identify_file(path)
+    code = _read_signature(path, place)
     _known_loops().setdefault(name, {})[place] = code
     with suppress(OSError), open(_cache_path(), "a", encoding="utf-8") as file:
         file.write(f"{name[1]} {place} {code} {name[0]}\n")
@@ -77,7 +78,8 @@ def leave_loop(node: ProcessNode, thread: Thread) -> int | None:
 
     If it makes a system call first, return the wait status of that ptrace stop.
     """
-    tracee, process = thread.tracee, thread.process
+    tracee = thread.tracee
+    process = thread.process
     seen: list[tuple[int, int]] = []
     place = 0, 0
     thread.rounds = []
@@ -169,7 +171,8 @@ def at_loop(node: ProcessNode, thread: Thread) -> int | None:
 
     Returns the wait status of the thread's next ptrace stop, or None if the thread is preempted.
     """
-    tracee, process = thread.tracee, thread.process
+    tracee = thread.tracee
+    process = thread.process
     address = tracee.pc = tracee.breakpoint_address
     tracee.put()
     thread.rounds.append(tracee.save())
@@ -191,7 +194,8 @@ def go_on(thread: Thread) -> int:
 
     Returns the wait status of its next ptrace stop.
     """
-    tracee, process = thread.tracee, thread.process
+    tracee = thread.tracee
+    process = thread.process
     address = tracee.pc
     if address not in process.loops:
         return tracee.go_on()

@@ -46,9 +46,11 @@ IN_IMAGE = "in-image"
 """`in-image NODE COMMAND` runs a command in a second container of that node, or for an action in its own."""
 NEVER_MOUNTED = ".demi", ".git", "traces"
 """What a copy of the target's own folder lacks, since it changes between a run and its replay."""
-_AGENTS, _OUTPUT = "/dev/demi-agents", "/dev/demi-output"
+_AGENTS = "/dev/demi-agents"
+_OUTPUT = "/dev/demi-output"
 _SHARED_MEMORY = "/dev/shm"
-_AT_EXECFN, _SECRET_MAX = 31, 4096
+_AT_EXECFN = 31
+_SECRET_MAX = 4096
 _PATH = re.compile(r"(/[\w.-]+){2,}")
 
 
@@ -186,12 +188,10 @@ class Containers:
         beside: Path,
         place: Workspace,
     ) -> None:
-        self._servers, self._addresses, self._beside, self._place = (
-            servers,
-            addresses,
-            beside,
-            place,
-        )
+        self._servers = servers
+        self._addresses = addresses
+        self._beside = beside
+        self._place = place
         self._run = os.path.realpath(place.path)
         self.roots: dict[str, ImageRoot] = {}
         """By the name of their node, with a plus sign for those of `in-image`."""

@@ -69,7 +69,9 @@ _WHY = {
     errno.EACCES: "it is a folder, or it is not executable",
 }
 _PARENT_LENGTH = 64
-_PR_SET_SECUREBITS, _SECBIT_NOROOT, _CAP_SETPCAP = 28, 1, 8
+_PR_SET_SECUREBITS = 28
+_SECBIT_NOROOT = 1
+_CAP_SETPCAP = 8
 _PAIR = struct.Struct("QQ")
 
 
@@ -133,7 +135,8 @@ def launch(command: Command, memory_of: Callable[[int], int], page: int = -1) ->
     library = libc()
     _require_own_processor(command.program or command.argv[0])
     with closing(_LaunchResources()) as kept:
-        everything, before = kept.put(b"\xff" * 8), kept.put(bytes(8))
+        everything = kept.put(b"\xff" * 8)
+        before = kept.put(bytes(8))
         ptrace.make_calls((NUMBERS["rt_sigprocmask"], signal.SIG_BLOCK, everything, before, 8))
         try:
             calls = _startup_calls(command, page, kept)
@@ -217,7 +220,8 @@ class _LaunchResources:
         """Open `/dev/null`, a pipe and, if there is one, the controlling terminal."""
         self._buffers: list[Any] = []
         self.ruleset: landlock.Ruleset | None = None
-        self.nothing, self.ends = os.open("/dev/null", os.O_RDWR), os.pipe()
+        self.nothing = os.open("/dev/null", os.O_RDWR)
+        self.ends = os.pipe()
         self.terminal: int | None = None
         with suppress(OSError):
             self.terminal = os.open("/dev/tty", os.O_RDONLY | os.O_NONBLOCK)
@@ -270,7 +274,8 @@ def _startup_calls(command: Command, page: int, kept: _LaunchResources) -> list[
         most = hard_limit(resource.RLIMIT_STACK) or (1 << 64) - 1
         limits[resource.RLIMIT_STACK] = min(8 << 20, most), most
     place, name = os.path.split(command.folder)
-    folder, mounts = command.folder, []
+    folder = command.folder
+    mounts = []
     if command.seen_as:  # With a private mount, its path is constant.
         folder = os.path.join(command.seen_as, name)
         joins = command.space >= 0
@@ -291,7 +296,8 @@ def _startup_calls(command: Command, page: int, kept: _LaunchResources) -> list[
     lists = [
         put(struct.pack(f"{len(pointers) + 1}Q", *pointers, 0)) for pointers in (argv, environment)
     ]
-    ids, user = ids_of(command.user), []
+    ids = ids_of(command.user)
+    user = []
     if ids is not None:
         groups, uid, gid = ids
         user = [
@@ -425,7 +431,8 @@ def prepare_image(memory: int, stack: int, chance: bytes) -> tuple[int, int]:
     `memory` is a descriptor of its memory and `stack` its stack pointer. Returns (the address of the
     vDSO, the address of that entry in the vector), or zeros.
     """
-    found, vdso = bytearray(), (0, 0)
+    found = bytearray()
+    vdso = (0, 0)
     offset = skipped = 0
     while True:  # The stack holds argc, argv and envp (each ending with 0), then the vector.
         found += os.pread(memory, 4096, stack + len(found))

@@ -31,11 +31,13 @@ def run_check() -> str:
             check=False,
         )
     except subprocess.TimeoutExpired as late:
-        parts, error = late.stdout, f"it did not end within {_SECONDS} seconds"
+        parts = late.stdout
+        error = f"it did not end within {_SECONDS} seconds"
     else:
         if not done.returncode:
             return ""
-        parts, error = done.stdout, _last_line(done.stderr) or f"exit status {done.returncode}"
+        parts = done.stdout
+        error = _last_line(done.stderr) or f"exit status {done.returncode}"
     return f"{_last_line(parts) or 'importing demi'} ({error[:300]})"
 
 

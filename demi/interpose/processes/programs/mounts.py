@@ -129,7 +129,8 @@ def _layers(place: str, seen: str, layered: list[str], text: Callable[[str], int
     ]
     for folder in layered:
         number = LAYERED.index(folder)
-        upper, work = f"{LAYERS}/{number}", f"{LAYERS}/{number}.work"
+        upper = f"{LAYERS}/{number}"
+        work = f"{LAYERS}/{number}.work"
         mode = stat.S_IMODE(os.stat(folder).st_mode)
         options = f"lowerdir={folder},upperdir={upper},workdir={work}"
         made += [

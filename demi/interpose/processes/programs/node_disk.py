@@ -20,7 +20,8 @@ from demi.interpose.processes.kernel.node import ProcessNode
 from demi.interpose.processes.programs.project_files import copy_data
 from demi.interpose.processes.programs.workspace import Workspace
 
-TEMPORARY, OUTSIDE = "$TMPDIR/", "/"
+TEMPORARY = "$TMPDIR/"
+OUTSIDE = "/"
 """What stands before the names of the files of each part in a report."""
 _COPIED_AS = {"": "", TEMPORARY: "_tmp", OUTSIDE: "_root"}
 SHARED = ".shared"
@@ -28,7 +29,8 @@ SHARED = ".shared"
 
 def attach_private_copies(host: ProcessNode, place: Workspace, shared: Sequence[str]) -> Shadow:
     """Return a node's own view of the files outside the run, whose changes lie on its disk."""
-    shadow, root = place.shadow(host.name), place.shadow_folder(host.name)
+    shadow = place.shadow(host.name)
+    root = place.shadow_folder(host.name)
     if not os.path.isdir(root):
         os.mkdir(root)
         shadow.on_copy = None

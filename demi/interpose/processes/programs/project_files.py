@@ -128,7 +128,8 @@ def with_imports(beside: Path, name: str) -> tuple[str, ...]:
 
 def _with_modules(root: Path, files: Sequence[Path], home: Path) -> tuple[str, ...]:
     """Return some files and all that they import from `home`, relative to `root`."""
-    found, left = dict[Path, None](), [*files]
+    found = dict[Path, None]()
+    left = [*files]
     while left:
         path = left.pop()
         if path not in found:
@@ -160,7 +161,8 @@ def _imported_modules(path: Path) -> list[str]:
     return [*found]
 
 
-_SPARSE_COPY_BYTES, _BLOCK_BYTES = 1 << 20, 1 << 15
+_SPARSE_COPY_BYTES = 1 << 20
+_BLOCK_BYTES = 1 << 15
 
 
 def copy_data(source: str, to: str) -> None:
@@ -168,7 +170,8 @@ def copy_data(source: str, to: str) -> None:
     if os.stat(source).st_size < _SPARSE_COPY_BYTES:
         shutil.copy(source, to)
         return
-    zeros, offset = bytes(_BLOCK_BYTES), 0
+    zeros = bytes(_BLOCK_BYTES)
+    offset = 0
     with open(source, "rb", 0) as file, open(to, "wb", 0) as copy:
         copy.truncate(os.fstat(file.fileno()).st_size)
         while (offset := _find_data(file.fileno(), offset)) >= 0:
@@ -189,7 +192,8 @@ def _find_data(file: int, offset: int) -> int:
         raise
 
 
-_NAMED_BYTES_MAX, _NAMED_FILES_MAX = 16 << 20, 200
+_NAMED_BYTES_MAX = 16 << 20
+_NAMED_FILES_MAX = 200
 """What a target names is copied for its client only up to this size, which leaves out installations."""
 
 

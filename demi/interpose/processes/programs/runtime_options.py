@@ -40,13 +40,15 @@ def add_runtime_options(node: ProcessNode, thread: Thread) -> None:
 
 def _insert_arguments(thread: Thread, words: Sequence[str]) -> None:
     """Put a longer copy of the vectors on a new program's stack below them, and start it with that."""
-    process, tracee = thread.process, thread.tracee
+    process = thread.process
+    tracee = thread.tracee
     count, first = struct.unpack("<QQ", process.read(tracee.sp, 2 * _WORD))
     if not count:
         return
     # The arguments, the environment and the auxiliary vector end before the text of the first argument.
     rest = process.read(tracee.sp + 2 * _WORD, first - tracee.sp - 2 * _WORD)
-    top, pointers = tracee.sp, []
+    top = tracee.sp
+    pointers = []
     for word in words:
         top -= len(word) + 1
         process.write(top, word.encode() + b"\0")

@@ -30,7 +30,8 @@ from demi.machine.rules import NEWEST, Rules
 
 PLACES = 100
 """The number of worlds that one user can have at the same time."""
-_BYTES_PER_STEP, _MAX_UNCHECKED_STEPS = 256 << 20, 64
+_BYTES_PER_STEP = 256 << 20
+_MAX_UNCHECKED_STEPS = 64
 """What a step is assumed to write at most, and how many may go by in any case, since others write, too."""
 _CLEANER_SCRIPT = """read -r x
 for x in 1 2 3; do rm -rf -- "$0" 2>/dev/null && exit; chmod -R u+rwX "$0"; sleep 1; done"""
@@ -82,7 +83,8 @@ class Workspace:
         """Lock and empty the first free numbered folder in the temporary directory. Raise TargetError if
         all are in use.
         """
-        self.spaces, self.layered = Spaces(), tuple[str, ...]()
+        self.spaces = Spaces()
+        self.layered = tuple[str, ...]()
         self.listed: dict[str, str] = {}
         self._shadows: dict[str, Shadow] = {}
         self._unchecked_steps = 0
@@ -141,7 +143,8 @@ class Workspace:
     def shadow(self, name: str, *, is_crude: bool = False) -> Shadow:
         """Return the copy-on-write view of this name, which lasts until the folder is emptied."""
         if name not in self._shadows:
-            run, alias = os.path.realpath(self.path), os.path.realpath(self.seen_as)
+            run = os.path.realpath(self.path)
+            alias = os.path.realpath(self.seen_as)
             self._shadows[name] = Shadow(self.shadow_folder(name), run, alias, is_crude=is_crude)
         return self._shadows[name]
 

@@ -26,22 +26,29 @@ from demi.interpose.processes.tracer.shared_page import MAX_IDLE_THREADS
 from demi.linux.constants import CLOCK_MONOTONIC, CLOCK_REALTIME, PTRACE_EVENT_SECCOMP
 
 OFF = fast_paths.is_off(fast_paths.ROUNDS)
-_NEEDS_HANDLER, _OTHER_STOP, _ALARM_DUE = (
-    1,
-    2,
-    3,
-)  # results of the loop; 0 means that all threads wait
-_QUEUED, _CURRENT, _WAITS = 1, 2, 3  # the states in which it leaves a thread
+# results of the loop; 0 means that all threads wait
+_NEEDS_HANDLER = 1
+_OTHER_STOP = 2
+_ALARM_DUE = 3
+# the states in which it leaves a thread
+_QUEUED = 1
+_CURRENT = 2
+_WAITS = 3
 _NAMES = "", "sleep", "epoll", "futex"  # the calls in which a thread can wait there
 _IDLES = {False: 0, True: 1, None: 2}
 _UNKNOWN_SLEEPS = 2
 _NEVER = (1 << 63) - 1
 _MIN_USEFUL_ANSWERS = 3  # So many answers pay for filling the table.
 # After this many runs with fewer answers, the loop is skipped this many times.
-_MAX_USELESS_RUNS, _SKIPPED_RUNS = 8, 100
-_GIVEN, _NODE_GIVEN = 8, 6  # the input words of `struct thread` and `struct table`
-_THREAD, _NODE = struct.Struct("<17q"), struct.Struct("<14q")
-_FOUND, _NODE_FOUND = struct.Struct("<9q"), struct.Struct("<8q")
+_MAX_USELESS_RUNS = 8
+_SKIPPED_RUNS = 100
+# the input words of `struct thread` and `struct table`
+_GIVEN = 8
+_NODE_GIVEN = 6
+_THREAD = struct.Struct("<17q")
+_NODE = struct.Struct("<14q")
+_FOUND = struct.Struct("<9q")
+_NODE_FOUND = struct.Struct("<8q")
 
 
 class Rounds(NamedTuple):
@@ -88,7 +95,8 @@ class Loop:
         """Load the loop's machine code, and allocate the table of node and thread state that it shares
         with Python.
         """
-        self._page, self._buffer = clock.address, buffer
+        self._page = clock.address
+        self._buffer = buffer
         self._table = (c_longlong * ((_NODE.size + MAX_IDLE_THREADS * _THREAD.size) // 8))()
         self._at = byref(self._table)
         if abi.HAS_SHORTCUTS:
@@ -113,11 +121,13 @@ class Loop:
         ]
         if not 0 < len(threads) <= MAX_IDLE_THREADS or not _is_quiet(node):
             return None
-        table, place = self._table, _NODE.size
+        table = self._table
+        place = _NODE.size
         for thread in threads:
             if not _is_supported(thread):
                 return None
-            process, deadline = thread.process, thread.deadline or 0
+            process = thread.process
+            deadline = thread.deadline or 0
             if process.sites:
                 syscall_buffer.could_answer(node, thread)
             _THREAD.pack_into(
@@ -186,7 +196,8 @@ class Loop:
 
     def _read_back_threads(self, node: ProcessNode, threads: list[Thread]) -> None:
         """Update each thread from the shared table to the state that the Python loop would have left."""
-        found, offset = [], _NODE.size + 8 * _GIVEN
+        found = []
+        offset = _NODE.size + 8 * _GIVEN
         for thread in threads:
             found.append((_FOUND.unpack_from(self._table, offset), thread))
             offset += _THREAD.size
@@ -207,7 +218,8 @@ class Loop:
             if state == _QUEUED:
                 woken.append((deadline, thread.number, thread))
             elif state == _CURRENT:
-                thread.expired, thread.waits = bool(expired), False
+                thread.expired = bool(expired)
+                thread.waits = False
                 thread.forget()
         for *_, thread in sorted(woken) if woken else ():
             thread.expired = True
@@ -271,13 +283,16 @@ def _clear_wait(thread: Thread) -> None:
         thread.futex = None
     thread.tracee.is_answered()
     thread.expired = thread.nap = thread.rests = thread.blocked = False
-    thread.deadline, thread.name = None, ""
+    thread.deadline = None
+    thread.name = ""
 
 
 def _record_wait(node: ProcessNode, thread: Thread, name: str, address: int, wakes: int) -> None:
     """Record that a thread now waits in the sleep, epoll or futex call `name`."""
     process = thread.process
-    thread.name, thread.waits, thread.full_turns = name, True, 0
+    thread.name = name
+    thread.waits = True
+    thread.full_turns = 0
     if name == "epoll":
         assert process.polled is not None
         thread.wait_for((process.polled[1].pollable,))

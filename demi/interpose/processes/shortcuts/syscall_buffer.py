@@ -70,20 +70,24 @@ _MAP = PROT_READ | PROT_WRITE | PROT_EXEC, MAP_PRIVATE | MAP_ANONYMOUS | MAP_FIX
 _CALLS_BEFORE_PATCH = 16  # A site is patched after so many calls; fewer are not worth it.
 _C_LIBRARY = re.compile(r"/lib(c|pthread)[-.][^/]*$")
 _SEGMENT = struct.Struct("<IIQQQQQQ")
-_PT_LOAD, _PT_GNU_EH_FRAME = 1, 0x6474E550
+_PT_LOAD = 1
+_PT_GNU_EH_FRAME = 0x6474E550
 _OFFSETS = b"\x01\x1b\x03\x3b"  # the usual header of that table, with pairs of 32-bit offsets
 
 _POLLS = numbers_of("epoll_wait", "epoll_pwait")
 _READS = numbers_of("read", "recvfrom")
 _WRITES = numbers_of("write", "writev", "sendto")
 _SYNCS = numbers_of("fsync", "fdatasync")
-_SETS_TIMER, _WATCHES, _IOCTL = NUMBERS["timerfd_settime"], NUMBERS["epoll_ctl"], NUMBERS["ioctl"]
+_SETS_TIMER = NUMBERS["timerfd_settime"]
+_WATCHES = NUMBERS["epoll_ctl"]
+_IOCTL = NUMBERS["ioctl"]
 _KEEPS_SOURCE = _SYNCS | {NUMBERS["accept"], NUMBERS["accept4"], _SETS_TIMER}
 """The calls after which a program is likely to go on with the descriptor that it used before."""
 _SETS = NUMBERS["setsockopt"]
 _PREPARES = frozenset({_SETS, NUMBERS["getsockname"]})
 _POLLS_LIST = numbers_of("poll", "ppoll")
-_CONNECT, _GETS = NUMBERS["connect"], NUMBERS["getsockopt"]
+_CONNECT = NUMBERS["connect"]
+_GETS = NUMBERS["getsockopt"]
 _ACCEPTS = numbers_of("accept", "accept4")
 _BEFORE_WATCH = _ACCEPTS | {_CONNECT, _GETS}
 """The calls after which an event loop is likely to register their socket with epoll, or to remove it."""
@@ -109,7 +113,9 @@ _FREE_SYNCS = shared_page.FREE_SYNCS // 8
 _CONTROL = shared_page.CONTROL // 8
 _HAS_SETTING = shared_page.SETTING // 8
 _NO_SOCKETS = 1 << 8 * (shared_page.NO_SOCKETS - shared_page.FREE_SYNCS)  # They share a word.
-_UNREAD, _WRITTEN, _SETTING_AT = shared_page.UNREAD, shared_page.WRITTEN, shared_page.SETTING
+_UNREAD = shared_page.UNREAD
+_WRITTEN = shared_page.WRITTEN
+_SETTING_AT = shared_page.SETTING
 _KINDS = struct.Struct("<4Q")  # the page from `SIMULATED` to `TIMER`
 _KINDS_PART = slice(shared_page.SIMULATED, shared_page.SIMULATED + _KINDS.size)
 _SETTING = struct.Struct("<8x2Q4q")  # the time, the flags and the `itimerspec` of a timer
@@ -134,12 +140,14 @@ class SyscallBuffer:
     """
 
     def __init__(self, clock: ProcessClock) -> None:
-        self._page, self._words = clock.page, clock.words
+        self._page = clock.page
+        self._words = clock.words
         # The connection or pipe whose unread data is in the page.
         self._unread: OpenFileDescription | None = None
         self._unread_size = 0
         self._control = 0, 0, 0  # the `epoll_ctl` that may be buffered: epoll, operation and socket
-        self.given, self.source = 0, NONE_YET
+        self.given = 0
+        self.source = NONE_YET
 
     def prepare_resume(  # noqa: PLR0912 - one branch for each kind of call
         self, node: ProcessNode, thread: Thread, result: int, left: int
@@ -156,9 +164,11 @@ class SyscallBuffer:
                 source = opened.pollable.told.fd if result else 0
             own = not result
         elif call in ON_FILES and fd not in process.files:
-            own, source = fd in process.low, max(self.source, 0)
+            own = fd in process.low
+            source = max(self.source, 0)
             if own and not process.sites:
-                own, result = False, _begin_with_files(node, thread, result)
+                own = False
+                result = _begin_with_files(node, thread, result)
         elif call in _READS:
             source = fd if result > 0 else 0
             own = result == -errno.EAGAIN or (result > 0 and _is_polled(process.files.get(fd)))
@@ -167,9 +177,11 @@ class SyscallBuffer:
             source = fd if own else max(self.source, 0)  # A log line often precedes a reply.
             own = own or (result > 0 and _note_local_write(thread, fd))
         elif call in _PREPARES:
-            source, own = fd, call == _SETS
+            source = fd
+            own = call == _SETS
         elif call in _POLLS_LIST:
-            source, own = process.last_ready if result == 1 else 0, False
+            source = process.last_ready if result == 1 else 0
+            own = False
         else:
             source = max(self.source, 0) if call in _KEEPS_SOURCE else 0
             own = _note_other_call(node, thread, call, fd, result)
@@ -187,19 +199,21 @@ class SyscallBuffer:
         self, process: Process, epoll: int, polled: OpenFileDescription, fd: int
     ) -> None:
         """Put into the page whether a socket can be added to the process's epoll instance, or removed."""
-        opened, known = process.files.get(fd), polled.pollable.interests.get(fd)
+        opened = process.files.get(fd)
+        known = polled.pollable.interests.get(fd)
         if opened is None or fd >= _BITS or process.files.get(epoll) is not polled:
             return
         if known is None or known.pollable is opened.pollable:
             operation = EPOLL_CTL_ADD if known is None else EPOLL_CTL_DEL
-            self._control, self._words[_CONTROL] = (
-                (epoll, operation, fd),
-                epoll << 32 | fd << 16 | operation,
-            )
+            self._control = (epoll, operation, fd)
+            self._words[_CONTROL] = epoll << 32 | fd << 16 | operation
 
     def _publish(self, node: ProcessNode, thread: Thread, source: int, left: int) -> None:
         """Put into the page all that is known about the next calls of a thread."""
-        process, words, page, self.given = thread.process, self._words, self._page, left
+        process = thread.process
+        words = self._words
+        page = self._page
+        self.given = left
         words[_FILES], words[_WRITABLE], page[_KINDS_PART] = process.masks or _find_masks(
             node, process
         )
@@ -223,7 +237,8 @@ class SyscallBuffer:
         Returns the descriptor if a read on it would find nothing and change nothing, else 0.
         """
         writable = _writable_mask(process, fd) if fd in process.written else 0
-        known, drained = process.files.get(fd), 0
+        known = process.files.get(fd)
+        drained = 0
         unread: bytes | bytearray = b""
         end = known and known.pollable
         if known is not None and isinstance(end, NodeSocket) and _has_room(end):
@@ -242,7 +257,8 @@ class SyscallBuffer:
         if 0 < (size := len(unread)) <= _WRITTEN - _UNREAD:
             self._page[_WRITTEN - size : _WRITTEN] = unread
             self._words[_READABLE] = size << 32 | fd
-            self._unread, self._unread_size = known, size
+            self._unread = known
+            self._unread_size = size
         if node.on_send is None:  # Otherwise someone wants to see the stack of each write.
             self._words[_WRITABLE] |= writable
         return drained
@@ -258,7 +274,8 @@ class SyscallBuffer:
             set_timer(thread.process.files[thread.process.timer].pollable, now, flags, setting)
         self._page[_PER_RESUME] = _CLEARED
         if self._unread is not None:
-            opened, self._unread = self._unread, None
+            opened = self._unread
+            self._unread = None
             if size := self._unread_size - (words[_READABLE] >> 32):
                 has_read(thread, opened, size)
             words[_READABLE] = 0
@@ -276,8 +293,11 @@ class SyscallBuffer:
 
     def write(self, thread: Thread) -> None:
         """Send the writes buffered in the page, each at its own virtual time, and apply buffered options."""
-        page, words = self._page, self._words
-        offset, end, now = _WRITTEN, _WRITTEN + words[_USED], words[0]
+        page = self._page
+        words = self._words
+        offset = _WRITTEN
+        end = _WRITTEN + words[_USED]
+        now = words[0]
         words[_USED] = 0
         while offset < end:
             when, fd, size = _WRITE.unpack_from(page, offset)
@@ -308,7 +328,8 @@ class SyscallBuffer:
 
     def forget(self) -> None:
         """Clear the page for a new run; the last one may have been cut off while a thread was running."""
-        self.given, self._unread = 0, None
+        self.given = 0
+        self._unread = None
         self._page[shared_page.CALLS_LEFT : _UNREAD] = bytes(_UNREAD - shared_page.CALLS_LEFT)
 
 
@@ -349,7 +370,8 @@ def _begin_with_files(node: ProcessNode, thread: Thread, result: int) -> int:
 
     The first patch injects an `mmap`, which would displace the call, so the kernel makes that beforehand.
     """
-    process, tracee = thread.process, thread.tracee
+    process = thread.process
+    tracee = thread.tracee
     if tracee.number not in _NEVER_INTERRUPTED or result != PASS:
         return result
     if process.answerable.get(tracee.call_site) == _CALLS_BEFORE_PATCH - 1:
@@ -360,12 +382,14 @@ def _begin_with_files(node: ProcessNode, thread: Thread, result: int) -> int:
 
 def _note_other_call(node: ProcessNode, thread: Thread, call: int, fd: int, result: int) -> bool:
     """Return whether the injected code could answer a call like this one, which moves no data."""
-    process, argument = thread.process, thread.tracee.argument(1)
+    process = thread.process
+    argument = thread.tracee.argument(1)
     if call == _FUTEX:
         return bool(argument == FUTEX_WAKE_PRIVATE and result == 1)
     if call == _SETS_TIMER:
         if fd != process.timer:
-            process.timer, process.masks = fd, None
+            process.timer = fd
+            process.masks = None
         return True
     if call in _SYNCS:
         return not node.saves_syncs
@@ -458,7 +482,8 @@ def could_answer(node: ProcessNode, thread: Thread) -> None:
 
 def _patch_site(thread: Thread, site: int) -> None:
     """Lead the `syscall` instruction at `site` to the injected code, if there is room for a jump."""
-    process, call = thread.process, thread.tracee.number
+    process = thread.process
+    call = thread.tracee.number
     if site in process.loader:  # The injected code would count its calls toward the turn.
         return
     used = sum(site < OWN_CODE + OWN_CODE_SIZE for site in process.sites)
@@ -468,10 +493,12 @@ def _patch_site(thread: Thread, site: int) -> None:
         return
     address = OWN_CODE + used * OWN_ROOM
     code, entries = machine_code.load("syscall_buffer")
-    entry, find_padding = address + entries["entry"], partial(_find_padding, process, here, site)
+    entry = address + entries["entry"]
+    find_padding = partial(_find_padding, process, here, site)
     ending = process.read(site, len(call_sites.CANCELLABLE))
     if ending == call_sites.CANCELLABLE and call not in _GET_IDS:
-        asks, free = address + entries["syscall"], address + len(code) + 8
+        asks = address + entries["syscall"]
+        free = address + len(code) + 8
         changes = call_sites.plan_cancellable_jump(
             site, entry, find_padding, process.read, asks, free
         )
@@ -493,7 +520,8 @@ def _find_padding(
     process: Process, here: Mapping, site: int, reach: int, needed: int
 ) -> Iterator[int]:
     """Yield the addresses of unused padding of `needed` bytes, at most `reach` bytes from an instruction."""
-    first, last = max(here.first, site - reach), min(here.last, site + reach)
+    first = max(here.first, site - reach)
+    last = min(here.last, site + reach)
     code = process.read(first, last - first)
     for offset in call_sites.find_trap_padding(code, needed):
         yield first + offset
@@ -509,8 +537,10 @@ def _function_ends(process: Process, start: int, first: int, last: int) -> Itera
 
     They are read from the sorted unwind table (Linux Standard Base, ".eh_frame_hdr").
     """
-    headers, count = process.word(start + 32), process.word(start + 56) & 0xFFFF
-    table, moved = 0, start
+    headers = process.word(start + 32)
+    count = process.word(start + 56) & 0xFFFF
+    table = 0
+    moved = start
     for kind, _, offset, address, *_ in _SEGMENT.iter_unpack(
         process.read(start + headers, _SEGMENT.size * count)
     ):
@@ -523,7 +553,8 @@ def _function_ends(process: Process, start: int, first: int, last: int) -> Itera
     table += moved
     pairs = memoryview(process.read(table + 12, 8 * process.word(table + 8))).cast("i")
     for index in range(max(0, bisect_left(pairs[::2], first - table) - 1), len(pairs) // 2):
-        function, told = pairs[2 * index], pairs[2 * index + 1]
+        function = pairs[2 * index]
+        told = pairs[2 * index + 1]
         end = table + function + process.word(table + told + 12)
         if function > last - table:
             return

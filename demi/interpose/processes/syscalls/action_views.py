@@ -18,7 +18,8 @@ from demi.interpose.processes.syscalls.basic import node_of
 
 def begin_action(thread: Thread, path: str) -> bool:
     """If a path names a server, show a thread that server's disk from now on, and return True."""
-    node, server = node_of(thread), path.removeprefix(SERVER_DISKS)
+    node = node_of(thread)
+    server = path.removeprefix(SERVER_DISKS)
     if server == path or node.choose_view is None or server not in node.network.kernel.by_address:
         return False
     thread.server = server

@@ -84,7 +84,8 @@ def io_submit(thread: Thread, context: int, count: int, address: int, *_: int) -
     completions = process.completions.get(context)
     if completions is None or number(count) < 0:
         return -errno.EINVAL
-    node, requests = node_of(thread), partial(_read_requests, process, address, number(count))
+    node = node_of(thread)
+    requests = partial(_read_requests, process, address, number(count))
     has_sync = node.has_slow_disk and any(_syncs(request) for _, request in requests())
     if has_sync and node.waits_for_disk(thread):
         return None
@@ -159,7 +160,9 @@ def io_getevents(
     thread: Thread, context: int, least: int, most: int, address: int, timeout: int, *_: int
 ) -> int | None:
     """Hand out up to `most` completions, once there are `least` or the timeout has passed."""
-    completions, least, most = thread.process.completions.get(context), number(least), number(most)
+    completions = thread.process.completions.get(context)
+    least = number(least)
+    most = number(most)
     if completions is None or not 0 <= least <= most:
         return -errno.EINVAL
     duration = read_time(thread, timeout) if timeout else None
@@ -169,7 +172,8 @@ def io_getevents(
             node.sleep(thread, node.time.now + duration)
         thread.name = _WAIT
         return None
-    taken, completions[:most] = completions[:most], []
+    taken = completions[:most]
+    completions[:most] = []
     thread.process.write(address, b"".join(taken))
     return len(taken)
 

@@ -134,7 +134,8 @@ def _sleep(thread: Thread, duration: int) -> int | None:
 
 
 # A thread sleeps after this many yields that are less than this far apart.
-_MAX_YIELDS, _YIELD_GAP_NS = 5000, 100_000
+_MAX_YIELDS = 5000
+_YIELD_GAP_NS = 100_000
 
 
 def sched_yield(thread: Thread, *_: int) -> int | None:
@@ -231,7 +232,8 @@ def setsid(thread: Thread, *_: int) -> int:
 
 def setpgid(thread: Thread, who: int, group: int, *_: int) -> int:
     """Answer `setpgid` by moving a process to another virtual process group."""
-    found, own = _find_process(thread, who), thread.process
+    found = _find_process(thread, who)
+    own = thread.process
     if found is None or (found is not own and found.parent is not own):
         return -errno.ESRCH
     if number(group) < 0:
@@ -294,7 +296,8 @@ def of_thread(position: int) -> Handler:
 
     def ask(thread: Thread, *arguments: int) -> int:
         """Replace the virtual id with the real one and execute the call."""
-        wanted, given = number(arguments[position]), [*arguments]
+        wanted = number(arguments[position])
+        given = [*arguments]
         name = NAMES[thread.tracee.number]
         if wanted == 1:  # The init process seems like the caller, but cannot be changed.
             given[position] = 0
@@ -357,7 +360,8 @@ def rseq(thread: Thread, *_: int) -> int:
 
 def getrandom(thread: Thread, address: int, size: int, flags: int, *_: int) -> int:
     """Answer `getrandom` with bytes from the node's seeded stream, or from the start-up's own."""
-    process, startup = thread.process, thread.process.startup
+    process = thread.process
+    startup = thread.process.startup
     if size and startup is not None:
         process.write(address, startup.getrandom(process, size, flags))
     elif size:
@@ -388,8 +392,10 @@ _BY_THREAD = """
 
 def absent(thread: Thread, *_: int) -> int:
     """Fail a call with ENOSYS, and remember it to explain a later exit of the program."""
-    node, name = node_of(thread), name_of(thread.tracee.number)
-    node.lacks[name], node.denied[name] = None, errno.ENOSYS
+    node = node_of(thread)
+    name = name_of(thread.tracee.number)
+    node.lacks[name] = None
+    node.denied[name] = errno.ENOSYS
     return -errno.ENOSYS
 
 

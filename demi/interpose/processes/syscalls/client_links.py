@@ -9,7 +9,8 @@ from demi.interpose.processes.kernel.process import Thread
 from demi.interpose.processes.syscalls.basic import node_of, number
 from demi.linux.calls import NUMBERS, numbers_of
 
-_READS_LINK, _READS_LINK_AT = numbers_of("readlink", "readlinkat"), NUMBERS["readlinkat"]
+_READS_LINK = numbers_of("readlink", "readlinkat")
+_READS_LINK_AT = NUMBERS["readlinkat"]
 
 
 def read_client_link(thread: Thread, call: int) -> int | None:

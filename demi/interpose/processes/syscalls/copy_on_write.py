@@ -45,7 +45,8 @@ from demi.linux.constants import (
 )
 from demi.linux.traits import Access, PathArgument, Trait
 
-_READS_LINK, _CHANGES_RIGHTS = names_with(Trait.READS_LINK), names_with(Trait.CHANGES_RIGHTS)
+_READS_LINK = names_with(Trait.READS_LINK)
+_CHANGES_RIGHTS = names_with(Trait.CHANGES_RIGHTS)
 _WITH_PATHS = frozenset(NUMBERS[name] for name in names_with(Trait.IN_KERNEL) if CALLS[name].paths)
 _IN_IMAGES: dict[str, Handler] = {**image_users.HANDLERS, **image_calls.HANDLERS}
 UNCOUNTED = _WITH_PATHS | numbers_of(*_IN_IMAGES)
@@ -85,7 +86,8 @@ def pass_uncounted(thread: Thread) -> int:
     its paths for copy-on-write. Return the wait status of the thread's next stop.
     """
     tracee = thread.tracee
-    name, arguments = NAMES[tracee.number], tracee.arguments()
+    name = NAMES[tracee.number]
+    arguments = tracee.arguments()
     is_simulated = name in _CHANGES_RIGHTS and number(arguments[0]) in thread.process.files
     if is_simulated and not node_of(thread).legacy.changes_rights_of_placeholders:
         return tracee.answer(0)
@@ -129,7 +131,8 @@ def _answer(thread: Thread, name: str, handler: Handler, arguments: Sequence[int
 
 def _through_process_folders(thread: Thread, name: str, arguments: Sequence[int]) -> dict[int, str]:
     """Return the replacements, by position, for those paths of a call that pass through `/proc/NUMBER`."""
-    process, found = thread.process, dict[int, str]()
+    process = thread.process
+    found = dict[int, str]()
     for path in paths_of(name, arguments):
         if path.argument is None or not arguments[path.argument]:
             continue
@@ -154,7 +157,9 @@ def _answer_redirected(  # noqa: PLR0912 - each kind of path has a short branch
     plain: dict[int, str],
 ) -> int | None:
     """Answer a system call after replacing its paths with their physical ones in the shadow."""
-    node, process, physical = node_of(thread), thread.process, {**plain}
+    node = node_of(thread)
+    process = thread.process
+    physical = {**plain}
     changed_files: dict[int, str] = {}
     for path in paths_of(name, arguments):
         if path.access is Access.READ and shadow.is_empty and node.choose_view is None:
@@ -211,7 +216,8 @@ def _locate(
     found = None
     if thread.server and (root := action_views.find_container(thread, whole)):
         resolved = root.resolve(root.virtual(whole) or whole, follow=path.follows)
-        shadow, found = root, root.locate(resolved, path.access)
+        shadow = root
+        found = root.locate(resolved, path.access)
     else:
         if thread.server:
             found = action_views.in_folder_of_server(thread, whole, is_relative=is_relative)
@@ -270,7 +276,8 @@ def _execute(
 
     A successful `execve` replaces the process's memory, so the original argument is not put back.
     """
-    node, process = node_of(thread), thread.process
+    node = node_of(thread)
+    process = thread.process
     if position == 0 and node.shadow is not None and not node.legacy.shows_private_copies:
         # The kernel would tell the interpreter of a script the physical path.
         with suppress(OSError):

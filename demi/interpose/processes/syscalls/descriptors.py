@@ -64,9 +64,12 @@ from demi.linux.constants import (
 )
 from demi.machine.pipes import PAGE, PipeEnd
 
-_RANDOM_DEVICE_MODE, _RANDOM_DEVICE_NUMBER = 0o020666, 0x109
+_RANDOM_DEVICE_MODE = 0o020666
+_RANDOM_DEVICE_NUMBER = 0x109
 _BLOCKS = 1 << 24  # the size that `statfs` reports for every disk
-_FIFO_MODE, _SOCKET_MODE, _OTHER_MODE = 0o010600, 0o140777, 0o000600
+_FIFO_MODE = 0o010600
+_SOCKET_MODE = 0o140777
+_OTHER_MODE = 0o000600
 
 
 def close(thread: Thread, fd: int, *_: int) -> int:
@@ -82,7 +85,8 @@ def close(thread: Thread, fd: int, *_: int) -> int:
 
 def close_range(thread: Thread, first: int, last: int, flags: int, *_: int) -> int:
     """Answer `close_range` for the simulated descriptors in the range, then pass it to the kernel."""
-    process, marked = thread.process, number(flags) & CLOSE_RANGE_CLOEXEC
+    process = thread.process
+    marked = number(flags) & CLOSE_RANGE_CLOEXEC
     for fd in [fd for fd in process.files if first <= fd <= last & 0xFFFFFFFF]:
         if marked:
             process.closed_by_exec.add(fd)
@@ -114,7 +118,9 @@ def dup(thread: Thread, fd: int, *_: int) -> int:
 
 def dup3(thread: Thread, fd: int, to: int, flags: int = 0, *_: int) -> int:
     """Answer `dup3`, where either descriptor may be simulated or real."""
-    process, to, fd = thread.process, number(to), number(fd)
+    process = thread.process
+    to = number(to)
+    fd = number(fd)
     opened = process.files.get(fd)
     if fd == to and opened is not None:
         return to
@@ -137,7 +143,9 @@ def dup2(thread: Thread, fd: int, to: int, *_: int) -> int:
 
 def fcntl(thread: Thread, fd: int, command: int, argument: int, *_: int) -> int | None:
     """Answer `fcntl`: duplication, flags and pipe sizes of simulated descriptors, and file locks."""
-    process, fd, command = thread.process, number(fd), number(command)
+    process = thread.process
+    fd = number(fd)
+    command = number(command)
     opened = process.files.get(fd)
     if command in (F_DUPFD, F_DUPFD_CLOEXEC):
         return _duplicate(thread, fd, argument, O_CLOEXEC if command == F_DUPFD_CLOEXEC else 0)
@@ -186,7 +194,9 @@ def lseek(thread: Thread, fd: int, *_: int) -> int:
 
 def ioctl(thread: Thread, fd: int, command: int, address: int, *_: int) -> int | None:
     """Answer `ioctl` for simulated descriptors: FIONREAD, FIONBIO, and network interface queries."""
-    process, fd, command = thread.process, number(fd), command & 0xFFFFFFFF
+    process = thread.process
+    fd = number(fd)
+    command = command & 0xFFFFFFFF
     opened = process.files.get(fd)
     if opened is None:
         return PASS
@@ -257,7 +267,8 @@ def fstat(thread: Thread, fd: int, address: int, *_: int) -> int:
     mode = _RANDOM_DEVICE_MODE if device else mode
     is_stdout = isinstance(opened.pollable, ProcessOutput) and opened.pollable.stream == 1
     if is_stdout and node_of(thread).prints_lines and may_use_stdio(thread.process):
-        mode, device = TERMINAL_MODE, TERMINAL_DEVICE
+        mode = TERMINAL_MODE
+        device = TERMINAL_DEVICE
     inode = node_of(thread).inode(opened.pollable)
     thread.process.write(address, abi.pack_stat(8, inode, mode, device, 4096))
     return 0
@@ -304,8 +315,10 @@ def timerfd_settime(thread: Thread, fd: int, flags: int, new: int, old: int, *_:
 
 def set_timer(timer: ProcessTimer, now: int, flags: int, setting: Sequence[int]) -> None:
     """Give a timer the four words of a `struct itimerspec`, at the virtual time `now`."""
-    timer.every, first = setting[0] * 10**9 + setting[1], setting[2] * 10**9 + setting[3]
-    timer.rung, timer.at = 0, None
+    timer.every = setting[0] * 10**9 + setting[1]
+    first = setting[2] * 10**9 + setting[3]
+    timer.rung = 0
+    timer.at = None
     if first:
         node: Any = timer.host
         timer.at = (
@@ -321,7 +334,8 @@ def timerfd_gettime(thread: Thread, fd: int, address: int, *_: int) -> int:
     opened = thread.process.files.get(number(fd))
     if opened is None or not isinstance(opened.pollable, ProcessTimer):
         return -errno.EINVAL
-    timer, now = opened.pollable, node_of(thread).time.now
+    timer = opened.pollable
+    now = node_of(thread).time.now
     write_time(thread, address, timer.every)
     write_time(thread, address + 16, 0 if timer.at is None else max(1, timer.at - now))
     return 0

@@ -27,7 +27,9 @@ _HEADER = struct.Struct("<QqHB")  # `struct linux_dirent64`: inode, next positio
 
 def getdents64(thread: Thread, fd: int, address: int, capacity: int, *_: int) -> int:
     """Write as many entries as fit into the buffer, and advance the directory's position."""
-    node, process, fd = node_of(thread), thread.process, number(fd)
+    node = node_of(thread)
+    process = thread.process
+    fd = number(fd)
     link = f"/proc/{process.pid}/fd/{fd}"
     if node.legacy.host_shows_through or fd in process.files:
         return PASS
@@ -44,7 +46,8 @@ def getdents64(thread: Thread, fd: int, address: int, capacity: int, *_: int) ->
     folder = node.name_of(folder) if process.root is None else folder
     virtual = process.root and process.root.virtual(folder)
     folder = (virtual or portable_path(folder, node.own[:2])).rstrip("/")
-    buffer, next_position = b"", _END
+    buffer = b""
+    next_position = _END
     # Entries with equal hashes share a position, so they must be returned by one call.
     for hashed, group in groupby(entries, key=lambda entry: entry[0]):
         if hashed < position:
@@ -65,7 +68,8 @@ def getdents64(thread: Thread, fd: int, address: int, capacity: int, *_: int) ->
 def _list_descriptors(thread: Thread, address: int) -> int:
     """List `/proc/self/fd` without the clock's page, which a program would close before it starts another."""
     size = thread.tracee.perform()
-    records, offset = thread.process.read(address, max(size, 0)), 0
+    records = thread.process.read(address, max(size, 0))
+    offset = 0
     while offset < size:
         length = _HEADER.unpack_from(records, offset)[2]
         if records.startswith(b"%d\0" % PAGE_FD, offset + _HEADER.size):

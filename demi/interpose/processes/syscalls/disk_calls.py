@@ -22,14 +22,19 @@ def read_disk_call(thread: Thread) -> DiskCall | None:
 
 def write_part(thread: Thread, size: int) -> int:
     """Perform only the first bytes of the write at whose entry a thread has stopped; return its result."""
-    tracee, process = thread.tracee, thread.process
-    name, (fd, address, _, *rest) = NAMES[tracee.number], tracee.arguments()
+    tracee = thread.tracee
+    process = thread.process
+    name = NAMES[tracee.number]
+    fd, address, _, *rest = tracee.arguments()
     if name not in VECTOR_WRITES:
         return tracee.make(name, fd, address, size, rest[0])
-    entry, count = address, 1
+    entry = address
+    count = 1
     data, length = IOVEC.unpack(process.read(entry, IOVEC.size))
     while length < size:
-        entry, count, size = entry + IOVEC.size, count + 1, size - length
+        entry = entry + IOVEC.size
+        count = count + 1
+        size = size - length
         data, length = IOVEC.unpack(process.read(entry, IOVEC.size))
     process.write(entry, IOVEC.pack(data, size))
     result = tracee.make(name, fd, address, count, *rest)
@@ -40,7 +45,9 @@ def write_part(thread: Thread, size: int) -> int:
 class _TrappedCall(CallReader):
     def __init__(self, thread: Thread) -> None:
         super().__init__(thread.process.pid, thread.tracee.number, thread.tracee.arguments())
-        self._thread, self._process, self._node = thread, thread.process, node_of(thread)
+        self._thread = thread
+        self._process = thread.process
+        self._node = node_of(thread)
 
     def read_text(self, address: int) -> str:
         return self._process.text(address)
@@ -53,7 +60,8 @@ class _TrappedCall(CallReader):
         return None if is_spared else super().count_bytes()
 
     def read_status(self, path: str) -> os.stat_result | None:
-        root, shadow = self._process.root, self._node.shadow
+        root = self._process.root
+        shadow = self._node.shadow
         with suppress(OSError):
             if root is not None:
                 return os.lstat(root.find(path))

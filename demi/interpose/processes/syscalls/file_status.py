@@ -121,7 +121,8 @@ def answer_status(
         folder: The descriptor of the file, or of the folder where a relative path begins.
         path_argument: The position of the path among the arguments, if the call has one.
     """
-    node, process = node_of(thread), thread.process
+    node = node_of(thread)
+    process = thread.process
     try:
         path_address = 0 if path_argument is None else thread.tracee.argument(path_argument)
         path = process.text(path_address) if path_address else ""
@@ -190,20 +191,20 @@ def _hide_file_system(
     one of the host that is older than the run.
     """
     node = node_of(thread)
-    (mode,), (inode,) = (
-        _MODE.unpack_from(status, layout.mode),
-        _WORD.unpack_from(status, layout.inode),
-    )
+    (mode,) = _MODE.unpack_from(status, layout.mode)
+    (inode,) = _WORD.unpack_from(status, layout.inode)
     (links,) = _HALF.unpack_from(status, layout.links)
     seconds, nanoseconds = _TIME.unpack_from(status, layout.change_time)
     device = bytes(status[layout.device : layout.device + 8])
     changed = seconds * _SECOND + nanoseconds
     virtual = _unchanged_inodes.get((device, inode, changed))
-    is_unchanged, is_in_memory = virtual is not None, False
+    is_unchanged = virtual is not None
+    is_in_memory = False
     if virtual is None:
         # A path through `/proc` may stand for its file, and files with a shadow are replaced by demi.
         is_plain = _KEEPS_OWN_INODES and node.shadow is None and not path.startswith(_BY_LINK)
-        virtual, is_in_run = _own_inodes.get((node, device, inode)) if is_plain else None, True
+        virtual = _own_inodes.get((node, device, inode)) if is_plain else None
+        is_in_run = True
         if virtual is None:
             virtual, name, seen_as = _virtual_inode(
                 thread, number(folder), path, stat.S_ISLNK(mode)
@@ -234,12 +235,12 @@ def _status_in_image(
 
     Every file seems to belong to whoever asks. A file keeps its inode number when it is first copied.
     """
-    node, process, status = node_of(thread), thread.process, bytearray(original)
+    node = node_of(thread)
+    process = thread.process
+    status = bytearray(original)
     assert process.root is not None
-    (mode,), (links,) = (
-        _MODE.unpack_from(status, layout.mode),
-        _HALF.unpack_from(status, layout.links),
-    )
+    (mode,) = _MODE.unpack_from(status, layout.mode)
+    (links,) = _HALF.unpack_from(status, layout.links)
     place = path or f"/proc/{process.pid}/" + ("cwd" if folder == AT_FDCWD else f"fd/{folder}")
     physical = path or os.readlink(place)
     name = process.root.virtual(physical)
@@ -287,7 +288,8 @@ def _virtual_inode(thread: Thread, folder: int, path: str, is_link: bool) -> tup
     """Return the inode number that the node sees, and the `portable_path` of the file and of the one whose
     private copy it may be. Both are "" if it has none.
     """
-    node, process = node_of(thread), thread.process
+    node = node_of(thread)
+    process = thread.process
     link = f"/proc/{process.pid}/" + ("cwd" if folder == AT_FDCWD else f"fd/{folder}")
     with suppress(OSError):
         if not path:
@@ -311,7 +313,8 @@ def read_link(thread: Thread, *arguments: int) -> int:
     """Answer `readlink` or `readlinkat`, with virtual ids for the links in `/proc`."""
     if node_of(thread).legacy.host_shows_through:
         return PASS
-    process, has_folder = thread.process, NAMES[thread.tracee.number] == "readlinkat"
+    process = thread.process
+    has_folder = NAMES[thread.tracee.number] == "readlinkat"
     path_address, address, capacity = arguments[has_folder : has_folder + 3]
     try:
         path = process.text(path_address)
@@ -357,7 +360,9 @@ def with_real_ids(thread: Thread, path: str) -> str:
 
 def _perform(thread: Thread, path_argument: int, path: str) -> int:
     """Let the kernel make the trapped call, for the real path if it names a process in `/proc`."""
-    tracee, process, node = thread.tracee, thread.process, node_of(thread)
+    tracee = thread.tracee
+    process = thread.process
+    node = node_of(thread)
     if not path.startswith("/proc/"):
         return tracee.perform()
     if not node.legacy.host_shows_through:

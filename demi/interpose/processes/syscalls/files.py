@@ -83,7 +83,8 @@ def _open(thread: Thread, folder: int, path: int, flags: int, position: int) -> 
 
     `position` is that of the path among the arguments.
     """
-    process, node = thread.process, node_of(thread)
+    process = thread.process
+    node = node_of(thread)
     given = process.text(path)
     if given not in node.opened and not (node.busy_since and _is_new(thread, folder, given)):
         node.opened.add(given)
@@ -102,7 +103,8 @@ def _open(thread: Thread, folder: int, path: int, flags: int, position: int) -> 
             return open_fifo(thread, pipe, flags)
     owner = process
     if (of_first := _DESCRIPTOR_OF_FIRST.match(given)) and asked != given:  # where containers log
-        owner, stream = node.main or process, int(of_first[1])
+        owner = node.main or process
+        stream = int(of_first[1])
     if stream in owner.files:
         opened = owner.files[stream]
         opened.links += 1
@@ -132,7 +134,8 @@ def _is_new(thread: Thread, folder: int, path: str) -> bool:
 
 def _open_real_file(thread: Thread, flags: int, strays: Sequence[str]) -> int:
     """Let the kernel open the path that a thread has named; see `_find_strays` for `strays`."""
-    process, node = thread.process, node_of(thread)
+    process = thread.process
+    node = node_of(thread)
     full = process.opens < 0 and _is_out_of_descriptors(process)
     is_old = node.legacy.never_delays_synced_writes
     is_synced = flags & O_DSYNC == O_DSYNC or (full and is_old)
@@ -187,7 +190,8 @@ def _is_out_of_descriptors(process: Process) -> bool:
 
 def _open_above_limit(thread: Thread, flags: int) -> int:
     """Execute an `open`, moving the file above the simulated descriptors if none is free below them."""
-    tracee, pid = thread.tracee, thread.process.pid
+    tracee = thread.tracee
+    pid = thread.process.pid
     result = tracee.perform()
     if result != -errno.EMFILE:
         return result
@@ -220,7 +224,8 @@ def _without_private_paths(node: ProcessNode, process: Process, maps: str) -> st
     """Return a file in place of `/proc/PID/maps`, if that names a private copy."""
     if node.shadow is None or node.shadow.is_empty or node.legacy.shows_private_copies:
         return None
-    owner, root = maps.split("/")[2], os.fsencode(node.shadow.locate_copy("/"))
+    owner = maps.split("/")[2]
+    root = os.fsencode(node.shadow.locate_copy("/"))
     lines = Path(f"/proc/{owner if owner.isdecimal() else process.pid}/maps").read_bytes()
     if root not in lines:
         return None
@@ -241,7 +246,9 @@ def _find_strays(
     """Note that a call is about to change files, given as (folder descriptor, path). Return the paths
     outside the run's folder, which the caller adds to the node's `strays` if the call succeeds.
     """
-    process, node, found = thread.process, node_of(thread), []
+    process = thread.process
+    node = node_of(thread)
+    found = []
     node.changed = True
     for folder, given in changed:
         path = given
@@ -263,7 +270,8 @@ def _find_strays(
 
 def _learn_from_file(thread: Thread, folder: int, path: str) -> None:
     """Read the certificates, or the schemas of Kafka's messages, in a file that a program opens."""
-    process, node = thread.process, node_of(thread)
+    process = thread.process
+    node = node_of(thread)
     if path.endswith(CERTIFICATE_SUFFIXES):
         _note_certificates(thread, _absolute_path(process, folder, path))
     elif (jar := _KAFKA_JAR.search(path)) and not node.legacy.kafka_in_chunks:
@@ -275,7 +283,8 @@ def _note_certificates(thread: Thread, path: str) -> None:
     """Remember when the certificates in a file that a program opens are valid."""
     node = node_of(thread)
     if not node.legacy.ignores_opened_certificates:
-        root, now = f"/proc/{thread.process.pid}/root", node.offset(CLOCK_REALTIME) + node.time.now
+        root = f"/proc/{thread.process.pid}/root"
+        now = node.offset(CLOCK_REALTIME) + node.time.now
         node.certificates |= opened_certificates(path, root, node.start_date, now // 10**9)
 
 
@@ -298,7 +307,8 @@ def _make_change_handler(name: str) -> Handler:
 
     def change(thread: Thread, *arguments: int) -> int:
         """Let the kernel make the call, and record the paths outside the run that it has changed."""
-        node, text = node_of(thread), thread.process.text
+        node = node_of(thread)
+        text = thread.process.text
         changed = [
             (AT_FDCWD if folder is None else arguments[folder], text(arguments[path]))
             for folder, path in named
@@ -321,7 +331,8 @@ def mknodat(thread: Thread, folder: int, path: int, mode: int, *_: int) -> int:
     """Answer `mknodat` through the kernel, remembering any named pipe that it creates."""
     if not stat.S_ISFIFO(mode):
         return PASS
-    result, process = thread.tracee.perform(), thread.process
+    result = thread.tracee.perform()
+    process = thread.process
     if not result:
         name = find(process, _absolute_path(process, folder, process.text(path)))
         if name is not None:

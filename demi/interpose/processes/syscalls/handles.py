@@ -80,7 +80,8 @@ def pidfd_send_signal(
     thread: Thread, fd: int, sent: int, info: int, flags: int, *_: int
 ) -> int | None:
     """Emulate the `pidfd_send_signal` system call for a traced thread."""
-    process, sent = process_behind(thread, fd), number(sent)
+    process = process_behind(thread, fd)
+    sent = number(sent)
     if process is None:
         return -errno.EBADF
     if flags or not 0 <= sent <= MOST:

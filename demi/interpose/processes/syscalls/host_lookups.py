@@ -62,7 +62,8 @@ def is_for_nscd(thread: Thread, kind: int) -> bool:
     """
     if kind != SOCK_STREAM | os.O_NONBLOCK | os.O_CLOEXEC:
         return False
-    process, tracee = thread.process, thread.tracee
+    process = thread.process
+    tracee = thread.tracee
     # `socket` calls nothing, so its return address is in the link register or on top of the stack.
     caller = tracee.link if IS_ARM64 else int.from_bytes(process.read(tracee.sp, 8), "little")
     parts = (*mapped(process.pid, "/libc.so"), *mapped(process.pid, "/libc-2."))

@@ -48,7 +48,8 @@ class _NoEffect(Exception):
 
 def answer(thread: Thread, name: str, handler: Handler, arguments: Sequence[int]) -> int | None:
     """Answer a call with the physical paths for its virtual ones."""
-    process, physical = thread.process, dict[int, str]()
+    process = thread.process
+    physical = dict[int, str]()
     root = process.root
     assert root is not None
     try:
@@ -87,7 +88,8 @@ def _locate_argument(
     thread: Thread, name: str, path: PathArgument, arguments: Sequence[int]
 ) -> str:
     """Return the physical path for an argument, or "" if the call concerns a descriptor."""
-    process, root = thread.process, thread.process.root
+    process = thread.process
+    root = thread.process.root
     assert root is not None
     text = "" if path.argument is None else read_text(process, arguments[path.argument])
     folder = AT_FDCWD if path.folder is None else number(arguments[path.folder])
@@ -141,7 +143,8 @@ def _check_start(process: Process, fd: int, *, needs_folder: bool) -> None:
 
 def locate(thread: Thread, name: str, virtual: str, access: Access) -> str:
     """Return what the handler of a call gets for a resolved path. Raises OSError."""
-    node, root = node_of(thread), thread.process.root
+    node = node_of(thread)
+    root = thread.process.root
     assert root is not None
     is_open = name in _OPENS
     if virtual in DEVICES or f"{virtual}/".startswith("/proc/"):
@@ -167,7 +170,8 @@ def locate(thread: Thread, name: str, virtual: str, access: Access) -> str:
 
 def _without_host(thread: Thread, virtual: str) -> str:
     """Replace a file of a process in `/proc` that would name the paths of the host."""
-    found, own = _OF_PROCESS.fullmatch(virtual), thread.process
+    found = _OF_PROCESS.fullmatch(virtual)
+    own = thread.process
     if found is None or (process := find_process(own, found[1])) is None:
         return virtual
     if found[2] in ("mountinfo", "mounts", "cgroup", "smaps"):

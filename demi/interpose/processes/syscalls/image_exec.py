@@ -32,9 +32,12 @@ def concerns_image(thread: Thread, arguments: Sequence[int]) -> bool:
 
 def execute(thread: Thread, name: str, handler: Handler, arguments: Sequence[int]) -> int | None:
     """Answer an `execve` or `execveat` for which `concerns_image` holds."""
-    process, root, folder = thread.process, thread.process.root, AT_FDCWD
+    process = thread.process
+    root = thread.process.root
+    folder = AT_FDCWD
     if name == "execveat":
-        folder, arguments = number(arguments[0]), arguments[1:]
+        folder = number(arguments[0])
+        arguments = arguments[1:]
     try:
         path, argv = read_text(process, arguments[0]), read_vector(process, arguments[1])
         if root is None:
@@ -55,7 +58,9 @@ def execute(thread: Thread, name: str, handler: Handler, arguments: Sequence[int
 
 def _enter(thread: Thread, handler: Handler, words: Sequence[str]) -> int | None:
     """Turn a process of the host into one of an image, which runs the command after `in-image NODE`."""
-    node, process, tracee = node_of(thread), thread.process, thread.tracee
+    node = node_of(thread)
+    process = thread.process
+    tracee = thread.tracee
     containers: Containers = node.containers
     entry = containers.entry_of(node, words, is_action=bool(thread.server))
     command = entry.command
@@ -63,7 +68,8 @@ def _enter(thread: Thread, handler: Handler, words: Sequence[str]) -> int | None
         tracee.make("chdir", address)
     for call, *arguments in drop_privileges():
         tracee.make(NAMES[call], *arguments)
-    process.root, process.identity = entry.root, entry.identity
+    process.root = entry.root
+    process.identity = entry.identity
     variables = [f"{name}={value}" for name, value in sorted(command.environment.items())]
     set_arguments(thread, entry.path, command.program, command.argv, variables)
     tracee.trap_again()  # `chdir` has taken the place of the trapped call.
@@ -92,7 +98,8 @@ def set_arguments(thread: Thread, path: str, program: str, *vectors: Vector) -> 
     texts = [os.fsencode(item) + b"\0" if isinstance(item, str) else b"" for item in items]
     size = 8 * len(items) + sum(map(len, texts))
     with thread.holding(bytes(size)) as start:
-        address, pointers = start + 8 * len(items), []
+        address = start + 8 * len(items)
+        pointers = []
     for item, text in zip(items, texts, strict=True):
         pointers.append(address if isinstance(item, str) else item)
         address += len(text)

@@ -14,9 +14,16 @@ from demi.interpose.processes.kernel.process import Thread
 from demi.interpose.processes.syscalls.basic import CONTAINER_CAPABILITIES, PASS, Handler, number
 from demi.linux.constants import PR_SET_DUMPABLE
 
-_REAL, _EFFECTIVE, _UNCHANGED, _GROUPS_MAX = 0, 1, 0xFFFFFFFF, 65536
-_PR_CAPBSET_READ, _PR_CAPBSET_DROP, _PR_SET_SECUREBITS, _PR_CAP_AMBIENT = 23, 24, 28, 47
-_PR_SET_KEEPCAPS, _CAP_LAST_CAP = 8, 40
+_REAL = 0
+_EFFECTIVE = 1
+_UNCHANGED = 0xFFFFFFFF
+_GROUPS_MAX = 65536
+_PR_CAPBSET_READ = 23
+_PR_CAPBSET_DROP = 24
+_PR_SET_SECUREBITS = 28
+_PR_CAP_AMBIENT = 47
+_PR_SET_KEEPCAPS = 8
+_CAP_LAST_CAP = 40
 
 
 def _get_id(kind: str, which: int, thread: Thread, *_: int) -> int:
@@ -32,7 +39,8 @@ def _get_ids(kind: str, thread: Thread, *addresses: int) -> int:
 def _set_ids(kind: str, count: int, thread: Thread, *arguments: int) -> int:
     """Answer `setuid`, `setreuid` or `setresuid`, by their `count` of arguments, or the same for groups."""
     identity = thread.process.identity
-    old, given = getattr(identity, kind), [word & _UNCHANGED for word in arguments[:count]]
+    old = getattr(identity, kind)
+    given = [word & _UNCHANGED for word in arguments[:count]]
     is_root = identity.is_privileged
     if not (is_root or {*given} <= {*old, _UNCHANGED}):
         return -errno.EPERM
@@ -59,7 +67,8 @@ def getgroups(thread: Thread, size: int, address: int, *_: int) -> int:
 
 
 def setgroups(thread: Thread, size: int, address: int, *_: int) -> int:
-    process, count = thread.process, number(size)
+    process = thread.process
+    count = number(size)
     if not 0 <= count <= _GROUPS_MAX:
         return -errno.EINVAL
     process.identity = process.identity._replace(

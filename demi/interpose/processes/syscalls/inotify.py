@@ -119,7 +119,8 @@ class FileWatch(Pollable):
     def _collect(self) -> None:
         """Take the kernel's events, and give them numbers and cookies that are the same in every run."""
         size = int.from_bytes(fcntl.ioctl(self.descriptor, FIONREAD, bytes(4)), "little")
-        data, offset = os.read(self.descriptor, size) if size else b"", 0
+        data = os.read(self.descriptor, size) if size else b""
+        offset = 0
         while offset < len(data):
             real, what, cookie, length = _NOTICE.unpack_from(data, offset)
             if cookie:  # The kernel's cookies count renames on the whole host.
@@ -169,7 +170,8 @@ def wake_waiters(node: ProcessNode) -> bool:
     found = False
     for watch in node.watches:
         if watch.watch and (size := watch.size) > watch.told:
-            watch.told, found = size, True
+            watch.told = size
+            found = True
             watch.tell()
     return found and bool(node.queue)
 

@@ -38,7 +38,8 @@ def hide(process: Process, path: str, address: int, offset: int, size: int) -> N
 
 def hide_all(process: Process) -> None:
     """Patch the random instructions in all code of a program that was just loaded."""
-    process.changed_code, process.loops = set(), {}
+    process.changed_code = set()
+    process.loops = {}
     for mapping in mapped(process.pid):
         if "x" in mapping.rights and mapping.inode:
             path = mapped_file(process.pid, mapping)
@@ -47,6 +48,7 @@ def hide_all(process: Process) -> None:
 
 def emulate_random(thread: Thread, chance: int) -> bool:
     """Emulate a patched random instruction with the 64 bits of `chance`; return False if it is not one."""
-    process, tracee = thread.process, thread.tracee
+    process = thread.process
+    tracee = thread.tracee
     code = process.read(tracee.pc, rdrand.READ_BYTES)
     return rdrand.emulate(tracee, code, process.changed_code, chance)

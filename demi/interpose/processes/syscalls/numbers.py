@@ -42,7 +42,9 @@ def give(thread: Thread, opened: OpenFileDescription, flags: int = 0, least: int
 
     `flags` may contain `O_CLOEXEC`.
     """
-    process, flags, fd = thread.process, flags & O_CLOEXEC, -1
+    process = thread.process
+    flags = flags & O_CLOEXEC
+    fd = -1
     if (
         least < FIRST_FD
         and len(process.files) < _MAX_LOW_DESCRIPTORS
@@ -112,7 +114,8 @@ def trap_writes(thread: Thread, fd: int) -> None:
         ]
     program.append(bpf.instruction(bpf.RETURN, SECCOMP_RET_ALLOW))
     if not _add_filter(thread, b"".join(program)):
-        process.synchronous, process.masks = process.synchronous | {fd}, None
+        process.synchronous = process.synchronous | {fd}
+        process.masks = None
 
 
 def _add_filter(thread: Thread, program: bytes) -> int:

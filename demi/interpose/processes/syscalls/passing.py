@@ -32,7 +32,8 @@ from demi.linux.constants import (
 
 _HEADER = struct.Struct("<Qii")  # `struct cmsghdr`: size, level and type
 _MESSAGE_HEADER = struct.Struct("<7Q")  # `struct msghdr`
-_RIGHTS, _CREDENTIALS = (SOL_SOCKET, SCM_RIGHTS), (SOL_SOCKET, SCM_CREDENTIALS)
+_RIGHTS = (SOL_SOCKET, SCM_RIGHTS)
+_CREDENTIALS = (SOL_SOCKET, SCM_CREDENTIALS)
 
 
 class PassedFile:
@@ -65,7 +66,9 @@ class PassedFile:
 
     def _send_to(self, thread: Thread, close_by_exec: bool) -> int:
         """Pass the file over a real socket pair that the thread makes; return as `open_by` does."""
-        make, process, space = thread.tracee.make, thread.process, socket.CMSG_SPACE(4)
+        make = thread.tracee.make
+        process = thread.process
+        space = socket.CMSG_SPACE(4)
         with thread.holding(bytes(_MESSAGE_HEADER.size + space)) as address:
             control = address + _MESSAGE_HEADER.size
             if (result := make("socketpair", socket.AF_UNIX, socket.SOCK_DGRAM, 0, control)) < 0:
@@ -108,7 +111,9 @@ class Parcel:
         """Take the sending process, the open files that it passes (SCM_RIGHTS), and its credentials as a
         packed `struct ucred`.
         """
-        self.process, self.sent, self.owner = process, sent, owner
+        self.process = process
+        self.sent = sent
+        self.owner = owner
 
     def keep(self) -> list[OpenFileDescription | PassedFile]:
         """Take another reference to each passed descriptor and return them."""
@@ -124,7 +129,8 @@ class Parcel:
 
 def sent_with(process: Process, address: int, size: int) -> list[OpenFileDescription | PassedFile]:
     """Return the open files named in a call's control messages; raise OSError for a closed descriptor."""
-    data, found = process.read(address, size), []
+    data = process.read(address, size)
+    found = []
     while len(data) >= _HEADER.size:
         length, *what = _HEADER.unpack_from(data)
         if tuple(what) == _RIGHTS:
@@ -146,13 +152,18 @@ def receive(
     thread: Thread, address: int, room: int, flags: int, credentials: bytes
 ) -> tuple[int, int]:
     """Write the received descriptors and credentials as control messages; return (their size, flags)."""
-    came, thread.came = thread.came, []
-    process, numbers, used, cut = thread.process, [], 0, 0
+    came = thread.came
+    thread.came = []
+    process = thread.process
+    numbers = []
+    used = 0
+    cut = 0
     room = room if address else 0
     if credentials:
         message = _HEADER.pack(_HEADER.size + len(credentials), *_CREDENTIALS) + credentials
         if room < _HEADER.size:
-            cut, room = MSG_CTRUNC, 0
+            cut = MSG_CTRUNC
+            room = 0
         else:
             process.write(address, message[:room])
             cut = MSG_CTRUNC if room < len(message) else 0

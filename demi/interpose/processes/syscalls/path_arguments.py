@@ -60,7 +60,8 @@ def replaced(
     keyed by argument position. Yield the changed argument list.
     """
     texts = [os.fsencode(path) + b"\0" for path in physical.values()]
-    tracee, changed = thread.tracee, [*arguments]
+    tracee = thread.tracee
+    changed = [*arguments]
     with thread.holding(b"".join(texts)) as address:
         for index, position in enumerate(physical):
             changed[position] = address + sum(map(len, texts[:index]))

@@ -64,7 +64,8 @@ class ProcessInput:
 
 def pipe2(thread: Thread, address: int, flags: int = 0, *_: int) -> int:
     """Answer `pipe2` with a simulated pipe."""
-    node, process = node_of(thread), thread.process
+    node = node_of(thread)
+    process = thread.process
     if flags & abi.O_DIRECT:
         node.lacks["a pipe of packets"] = None
         return -errno.EINVAL
@@ -101,8 +102,10 @@ def fifo(node: ProcessNode, name: str | None) -> Pipe | None:
 
 def open_fifo(thread: Thread, pipe: Pipe, flags: int) -> int | None:
     """Open a named pipe and return a descriptor, or None to wait until the other end is opened."""
-    node, access = node_of(thread), flags & O_ACCMODE
-    reads, writes = access != os.O_WRONLY, access != os.O_RDONLY
+    node = node_of(thread)
+    access = flags & O_ACCMODE
+    reads = access != os.O_WRONLY
+    writes = access != os.O_RDONLY
     coming = node.opening.pop(thread, None)
     if coming is None:
         if access == os.O_WRONLY and flags & O_NONBLOCK and not pipe.has(writes=False):

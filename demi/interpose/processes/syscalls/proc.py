@@ -56,7 +56,8 @@ def translate(node: ProcessNode, own: Process, path: str) -> str:
     found = _NAMED.match(path)
     if found is None:
         return path
-    rest, wanted = path[found.end() :], own
+    rest = path[found.end() :]
+    wanted = own
     if found[1] == str(_FIRST) and not node.network.rules.shows_hosts_init:
         is_simulated = f"/proc/self{rest}" in SAME_EVERYWHERE
         wanted = own if is_simulated or node.main is None else node.main

@@ -39,7 +39,8 @@ from demi.machine.tcp import IN, OUT
 
 _EVENT = abi.EPOLL_EVENT
 _POLL = struct.Struct("<ihh")
-_MILLI, _SECOND = 10**6, 10**9
+_MILLI = 10**6
+_SECOND = 10**9
 
 
 ALWAYS = EPOLLERR | EPOLLHUP  # These are reported without being requested.
@@ -52,13 +53,11 @@ class Interest:
 
     def __init__(self, epoll: Epoll, fd: int, pollable: Any, events: int, data: int) -> None:
         """Register a descriptor with the `events` mask and user `data` of `epoll_ctl`."""
-        self.epoll, self.fd, self.pollable, self.events, self.data = (
-            epoll,
-            fd,
-            pollable,
-            events,
-            data,
-        )
+        self.epoll = epoll
+        self.fd = fd
+        self.pollable = pollable
+        self.events = events
+        self.data = data
 
     def on_closed(self, pollable: object) -> None:
         """Remove the registration, because the watched object has been closed."""
@@ -103,7 +102,8 @@ class Epoll(Pollable):
         if interest is None:
             interest = self.interests[descriptor] = Interest(self, descriptor, pollable, 0, 0)
             pollable.watch.append(interest)
-        interest.events, interest.data = events | ALWAYS, data
+        interest.events = events | ALWAYS
+        interest.data = data
         self.changes.pop(interest, None)
         if now(pollable) & interest.events:
             interest.woken()
@@ -173,7 +173,8 @@ def epoll_create(thread: Thread, flags: int, *_: int) -> int:
 def epoll_ctl(thread: Thread, epoll: int, operation: int, fd: int, address: int, *_: int) -> int:
     """Answer `epoll_ctl` by adding, changing or removing a registration."""
     process = thread.process
-    opened, watched = process.files.get(number(epoll)), process.files.get(number(fd))
+    opened = process.files.get(number(epoll))
+    watched = process.files.get(number(fd))
     if opened is None or not isinstance(opened.pollable, Epoll):
         return -errno.EBADF
     poll: Epoll = opened.pollable
@@ -253,11 +254,13 @@ def ppoll(
 def _poll(thread: Thread, address: int, count: int, duration: int | None) -> int | None:
     """Fill in an array of `pollfd` and return the number of ready ones, or wait up to `duration`."""
     asked = [*_POLL.iter_unpack(before := thread.process.read(address, 8 * count))]
-    answers, ready = [], 0
+    answers = []
+    ready = 0
     for fd, events, _ in asked:
         bits = 0 if fd < 0 else ready_for(thread, fd) & (events | ALWAYS | NVAL)
         if bits:
-            ready, thread.process.last_ready = ready + 1, fd
+            ready = ready + 1
+            thread.process.last_ready = fd
         answers.append(_POLL.pack(fd, events, bits))
     if ready or _has_timed_out(thread, duration):
         if (after := b"".join(answers)) != before:
@@ -305,13 +308,15 @@ def pselect(
 
 def _select(thread: Thread, count: int, sets: tuple[int, ...], duration: int | None) -> int | None:
     """Update the three descriptor sets and return the number of ready ones, or wait up to `duration`."""
-    process, size = thread.process, (number(count) + 63) // 64 * 8
+    process = thread.process
+    size = (number(count) + 63) // 64 * 8
     asked = [
         int.from_bytes(process.read(set_address, size), "little") if set_address else 0
         for set_address in sets
     ]
     named = [fd for fd in range(number(count)) if any(bits >> fd & 1 for bits in asked)]
-    found, ready = [0, 0, 0], 0
+    found = [0, 0, 0]
+    ready = 0
     for fd in named:
         bits = ready_for(thread, fd)
         if bits & NVAL:
@@ -345,7 +350,9 @@ class IntervalTimer:
 
     def __init__(self, node: ProcessNode, process: Process, sent: int) -> None:
         """Create a disarmed timer that sends the signal with the number `sent` to a process."""
-        self._node, self._process, self._sent = node, process, sent
+        self._node = node
+        self._process = process
+        self._sent = sent
         self.at: int | None = None
         self.every = 0
 
@@ -361,14 +368,16 @@ class IntervalTimer:
 
 def _set_timer(thread: Thread, which: int, first: int, every: int) -> tuple[int, int]:
     """Set one of a process's interval timers, and return its previous (remaining time, interval)."""
-    node, interval_timers = node_of(thread), thread.process.interval_timers
+    node = node_of(thread)
+    interval_timers = thread.process.interval_timers
     bell = interval_timers.get(which)
     if bell is None:
         bell = interval_timers[which] = IntervalTimer(node, thread.process, _SIGNALS[which])
         node.alarms.append(bell)
     left = 0 if bell.at is None else max(1, bell.at - node.time.now)
     before = left, bell.every
-    bell.at, bell.every = node.time.now + first if first else None, every
+    bell.at = node.time.now + first if first else None
+    bell.every = every
     return before
 
 

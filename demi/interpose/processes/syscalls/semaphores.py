@@ -16,15 +16,20 @@ from demi.interpose.processes.syscalls.basic import Handler, node_of, number, re
 from demi.linux.calls import IS_ARM64
 from demi.linux.constants import IPC_CREAT, IPC_EXCL, IPC_RMID, IPC_SET, IPC_STAT
 
-_IPC_NOWAIT, _SEM_UNDO = 0o4000, 0x1000
+_IPC_NOWAIT = 0o4000
+_SEM_UNDO = 0x1000
 _GETPID, _GETVAL, _GETALL, _GETNCNT, _GETZCNT, _SETVAL, _SETALL = range(11, 18)
-_SEMAPHORES_MAX, _OPERATIONS_MAX, _VALUE_MAX = 32000, 500, 32767
+_SEMAPHORES_MAX = 32000
+_OPERATIONS_MAX = 500
+_VALUE_MAX = 32767
 _OPERATION = struct.Struct("<Hhh")  # the semaphore, what to add to it, and flags
 _STATUS = struct.Struct("<i5I40xQ16x" if IS_ARM64 else "<i5I56xQ16x")  # without its times
 
 
 def semget(thread: Thread, key: int, count: int, flags: int, *_: int) -> int:
-    sets, key, count = node_of(thread).semaphores, number(key), number(count)
+    sets = node_of(thread).semaphores
+    key = number(key)
+    count = number(count)
     if not 0 <= count <= _SEMAPHORES_MAX:
         return -errno.EINVAL
     for which, found in enumerate(sets):
@@ -54,7 +59,8 @@ def semop(thread: Thread, which: int, address: int, count: int, *_: int) -> int 
 def semtimedop(
     thread: Thread, which: int, address: int, count: int, timeout: int, *_: int
 ) -> int | None:
-    node, found = node_of(thread), _find(thread, which)
+    node = node_of(thread)
+    found = _find(thread, which)
     if found is None or not count:
         return -errno.EINVAL
     if count > _OPERATIONS_MAX:
@@ -71,7 +77,8 @@ def semtimedop(
         return -errno.EAGAIN
     if timeout and thread.deadline is None:
         node.sleep(thread, node.time.now + read_time(thread, timeout))
-    thread.name, found.waiting[thread] = "semop", operations
+    thread.name = "semop"
+    found.waiting[thread] = operations
     return None
 
 
@@ -87,7 +94,8 @@ def _perform(
         if value > _VALUE_MAX:
             return -errno.ERANGE
     for index, change, flags in operations:
-        found.values[index], found.last_users[index] = values[index], process.number
+        found.values[index] = values[index]
+        found.last_users[index] = process.number
         if flags & _SEM_UNDO:
             changes = found.undo.setdefault(process.number, {})
             changes[index] = changes.get(index, 0) - change
@@ -104,7 +112,8 @@ def _waiters(node: ProcessNode, found: SemaphoreSet) -> list[Thread]:
 
 def _serve_waiters(node: ProcessNode, found: SemaphoreSet) -> bool:
     """Perform the waiting operations that have become possible, and return whether there was one."""
-    waiters, served = _waiters(node, found), False
+    waiters = _waiters(node, found)
+    served = False
     while True:
         for thread in waiters:
             if (result := _perform(found, thread.process, found.waiting[thread])) is not None:
@@ -131,8 +140,11 @@ def undo_for_ended(node: ProcessNode) -> bool:
 
 
 def semctl(thread: Thread, which: int, index: int, command: int, argument: int, *_: int) -> int:
-    node, process, found = node_of(thread), thread.process, _find(thread, which)
-    index, command = number(index), number(command) & 0xFF
+    node = node_of(thread)
+    process = thread.process
+    found = _find(thread, which)
+    index = number(index)
+    command = number(command) & 0xFF
     if found is None:
         return -errno.EINVAL
     every = struct.Struct(f"<{len(found.values)}H")
@@ -172,7 +184,8 @@ def _set(thread: Thread, found: SemaphoreSet, values: dict[int, int]) -> int:
     if not all(0 <= value <= _VALUE_MAX for value in values.values()):
         return -errno.ERANGE
     for index, value in values.items():
-        found.values[index], found.last_users[index] = value, thread.process.number
+        found.values[index] = value
+        found.last_users[index] = thread.process.number
         for changes in found.undo.values():
             changes.pop(index, None)
     _serve_waiters(node_of(thread), found)

@@ -35,7 +35,8 @@ _SECOND = 10**9
 
 def shmget(thread: Thread, key: int, size: int, flags: int, *_: int) -> int:
     """Answer `shmget` by finding or creating a file-backed segment."""
-    node, key = node_of(thread), number(key)
+    node = node_of(thread)
+    key = number(key)
     found = next(
         (segment for segment in node.segments.values() if key and segment.key == key), None
     )
@@ -68,7 +69,9 @@ def _date(node: ProcessNode) -> int:
 
 def shmat(thread: Thread, which: int, address: int, flags: int, *_: int) -> int:
     """Answer `shmat` by mapping the segment's file into the process."""
-    node, tracee, process = node_of(thread), thread.tracee, thread.process
+    node = node_of(thread)
+    tracee = thread.tracee
+    process = thread.process
     segment = node.segments.get(number(which))
     if segment is None:
         return -errno.EINVAL
@@ -83,7 +86,8 @@ def shmat(thread: Thread, which: int, address: int, flags: int, *_: int) -> int:
     rights = mmap.PROT_READ if reads else mmap.PROT_READ | mmap.PROT_WRITE
     result = tracee.make("mmap", address, segment.size, rights, how, descriptor, 0)
     tracee.make("close", descriptor)
-    segment.attached, segment.last = _date(node), process.number
+    segment.attached = _date(node)
+    segment.last = process.number
     return result
 
 
@@ -112,7 +116,8 @@ def shmdt(thread: Thread, address: int, *_: int) -> int:
         if mapping.first == address and mapping.inode in segments:
             result = thread.tracee.make("munmap", address, mapping.last - mapping.first)
             segment = segments[mapping.inode]
-            segment.detached, segment.last = _date(node), thread.process.number
+            segment.detached = _date(node)
+            segment.last = thread.process.number
             _forget_unused(node)
             return result
     return -errno.EINVAL
@@ -120,14 +125,16 @@ def shmdt(thread: Thread, address: int, *_: int) -> int:
 
 def shmctl(thread: Thread, which: int, command: int, address: int, *_: int) -> int:
     """Answer `shmctl` for IPC_RMID, IPC_SET and IPC_STAT."""
-    node, process = node_of(thread), thread.process
+    node = node_of(thread)
+    process = thread.process
     _forget_unused(node)
     segment = node.segments.get(number(which))
     if segment is None:
         return -errno.EINVAL
     command = number(command) & 0xFF
     if command == IPC_RMID:
-        segment.key, segment.removed = 0, True
+        segment.key = 0
+        segment.removed = True
         _forget_unused(node)
         return 0
     if command == IPC_SET:  # This sets the owner and the permissions.

@@ -22,7 +22,8 @@ MOST = 64  # the highest signal number
 
 def _named(thread: Thread, wanted: int) -> list[Process]:
     """Return the processes that the `pid` argument of `kill` refers to."""
-    processes, own = node_of(thread).processes, thread.process
+    processes = node_of(thread).processes
+    own = thread.process
     if wanted == 1 and own.root is not None:  # In a container, that is its own program.
         return [process for process in processes if process is node_of(thread).main]
     if wanted > 0:
@@ -34,7 +35,8 @@ def _named(thread: Thread, wanted: int) -> list[Process]:
 
 def kill(thread: Thread, wanted: int, sent: int, *_: int) -> int | None:
     """Answer `kill` for the virtual process ids of this node."""
-    wanted, sent = number(wanted), number(sent)
+    wanted = number(wanted)
+    sent = number(sent)
     if not 0 <= sent <= MOST:
         return -errno.EINVAL
     targets = _named(thread, wanted)
@@ -53,7 +55,8 @@ def send_to(
     thread: Thread, process: Process, sent: int, code: int, only: Thread | None = None
 ) -> None:
     """Send a signal from a thread to a process, or to its thread `only`; `code` is the `si_code`."""
-    node, own = node_of(thread), thread.process
+    node = node_of(thread)
+    own = thread.process
     user = own.owner()[0]
     if sent == signal.SIGKILL or send(node, process, sent, (own.number, code, user), only):
         end(node, process, sent)
@@ -86,7 +89,8 @@ def pause(thread: Thread, *_: int) -> int | None:
 
 def rt_sigsuspend(thread: Thread, mask_at: int, *_: int) -> int | None:
     """Answer `rt_sigsuspend` by waiting with a temporary signal mask."""
-    thread.mask_at, thread.name = mask_at, "signal"
+    thread.mask_at = mask_at
+    thread.name = "signal"
     return None
 
 
@@ -103,7 +107,8 @@ def rt_sigtimedwait(
     thread: Thread, wanted_at: int, info_at: int, timeout: int, *_: int
 ) -> int | None:
     """Answer `rt_sigtimedwait`, with its timeout in virtual time."""
-    process, node = thread.process, node_of(thread)
+    process = thread.process
+    node = node_of(thread)
     wanted = process.signals_at(wanted_at)
     if thread.masks().pending & wanted and (info := _take(thread, wanted)):
         if info_at:
@@ -114,13 +119,15 @@ def rt_sigtimedwait(
         if thread.expired or not duration:
             return -errno.EAGAIN
         node.sleep(thread, node.time.now + duration)
-    thread.awaited, thread.name = wanted, "signal"
+    thread.awaited = wanted
+    thread.name = "signal"
     return None
 
 
 def signalfd4(thread: Thread, fd: int, mask_at: int, size: int, flags: int = 0, *_: int) -> int:
     """Answer `signalfd4` by creating a simulated signalfd or changing its mask."""
-    process, mask = thread.process, thread.process.signals_at(mask_at)
+    process = thread.process
+    mask = thread.process.signals_at(mask_at)
     mask &= ~(bit(signal.SIGKILL) | bit(signal.SIGSTOP))
     if number(fd) < 0:
         opened = OpenFileDescription(

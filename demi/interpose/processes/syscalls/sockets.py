@@ -72,7 +72,8 @@ from demi.machine.udp import UdpSocket
 
 MAPPED = AF_INET6 | 1 << 16  # IPv4-mapped IPv6 addresses (RFC 4291, 2.5.5.2)
 _MAPPED = b"\0" * 10 + b"\xff\xff"
-_EVERYWHERE, _HERE = ("::", "0.0.0.0"), ("::1", "127.0.0.1")
+_EVERYWHERE = ("::", "0.0.0.0")
+_HERE = ("::1", "127.0.0.1")
 _KNOWN = 1024  # the size of the caches of converted addresses
 # The IPv4 equivalents of the IPv6 wildcard and loopback addresses.
 _SHORT = dict((_EVERYWHERE, _HERE))
@@ -152,16 +153,20 @@ def write_address(process: Process, address: int, size_at: int, family: int, nam
         process.put(size_at, len(data))
 
 
-_MAX_REFUSALS, _RETRY_GAP_NS, _REFUSAL_NS = 100, 1_000_000, 100_000_000
+_MAX_REFUSALS = 100
+_RETRY_GAP_NS = 1_000_000
+_REFUSAL_NS = 100_000_000
 """After so many refused connections that are at most so far apart, each further one takes so long."""
-_ONLY_IPV6, _LINGER = (IPPROTO_IPV6, IPV6_V6ONLY), (SOL_SOCKET, SO_LINGER)
+_ONLY_IPV6 = (IPPROTO_IPV6, IPV6_V6ONLY)
+_LINGER = (SOL_SOCKET, SO_LINGER)
 _SWITCHES = {
     _ONLY_IPV6,
     *((SOL_SOCKET, option) for option in (SO_REUSEADDR, SO_BROADCAST, SO_KEEPALIVE, SO_REUSEPORT)),
     *((IPPROTO_TCP, option) for option in (TCP_NODELAY, TCP_CORK)),
 }
 """Options that read as 0 or 1, whatever number was set."""
-_REUSE, _SHARE = (SOL_SOCKET, SO_REUSEADDR), (SOL_SOCKET, SO_REUSEPORT)
+_REUSE = (SOL_SOCKET, SO_REUSEADDR)
+_SHARE = (SOL_SOCKET, SO_REUSEPORT)
 _INHERITED = (
     (SOL_SOCKET, SO_KEEPALIVE),
     *(
@@ -193,7 +198,8 @@ class Socket(OpenFileDescription):
         """Wrap a simulated socket with its address family, socket type and non-blocking flag."""
         super().__init__(pollable, O_RDWR | flags & O_NONBLOCK)
         self.family = self.form = family
-        self.kind, self.patience = kind, [0, 0]
+        self.kind = kind
+        self.patience = [0, 0]
         self.options: dict[tuple[int, int], bytes] = {}
 
     def writes(self, family: int) -> None:
@@ -210,7 +216,8 @@ def found(thread: Thread, fd: int) -> Socket | None:
 
 def no_socket(thread: Thread, fd: int) -> int:
     """Return -ENOTSOCK for an open descriptor that is not a socket, or -EBADF for a closed one."""
-    process, fd = thread.process, number(fd)
+    process = thread.process
+    fd = number(fd)
     there = fd in process.files or os.path.lexists(f"/proc/{process.pid}/fd/{fd}")
     return -errno.ENOTSOCK if there else -errno.EBADF
 
@@ -250,7 +257,9 @@ def socket(thread: Thread, family: int, kind: int, protocol: int, *_: int) -> in
 
 def socketpair(thread: Thread, family: int, kind: int, protocol: int, address: int, *_: int) -> int:
     """Answer `socketpair` with two connected simulated Unix sockets."""
-    process, node, plain = thread.process, node_of(thread), kind & SOCK_TYPE_MASK
+    process = thread.process
+    node = node_of(thread)
+    plain = kind & SOCK_TYPE_MASK
     if family != AF_UNIX:
         return -errno.EOPNOTSUPP if family in (AF_INET, AF_INET6) else -errno.EAFNOSUPPORT
     if plain not in (SOCK_STREAM, SOCK_DGRAM, SOCK_SEQPACKET):

@@ -37,15 +37,18 @@ SEEDS_ALIKE = 32
 _CLOCK_READS = numbers_with(Trait.READS_CLOCK)
 _NEVER_NOTICED = _CLOCK_READS | numbers_with(Trait.STARTUP)
 _UNNOTICED_ON_SIMULATED_FILES = numbers_with(Trait.SETS_UP)
-_BY_DESCRIPTOR, _FCNTL = numbers_with(Trait.BY_DESCRIPTOR), NUMBERS["fcntl"]
+_BY_DESCRIPTOR = numbers_with(Trait.BY_DESCRIPTOR)
+_FCNTL = NUMBERS["fcntl"]
 _EPOLL_WAITS = numbers_of("epoll_wait", "epoll_pwait")
-_SOCKET, _CONNECT = NUMBERS["socket"], NUMBERS["connect"]
+_SOCKET = NUMBERS["socket"]
+_CONNECT = NUMBERS["connect"]
 _STDERR = 2
 _OPENS = dict.fromkeys(numbers_of("open"), 0) | {NUMBERS["openat"]: 1}
 """The position of the path, which the flags follow."""
 _QUERIES = {NUMBERS["fcntl"]: {F_GETFD, F_GETFL}, NUMBERS["ioctl"]: {TCGETS, TIOCGWINSZ}}
 """Commands that change nothing."""
-_FUTEX, _FUTEX_WAKES = NUMBERS["futex"], {FUTEX_WAKE, FUTEX_WAKE_BITSET}
+_FUTEX = NUMBERS["futex"]
+_FUTEX_WAKES = {FUTEX_WAKE, FUTEX_WAKE_BITSET}
 _WRITING_FLAGS = os.O_WRONLY | os.O_RDWR | os.O_CREAT | os.O_TRUNC
 _KERNEL_FOLDERS = "/proc", "/dev", "/sys"
 _MAX_RUNTIME_BYTES = 24  # A runtime draws at most this much for its hash tables and canaries.
@@ -76,7 +79,8 @@ class StartupState:
         if not (is_for_runtime or self._has_own_stream):
             node: Any = process.host
             name = f"{node.name}/{node.epoch}/{process.number}/young"
-            self._random, self._has_own_stream = Stream(stream_seed(self._block, name)), True
+            self._random = Stream(stream_seed(self._block, name))
+            self._has_own_stream = True
         return self._random.randbytes(size)
 
     def note_counter_read(self, process: Process, address: int) -> None:
@@ -91,7 +95,8 @@ class StartupState:
         """End the process's start-up phase if other processes can notice the system call that a thread is
         about to make. Return whether the phase has ended.
         """
-        process, is_over = thread.process, not _is_unnoticed(thread)
+        process = thread.process
+        is_over = not _is_unnoticed(thread)
         self.has_read_clock |= thread.tracee.number in _CLOCK_READS
         if self.traps_clock and (is_over or self.has_read_clock):
             self.traps_clock = False
@@ -111,15 +116,18 @@ def find_loader_at(process: Process, address: int, names: tuple[str, ...] = ("ld
 
 def _is_unnoticed(thread: Thread) -> bool:
     """Return whether no other process can notice the call that a thread is about to make."""
-    process, tracee = thread.process, thread.tracee
-    call, descriptor = tracee.number, number(tracee.argument(0))
+    process = thread.process
+    tracee = thread.tracee
+    call = tracee.number
+    descriptor = number(tracee.argument(0))
     is_simulated = descriptor > _STDERR and descriptor in process.files
     if call in _NEVER_NOTICED:
         return True
     if call in _BY_DESCRIPTOR and descriptor > _STDERR and not is_simulated:
         return call != _FCNTL or tracee.argument(1) not in (*LOCK_QUERIES, *NON_BLOCKING_COMMAND)
     if call in _OPENS:
-        path, flags = process.text(tracee.argument(_OPENS[call])), tracee.argument(_OPENS[call] + 1)
+        path = process.text(tracee.argument(_OPENS[call]))
+        flags = tracee.argument(_OPENS[call] + 1)
         is_constant = path in SAME_EVERYWHERE or not path.startswith(_KERNEL_FOLDERS)
         return is_constant and not flags & _WRITING_FLAGS
     if call == _FUTEX:
@@ -137,5 +145,6 @@ def _is_unnoticed(thread: Thread) -> bool:
 def _is_missing_socket(process: Process, pointer: int, size: int) -> bool:
     """Return whether an address names a Unix socket that does not exist, such as that of nscd."""
     address = process.read(pointer, min(size, 110))
-    is_unix, path = address[:2] == AF_UNIX.to_bytes(2, "little"), address[2:].partition(b"\0")[0]
+    is_unix = address[:2] == AF_UNIX.to_bytes(2, "little")
+    path = address[2:].partition(b"\0")[0]
     return is_unix and bool(path) and find(process, os.fsdecode(path)) is None

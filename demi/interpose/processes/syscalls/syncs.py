@@ -106,12 +106,14 @@ def write_and_sync(
 
 def save_write(thread: Thread, fd: int, offset: int, result: int, *, appends: bool = False) -> int:
     """Save the range of a synchronous write that has returned `result`, and return the call's result."""
-    node, pid = node_of(thread), thread.process.pid
+    node = node_of(thread)
+    pid = thread.process.pid
     if node.legacy.syncs_whole_files:
         return result if result < 0 else fsync(thread, fd) or result
     if result > 0 and node.saves_syncs:
         link = f"/proc/{pid}/fd/{number(fd)}"
-        status, state = os.stat(link), read_state(pid, number(fd))
+        status = os.stat(link)
+        state = read_state(pid, number(fd))
         if appends or state.flags & os.O_APPEND:
             offset = status.st_size - result
         elif not 0 <= offset < 1 << 63:
@@ -137,7 +139,8 @@ def begin_to_write(thread: Thread, *_: int) -> int:
 
 def sync(thread: Thread, *_: int) -> int:
     """Answer `sync` by saving the state of all the node's files for a later power loss."""
-    node, root = node_of(thread), thread.process.root
+    node = node_of(thread)
+    root = thread.process.root
     if node.saves_syncs:
         node.network.kernel.by_address[thread.server or node.name].synced.sync_all()
         for folder in root.mounts.values() if root else ():
@@ -156,7 +159,8 @@ def msync(thread: Thread, address: int, size: int, flags: int, *_: int) -> int |
         return -errno.EIO
     having = "" if node.legacy.syncs_whole_files else SHARED
     for mapping in mapped(thread.process.pid, having) if node.saves_syncs else ():
-        start, end = max(address, mapping.first), min(address + size, mapping.last)
+        start = max(address, mapping.first)
+        end = min(address + size, mapping.last)
         if node.legacy.syncs_whole_files:
             if mapping.first <= address < mapping.last:
                 node.synced.sync(mapping.inode)

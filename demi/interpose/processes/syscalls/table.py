@@ -58,7 +58,8 @@ _BY_NAME = {name: handler for family in FAMILIES for name, handler in family.HAN
 
 def _unsupported(thread: Thread, *_: int) -> int:
     """Raise the error for a call that every Linux has, so that programs have no fallback for it."""
-    node, name = node_of(thread), name_of(thread.tracee.number)
+    node = node_of(thread)
+    name = name_of(thread.tracee.number)
     raise TargetError(
         f"a program of {node.name} makes the system call {name}, which is not supported",
         where=stack_of(thread) + (f"; said last: {node.last}" if node.last else ""),

@@ -62,7 +62,9 @@ from demi.linux.constants import (
 
 def clone(thread: Thread, *arguments: int) -> int | None:
     """Emulate the `clone` system call for a traced thread."""
-    flags, parent_at, child_at = arguments[0], arguments[2], arguments[abi.CLONE_CHILD_TID]
+    flags = arguments[0]
+    parent_at = arguments[2]
+    child_at = arguments[abi.CLONE_CHILD_TID]
     thread.tracee.set_argument(0, flags & ~CLONE_PIDFD)
     made = _create_task(thread, flags, parent_at, child_at, parent_at)
     thread.tracee.set_argument(0, flags)
@@ -88,24 +90,29 @@ def _create_task(
     thread: Thread, flags: int, parent_at: int, child_at: int, handle_at: int
 ) -> int | None:
     """Let the kernel create a thread or process, give it a virtual id, and keep it stopped until its turn."""
-    tracee, parent, node = thread.tracee, thread.process, node_of(thread)
+    tracee = thread.tracee
+    parent = thread.process
+    node = node_of(thread)
     status = tracee.go_on(changed=True, to_exit=True)
     event = status >> 16
     if not event:
         return tracee.result  # Without a ptrace event, the call has failed.
     tid = tracee.message()
     os.waitpid(tid, WALL)
-    process, new_number = parent, node.number()
+    process = parent
+    new_number = node.number()
     if not flags & CLONE_THREAD:
         process = Process(tid, new_number, open_memory(tid), node, parent)
         for descriptor, opened in parent.files.items():
             opened.links += 1
             process.files[descriptor] = opened
             process.is_worker &= not getattr(opened.pollable, "joined", False)
-        process.has_input, parent.childless = parent.has_input, False
+        process.has_input = parent.has_input
+        parent.childless = False
         shares = event == PTRACE_EVENT_VFORK or flags & CLONE_VM
         process.sites = parent.sites if shares else {**parent.sites}
-        process.closed_by_exec, process.low = {*parent.closed_by_exec}, {*parent.low}
+        process.closed_by_exec = {*parent.closed_by_exec}
+        process.low = {*parent.low}
         node.begins(process)
     else:
         watch(process.pid)
@@ -195,7 +202,8 @@ def waitid(
             return -errno.EBADF
         if process.parent is not thread.process:
             return -errno.ECHILD
-        kind, wanted = P_PID, process.number
+        kind = P_PID
+        wanted = process.number
     child = _find_exited_child(thread, kind, number(wanted), keep=bool(options & WNOWAIT))
     if child is None:
         if address and options & WNOHANG:
@@ -225,7 +233,8 @@ def _find_exited_child(
 
 def _wait_for_child(thread: Thread, options: int) -> int | None:
     """Handle a wait without an ended child: fail with ECHILD, return 0 for WNOHANG, or block."""
-    node, process = node_of(thread), thread.process
+    node = node_of(thread)
+    process = thread.process
     if not any(child.parent is process for child in node.processes):
         process.childless = not process.children
         return -errno.ECHILD
@@ -263,8 +272,10 @@ def futex(
     thread: Thread, address: int, operation: int, value: int, timeout: int, other: int, third: int
 ) -> int | None:
     """Answer `futex`: wait, wake, requeue and wake-op."""
-    what, value = operation & FUTEX_COMMAND, value & _ALL
-    process, node = thread.process, node_of(thread)
+    what = operation & FUTEX_COMMAND
+    value = value & _ALL
+    process = thread.process
+    node = node_of(thread)
     if what in (FUTEX_WAIT, FUTEX_WAIT_BITSET):
         if thread.expired:
             thread.cancel(0)
@@ -298,7 +309,8 @@ def _wait(
     """Queue a thread on a futex if the word still has the expected value; return None while it waits."""
     if thread.futex is not None:  # The call is being retried, but the thread is still queued.
         return None
-    node, process = node_of(thread), thread.process
+    node = node_of(thread)
+    process = thread.process
     if process.word(address) != value:
         return -errno.EAGAIN
     until = read_time(thread, timeout) if timeout else 0
@@ -315,7 +327,8 @@ def _wait(
     key = futex_key(process, address, not operation & FUTEX_PRIVATE_FLAG)
     thread.futex = node.futexes.setdefault(key, [])
     thread.futex.append(thread)
-    thread.bits, thread.name = bits, "futex"
+    thread.bits = bits
+    thread.name = "futex"
     process.last_futex = address
     if timeout and thread is process.monitor:
         note_parking(node, thread)
@@ -326,9 +339,12 @@ def _wake_op(
     thread: Thread, keys: tuple[FutexKey, FutexKey], first: int, second: int, other: int, coded: int
 ) -> int:
     """Carry out FUTEX_WAKE_OP: modify the second word, wake the first futex, and conditionally the second."""
-    process, node = thread.process, node_of(thread)
-    how, test = coded >> 28 & 7, coded >> 24 & 15
-    operand, against = (coded >> 12 & 0xFFF), coded & 0xFFF
+    process = thread.process
+    node = node_of(thread)
+    how = coded >> 28 & 7
+    test = coded >> 24 & 15
+    operand = coded >> 12 & 0xFFF
+    against = coded & 0xFFF
     if coded >> 28 & 8:
         operand = 1 << operand
     old = process.word(other)

@@ -81,7 +81,8 @@ def _fill(process: Process, buffers: Buffers, data: bytes, skipped: int = 0) -> 
             skipped -= size
             continue
         process.write(address + skipped, data[done : done + size - skipped])
-        done, skipped = done + size - skipped, 0
+        done = done + size - skipped
+        skipped = 0
     return min(done, len(data))
 
 
@@ -103,7 +104,9 @@ def _receive_from(
     thread: Thread, opened: OpenFileDescription, buffers: Buffers, flags: int
 ) -> tuple[int | None, Received | None]:
     """Read from a TCP socket, pipe or Unix socket into buffers; see `receive`."""
-    pollable, process, peek = opened.pollable, thread.process, flags & MSG_PEEK != 0
+    pollable = opened.pollable
+    process = thread.process
+    peek = flags & MSG_PEEK != 0
     wired = isinstance(pollable, NodeSocket)
     local = not wired and isinstance(pollable, NodeUnix)
     if wired and pollable.serving:  # A thread that reads a request now works on its behalf.
@@ -170,7 +173,8 @@ def receive(  # noqa: PLR0912 - one branch for each kind of descriptor
     thread: Thread, opened: OpenFileDescription, buffers: Buffers, flags: int
 ) -> tuple[int | None, Any]:
     """Read from any simulated descriptor; return (the call's result or None to wait, the sender)."""
-    pollable, process = opened.pollable, thread.process
+    pollable = opened.pollable
+    process = thread.process
     if flags & MSG_ERRQUEUE:  # The error queue is always empty.
         return -errno.EAGAIN, None
     if isinstance(pollable, _READ):
@@ -196,7 +200,8 @@ def receive(  # noqa: PLR0912 - one branch for each kind of descriptor
             return _fill(process, buffers, _WORD.pack(value)), None
     elif isinstance(pollable, ProcessTimer):
         if pollable.rung:
-            value, pollable.rung = pollable.rung, 0
+            value = pollable.rung
+            pollable.rung = 0
             pollable.changed()
             return _fill(process, buffers, _WORD.pack(value)), None
     elif isinstance(pollable, RandomDevice):
@@ -252,7 +257,9 @@ def _send_to(
 
     `sent` holds descriptors to pass with the first byte.
     """
-    pollable, process, parcel = opened.pollable, thread.process, None
+    pollable = opened.pollable
+    process = thread.process
+    parcel = None
     wired = isinstance(pollable, NodeSocket)
     local = not wired and isinstance(pollable, NodeUnix)
     if local:
@@ -326,7 +333,8 @@ def writev(thread: Thread, fd: int, address: int, count: int, *_: int) -> int | 
 
 def _write(thread: Thread, fd: int, buffers: Buffers) -> int | None:
     """Write buffers to a simulated descriptor, or pass a real one to the kernel."""
-    opened, process = _open_file_of(thread, fd), thread.process
+    opened = _open_file_of(thread, fd)
+    process = thread.process
     if opened is None:
         return write_file(thread, fd)
     if opened.flags & O_ACCMODE == os.O_RDONLY:
@@ -360,7 +368,8 @@ def sendto(
     thread: Thread, fd: int, address: int, size: int, flags: int, name: int, name_size: int
 ) -> int | None:
     """Emulate the `sendto` system call for a traced thread."""
-    opened, process = _open_file_of(thread, fd), thread.process
+    opened = _open_file_of(thread, fd)
+    process = thread.process
     if not isinstance(opened, Socket):
         return no_socket(thread, fd)
     to = read_destination(thread, name, name_size)[1] if name else None
@@ -369,7 +378,8 @@ def sendto(
 
 def recvmsg(thread: Thread, fd: int, header_address: int, flags: int, *_: int) -> int | None:
     """Answer `recvmsg`, including passed descriptors and credentials."""
-    opened, process = _open_file_of(thread, fd), thread.process
+    opened = _open_file_of(thread, fd)
+    process = thread.process
     if not isinstance(opened, Socket):
         return no_socket(thread, fd)
     name, _, vector, count, control, room, _ = _HEADER.unpack(
@@ -382,13 +392,15 @@ def recvmsg(thread: Thread, fd: int, header_address: int, flags: int, *_: int) -
     result, sender = receive(thread, opened, buffers, flags)
     if result is None or result < 0:
         return result
-    size, named = 0, _named(sender)
+    size = 0
+    named = _named(sender)
     if name and named is not None:
         address = pack_address(opened.form, named)
         process.write(name, address[: process.word(header_address + 8)])
         size = len(address)
     process.put(header_address + 8, size)
-    who, used = b"", 0
+    who = b""
+    used = 0
     if isinstance(sender, Received) and isinstance(opened.pollable, NodeUnix):
         if opened.pollable.tells:
             who = sender.with_it.owner if sender.with_it is not None else _NOBODY
@@ -403,7 +415,8 @@ def recvmsg(thread: Thread, fd: int, header_address: int, flags: int, *_: int) -
 
 def sendmsg(thread: Thread, fd: int, address: int, flags: int, *_: int) -> int | None:
     """Answer `sendmsg`, including passed descriptors."""
-    opened, process = _open_file_of(thread, fd), thread.process
+    opened = _open_file_of(thread, fd)
+    process = thread.process
     if not isinstance(opened, Socket):
         return no_socket(thread, fd)
     name, size, vector, count, control, room, _ = _HEADER.unpack(
@@ -447,7 +460,9 @@ def _for_each_message(
 
 def sendfile(thread: Thread, out: int, source: int, offset: int, size: int, *_: int) -> int | None:
     """Answer `sendfile` from a real file to a simulated descriptor; other mixes fail with EINVAL."""
-    to, process, tracee = _open_file_of(thread, out), thread.process, thread.tracee
+    to = _open_file_of(thread, out)
+    process = thread.process
+    tracee = thread.tracee
     if to is None and _open_file_of(thread, source) is None:
         return PASS if node_of(thread).legacy.syncs_whole_files else write_file(thread, out)
     if to is None or _open_file_of(thread, source) is not None:
@@ -477,7 +492,8 @@ def splice(
     thread: Thread, source: int, source_at: int, out: int, out_at: int, size: int, flags: int
 ) -> int | None:
     """Answer `splice` where at least one descriptor is simulated; data is consumed only once written."""
-    reads, writes = _open_file_of(thread, source), _open_file_of(thread, out)
+    reads = _open_file_of(thread, source)
+    writes = _open_file_of(thread, out)
     if reads is None and writes is None:
         return PASS
     if reads is None:
@@ -506,7 +522,8 @@ def splice(
 
 def _to_file(thread: Thread, data: bytes, out: int, offset: int) -> int:
     """Write data to a process's real file, at the offset stored at `offset` or else at its position."""
-    process, tracee = thread.process, thread.tracee
+    process = thread.process
+    tracee = thread.tracee
     if offset:
         position = int.from_bytes(process.read(offset, 8), "little", signed=True)
     else:

@@ -50,7 +50,9 @@ class NodeUnix(UnixSocket):
     def __init__(self, node: ProcessNode, kind: int, owner: bytes) -> None:
         """Create a node's Unix socket of the socket type `kind`, with its owner's credentials."""
         super().__init__(node.unix, kind)
-        self.host, self.owner, self.tells = node, owner, False
+        self.host = node
+        self.owner = owner
+        self.tells = False
         self.watch: list[Thread] = []
         if node.network.rules.drops_without_reset:
             self.most = _ENDLESS
@@ -67,7 +69,8 @@ class NodeUnix(UnixSocket):
     def like(self) -> NodeUnix:
         """Create another Unix socket of the same kind, owner and settings."""
         made = NodeUnix(self.host, self.kind, self.owner)
-        made.most, made.tells = self.most, self.tells
+        made.most = self.most
+        made.tells = self.tells
         return made
 
 

@@ -37,7 +37,8 @@ class OneCore:
 
         Linux cannot move a pinned thread, so two searches on one core would stay there beside an idle one.
         """
-        (ran, waited), earlier = _read_scheduling(), self._scheduling
+        ran, waited = _read_scheduling()
+        earlier = self._scheduling
         self._scheduling = ran, waited
         self._one = {current_core()} & self._all or self._all
         if waited - earlier[1] > BUSY_SHARE * (ran - earlier[0]) > 0 and not self.entered:

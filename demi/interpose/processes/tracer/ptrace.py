@@ -40,7 +40,8 @@ from demi.linux.constants import (
     PTRACE_SYSCALL_INFO_ENTRY,
 )
 
-SYS_PTRACE, SYS_WAIT4 = NUMBERS["ptrace"], NUMBERS["wait4"]
+SYS_PTRACE = NUMBERS["ptrace"]
+SYS_WAIT4 = NUMBERS["wait4"]
 _CALL_INFO = 88  # the size of `struct ptrace_syscall_info`
 OPTIONS = (
     PTRACE_O_TRACESYSGOOD
@@ -65,7 +66,8 @@ def _load_helpers() -> tuple[Any, Any, Any]:
     code, entries = machine_code.load("calls")
     memory = executable(code)
     start = ctypes.addressof(memory)
-    place, size = ctypes.c_void_p, ctypes.c_long
+    place = ctypes.c_void_p
+    size = ctypes.c_long
     begin = ctypes.CFUNCTYPE(ctypes.c_long, place, size, place, place)(
         start + entries["begin_process"]
     )
@@ -156,7 +158,8 @@ class Tracee(Registers):
     def __init__(self, tid: int) -> None:
         """Prepare the register buffer and the ptrace calls for the thread with this real id."""
         super().__init__(tid)
-        self._resume, self.at_calls = PTRACE_CONT, False
+        self._resume = PTRACE_CONT
+        self.at_calls = False
         self._made = False  # see `is_made`
         self._status = ctypes.c_uint()
         write, read = self.transfer_requests()
@@ -195,7 +198,8 @@ class Tracee(Registers):
         calls[12] = sig  # Words 9 and 12 are the request and the signal of the call that resumes.
         calls[9] = PTRACE_SYSCALL if to_exit else self._resume
         self._run(self._from[0 if changed else 1], 4 if changed else 3)
-        calls[12], calls[9] = 0, self._resume
+        calls[12] = 0
+        calls[9] = self._resume
         return self._status.value if calls[23] > 0 else self._wait()
 
     def step_singly(self, on: bool) -> None:
@@ -259,8 +263,10 @@ class Tracee(Registers):
 
     @contextmanager
     def _blocking_signals(self) -> Iterator[None]:
-        mask, everything = ctypes.c_ulonglong(), ctypes.c_ulonglong(_ALL_SIGNALS)
-        ptrace, size = libc().ptrace, ctypes.sizeof(mask)
+        mask = ctypes.c_ulonglong()
+        everything = ctypes.c_ulonglong(_ALL_SIGNALS)
+        ptrace = libc().ptrace
+        size = ctypes.sizeof(mask)
         ptrace(PTRACE_GETSIGMASK, self.tid, size, ctypes.addressof(mask))
         ptrace(PTRACE_SETSIGMASK, self.tid, size, ctypes.addressof(everything))
         yield

@@ -45,7 +45,8 @@ from demi.linux.traits import Trait
 
 FIRST_FD = 512
 """The first simulated descriptor; the limit on open files keeps the kernel's descriptors below it."""
-MORE_FILES, MOST_FILES = 1536, 4096
+MORE_FILES = 1536
+MOST_FILES = 4096
 """The range for the real files of a program that needs more; it is told the upper end as its limit."""
 _STOPS_ANYWAY = Trait.READS_LINK | Trait.CHANGES_RIGHTS
 _BY_DESCRIPTOR = names_with(Trait.BY_DESCRIPTOR)

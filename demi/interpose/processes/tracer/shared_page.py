@@ -83,7 +83,8 @@ level and number in two bytes each, the descriptor, and 0. The wake-up of a fute
 0. The call at `CONTROL` has the data of its event, `WATCH`, and the flags of its event.
 """
 ROOM = 4096 - WRITTEN
-WAKE, WATCH = 0xFFFFFFFF, 0xFFFFFFFE
+WAKE = 0xFFFFFFFF
+WATCH = 0xFFFFFFFE
 
 TURN = 200
 """The calls that a thread may make before the next one runs."""
@@ -108,7 +109,9 @@ LIMITS = (
     "CLOCKS",
 )
 
-OWN_CODE, OWN_CODE_SIZE, OWN_ROOM = 0x20000, 0x20000, 4096
+OWN_CODE = 0x20000
+OWN_CODE_SIZE = 0x20000
+OWN_ROOM = 4096
 """The address and size of the code of `syscall_buffer.S`, and the size of one copy. It lies below every
 program, and is aligned to its size for `filter_of`.
 """

@@ -43,11 +43,13 @@ class VirtualVdso:
         first = _find_room(image, symbols, names, _STUB_BYTES * len(names) + len(code) + 8 * CLOCKS)
         stubs = {name: first + _STUB_BYTES * index for index, name in enumerate(names)}
         start = first + _STUB_BYTES * len(names)
-        self.syscall, self.table = start + entries["syscall"], start + len(code)
+        self.syscall = start + entries["syscall"]
+        self.table = start + len(code)
         self._read_cost = start + entries["read_cost"]
         self._watched_cost = start + entries["watched_cost"]
         self._image = bytearray(image[:start] + code)
-        self._calls, self.jumps = dict[int, bytes](), dict[int, bytes]()
+        self._calls = dict[int, bytes]()
+        self.jumps = dict[int, bytes]()
         for name, stub in stubs.items():
             jump = instructions.jump(start + entries[name] - stub)
             self._image[stub : stub + len(jump)] = jump
@@ -75,7 +77,8 @@ _Symbols = dict[int, tuple[str, int, int]]
 
 def _read_symbols(image: bytes) -> _Symbols:
     """Return the plain name, the address and the size of each symbol, by the offset of its entry."""
-    sections, found = read_sections(image), {}
+    sections = read_sections(image)
+    found = {}
     for table in (section for section in sections if section.kind == DYNAMIC_SYMBOLS):
         strings = sections[table.link].offset
         for position in range(table.offset, table.offset + table.size, _SYMBOL.size):
@@ -89,7 +92,8 @@ def _find_room(image: bytes, symbols: _Symbols, replaced: list[str], size: int) 
     """Return an aligned offset from which `size` bytes of code belong only to the replaced functions."""
     clock = next((address for name, address, _ in symbols.values() if name == "clock_gettime"), -1)
     for section in read_sections(image):
-        first, end = section.offset, section.offset + section.size
+        first = section.offset
+        end = section.offset + section.size
         if section.is_code and max(symbols, default=0) < first <= clock < end:
             kept = [
                 (address, address + max(length, _STUB_BYTES))

@@ -41,7 +41,8 @@ class HiddenLock:
                 if collecting or kernel().network.rules.bare_interpreter:
                     return
                 self._wait(task)
-            self.owner, self._depth = task, 0
+            self.owner = task
+            self._depth = 0
         self._depth += 1
 
     def _wait(self, task: Task) -> None:
@@ -90,7 +91,8 @@ def _with_lock(kind: type, methods: str) -> type:
     return type(kind.__name__, (kind,), {"__module__": "_io", "__init__": init, **guarded})
 
 
-_READING, _WRITING = "read read1 readinto readinto1 readline peek close", "write flush close"
+_READING = "read read1 readinto readinto1 readline peek close"
+_WRITING = "write flush close"
 _SOCKET_IO = types.ModuleType("io")
 vars(_SOCKET_IO).update(
     vars(io),

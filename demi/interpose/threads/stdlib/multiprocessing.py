@@ -31,8 +31,11 @@ class SemLock:
     def __init__(self, kind: int, value: int, maxvalue: int, name: str, unlink: bool) -> None:
         if value < 0:
             raise ValueError("semaphore initial value must be >= 0")
-        self.kind, self.maxvalue = kind, maxvalue
-        self._value, self._depth, self._owner = value, 0, 0
+        self.kind = kind
+        self.maxvalue = maxvalue
+        self._value = value
+        self._depth = 0
+        self._owner = 0
         self._exhausted = Lock(is_internal=True)  # It is held while the value is 0.
         self._exhausted.load(value == 0)
 

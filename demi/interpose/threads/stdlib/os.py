@@ -66,7 +66,9 @@ class DescriptorFile(io.RawIOBase):
     """A file object for one end of a pipe, or for a socket."""
 
     def __init__(self, host: ThreadHost, fd: int) -> None:
-        self._host, self._fd, self._target = host, fd, host.fds[fd]
+        self._host = host
+        self._fd = fd
+        self._target = host.fds[fd]
 
     def _open(self) -> bool:
         """Return whether the descriptor is still valid. The collector may close this file at any
@@ -171,7 +173,8 @@ def _no_lock(fd: object, *args: object) -> None:
 
 def _lock(fd: object, operation: int) -> None:
     """Implement `flock`, under which open files exclude each other even within one program."""
-    wakes, task = kernel().wake, CURRENT.task
+    wakes = kernel().wake
+    task = CURRENT.task
     assert task is not None
     while not files.take_lock(fd, operation):
         if operation & real_fcntl.LOCK_NB:

@@ -102,7 +102,8 @@ class Poll:
         self, timeout: float | None = None
     ) -> list[tuple[int, int]]:
         """Return (descriptor, events) for those that are ready, blocking the thread up to `timeout`."""
-        threads, host = CURRENT.kernel or kernel(), CURRENT.host or here()
+        threads = CURRENT.kernel or kernel()
+        host = CURRENT.host or here()
         if self._known != host.changes:
             self._look_up(host)
         found = []
@@ -113,7 +114,9 @@ class Poll:
             if not found:
                 monotonic()  # polling counts as a read of the clock, to detect spinning
             return found
-        clocks, clock, seat = threads.clocks, host.clock, self._seat
+        clocks = threads.clocks
+        clock = host.clock
+        seat = self._seat
         wait = timeout is not None and timeout >= 0
         end = clocks[clock] + timeout / self._units if wait else None  # type: ignore[operator]
         while True:
@@ -152,11 +155,13 @@ class Poll:
         if self._waits > 1:
             for _, target, _ in self._wanted:
                 target.seats.remove(self._seat)
-        fds, closed = host.fds, ClosedThing(host)
+        fds = host.fds
+        closed = ClosedThing(host)
         self._wanted = [
             (fd, fds.get(fd, closed), mask | ERR | HUP | NVAL) for fd, mask in self._masks.items()
         ]
-        self._known, self._waits = host.changes, 0
+        self._known = host.changes
+        self._waits = 0
 
 
 _EPOLL_FLAGS = {
@@ -170,7 +175,8 @@ _EPOLL_FLAGS = {
     "EPOLLET": 1 << 31,
 }
 """Linux's values. Nodes have `epoll` on every system, so a trace replays on all of them."""
-_ONE_SHOT, _EDGE = _EPOLL_FLAGS["EPOLLONESHOT"], _EPOLL_FLAGS["EPOLLET"]
+_ONE_SHOT = _EPOLL_FLAGS["EPOLLONESHOT"]
+_EDGE = _EPOLL_FLAGS["EPOLLET"]
 
 
 class _Edge:
@@ -179,7 +185,8 @@ class _Edge:
     __slots__ = ("seat", "target")
 
     def __init__(self, target: Waitable) -> None:
-        self.target, self.seat = target, WaitSlot()
+        self.target = target
+        self.seat = WaitSlot()
         target.seats.append(self.seat)
 
     @property

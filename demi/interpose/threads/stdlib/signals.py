@@ -103,8 +103,10 @@ class AlarmClock:
 
     def set(self, seconds: float, every: float) -> tuple[float, float]:
         """Set the timer, or stop it if `seconds` is 0. Return its previous setting."""
-        before, threads = self.left(), kernel()
-        self.at, self.every = (threads.now(here()) + seconds if seconds else None), every
+        before = self.left()
+        threads = kernel()
+        self.at = threads.now(here()) + seconds if seconds else None
+        self.every = every
         if self.waits:
             threads.notify(self.changed)
         elif seconds:
@@ -120,7 +122,8 @@ class AlarmClock:
 
     def _expire(self) -> None:
         """Send SIGALRM whenever the timer expires; this runs as a thread of the node."""
-        threads, host = kernel(), here()
+        threads = kernel()
+        host = here()
         while self.at is not None:
             if self.at > threads.now(host):
                 threads.watch([self.changed], self.at - threads.now(host), "its alarm")

@@ -61,7 +61,9 @@ class _ProgramHost:
     """The `DatabaseHost` of a threaded program."""
 
     def __init__(self, host: ThreadHost, disk: Disk) -> None:
-        self._host, self.index, self.disk = host, host.index, disk
+        self._host = host
+        self.index = host.index
+        self.disk = disk
         self.databases: RunDatabases = host.databases.of_run()
 
     def wall(self) -> float:

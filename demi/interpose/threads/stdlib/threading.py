@@ -59,7 +59,8 @@ class Handle:
         """Attach the handle to a thread that is starting."""
         if self._begun:
             raise RuntimeError("thread already started")
-        self.ident, self._begun = task.ident, True
+        self.ident = task.ident
+        self._begun = True
         self._alive.load(True)
         self._alive.owner = task
         task.sentinel = self._alive
@@ -271,14 +272,19 @@ class Lock(BaseLock):
     def load(self, held: bool) -> None:
         """Restore a saved state, in which no thread waits."""
         self._waiting.clear()
-        self._held, self.owner = held, None
+        self._held = held
+        self.owner = None
 
     def _acquire_restore(self, saved: object) -> None:
         """Acquire the lock again after `Condition.wait`."""
         self.acquire()
 
-    _release_save, _is_owned = release, BaseLock.locked  # for `threading.Condition`
-    acquire_lock, release_lock, locked_lock = acquire, release, BaseLock.locked
+    # for `threading.Condition`
+    _release_save = release
+    _is_owned = BaseLock.locked
+    acquire_lock = acquire
+    release_lock = release
+    locked_lock = BaseLock.locked
     __enter__ = acquire
 
     def __exit__(self, *error: object) -> None:

@@ -25,7 +25,8 @@ class Symbol(NamedTuple):
     style: str = ""
 
 
-_UP, _BLANK = Symbol("─", "-", "", "lane"), Symbol(" ", " ", "")
+_UP = Symbol("─", "-", "", "lane")
+_BLANK = Symbol(" ", " ", "")
 _STATES = {
     state: Symbol(unicode, plain, state.value, style)
     for state, unicode, plain, style in (
@@ -85,7 +86,8 @@ class ChartDrawing:
         return [server for server in chart.servers if server in chosen]
 
     def _paint_lanes(self) -> list[tuple[str, list[Symbol]]]:
-        chart, servers = self._chart, self._choose_servers()
+        chart = self._chart
+        servers = self._choose_servers()
         names = [safe(server, self._plain) for server in servers]
         labels = short_names(names, [LABEL_CELLS - 1] * len(names), "~")
         called = {operation.server for operation in chart.operations}
@@ -99,7 +101,8 @@ class ChartDrawing:
         return lanes
 
     def _paint_server(self, server: str) -> list[Symbol]:
-        chart, lane = self._chart, [_UP] * self._columns
+        chart = self._chart
+        lane = [_UP] * self._columns
         for span in chart.list_spans():
             if span.node != server or span.end < self._start or span.start > self._end:
                 continue
@@ -118,7 +121,8 @@ class ChartDrawing:
         return lane
 
     def _paint_results(self, servers: Sequence[str]) -> list[Symbol]:
-        chart, lane = self._chart, [_BLANK] * self._columns
+        chart = self._chart
+        lane = [_BLANK] * self._columns
         own = [operation for operation in chart.operations if operation.server in servers]
         for status, symbol in _RESULTS.items():
             for seconds in (chart.times[one.step] for one in own if one.status == status):
@@ -147,7 +151,8 @@ class ChartDrawing:
         cursor = self.column_of(now) if cursor_step else -2
         axis = ""
         for tick in list_ticks(self._start, self._end, self._columns // MIN_TICK_CELLS):
-            column, label = self.column_of(tick), f"{tick:g} s"
+            column = self.column_of(tick)
+            label = f"{tick:g} s"
             end = column + len(label)
             if end <= self._columns and not column - 1 <= cursor <= end:
                 axis = axis.ljust(column) + label

@@ -94,7 +94,8 @@ def _follow_actions(trace: Trace) -> list[ActionRun]:
 
 
 def _read_fault(entry: Entry, kind: FaultKind, step: int, action: ActionRun | None) -> FaultPeriod:
-    external, remark = entry.external(), ""
+    external = entry.external()
+    remark = ""
     if action is not None and action.server:
         external = replace(external, nodes=(action.server,))
     if action is not None and action.has_failed:
@@ -117,7 +118,8 @@ def _are_together(trace: Trace, repairs: Sequence[int], servers: Sequence[str]) 
 
     A list of operations has orders for the client between them, and may let a few timers fire.
     """
-    first, last = min(repairs), max(repairs)
+    first = min(repairs)
+    last = max(repairs)
     between = [entry for entry in trace.entries[first:last] if entry.name.label != REST]
     if len(between) < len(repairs):
         return True

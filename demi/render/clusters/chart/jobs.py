@@ -39,7 +39,8 @@ def follow_job(chart: Chart) -> Iterator[tuple[int, str]]:
 
 def _list_takings(chart: Chart, job: int) -> list[tuple[int, str, str]]:
     """Return the first response with the value to each worker, and the first after each of its faults."""
-    pattern, takings = compile_shown_value(job), list[tuple[int, str, str]]()
+    pattern = compile_shown_value(job)
+    takings = list[tuple[int, str, str]]()
     workers = {*chart.servers} - {call.server for call in chart.operations}
     openers: set[tuple[str, str]] = set()  # Who has sent the first message to whom.
     for step, entry in enumerate(chart.trace.entries, 1):

@@ -50,7 +50,8 @@ class ListedSteps:
     """The sentences on one run. `names` has a letter for each value that they mention."""
 
     def __init__(self, chart: Chart, reproducer: Reproducer) -> None:
-        self._chart, self._reproducer = chart, reproducer
+        self._chart = chart
+        self._reproducer = reproducer
         self._cited = {call.began for call in chart.causes}
         self._wrong = chart.wrong.operation.began if chart.wrong else 0
         self._rows = [*self._group_calls()]
@@ -80,7 +81,8 @@ class ListedSteps:
                 yield from ([call] for call in calls)
 
     def describe_start(self) -> Sentence:
-        chart, start = self._chart, self._reproducer.start
+        chart = self._chart
+        start = self._reproducer.start
         earlier = [call for call in chart.operations if call.first_step <= start.position]
         text = f"start: {plural(len(earlier), 'operation')}"
         if cited := [call.text for call in earlier if call.began in self._cited]:
@@ -134,7 +136,8 @@ class ListedSteps:
 
     def describe_waits(self) -> Iterator[Sentence]:
         """Yield the waits, except those that are told as the duration of a fault."""
-        chart, reproducer = self._chart, self._reproducer
+        chart = self._chart
+        reproducer = self._reproducer
         told = [fault for fault in chart.faults if not self.has_own_repair(fault)]
         reading = ", while the clients read" if reproducer.keeps_reading else ""
         for earlier, step in pairwise([reproducer.start, *reproducer.steps, reproducer.end]):
@@ -153,10 +156,8 @@ class ListedSteps:
         if fault.repair_step not in repairs:
             return False
         times = self._chart.times
-        first, last = (
-            times[fault.step] + INSTANT_SECONDS,
-            times[fault.repair_step] - INSTANT_SECONDS,
-        )
+        first = times[fault.step] + INSTANT_SECONDS
+        last = times[fault.repair_step] - INSTANT_SECONDS
         return any(
             not isinstance(step, InjectionStep) or first < step.seconds < last
             for step in self._reproducer.steps

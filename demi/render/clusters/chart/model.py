@@ -105,7 +105,8 @@ class Chart:
         steps += [one.step for one in self.inputs]
         steps += [one.position for one in self.reproducer.operations] if self.reproducer else []
         steps += [fault.repair_step for fault in self.faults if fault.repair_step]
-        first, last = self.times[min(steps)], self.times[max(steps)]
+        first = self.times[min(steps)]
+        last = self.times[max(steps)]
         margin = max(MIN_MARGIN_SECONDS, MARGIN_SHARE * (last - first))
         start = float(int(first - margin)) if self.faults and first > 2 * margin else 0.0
         return Window(start, max(min(last + margin, self.times[-1]), start + 0.001))
@@ -129,13 +130,17 @@ class Chart:
     def _make_spans(self) -> Iterator[Span]:
         times = self.times
         for term in *self.confirmed, *self.used:
-            step, end = term.first + 1, times[min(term.end + 1, len(self.trace))]
-            state, text = State.LEADS, f"{term.node} leads: it {term.evidence}"
+            step = term.first + 1
+            end = times[min(term.end + 1, len(self.trace))]
+            state = State.LEADS
+            text = f"{term.node} leads: it {term.evidence}"
             if term.evidence == IS_USED:
-                state, text = State.USED, f"{term.node} {IS_USED}"
+                state = State.USED
+                text = f"{term.node} {IS_USED}"
             yield Span(term.node, state, times[step], end, step, text)
         for fault in self.faults:
-            state, start = _state_of(fault), times[fault.step]
+            state = _state_of(fault)
+            start = times[fault.step]
             end = start if state is State.ACTION else start + fault.seconds
             if fault.repair_step:
                 end = times[fault.repair_step]
@@ -175,7 +180,8 @@ def chart_of(trace: Trace) -> Chart | None:
 
 
 def _make_chart(trace: Trace) -> Chart | None:
-    violation, servers = trace.violation, list_servers(trace)
+    violation = trace.violation
+    servers = list_servers(trace)
     if violation is None or trace.footer is None or not servers:
         return None
     operations = read_operations(trace)
@@ -226,7 +232,8 @@ def _split_at_outages(term: Term, writes: Sequence[Call]) -> Iterator[Term]:
     It may have stepped down then, which few servers log in words that demi could know.
     """
     start, end = (bisect_right(writes, at, key=attrgetter("step")) for at in (term.first, term.end))
-    first, failed = term.first, list[Call]()
+    first = term.first
+    failed = list[Call]()
     for write in writes[start:end] if term.evidence != SHOWS_ROLE else ():
         if write.status == OK:
             if len(failed) >= DOUBTFUL_FAILURES:

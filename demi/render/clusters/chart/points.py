@@ -32,7 +32,8 @@ def with_effects_of_points(trace: Trace, faults: Sequence[FaultPeriod]) -> list[
 
 
 def _list_effects(trace: Trace, fault: FaultPeriod) -> Iterator[FaultPeriod]:
-    (node,), later = fault.nodes, enumerate(trace.entries[fault.step - 1 :], fault.step)
+    (node,) = fault.nodes
+    later = enumerate(trace.entries[fault.step - 1 :], fault.step)
     own = [(step, entry) for step, entry in later if entry.name.node == node]
     effect = parse_point(trace.entries[fault.step - 1].external()).effect
     reached = next((step for step, entry in own if has_remark(entry.log, REACHED)), 0)

@@ -42,7 +42,8 @@ from demi.trace.clusters.sequence import sequence_of
 
 NEAR_SECONDS = 0.5
 TIME_CELLS = 10
-ERROR_CELLS, ERROR_ROWS = 70, 3
+ERROR_CELLS = 70
+ERROR_ROWS = 3
 TRANSACTION_CELLS = 64
 MAX_WRITES = 3
 _OTHER_WORKER = "another worker reads it"
@@ -130,13 +131,15 @@ def _tell_reproducer(chart: Chart, listed: ListedSteps) -> list[StoryEvent]:
         events.append(_describe_failure(chart))
     else:
         events += _describe_transactions(chart, anomaly, detail.rows)
-    start, elections = listed.describe_start(), {event.step for event in events}
+    start = listed.describe_start()
+    elections = {event.step for event in events}
     roles = *_describe_leaders(chart), *_describe_used_servers(chart)
     events += (one for one in roles if one.step > start.step and one.step not in elections)
     events += (one for one in _describe_clues(chart, chart.causes[-1:]) if one.step > start.step)
     messages = describe_fault_messages(chart)
     events += (StoryEvent(step, Rank.MESSAGE, text) for step, text in messages if step > start.step)
-    numbers, told = count(1), as_needed([start])
+    numbers = count(1)
+    told = as_needed([start])
     for event in sorted(events, key=lambda event: event.step):
         is_step = event.rank < Rank.FAILURE or (event.rank is Rank.FAILURE and anomaly is None)
         number = next(numbers) if is_step else 0
@@ -184,7 +187,8 @@ def _describe_clues(chart: Chart, writes: Sequence[Call]) -> Iterator[StoryEvent
 
 def _describe_leaders(chart: Chart) -> Iterator[StoryEvent]:
     first_fault = min((fault.step for fault in chart.faults), default=chart.failing_step)
-    have_led, last_evidence = set(), ""
+    have_led = set()
+    last_evidence = ""
     for term in chart.terms:
         step = term.first + 1
         if term.end + 1 < first_fault or chart.times[step] > chart.window.end:
@@ -313,7 +317,8 @@ def _wrap_row(text: str) -> list[str]:
 
 def _describe_rare_line(chart: Chart, writes: Sequence[Call]) -> Iterator[StoryEvent]:
     """Yield the line nearest to the last write, or else to the failure, that a healthy cluster lacks."""
-    entries, times = chart.trace.entries, chart.times
+    entries = chart.trace.entries
+    times = chart.times
     anchor = writes[-1].step if writes else chart.failing_step
     logged = [
         (step, message_of(line))
@@ -358,7 +363,8 @@ def _describe_repeated_line(chart: Chart) -> Iterator[StoryEvent]:
 
 
 def _describe_failure(chart: Chart) -> StoryEvent:
-    violation, step = chart.trace.violation, chart.failing_step
+    violation = chart.trace.violation
+    step = chart.failing_step
     assert violation is not None
     if chart.wrong is not None:
         operation = chart.wrong.operation

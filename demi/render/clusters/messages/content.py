@@ -12,8 +12,11 @@ from demi.core.formatting import plural
 from demi.core.message_content import read_hexadecimal
 
 MAX_SCANNED_BYTES = 1 << 15
-MAX_LEAVES, MAX_DEPTH = 400, 8
-MAX_ITEMS, MAX_FIELDS, MAX_TEXT_CHARACTERS = 6, 16, 90
+MAX_LEAVES = 400
+MAX_DEPTH = 8
+MAX_ITEMS = 6
+MAX_FIELDS = 16
+MAX_TEXT_CHARACTERS = 90
 MAX_DUMPED_BYTES = 64
 _PIECE = re.compile(rb"(?P<text>[ -~]{5,})|(?P<zeros>\0{2,})|(?:(?![ -~]{5}|\0\0).)+", re.S)
 _TEXT = re.compile(rb"[ -~]{6,}")

@@ -64,7 +64,8 @@ class MessageRows(NamedTuple):
 
 def describe_messages(chart: Chart, told: Set[int] = frozenset()) -> MessageRows:
     """Choose and describe the messages of a failure. The logs of the steps `told` are shown already."""
-    messages, cited = list_peer_messages(chart, find_last_step(chart)), list_values_at_issue(chart)
+    messages = list_peer_messages(chart, find_last_step(chart))
+    cited = list_values_at_issue(chart)
     exchanges = rank_exchanges(chart, messages, cited)
     chosen = [exchange for exchange in exchanges[:MAX_EXCHANGES] if exchange.costs]
     writer = LineWriter(chart, messages, cited, told)
@@ -84,7 +85,9 @@ class LineWriter:
         cited: Set[str],
         told: Set[int] = frozenset(),
     ) -> None:
-        self._chart, self._cited, self._told = chart, cited, told
+        self._chart = chart
+        self._cited = cited
+        self._told = told
         self._logged: set[Hashable] = set()
         self._names = {str(value): name for value, name in name_values(chart).items()}
         self._disturbances = list_disturbances(chart)
@@ -175,7 +178,8 @@ class LineWriter:
         return format_value(dict(fields), self._cited)
 
     def _describe_loss(self, message: PeerMessage) -> str:
-        times, entries = self._chart.times, self._chart.trace.entries
+        times = self._chart.times
+        entries = self._chart.trace.entries
         if message.is_cut_off:
             return "lost in the cut"
         if not message.lost_step:

@@ -125,7 +125,8 @@ def list_peer_messages(chart: Chart, end: int) -> list[PeerMessage]:
 
 def find_messages(chart: Chart) -> Iterator[PeerMessage]:
     """Yield all messages with content, without their shapes."""
-    entries, servers = chart.trace.entries, {*chart.servers}
+    entries = chart.trace.entries
+    servers = {*chart.servers}
     steps = {entry.id: step for step, entry in enumerate(entries, 1)}
     losses = {lost: step for step, entry in enumerate(entries, 1) for lost in entry.lost}
     for step, entry in enumerate(entries, 1):
@@ -137,7 +138,8 @@ def find_messages(chart: Chart) -> Iterator[PeerMessage]:
                 and name.peer != name.node
                 and {name.peer, name.node} <= servers
             ):
-                sent, arrival = steps.get(one.cause, 0), step if one is entry else 0
+                sent = steps.get(one.cause, 0)
+                arrival = step if one is entry else 0
                 yield PeerMessage(one, name.peer, name.node, sent, arrival, losses.get(one.id, 0))
 
 

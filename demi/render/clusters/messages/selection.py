@@ -82,9 +82,11 @@ def rank_exchanges(
     seconds: defaultdict[Hashable, set[int]] = defaultdict(set)
     for message in messages:
         seconds[message.shape].add(int(chart.times[message.step]))
-    disturbances, last = list_disturbances(chart), find_last_step(chart)
+    disturbances = list_disturbances(chart)
+    last = find_last_step(chart)
     exchanges = _group([message for message in messages if message.step <= last], disturbances)
-    seen, with_values = set[Hashable](), set[Exchange]()
+    seen = set[Hashable]()
+    with_values = set[Exchange]()
     carriers: set[tuple[int, str]] = set()
     rows: defaultdict[Hashable, set[Exchange]] = defaultdict(set)
     for message, exchange in exchanges.items():
@@ -107,7 +109,8 @@ def rank_exchanges(
 
 def _spread_over_families(exchanges: Sequence[Exchange]) -> list[Exchange]:
     """Sort by cost, but keep one family with many rare shapes, such as a handshake, from taking all rows."""
-    uses, costs = Counter[str](), {}
+    uses = Counter[str]()
+    costs = {}
     for exchange in sorted(exchanges, key=lambda exchange: exchange.cost):
         family = min(
             exchange.costs, key=exchange.costs.__getitem__, default=exchange.sent[0]

@@ -23,8 +23,10 @@ MAX_LOST_ROWS = MAX_LATE_ROWS = 3
 
 def describe_fault_messages(chart: Chart) -> Iterator[Sentence]:
     """Yield the rows of a minimized run. A routine message gets one only if a fault was aimed at it."""
-    messages, cited = [*find_messages(chart)], list_values_at_issue(chart)
-    writer, counts = LineWriter(chart, messages, cited), Counter(one.kind for one in messages)
+    messages = [*find_messages(chart)]
+    cited = list_values_at_issue(chart)
+    writer = LineWriter(chart, messages, cited)
+    counts = Counter(one.kind for one in messages)
     rare = {kind for kind, count in counts.items() if count <= RARE_COUNT}
     arrivals = {one.arrival_step: one for one in messages if one.is_received}
     for step in sorted({fault.step for fault in chart.faults}):
@@ -57,7 +59,8 @@ def describe_late_messages(chart: Chart) -> Iterator[Sentence]:
     start = chart.reproducer.start.position if chart.reproducer else 0
     if not (late := find_late_messages(chart.trace, start, chart.failing_step)):
         return
-    cited, is_chosen = list_values_at_issue(chart), has_chosen_order(chart)
+    cited = list_values_at_issue(chart)
+    is_chosen = has_chosen_order(chart)
     pairs = [(one, _read_late(chart, one)) for one in late]
     pairs.sort(key=lambda pair: (not pair[1].find_values(cited), pair[1].entry.msg is None))
     by_link: dict[tuple[str, str], tuple[LateMessage, PeerMessage]] = {}

@@ -149,7 +149,8 @@ class ClientHooks:
         body = environ["wsgi.input"].read(int(length)) if length.isdecimal() else b""
         if body:
             environ["wsgi.input"] = io.BytesIO(body)
-        method, path = environ["REQUEST_METHOD"], environ.get("PATH_INFO", "")
+        method = environ["REQUEST_METHOD"]
+        path = environ.get("PATH_INFO", "")
         request = Request(self._routes.name(method, path, app), method, path, body=body)
         for name, value in environ.items():
             if not isinstance(value, str) or (not value.isascii() and not _is_encodable(value)):
@@ -184,15 +185,18 @@ class ClientHooks:
             """Call the WSGI application, reporting the request and its status to the recorder."""
             if not self._recorder.is_listening:
                 return app(environ, start_response)
-            request, original = self._read_environ(environ, app), dict(environ)
-            problem, headers = self._name_procedure(request), list[tuple[str, str]]()
+            request = self._read_environ(environ, app)
+            original = dict(environ)
+            problem = self._name_procedure(request)
+            headers = list[tuple[str, str]]()
             with self._recorder.observing(
                 request, lambda again: _send_wsgi(app, again, original), problem
             ) as seen:
 
                 def note_status(status: str, fields: Any, *rest: Any, **options: object) -> object:
                     """Record the response status, then call the real `start_response`."""
-                    seen.status, headers[:] = int(status[:3]), fields
+                    seen.status = int(status[:3])
+                    headers[:] = fields
                     return start_response(status, fields, *rest, **options)
 
                 chunks = app(environ, note_status)
@@ -216,7 +220,8 @@ class ClientHooks:
             messages = [await receive()]
             while messages[-1].get("more_body"):
                 messages.append(await receive())
-            method, path = scope["method"], scope["path"]
+            method = scope["method"]
+            path = scope["path"]
             request = Request(
                 self._routes.name(method, path, app),
                 method,
@@ -229,7 +234,8 @@ class ClientHooks:
                 b"".join(message.get("body", b"") for message in messages),
             )
             original = {name: copy.copy(value) for name, value in scope.items()}
-            problem, response = self._name_procedure(request), _AsgiResponse()
+            problem = self._name_procedure(request)
+            response = _AsgiResponse()
 
             async def receive_again() -> object:
                 """Return the request's messages that were already read, and then any further ones."""
@@ -265,7 +271,8 @@ class _AsgiResponse:
     """Collects the status, the headers and the JSON body of an ASGI response."""
 
     def __init__(self) -> None:
-        self._status, self._body = 500, bytearray()
+        self._status = 500
+        self._body = bytearray()
         self._headers: list[tuple[str, str]] = []
 
     async def add(self, message: dict[str, Any]) -> None:

@@ -51,7 +51,9 @@ class WorkerStub(Stub):
     def begin_request(self, seed: str) -> None:
         """Forget the effects of the test and of earlier requests."""
         self.begin_again({}, seed)
-        self._already_sent, self.count, self._frames = len(self._outbox), 0, []
+        self._already_sent = len(self._outbox)
+        self.count = 0
+        self._frames = []
 
     def note_caller(self) -> str:
         """Remember the lines that are making a call, since the stub answers on another thread."""
@@ -100,7 +102,9 @@ def enqueue(
         is_mocked: `send` calls a mock.
         placeholder: Returns what the application gets for a job that a worker keeps from its broker.
     """
-    gate, stub, name = TRACKER.gate, WorkerStub.current, f"job {job.name}"
+    gate = TRACKER.gate
+    stub = WorkerStub.current
+    name = f"job {job.name}"
     if gate is None or stub is None:
         TRACKER.note_effect(name)
         return send()

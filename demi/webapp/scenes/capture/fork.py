@@ -71,7 +71,8 @@ def _serve(channel: Channel, send: Sender, root: str) -> None:
     """Run the main loop of a scene's fork: start and stop workers as the scheduler requests."""
     gc.disable()
     _stop_tracing()
-    TRACKER.is_paused, TRACKER.observation = True, None
+    TRACKER.is_paused = True
+    TRACKER.observation = None
     inherited = keep_inherited_connections()
     _detach_descriptors(keep=channel.fileno())
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGCHLD, signal.SIGALRM):

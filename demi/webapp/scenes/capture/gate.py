@@ -43,9 +43,12 @@ class Gate:
     def __init__(
         self, channel: Channel, scene: PrepareScene, root: str, terminal: list[int]
     ) -> None:
-        self._channel, self._scene = channel, scene
-        self._root, self._terminal = root, terminal
-        self._sending, self._executing = threading.RLock(), threading.RLock()
+        self._channel = channel
+        self._scene = scene
+        self._root = root
+        self._terminal = terminal
+        self._sending = threading.RLock()
+        self._executing = threading.RLock()
         self.inherited: list[object] = []
         """Connections of the test. They are kept, because their finalizers would talk to its database."""
 
@@ -53,7 +56,8 @@ class Gate:
         """Forget what is known about the last request."""
         self._start = start
         self._calls = 0
-        self.reports_effects, self.operation = start.reports_effects, start.request.operation
+        self.reports_effects = start.reports_effects
+        self.operation = start.request.operation
         self.asks_row_lock = self.has_slept = False
         self.process_lock = ""
         """An in-process lock that cannot be seen on the stack."""
@@ -167,7 +171,8 @@ class Gate:
             error = error.exceptions[0]
         if error is None:
             return "", []
-        frames, entry = [], error.__traceback__
+        frames = []
+        entry = error.__traceback__
         while entry is not None:
             frames.append(entry.tb_frame)
             entry = entry.tb_next

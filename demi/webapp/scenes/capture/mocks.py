@@ -44,8 +44,10 @@ class _OutgoingCall:
     """A context around an HTTP call that records it afterwards, unless it has reached the stub."""
 
     def __init__(self, method: str, url: object, headers: Mapping[str, str], body: object) -> None:
-        self._method, self._url = method.upper(), str(url)
-        self._headers, self._body = headers, body
+        self._method = method.upper()
+        self._url = str(url)
+        self._headers = headers
+        self._body = body
         self._count = 0
 
     def __enter__(self) -> None:
@@ -93,7 +95,8 @@ def _hook_requests(module: Any) -> None:
 
 def _hook_httpx(module: Any) -> None:
     """Watch httpx above its transports, which RESPX and pytest-httpx replace."""
-    real, real_async = module.Client._send_single_request, module.AsyncClient._send_single_request
+    real = module.Client._send_single_request
+    real_async = module.AsyncClient._send_single_request
     library = module.__name__.partition(".")[0]
 
     def watch(request: Any) -> _OutgoingCall:
@@ -118,12 +121,14 @@ def _hook_httpx(module: Any) -> None:
         except LostResponseError:
             raise _timeout_of(library) from None
 
-    module.Client._send_single_request, module.AsyncClient._send_single_request = send, send_async
+    module.Client._send_single_request = send
+    module.AsyncClient._send_single_request = send_async
 
 
 def _hook_mock(module: Any) -> None:
     """Remember what each `patch` replaces, and recognize the calls of mocks that stand for an effect."""
-    real_enter, real_call = module._patch.__enter__, module.CallableMixin._mock_call
+    real_enter = module._patch.__enter__
+    real_call = module.CallableMixin._mock_call
 
     def enter(patch: Any) -> object:
         """Apply a patch."""
@@ -138,7 +143,9 @@ def _hook_mock(module: Any) -> None:
         __tracebackhide__ = True
         if TRACKER.observation is None and WorkerStub.current is None:
             return real_call(double, *values, **named)
-        job, library, outgoing = None, "", None
+        job = None
+        library = ""
+        outgoing = None
         with suppress(Exception):  # A mock may replace anything, and its test must go on.
             owner, names, original = _replaced_by(double)
             if not names[-1].startswith("__"):
@@ -154,7 +161,8 @@ def _hook_mock(module: Any) -> None:
         except LostResponseError:
             raise _timeout_of(library) from None
 
-    module._patch.__enter__, module.CallableMixin._mock_call = enter, call
+    module._patch.__enter__ = enter
+    module.CallableMixin._mock_call = call
 
 
 def _replaced_by(double: Any) -> tuple[Any, list[str], Any]:
@@ -224,7 +232,8 @@ def _call_of(
     texts = [value for value in (*values, named.get("url")) if isinstance(value, str)]
     if library in _HTTP_LIBRARIES and texts:
         method = texts.pop(0).lower() if names[-1] == "request" and texts[1:] else names[-1]
-        data, headers = named.get("data"), named.get("headers")
+        data = named.get("data")
+        headers = named.get("headers")
         body = urlencode(data) if isinstance(data, dict) else data
         if "json" in named:
             body = json.dumps(named["json"], default=str)

@@ -10,7 +10,8 @@ from typing import Any
 from demi.webapp.scenes.bodies import fields_of
 from demi.webapp.scenes.messages import FIRST_ERROR_STATUS, Request
 
-GRAPHQL, JSON_RPC = "GraphQL", "JSON-RPC"
+GRAPHQL = "GraphQL"
+JSON_RPC = "JSON-RPC"
 REFUSED_STATUS = 422
 """Stands for a refusal that the protocol reports inside a response with status 200."""
 NAME_LENGTH_MAX = 80
@@ -121,7 +122,8 @@ def _select(selection: _Tree, fragments: dict[str, _Tree]) -> Iterator[str]:
     """Yield the fields of a selection and of its fragments. Each fragment is used up, so a cycle ends."""
     pending = [selection]
     while pending:
-        nodes, is_inline = pending.pop(0), False
+        nodes = pending.pop(0)
+        is_inline = False
         for before, node, after in zip(["", *nodes], nodes, [*nodes[1:], ""], strict=False):
             if node == "...":
                 is_inline = not isinstance(after, str) or after in ("on", "@")

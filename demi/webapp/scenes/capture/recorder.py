@@ -111,14 +111,17 @@ class Recorder:
 
     def begin_test(self, test: str, file: str) -> None:
         """Begin to observe the requests of a test, which is defined in `file`."""
-        self._test, self._observations = test, []
+        self._test = test
+        self._observations = []
         self._test_file = os.path.relpath(file or ".", self._options.root)
         self.report.tests += 1
         self.before_test()
 
     def end_test(self, has_passed: bool) -> None:
         """Race the scenes of a test that has passed. Call this before its teardown removes their files."""
-        scenes, self._scenes, self._test = self._scenes, [], ""
+        scenes = self._scenes
+        self._scenes = []
+        self._test = ""
         try:
             while scenes and (has_passed or self.wanted is not None):
                 self._offer(scenes.pop(0))
@@ -240,12 +243,14 @@ class Recorder:
         """Count a finished request, and return whether to race it, which is usually so if it made a new
         kind of successful write.
         """
-        operation, report = observed.request.operation, self.report
+        operation = observed.request.operation
+        report = self.report
         report.requests += 1
         report.database_requests += bool(observed.databases)
         if self.wanted is not None:
             return True
-        shapes, shape = self._shapes[operation], _shape(observed)
+        shapes = self._shapes[operation]
+        shape = _shape(observed)
         is_explicit = observed.request.method == FUNCTION
         without = self._options.without
         is_wanted = observed.is_successful_write or (observed.has_effects and FAULTS not in without)
@@ -257,7 +262,8 @@ class Recorder:
             is_wanted = False
         elif observed.is_successful_write:
             report.writing.add(operation)
-        bodies, fields = self._bodies[operation], _updated_fields(observed)
+        bodies = self._bodies[operation]
+        fields = _updated_fields(observed)
         is_known = shape in shapes and not is_explicit
         is_other_body = bool(fields) and fields not in bodies and CLIENTS not in without
         if not is_wanted or (is_known and not is_other_body):
@@ -333,7 +339,8 @@ class Recorder:
 
     def _list_other_ways(self, observed: Observation, skips: Sequence[Skip]) -> None:
         """Keep a scene that was raced from hiding that another one of its operation was skipped."""
-        operation, unraced = observed.request.operation, self._unraced[observed.request.operation]
+        operation = observed.request.operation
+        unraced = self._unraced[observed.request.operation]
         unraced[_shape(observed)] = [skip.reason for skip in skips if not skip.is_partial]
         self._raced.update(() if skips else [operation])
         for reason in chain(*unraced.values()) if operation in self._raced else ():

@@ -22,7 +22,8 @@ class RedisSource(Source):
     def __init__(self, connection: Any) -> None:
         host = getattr(connection, "path", "") or connection.host
         port = int(getattr(connection, "port", 0) or 0)
-        user, password = connection.username or "", connection.password or ""
+        user = connection.username or ""
+        password = connection.password or ""
         self.address = Address(REDIS, str(connection.db or 0), host, port, user, password)
 
     def snapshot(self) -> Snapshot:

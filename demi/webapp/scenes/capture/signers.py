@@ -47,7 +47,8 @@ def _watch(owner: object, name: str, position: int) -> None:
         payload = arguments[position] if position < len(arguments) else None
         if isinstance(token, str) and isinstance(payload, bytes | dict):
             claims = payload if isinstance(payload, bytes) else dict(payload)
-            before, after = arguments[:position], arguments[position + 1 :]
+            before = arguments[:position]
+            after = arguments[position + 1 :]
             _signers[token] = lambda new: real(*before, _changed(claims, new), *after, **options)
             if len(_signers) > REMEMBERED_MAX:
                 _signers.pop(next(iter(_signers)), None)

@@ -55,7 +55,8 @@ def connect(database: Any, *arguments: Any, **options: Any) -> Any:
             TRACKER.gate.fail("a request uses an SQLite database that was not copied")
         if path is None:
             return _connect(database, factory=factory, **options)
-        database, options = path, options | {"timeout": 0, "uri": False}
+        database = path
+        options = options | {"timeout": 0, "uri": False}
     # A snapshot is taken from any thread, so the check of the thread is made here instead.
     connection = _connect(
         database, factory=_observed_connection(factory), **options | {"check_same_thread": False}
@@ -84,7 +85,8 @@ class _ConnectionState(Source):
     """The address, options and setup calls of one `sqlite3` connection, from which a worker can reopen it."""
 
     def __init__(self, address: Address, connection: Any, options: dict[str, Any]) -> None:
-        self.address, self.options = address, options
+        self.address = address
+        self.options = options
         self.connection = weakref.ref(connection)
         self.pid = os.getpid()
         self.thread = threading.get_ident() if options.get("check_same_thread", True) else None
@@ -134,7 +136,8 @@ class _ConnectionState(Source):
 
     def execute(self, sql: str, run: Callable[[str], Any]) -> Any:
         """Run a statement, in a worker only when the scheduler allows it."""
-        connection, gate = self.usable_connection(), TRACKER.gate
+        connection = self.usable_connection()
+        gate = TRACKER.gate
         if gate is None:
             if isinstance(sql, str):
                 if sql[:6].upper() != "PRAGMA":  # Some have no effect once the file has been read.

@@ -21,7 +21,8 @@ def observing(
     if not recorder.is_listening or not recorder.takes_tasks:
         yield
         return
-    request, problem = Request(task.operation, task.method), ""
+    request = Request(task.operation, task.method)
+    problem = ""
     try:
         request.body = encode_arguments(arguments, options)
     except ValueError as error:

@@ -35,7 +35,8 @@ class QueueHooks:
     """Wraps the points at which each supported queue runs a task and enqueues a job."""
 
     def __init__(self, recorder: Recorder, root: str) -> None:
-        self._recorder, self._root = recorder, root
+        self._recorder = recorder
+        self._root = root
         self._module_count = 0
         self._wrappers: dict[object, Callable[..., Any]] = {}
         """The observed version of each plain function that is a task. A wrapper is its own."""
@@ -60,7 +61,8 @@ class QueueHooks:
 
     def _hook_celery(self, module: Any) -> None:
         """Observe the `run` of each task, which calls, `apply` and subclasses all come to."""
-        real_bind, real_send = module.Task.bind.__func__, module.Task.apply_async
+        real_bind = module.Task.bind.__func__
+        real_send = module.Task.apply_async
 
         def bind(kind: Any, app: Any) -> object:
             """Bind a task's class to its application, and register it."""
@@ -97,7 +99,8 @@ class QueueHooks:
                 placeholder=lambda: module.EagerResult(str(uuid4()), None, states.PENDING),
             )
 
-        module.Task.bind, module.Task.apply_async = classmethod(bind), apply_async
+        module.Task.bind = classmethod(bind)
+        module.Task.apply_async = apply_async
         tasks.LOADERS.append(lambda: sys.modules["celery"].current_app.tasks)
 
     def _watch_replaced_methods(self) -> None:
@@ -120,7 +123,8 @@ class QueueHooks:
 
     def _hook_dramatiq(self, module: Any) -> None:
         """Observe the function of each actor, and the messages that it sends."""
-        real_init, real_send = module.Actor.__init__, module.Actor.send_with_options
+        real_init = module.Actor.__init__
+        real_send = module.Actor.send_with_options
 
         def initialize(actor: Any, *arguments: object, **options: object) -> None:
             """Make an actor, and register it."""
@@ -137,11 +141,13 @@ class QueueHooks:
                 placeholder=lambda: actor.message_with_options(**plain),
             )
 
-        module.Actor.__init__, module.Actor.send_with_options = initialize, send
+        module.Actor.__init__ = initialize
+        module.Actor.send_with_options = send
 
     def _hook_huey(self, module: Any) -> None:
         """Observe the function of each task of Huey, and what it enqueues."""
-        real_init, real_enqueue = module.TaskWrapper.__init__, module.Huey.enqueue
+        real_init = module.TaskWrapper.__init__
+        real_enqueue = module.Huey.enqueue
 
         def initialize(wrapper: Any, huey: Any, function: Any, *rest: Any, **options: Any) -> None:
             """Make a task, and register it."""
@@ -160,7 +166,8 @@ class QueueHooks:
                 placeholder=lambda: module.Result(huey, job),
             )
 
-        module.TaskWrapper.__init__, module.Huey.enqueue = initialize, send
+        module.TaskWrapper.__init__ = initialize
+        module.Huey.enqueue = send
 
     def _hook_rq_job(self, module: Any) -> None:
         """Observe the jobs of RQ that a test lets a queue or a worker execute."""
@@ -178,7 +185,8 @@ class QueueHooks:
     def _hook_django_tasks(self, module: Any) -> None:
         """Observe the function of each of Django's tasks, and what it enqueues."""
         real_init = module.Task.__post_init__
-        real_enqueue, real_async = module.Task.enqueue, module.Task.aenqueue
+        real_enqueue = module.Task.enqueue
+        real_async = module.Task.aenqueue
 
         def initialize(task: Any) -> None:
             """Check a task, and register it."""
@@ -212,7 +220,8 @@ class QueueHooks:
             )
 
         module.Task.__post_init__ = initialize
-        module.Task.enqueue, module.Task.aenqueue = send, send_async
+        module.Task.enqueue = send
+        module.Task.aenqueue = send_async
 
     def _hook_commands(self, module: Any) -> None:
         """Observe the project's own management commands."""

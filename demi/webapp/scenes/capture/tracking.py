@@ -166,7 +166,8 @@ class _HookedLoader:
     """A module loader that calls a hook after the real loader has executed the module."""
 
     def __init__(self, loader: Any, hook: Callable[[Any], None]) -> None:
-        self._loader, self._hook = loader, hook
+        self._loader = loader
+        self._hook = hook
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._loader, name)

@@ -72,7 +72,8 @@ def run_worker(
         try:
             status, body, location, cookies = _answer(gate, send, request)
             response = Response(status, body, *gate.describe_error(status), stub.effects())
-            response.effect_count, response.location = stub.count, location
+            response.effect_count = stub.count
+            response.location = location
             response.cookies = [*cookies]
             if isinstance(following := gate.respond(response, close_own_connections), StartWorker):
                 start_request(following)
@@ -134,7 +135,8 @@ def _revive_thread_pools() -> None:
 
 def _shorten_sleeps() -> None:
     """Tell the scheduler of each sleep, so that it can recognize a request that polls for a lock."""
-    real_sleep, real_async_sleep = time.sleep, asyncio.sleep
+    real_sleep = time.sleep
+    real_async_sleep = asyncio.sleep
 
     def sleep(seconds: Any) -> None:
         """Sleep only briefly, and note that the request has slept."""
@@ -148,4 +150,5 @@ def _shorten_sleeps() -> None:
             TRACKER.gate.has_slept = True
         return await real_async_sleep(delay, result)
 
-    time.sleep, asyncio.sleep = sleep, async_sleep
+    time.sleep = sleep
+    asyncio.sleep = async_sleep

@@ -47,7 +47,8 @@ class SqliteLink(Link):
 
     def resume(self, may_wait: bool = True) -> None:
         """Let the worker run its statement; `may_wait` says whether it may wait for a lock."""
-        self.is_running, self._is_busy = True, False
+        self.is_running = True
+        self._is_busy = False
         self._channel.send(Proceed(may_wait))
 
     def abort(self) -> bool:

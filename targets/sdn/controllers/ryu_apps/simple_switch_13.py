@@ -39,7 +39,8 @@ class SimpleSwitch13(OSKenApp):  # type: ignore[misc]
     @set_ev_cls(ofp_event.EventOFPPacketIn, MAIN_DISPATCHER)  # type: ignore[untyped-decorator]
     def _packet_in_handler(self, ev: Any) -> None:
         """Learn where a packet came from, and forward or flood it."""
-        switch, came = ev.msg.datapath, ev.msg.match["in_port"]
+        switch = ev.msg.datapath
+        came = ev.msg.match["in_port"]
         frame = ethernet.ethernet.parser(ev.msg.data)[0]
         if frame.ethertype == ether_types.ETH_TYPE_LLDP:
             return

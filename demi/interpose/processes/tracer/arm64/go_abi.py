@@ -22,10 +22,12 @@ from demi.interpose.processes.tracer.arm64.registers import Registers
 from demi.interpose.processes.tracer.machine_code import load
 from demi.interpose.processes.tracer.memory import Memory
 
-_GOROUTINE, _LINK_FOR_MORESTACK = 28, 3
+_GOROUTINE = 28
+_LINK_FOR_MORESTACK = 3
 _LOADS_STACK_LIMIT = 0xF9400B90  # ldr x16, [x28, #16]
 _SETS_FRAME_POINTER = 0xD10023FD  # sub x29, sp, #8
-_PROLOGUE_BYTES, _GROW_PATH_BYTES = 64, 160
+_PROLOGUE_BYTES = 64
+_GROW_PATH_BYTES = 160
 _STACK_GUARD_BYTES = 1024  # what the runtime's functions without a check may need
 
 EPILOGUE_FUNCTION = "runtime.badmcall2"
@@ -74,7 +76,8 @@ def call(
     Only `asyncPreempt` restores the stack pointer and the link register; otherwise the caller must.
     """
     _push_frame(registers, memory, 16 + room)
-    registers.link, registers.pc = registers.pc, function
+    registers.link = registers.pc
+    registers.pc = function
     _set_values(registers, arguments)
 
 
@@ -105,7 +108,8 @@ def replace_call(
         return False
     for frame_bytes, returns_to in ((size, entry + offset), (_BRIDGE_BYTES, epilogue)):
         _push_frame(registers, memory, frame_bytes)
-        registers.frame_pointer, registers.link = registers.sp - 8, returns_to
+        registers.frame_pointer = registers.sp - 8
+        registers.link = returns_to
     way_back = struct.pack("<II", size + _BRIDGE_BYTES, site + SIZE - (entry + offset))
     memory.write(registers.sp + 16, way_back)
     memory.write(epilogue, load("go_return").code)

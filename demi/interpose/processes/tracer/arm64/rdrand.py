@@ -33,7 +33,8 @@ def find_offsets(path: str) -> tuple[int, ...]:
     found = []
     with open(path, "rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as data:
         for section in read_sections(data):
-            offset, end = section.offset, section.offset + section.size
+            offset = section.offset
+            end = section.offset + section.size
             while section.is_code and (offset := data.find(_MRS, offset + 1, end)) >= 0:
                 code = data[offset - 2 : offset + 2]
                 if offset % SIZE == 2 and (reads_counter(code) or system_register(code) in _RANDOM):

@@ -13,7 +13,9 @@ from demi.interpose.processes.tracer.arm64.registers import ZERO_REGISTER, Regis
 READ_BYTES = SIZE
 SIGNALS = signal.SIGSEGV, signal.SIGILL
 _MRS = 0xD53B  # the upper half of the instruction, unless it was patched
-_CNTFRQ, _CNTVCT, _CNTVCTSS = 0xE000, 0xE040, 0xE0C0
+_CNTFRQ = 0xE000
+_CNTVCT = 0xE040
+_CNTVCTSS = 0xE0C0
 
 
 def system_register(code: bytes) -> int:

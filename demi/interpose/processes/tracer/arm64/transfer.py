@@ -34,17 +34,29 @@ from demi.linux.constants import (
 )
 
 # The positions in `struct user_pt_regs`, and those of two further words.
-X0, X7, X8, FP, LR, SP, PC, PSTATE = 0, 7, 8, 29, 30, 31, 32, 33
-FIRST_ARGUMENT, NUMBER = 34, 35
+X0 = 0
+X7 = 7
+X8 = 8
+FP = 29
+LR = 30
+SP = 31
+PC = 32
+PSTATE = 33
+FIRST_ARGUMENT = 34
+NUMBER = 35
 SKIPPED = (1 << 64) - 1
 
 _WRITE, _RESUME, _WAIT, _READ = range(4)
-_RESUME_REQUEST, _WAIT_RESULT = 9, 23  # words of the prepared calls
+# words of the prepared calls
+_RESUME_REQUEST = 9
+_WAIT_RESULT = 23
 _NT_ARM_SYSTEM_CALL = 0x404
-_PTRACE_PEEKTEXT, _PTRACE_POKETEXT = 1, 4
+_PTRACE_PEEKTEXT = 1
+_PTRACE_POKETEXT = 4
 _SYSCALL_STOP = signal.SIGTRAP | 0x80
 _RESTARTS = -ERESTARTSYS & SKIPPED, -ERESTARTNOHAND & SKIPPED
-_SI_CODE, _TRAP_TRACE = 2, 2
+_SI_CODE = 2
+_TRAP_TRACE = 2
 
 
 def read_instruction(tid: int, address: int) -> int:
@@ -71,8 +83,12 @@ class Transfer:
         starts: Sequence[Any],
         status: ctypes.c_uint,
     ) -> None:
-        self._tid, self._regs = tid, regs
-        self._run, self._calls, self._starts, self._status = run, calls, starts, status
+        self._tid = tid
+        self._regs = regs
+        self._run = run
+        self._calls = calls
+        self._starts = starts
+        self._status = status
         self._number = ctypes.c_int()
         self._number_vector = (ctypes.c_ulonglong * 2)(ctypes.addressof(self._number), 4)
         self._is_at_entry = False
@@ -103,18 +119,21 @@ class Transfer:
         self._transfer_number(PTRACE_SETREGSET, regs[NUMBER])
 
     def _read(self) -> None:
-        regs, status = self._regs, self._status.value
+        regs = self._regs
+        status = self._status.value
         x7 = regs[X7]
         self._run(self._starts[_READ], 1)
         regs[NUMBER] = self._transfer_number(PTRACE_GETREGSET)
         self._is_at_entry = status >> 16 == PTRACE_EVENT_SECCOMP
         if status >> 8 == _SYSCALL_STOP:
-            self._is_at_entry, regs[X7] = not regs[X7], x7
+            self._is_at_entry = not regs[X7]
+            regs[X7] = x7
         if self._is_at_entry and regs[NUMBER] != SKIPPED:
             regs[FIRST_ARGUMENT] = regs[X0]
 
     def _await_stop(self, first: int) -> None:
-        calls, regs = self._calls, self._regs
+        calls = self._calls
+        regs = self._regs
         request = calls[_RESUME_REQUEST]
         if first == _RESUME and request == PTRACE_SINGLESTEP and self._break_behind_atomic():
             calls[_RESUME_REQUEST] = PTRACE_CONT
@@ -135,7 +154,8 @@ class Transfer:
 
     def _break_behind_atomic(self) -> bool:
         """If the thread is about to begin an atomic sequence, set breakpoints where it leaves that."""
-        tid, start = self._tid, self._regs[PC]
+        tid = self._tid
+        start = self._regs[PC]
         if not instructions.is_exclusive_load(read_instruction(tid, start)):
             return False
         count = instructions.MAX_EXCLUSIVE_INSTRUCTIONS

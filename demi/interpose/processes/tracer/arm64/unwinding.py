@@ -10,7 +10,9 @@ from itertools import pairwise
 
 from demi.interpose.processes.tracer.arm64.instructions import SIZE, decode, signed_field
 
-FRAME_POINTER, STACK_POINTER, RETURN_ADDRESS = 29, 31, 30
+FRAME_POINTER = 29
+STACK_POINTER = 31
+RETURN_ADDRESS = 30
 _SCALES = {0xF9400000: 8, 0x91000000: 1}  # of the offsets of `ldr` and `add`
 
 

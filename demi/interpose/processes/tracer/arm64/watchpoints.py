@@ -16,9 +16,14 @@ from demi.linux.constants import PTRACE_GETSIGINFO, PTRACE_SINGLESTEP
 
 MOST = 4
 STOPS_BEFORE_ACCESS = True
-_NT_ARM_HW_WATCH, _TRAP_HWBKPT, _WALL = 0x403, 4, 0x40000000
-_HEADER_BYTES, _SLOT = 8, struct.Struct("<QI4x")
-_ENABLED_FOR_USER, _ON_READ, _ON_WRITE = 0b101, 1 << 3, 1 << 4
+_NT_ARM_HW_WATCH = 0x403
+_TRAP_HWBKPT = 4
+_WALL = 0x40000000
+_HEADER_BYTES = 8
+_SLOT = struct.Struct("<QI4x")
+_ENABLED_FOR_USER = 0b101
+_ON_READ = 1 << 3
+_ON_WRITE = 1 << 4
 
 
 def load(tid: int, watched: Sequence[tuple[int, int, bool]]) -> bool:

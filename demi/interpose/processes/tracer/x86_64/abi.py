@@ -23,7 +23,8 @@ KEEPS_FIRST_ARGUMENT = True
 """Whether a register still has it after a system call."""
 CLONE_CHILD_TID = 3
 """The position of that address among the arguments of `clone`."""
-STAT_LINKS, STAT_MODE = 16, 24
+STAT_LINKS = 16
+STAT_MODE = 24
 """The offsets of these fields in `struct stat`."""
 THREAD_DESCRIPTOR_BYTES = 0
 """`pthread_self()` lies at most this far below the thread pointer."""

@@ -60,7 +60,8 @@ def plan_long_jump(
     The `syscall` stays, for threads that wait in it. Instructions cannot be decoded backwards with
     certainty, so this is only for the C library, whose calls all have this form.
     """
-    loads, start = load_number(call), site - JUMP_SIZE
+    loads = load_number(call)
+    start = site - JUMP_SIZE
     before = read(start - 1, JUMP_SIZE + 1)
     has_prefix = before[0] in range(0x41, 0x50, 2)  # It would load r8 instead.
     if before[1:] != loads or has_prefix:

@@ -50,14 +50,20 @@ _SHORT = EFLAGS, CS, SS, DS, ES, FS, GS
 _BASES = FS_BASE, GS_BASE
 _GETFPREGS = 14
 _FLOATING_SIZE = 512
-_STACK_OF_FLOATS, _VECTORS, _CONTROL = 32, 160, 24  # where `struct user_fpregs_struct` has them
+# where `struct user_fpregs_struct` has them
+_STACK_OF_FLOATS = 32
+_VECTORS = 160
+_CONTROL = 24
 _WORDS = 8 * len(_GENERAL)
 _FLOATS = _WORDS + 4 * len(_SHORT)
 _STATES = _FLOATS + 10 * 8
 _SSE = _STATES + 4 * 8
 _REST = _SSE + 16 * 16 + 4
 _UPPER = _REST + 3 * 8  # the upper halves of the AVX registers come last
-_XSAVE_FEATURES, _XSAVE_UPPER, _UPPER_SIZE, _AVX_BIT = 512, 576, 16 * 16, 4
+_XSAVE_FEATURES = 512
+_XSAVE_UPPER = 576
+_UPPER_SIZE = 16 * 16
+_AVX_BIT = 4
 _LANES = {
     "v4_float": ("ieee_single", 4),
     "v2_double": ("ieee_double", 2),
@@ -132,11 +138,13 @@ def floats_of(thread: Registers) -> bytes:
 
 def _full_tag_word(floats: bytes) -> int:
     """Expand the kernel's one bit per x87 register to the two bits that gdb shows as `$ftag`."""
-    top, word = floats[3] >> 3 & 7, 0
+    top = floats[3] >> 3 & 7
+    word = 0
     for register in range(8):
         start = _STACK_OF_FLOATS + 16 * ((register - top) % 8)
         value = int.from_bytes(floats[start : start + 10], "little")
-        exponent, is_normalized = value >> 64 & 0x7FFF, value >> 63 & 1
+        exponent = value >> 64 & 0x7FFF
+        is_normalized = value >> 63 & 1
         if not floats[4] >> register & 1:
             tag = 3  # empty
         elif not value & (1 << 79) - 1:

@@ -6,7 +6,9 @@ import re
 import struct
 from collections.abc import Iterator
 
-SYSCALL, BREAKPOINT, RETURN = b"\x0f\x05", b"\xcc", b"\xc3"
+SYSCALL = b"\x0f\x05"
+BREAKPOINT = b"\xcc"
+RETURN = b"\xc3"
 SYSCALL_SIZE = len(SYSCALL)
 CALL_SIZE = JUMP_SIZE = 5
 """The size of a direct `call` or `jmp`, which has a displacement of 32 bits."""
@@ -17,7 +19,9 @@ COMPUTED_JUMP_BYTES = 5
 _DIRECT_CALL = re.compile(rb"(?=\xe8(....))", re.S)
 _ATOMIC = re.compile(rb"\xf0[\x40-\x4f]?\x0f[\xb1\xc1]")  # lock cmpxchg, lock xadd
 # In the ModRM byte after 0xFF: an indirect `call`, an indirect `jmp`, and one through a fixed address.
-_INDIRECT_CALL, _INDIRECT_JUMP, _FIXED = 2, 4, 0x25
+_INDIRECT_CALL = 2
+_INDIRECT_JUMP = 4
+_FIXED = 0x25
 _JUMP_PREFIXES = b"\x3e\x41\x42\x43"
 
 

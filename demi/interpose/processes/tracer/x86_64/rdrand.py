@@ -16,7 +16,8 @@ from collections.abc import Container
 from demi.interpose.processes.tracer.x86_64.registers import BY_ENCODING, EFLAGS, Registers
 
 # The opcode, and the lowest ModRM byte of both instructions.
-_OPCODE, _MIN_MODRM = b"\x0f\xc7", 0xF0
+_OPCODE = b"\x0f\xc7"
+_MIN_MODRM = 0xF0
 _MOVE = (
     rb"[\x40-\x4f\x66]{0,2}(?:[\x88-\x8b](?:[\xc0-\xff]|[\x00-\x3f].??|[\x40-\x7f].{1,2}?|[\x80-\xbf].{4,5}?)"
     rb"|[\xb8-\xbf].{4}|\x31[\xc0-\xff]|\x0f[\xb6\xb7][\xc0-\xff])"
@@ -29,8 +30,11 @@ _IS_USED = re.compile(rb"(?:" + _MOVE + rb"){0,3}" + _READS_CARRY, re.DOTALL)
 _LOOKAHEAD_BYTES = 28  # the bytes after the instruction in which the flag must be read
 _RELATIVE_JUMPS = 0xE8, 0xE9  # `call` and `jmp`, each followed by a 32-bit displacement
 _ILLEGAL_BYTE = b"\x0b"  # As the second byte, this makes the instruction `ud2`.
-_REX_PREFIXES, _SHORT_PREFIX = range(0x40, 0x50), 0x66
-_CARRY, _OTHER_FLAGS = 1, 0x8D4  # CF; and OF, SF, ZF, AF and PF, which are cleared
+_REX_PREFIXES = range(0x40, 0x50)
+_SHORT_PREFIX = 0x66
+# CF; and OF, SF, ZF, AF and PF, which are cleared
+_CARRY = 1
+_OTHER_FLAGS = 0x8D4
 _CHUNK_BYTES = 1 << 24
 READ_BYTES = 8
 """So many bytes hold such an instruction with its prefixes."""
@@ -40,7 +44,8 @@ def find_offsets(path: str) -> tuple[int, ...]:
     """Scan a file for the offsets of `rdrand` and `rdseed` instructions."""
     found = []
     with open(path, "rb") as file:
-        before, start = b"", 0
+        before = b""
+        start = 0
         while part := file.read(_CHUNK_BYTES):
             text = before + part
             offset = text.find(_OPCODE)
@@ -81,13 +86,15 @@ def emulate(registers: Registers, code: bytes, patched: Container[int], chance: 
         code: The bytes at the program counter.
         patched: The sites that were passed to `patch`.
     """
-    regs, opcode = registers.regs, 0
+    regs = registers.regs
+    opcode = 0
     wide = high = short = False
     while (prefix := code[opcode]) in _REX_PREFIXES or prefix == _SHORT_PREFIX:
         if prefix == _SHORT_PREFIX:
             short = True
         else:
-            wide, high = bool(prefix & 8), bool(prefix & 1)
+            wide = bool(prefix & 8)
+            high = bool(prefix & 1)
         opcode += 1
     if registers.pc + opcode not in patched:
         return False

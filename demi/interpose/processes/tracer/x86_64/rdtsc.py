@@ -6,7 +6,8 @@ import signal
 
 from demi.interpose.processes.tracer.x86_64.registers import RAX, RCX, RDX, Registers
 
-_RDTSC, _RDTSCP = b"\x0f\x31", b"\x0f\x01\xf9"
+_RDTSC = b"\x0f\x31"
+_RDTSCP = b"\x0f\x01\xf9"
 READ_BYTES = len(_RDTSCP)
 SIGNALS = (signal.SIGSEGV,)
 
@@ -19,7 +20,8 @@ def reads_counter(code: bytes) -> bool:
 def emulate(registers: Registers, code: bytes, ticks: int) -> None:
     """Complete the instruction with which `code` begins, with `ticks` as the counter's value."""
     regs = registers.regs
-    regs[RAX], regs[RDX] = ticks & 0xFFFFFFFF, ticks >> 32
+    regs[RAX] = ticks & 0xFFFFFFFF
+    regs[RDX] = ticks >> 32
     if code.startswith(_RDTSCP):
         regs[RCX] = 0  # the number of the core
         registers.pc += len(_RDTSCP)

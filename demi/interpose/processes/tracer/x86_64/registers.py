@@ -12,13 +12,15 @@ from demi.linux.constants import ENOSYS
 # The positions in `struct user_regs_struct`. ORIG_RAX has the number of the current system call.
 R15, R14, R13, R12, RBP, RBX, R11, R10, R9, R8, RAX, RCX, RDX, RSI, RDI = range(15)
 ORIG_RAX, RIP, CS, EFLAGS, RSP, SS, FS_BASE, GS_BASE, DS, ES, FS, GS = range(15, 27)
-_PTRACE_GETREGS, _PTRACE_SETREGS = 12, 13
+_PTRACE_GETREGS = 12
+_PTRACE_SETREGS = 13
 BY_ENCODING = RAX, RCX, RDX, RBX, RSP, RBP, RSI, RDI, R8, R9, R10, R11, R12, R13, R14, R15
 """The position of each register, by its number in instructions."""
 _KEPT_BY_STOPS = R15, R14, R13, R12, RBP, RBX, R10, R9, R8, RAX, RDX, RSI, RDI, RIP, RSP
 
 # These four are for the code that runs at every stop, which saves the call of a method.
-NUMBER, RESULT = ORIG_RAX, RAX
+NUMBER = ORIG_RAX
+RESULT = RAX
 """The positions of a system call's number and result in `Registers.regs`."""
 CALL = struct.Struct("<56x3Q16x4Q")
 """Unpacks from `regs` the fourth, sixth, fifth, third, second and first argument, and the number."""
@@ -52,7 +54,8 @@ class Registers(GeneralRegisters):
         return self.pc - len(BREAKPOINT)
 
     def prepare_call(self, number: int) -> None:
-        self.regs[RAX], self.regs[ORIG_RAX] = number, -1
+        self.regs[RAX] = number
+        self.regs[ORIG_RAX] = -1
 
     def may_begin_call(self) -> bool:
         return self.result == -ENOSYS  # The kernel presets this result.

@@ -8,7 +8,9 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 
-FRAME_POINTER, STACK_POINTER, RETURN_ADDRESS = 6, 7, 16
+FRAME_POINTER = 6
+STACK_POINTER = 7
+RETURN_ADDRESS = 16
 """The numbers that call frame information gives to these registers."""
 _LOAD = re.compile(rb"(?=[\x48\x4c]\x8b[\x05\x0d\x15\x1d\x35\x3d](....))", re.S)
 _LOAD_SIZE = 7  # of `mov REGISTER, [rip + DISTANCE]`

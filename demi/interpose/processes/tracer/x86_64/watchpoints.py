@@ -14,9 +14,11 @@ MOST = 4
 STOPS_BEFORE_ACCESS = False
 """Whether the processor stops before a watched access. After `take_hits`, it is done in any case."""
 _DEBUG_REGISTERS = 848  # their offset in `struct user`
-_STATUS, _CONTROL = 6, 7
+_STATUS = 6
+_CONTROL = 7
 _LENGTHS = {1: 0, 2: 1, 4: 3, 8: 2}
-_ON_WRITE, _ON_ACCESS = 1, 3
+_ON_WRITE = 1
+_ON_ACCESS = 3
 
 
 def _put(tid: int, number: int, value: int) -> bool:
@@ -29,7 +31,8 @@ def load(tid: int, watched: Sequence[tuple[int, int, bool]]) -> bool:
 
     Each is an aligned address, a size of 1, 2, 4 or 8 bytes, and whether reads are watched, too.
     """
-    done, switches = _put(tid, _CONTROL, 0), 0
+    done = _put(tid, _CONTROL, 0)
+    switches = 0
     for n, (address, size, reads) in enumerate(watched):
         how = _ON_ACCESS if reads else _ON_WRITE
         switches |= 1 << 2 * n | (how | _LENGTHS[size] << 2) << 16 + 4 * n
