@@ -54,9 +54,9 @@ from demi.core.exercise import (
     Exercise,
     Inconclusive,
     What,
-    add_counts,
     is_success,
 )
+from demi.core.exercise_fields import add_counts
 from demi.core.invariant import Conditional, View
 from demi.core.log_lines import LogLineCounter
 from demi.core.target import Profile

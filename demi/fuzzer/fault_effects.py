@@ -8,7 +8,8 @@ from itertools import permutations
 from typing import cast
 
 from demi.core.events import Event, External, Kind
-from demi.core.exercise import FAULT, Exercise, What, add_counts
+from demi.core.exercise import FAULT, Exercise, What
+from demi.core.exercise_fields import add_counts
 from demi.core.service_lines import IGNORED_SIGNAL
 from demi.core.world import Step, SupportsFunctions, World, supports
 from demi.faults import kinds

@@ -49,6 +49,53 @@ def test_no_field_is_lost_in_a_merge_or_in_a_file() -> None:
     assert Exercise.from_saved(json.loads(json.dumps(record.to_saved()))) == record
 
 
+def test_a_merge_leaves_its_parts_alone() -> None:
+    record = full_record()
+    whole = merge_exercises([record, record])
+    assert record == full_record()
+    assert (whole.runs, whole.seconds, whole.sent, whole.states) == (2, 1.5, {"a": 2}, {7: 1})
+
+
+def test_the_keys_of_the_json_output_stay() -> None:
+    always = {
+        "runs",
+        "inputs",
+        "possible",
+        "happened",
+        "never",
+        "never_reached",
+        "never_entered",
+        "never_applied",
+        "never_shown",
+        "owed",
+        "logged",
+        "states",
+        "newest",
+        "messages",
+        "faults",
+        "effects",
+        "virtual_seconds",
+        "ended",
+        "final_reads",
+        "unjudged",
+        "missed",
+        "tactics",
+        "wrote",
+        "pairs",
+        "left_out",
+        "unchecked",
+        "unconfirmed",
+    }
+    optional = {"packets", "combinations", "control", "lease_seconds", "elections", "judged"}
+    assert always <= Exercise().as_data().keys()
+    assert optional.isdisjoint(Exercise().as_data())
+    data = full_record().as_data()
+    assert always | optional <= data.keys()
+    assert json.loads(json.dumps(data)) == data
+    assert data["possible"] == {"input a": 1}
+    assert data["unjudged"] == [{"seed": 1, "why": "why", "remedy": "remedy", "point": ""}]
+
+
 @pytest.mark.parametrize(
     ("record", "gap"),
     [
