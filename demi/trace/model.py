@@ -9,6 +9,7 @@ from typing import Any, TypeVar
 import msgspec
 
 from demi.core.branching import SharedStart
+from demi.core.clusters.effects import Effects
 from demi.core.conversion import convert
 from demi.core.errors import TraceError
 from demi.core.events import (
@@ -102,6 +103,13 @@ class RunHeader:
         return {name: float(weight) for name, weight in known if isinstance(weight, int | float)}
 
     @property
+    def effects(self) -> Effects:
+        """What the operations of the run's workload do."""
+        found = self.extra.get(EFFECTS)
+        stated = found.items() if isinstance(found, dict) else ()
+        return Effects(tuple((name, str(effect)) for name, effect in stated))
+
+    @property
     def machine(self) -> int:
         """The version of the simulated machine, which determines enabled counts and state digests."""
         found = self.extra.get(MACHINE, 1)
@@ -126,6 +134,9 @@ DISCOVERY = "discovery"
 """The header key of `RunHeader.discovery`."""
 JUDGED = "invariants"
 """The header key that lists the invariants that were checked, unless all were."""
+
+EFFECTS = "effects"
+"""The header key for `Effects.stated`, unless that is empty."""
 
 MACHINE = "machine"
 """The header key for the version of the simulated machine, unless it is 1."""

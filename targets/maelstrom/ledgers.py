@@ -223,6 +223,7 @@ class Kafka(_Nodes):
     """A message has one offset and an offset one message, and polls pass over no message."""
 
     operations = "send", "poll"
+    consumer = "poll"
     in_bursts = "send"
 
     def __init__(self, servers: Sequence[str], promises: Promises, model: int = 2) -> None:

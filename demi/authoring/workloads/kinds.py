@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from demi.authoring.workloads.client.generators import (
+    DRAIN_ROUNDS,
     generate_lock,
     generate_log,
     generate_queue,
@@ -13,8 +14,17 @@ from demi.authoring.workloads.client.generators import (
     generate_transactions,
 )
 from demi.authoring.workloads.client.stale_keys import generate_stale_keys
-from demi.authoring.workloads.workload import OperationKind, Workload
+from demi.authoring.workloads.workload import BuiltInWorkload, OperationKind, Traits, Workload
 from demi.core.clusters.client_lines import is_read_only
+from demi.core.clusters.effects import (
+    ACQUIRES,
+    CONSUMES,
+    ENQUEUES,
+    INSERTS,
+    REMOVES,
+    TRANSACTS,
+    WRITES_KEY,
+)
 from demi.history.workloads.checker import Checker, Promises
 from demi.history.workloads.functions import FunctionChecker
 from demi.history.workloads.keys import KeysChecker
@@ -27,31 +37,48 @@ from demi.history.workloads.transactions import TransactionChecker
 
 OWN_KIND = "own"
 """The kind of a workload that the user has written."""
-_TAKES_VALUE = OperationKind(("value",))
+_INSERTS_VALUE = OperationKind(("value",), effect=INSERTS)
 _RETURNS_VALUES = OperationKind(result="values")
-_ON_KEYS = {"write": OperationKind(("key", "value")), "read": OperationKind(("key",), "value")}
+_ON_KEYS = {
+    "write": OperationKind(("key", "value"), effect=WRITES_KEY),
+    "read": OperationKind(("key",), "value"),
+}
 KINDS = {
-    "set": Workload({"add": _TAKES_VALUE, "read": _RETURNS_VALUES}, generate_set, SetChecker),
-    "register": Workload(_ON_KEYS, generate_registers, RegisterChecker),
-    "keys": Workload(_ON_KEYS, generate_stale_keys, KeysChecker),
-    "log": Workload({"append": _TAKES_VALUE, "read": _RETURNS_VALUES}, generate_log, LogChecker),
-    "queue": Workload(
-        {"enqueue": _TAKES_VALUE, "dequeue": OperationKind(result="value")},
+    "set": BuiltInWorkload(
+        {"add": _INSERTS_VALUE, "read": _RETURNS_VALUES}, generate_set, SetChecker
+    ),
+    "register": BuiltInWorkload(_ON_KEYS, generate_registers, RegisterChecker),
+    "keys": BuiltInWorkload(_ON_KEYS, generate_stale_keys, KeysChecker),
+    "log": BuiltInWorkload(
+        {"append": _INSERTS_VALUE, "read": _RETURNS_VALUES}, generate_log, LogChecker
+    ),
+    "queue": BuiltInWorkload(
+        {
+            "enqueue": OperationKind(("value",), effect=ENQUEUES),
+            "dequeue": OperationKind(result="value", effect=CONSUMES),
+        },
         generate_queue,
         QueueChecker,
+        traits=Traits(may_hide_values=True, retry_rounds=DRAIN_ROUNDS),
     ),
-    "lock": Workload(
-        {"acquire": OperationKind(result="decision"), "release": OperationKind()},
+    "lock": BuiltInWorkload(
+        {"acquire": OperationKind(result="decision", effect=ACQUIRES), "release": OperationKind()},
         generate_lock,
         LockChecker,
         is_concurrent=False,  # Its operations need not tell two clients of one server apart.
+        # A lock may forget everything, and may end with the connection of its holder.
+        traits=Traits(keeps_data=False, has_dependent_operations=True, can_renew=False),
     ),
-    "transactions": Workload(
-        {"transact": OperationKind(("steps",), "steps")}, generate_transactions, TransactionChecker
+    "transactions": BuiltInWorkload(
+        {"transact": OperationKind(("steps",), "steps", TRANSACTS)},
+        generate_transactions,
+        TransactionChecker,
     ),
 }
-SET_WITH_REMOVALS = Workload(
-    {**KINDS["set"].operations, "remove": _TAKES_VALUE}, generate_set, SetChecker
+SET_WITH_REMOVALS = BuiltInWorkload(
+    {**KINDS["set"].operations, "remove": OperationKind(("value",), effect=REMOVES)},
+    generate_set,
+    SetChecker,
 )
 
 

@@ -81,12 +81,8 @@ SEED_LINK = "/dev/demi-seed"
 
 
 def is_read_only(operation: str) -> bool:
+    """This is the one meaning that a name has in every workload; see `effects.py` for the others."""
     return operation.startswith("read")
-
-
-def is_write(operation: str) -> bool:
-    """Return whether the success of an operation with this name shows that its server accepts writes."""
-    return not is_read_only(operation) and operation not in ("dequeue", "poll", SETUP)
 
 
 def server_of(client: str) -> str:

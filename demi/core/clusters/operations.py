@@ -74,6 +74,8 @@ class Call:
     first_step: int = 0
     step: int = 0
     """In a history that was read from a trace, the steps of its beginning and its end, from 1."""
+    effect: str = ""
+    """In such a history, one of the constants of `effects.py`."""
 
     def __post_init__(self) -> None:
         self.client = self.client or self.server

@@ -7,7 +7,8 @@ from collections.abc import Iterator, Sequence
 from itertools import groupby
 from typing import NamedTuple
 
-from demi.core.clusters.client_lines import FAILS, UNKNOWN, is_write
+from demi.core.clusters.client_lines import FAILS, UNKNOWN
+from demi.core.clusters.effects import Effects
 from demi.core.clusters.operations import CallEvent, parse_events
 from demi.faults.clusters.plan_recorder import LeaderChange, StoredStep, find_leaders
 from demi.faults.clusters.roles import ACCEPTS_WRITES, IS_USED, SHOWS_ROLE, ShownRoles
@@ -25,9 +26,9 @@ class Term(NamedTuple):
     evidence: str
 
 
-def find_terms(entries: Sequence[StoredStep], nodes: Sequence[str]) -> list[Term]:
+def find_terms(entries: Sequence[StoredStep], nodes: Sequence[str], effects: Effects) -> list[Term]:
     """Return who has led or was used when. If the target observes the servers' roles, those count."""
-    return _find_observed_terms(entries) or _find_inferred_terms(entries, nodes)
+    return _find_observed_terms(entries) or _find_inferred_terms(entries, nodes, effects)
 
 
 def _stops(entry: StoredStep) -> bool:
@@ -54,8 +55,10 @@ def _find_observed_terms(entries: Sequence[StoredStep]) -> list[Term]:
     return sorted(terms, key=lambda term: term.first)
 
 
-def _find_inferred_terms(entries: Sequence[StoredStep], nodes: Sequence[str]) -> list[Term]:
-    changes = find_leaders(entries, nodes)
+def _find_inferred_terms(
+    entries: Sequence[StoredStep], nodes: Sequence[str], effects: Effects
+) -> list[Term]:
+    changes = find_leaders(entries, nodes, effects)
     ends = [*(change.position for change in changes[1:]), len(entries)]
     terms: list[Term] = []
     latest: dict[str, int] = {}
@@ -64,7 +67,7 @@ def _find_inferred_terms(entries: Sequence[StoredStep], nodes: Sequence[str]) ->
             continue
         term = Term(change.leader.node, change.position, end, change.leader.evidence)
         own = latest.get(term.node)
-        if own is not None and _has_kept_leading(entries, terms[own], term):
+        if own is not None and _has_kept_leading(entries, terms[own], term, effects):
             terms[own] = terms[own]._replace(end=end)
             continue
         if terms and terms[-1].end == term.first and _have_one_number(terms[-1], term):
@@ -92,7 +95,9 @@ def _have_one_number(earlier: Term, later: Term) -> bool:
     return bool(numbers) and numbers == _TERM_NUMBER.findall(later.evidence)
 
 
-def _has_kept_leading(entries: Sequence[StoredStep], earlier: Term, later: Term) -> bool:
+def _has_kept_leading(
+    entries: Sequence[StoredStep], earlier: Term, later: Term, effects: Effects
+) -> bool:
     """Return whether a server accepts writes again, and has refused none while another accepted them."""
     if earlier.end == later.first:
         return True
@@ -100,7 +105,9 @@ def _has_kept_leading(entries: Sequence[StoredStep], earlier: Term, later: Term)
         return False
 
     def is_refusal(event: CallEvent) -> bool:
-        is_own_write = event.server == later.node and event.is_of_workload and is_write(event.name)
+        is_own_write = (
+            event.server == later.node and event.is_of_workload and effects.is_write(event.name)
+        )
         return is_own_write and event.status in (FAILS, UNKNOWN)
 
     return not any(

@@ -22,6 +22,7 @@ from demi.core.clusters.client_lines import (
     parse_ranges,
     server_of,
 )
+from demi.core.clusters.effects import ONLY_READS, REMOVES, Effects
 from demi.core.clusters.operations import Call
 from demi.core.events import BURST, QUIET, REQUEST, REST, External, Kind
 from demi.core.locations import WORKLOAD_CLIENT
@@ -52,12 +53,14 @@ class ListedOperation(NamedTuple):
         server = server_of(self.client)
         return self._replace(client=names.get(server, server) + self.client[len(server) :])
 
-    def is_allowed_after(self, calls: Sequence[Call]) -> bool:
+    def is_allowed_after(self, calls: Sequence[Call], effects: Effects) -> bool:
         """Many stores ignore the removal of a value that the server does not have yet, which is no bug."""
-        if self.name != "remove" or [*map(type, self.arguments)] != [int]:
+        if effects.find(self.name) != REMOVES or [*map(type, self.arguments)] != [int]:
             return True
-        wanted = server_of(self.client), "read", OK
-        reads = [one for one in calls if (one.server, one.name, one.status) == wanted]
+        wanted = server_of(self.client), ONLY_READS, OK
+        reads = [
+            call for call in calls if (call.server, effects.find(call.name), call.status) == wanted
+        ]
         return any(
             self.arguments[0] in run for one in reads[-1:] for run in parse_ranges(one.response)
         )

@@ -9,6 +9,7 @@ from math import inf
 from typing import NamedTuple, Protocol
 
 from demi.core.clusters.cues import After, AtEvent
+from demi.core.clusters.effects import UNSTATED_EFFECTS, Effects
 from demi.core.events import REST, EventName, External, Kind
 from demi.core.invariant import Fault
 from demi.core.locations import WORKLOAD_CLIENT
@@ -57,9 +58,15 @@ class PlanRecorder:
         episode_count: How many episodes have begun.
     """
 
-    def __init__(self, servers: Collection[str], fixed: Collection[str], now: float = 0.0) -> None:
+    def __init__(
+        self,
+        servers: Collection[str],
+        fixed: Collection[str],
+        now: float = 0.0,
+        effects: Effects = UNSTATED_EFFECTS,
+    ) -> None:
         """`fixed` has the ids of the events that the target prescribes, which belong to no plan."""
-        self.tracker = RoleTracker(servers)
+        self.tracker = RoleTracker(servers, effects)
         self.moment = After(now)
         self.busy_until = now
         self._servers = servers
@@ -233,12 +240,13 @@ def read_plan(
     fixed: Collection[str] = (),
     times: Sequence[float] = (),
     substitutes: Mapping[str, External] | None = None,
+    effects: Effects = UNSTATED_EFFECTS,
 ) -> FaultPlan:
     """Return the plan of a trace. `times` has the end of each step, if the entries do not.
 
     `substitutes` take the place of the inputs with their ids.
     """
-    recorder = PlanRecorder({*nodes} - {WORKLOAD_CLIENT}, fixed)
+    recorder = PlanRecorder({*nodes} - {WORKLOAD_CLIENT}, fixed, effects=effects)
     for position, entry in enumerate(entries):
         name = entry.name
         if name.kind == Kind.DELIVER:
@@ -254,9 +262,11 @@ def read_plan(
     return recorder.plan()
 
 
-def find_leaders(entries: Sequence[StoredStep], nodes: Sequence[str]) -> list[LeaderChange]:
+def find_leaders(
+    entries: Sequence[StoredStep], nodes: Sequence[str], effects: Effects = UNSTATED_EFFECTS
+) -> list[LeaderChange]:
     """Return who has led in the course of a trace."""
-    tracker = RoleTracker({*nodes} - {WORKLOAD_CLIENT})
+    tracker = RoleTracker({*nodes} - {WORKLOAD_CLIENT}, effects)
     leader = None
     used = ""
     now = 0.0

@@ -24,7 +24,8 @@ from itertools import chain, islice
 from operator import attrgetter
 from typing import NamedTuple
 
-from demi.core.clusters.client_lines import BEGINS, MALFORMED, OK, is_write
+from demi.core.clusters.client_lines import BEGINS, MALFORMED, OK
+from demi.core.clusters.effects import UNSTATED_EFFECTS, Effects
 from demi.core.clusters.operations import CallEvent, parse_event
 from demi.core.events import External
 from demi.core.invariant import Fault
@@ -155,8 +156,9 @@ class RoleTracker:
         claim_count: How often a server has logged that it leads, in a kind of line that is believed.
     """
 
-    def __init__(self, servers: Collection[str]) -> None:
+    def __init__(self, servers: Collection[str], effects: Effects = UNSTATED_EFFECTS) -> None:
         self._servers = frozenset(servers)
+        self._effects = effects
         self.elected: Leader | None = None
         self.shown = ShownRoles()
         self._speakers: dict[tuple[str, str], str] = {}
@@ -277,7 +279,7 @@ class RoleTracker:
         if status == OK:
             self.success_count += 1
         # The writes of a burst share their messages, and often fail by conflicts.
-        if not is_write(call.name) or call.mark[1:]:
+        if not self._effects.is_write(call.name) or call.mark[1:]:
             return
         if status == BEGINS:
             self._begun[call.client] = self.message_count

@@ -13,6 +13,7 @@ from demi.core.clusters.client_lines import (
     REQUEST_CLIENTS,
     SECOND,
 )
+from demi.core.clusters.effects import REMOVES
 from demi.core.clusters.operations import list_scalars
 from demi.core.errors import TargetError, nearest
 from demi.core.target import SteadyClients
@@ -39,7 +40,7 @@ class ScenarioOperations:
 
     def __init__(self, run: ClusterRun) -> None:
         self._run = run
-        self._calls = GivenCalls(run.session)
+        self._calls = GivenCalls(run.session, run.profile.effects)
         self._next_value = FIRST_GIVEN_VALUE
         self._unwritten: list[int] = []
         self.is_resting = False
@@ -78,7 +79,7 @@ class ScenarioOperations:
             named = dict(zip(kinds[name], arguments, strict=True))
         except (TypeError, ValueError):
             raise TargetError(f"{name} cannot take {arguments!r}"[:200], remedy=usage) from None
-        if not (clients.has_dependent_operations or name == "remove"):
+        if not (clients.has_dependent_operations or clients.effects.find(name) == REMOVES):
             self._use_values(named)
         mark = ("", SECOND)[client - 1] if client <= 2 else f"{SECOND}{client - 1}"
         return ListedOperation(server + mark, name, arguments)

@@ -6,6 +6,7 @@ from collections import defaultdict
 from typing import NamedTuple
 
 from demi.core.clusters.client_lines import OK
+from demi.core.clusters.effects import Effects
 from demi.faults.clusters.load import ListedOperation
 from demi.interpose.notices import add_notice
 from demi.scheduler.clusters.given_calls import GivenCall, GivenCalls
@@ -21,9 +22,9 @@ class _Attempt(NamedTuple):
 class OperationOutcomes:
     """The outcomes of the operations that one run of a scenario yields."""
 
-    def __init__(self, session: Session) -> None:
+    def __init__(self, session: Session, effects: Effects) -> None:
         self._session = session
-        self._calls = GivenCalls(session)
+        self._calls = GivenCalls(session, effects)
         self._attempts = defaultdict[str, list[_Attempt]](list)
 
     def follow(self, operation: ListedOperation, place: str) -> None:

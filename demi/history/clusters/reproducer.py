@@ -23,6 +23,7 @@ from demi.core.clusters.client_lines import (
     is_read_only,
 )
 from demi.core.clusters.cues import AtEvent, AtStep, Cue
+from demi.core.clusters.effects import ACQUIRES
 from demi.core.clusters.operations import Call, list_scalars
 from demi.core.events import LOAD_INPUTS, REST, External, Kind
 from demi.core.locations import WORKLOAD_CLIENT
@@ -329,7 +330,7 @@ def may_depend_on_results(operations: Sequence[OperationStep]) -> bool:
     for step in operations:
         call = step.call
         earlier = rounds.setdefault(step.round, [])
-        if isinstance(call.result, bool) or call.name == "acquire":
+        if isinstance(call.result, bool) or call.effect == ACQUIRES:
             return True
         if earlier and not is_read_only(call.name):
             seen = " ".join(one.response for one in earlier)
@@ -352,10 +353,11 @@ class _Reader:
         self.calls = read_history(trace)
         delays = map(read_delayed, reversed(_list_orders(trace).values()))
         self._late = next(filter(None, delays), ())
-        self._changes = find_leaders(trace.entries, nodes)
+        self._changes = find_leaders(trace.entries, nodes, trace.header.effects)
         positions = {entry.id: at for at, entry in enumerate(trace, 1) if entry.is_external}
         self.injections = {
-            positions[one.name]: one for one in read_plan(trace.entries, nodes).injections
+            positions[one.name]: one
+            for one in read_plan(trace.entries, nodes, effects=trace.header.effects).injections
         }
 
     def _find_leader(self, position: int) -> str:

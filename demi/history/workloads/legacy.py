@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 VERSION = "workload_version"
 """The setting by which traces of earlier releases keep their clients and checks."""
-NEWEST_VERSION = 6
+NEWEST_VERSION = 7
 
 
 class WorkloadLegacy(NamedTuple):
@@ -52,6 +52,8 @@ class WorkloadLegacy(NamedTuple):
     """All sentences of a user's checker have one fingerprint."""
     trusts_clients: bool
     """No fresh client comes, none is renewed, and a program has no contender and may never end."""
+    judges_by_names: bool
+    """In any workload, a requested `dequeue` or `poll` adds no load."""
 
 
 def legacy_of(version: int) -> WorkloadLegacy:
@@ -76,4 +78,5 @@ def legacy_of(version: int) -> WorkloadLegacy:
         never_rests_writers=version < 6,
         merges_complaints=version < 6,
         trusts_clients=version < 6,
+        judges_by_names=version < 7,
     )

@@ -20,6 +20,7 @@ class QueueChecker(ValueChecker):
     """Every acknowledged value is dequeued in the end, and none that was not enqueued."""
 
     operations = "enqueue", "dequeue"
+    consumer = "dequeue"
     is_one_copy = True
 
     def __init__(self, servers: Sequence[str], promises: Promises) -> None:

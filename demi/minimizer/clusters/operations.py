@@ -23,7 +23,6 @@ from demi.core.clusters.client_lines import (
     SECOND,
     is_for_requests,
     is_read_only,
-    is_write,
     parse_ranges,
     server_of,
 )
@@ -401,6 +400,7 @@ class _Reducer:
         yield from (replace(keep(()), overtaking=number) for number in numbers)
         related = self._find_related(cited)
         yield keep(related)
+        is_write = self._trace.header.effects.is_write
         writes = keep([*related, *(one for one in operations if is_write(one.operation.name))])
         yield writes
         yield self._source

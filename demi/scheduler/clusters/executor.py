@@ -75,7 +75,7 @@ class PlanExecutor:
         self._world = world
         self._cluster = cluster
         self.recorder = PlanRecorder(
-            {*world.names} - {WORKLOAD_CLIENT}, cluster.fixed, now_of(world)
+            {*world.names} - {WORKLOAD_CLIENT}, cluster.fixed, now_of(world), cluster.effects
         )
         _, _, output = session.log.read_since(None)
         for node, lines, _ in output:

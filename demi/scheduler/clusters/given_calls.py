@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from demi.core.clusters.effects import Effects
 from demi.core.clusters.operations import Call, History, parse_events
 from demi.core.locations import WORKLOAD_CLIENT
 from demi.faults.clusters.load import ListedOperation
@@ -26,7 +27,8 @@ class GivenCall:
 
 
 class GivenCalls:
-    def __init__(self, session: Session) -> None:
+    def __init__(self, session: Session, effects: Effects) -> None:
+        self._effects = effects
         self._session = session
         self._history = History()
         self._mark: object = None
@@ -35,7 +37,7 @@ class GivenCalls:
     def give(self, operation: ListedOperation) -> GivenCall | None:
         """Note an operation whose input comes next, or return None if it is not allowed now."""
         self.read_output()
-        if not operation.is_allowed_after(self._history.calls):
+        if not operation.is_allowed_after(self._history.calls, self._effects):
             return None
         self._waiting.append(GivenCall(operation))
         return self._waiting[-1]

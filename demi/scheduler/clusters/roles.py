@@ -8,6 +8,7 @@ from itertools import combinations, permutations, product
 from math import factorial, prod
 
 from demi.core.clusters.cues import Cue
+from demi.core.clusters.effects import UNSTATED_EFFECTS, Effects
 from demi.core.events import External, Kind, number
 from demi.core.target import Profile, offer
 from demi.faults.clusters.load import read_listed
@@ -33,11 +34,13 @@ class Cluster:
         fixed: The ids of the events that the target prescribes.
         replicas: The sets of nodes that may change places.
         upgradable: The servers whose upgrades keep an order; see `faults/clusters/upgrades.py`.
+        effects: What the operations of the workload do.
     """
 
     fixed: frozenset[str] = frozenset()
     replicas: tuple[tuple[str, ...], ...] = ()
     upgradable: tuple[str, ...] = ()
+    effects: Effects = UNSTATED_EFFECTS
 
     def can_swap(self, first: str, second: str) -> bool:
         return any(first in nodes and second in nodes for nodes in self.replicas)
@@ -89,7 +92,8 @@ class RoleMap:
 
 
 def describe_cluster(profile: Profile, names: Sequence[str]) -> Cluster:
-    return Cluster(list_fixed(profile), find_replicas(profile, names), list_upgradable(profile))
+    replicas = find_replicas(profile, names)
+    return Cluster(list_fixed(profile), replicas, list_upgradable(profile), profile.effects)
 
 
 def list_upgradable(profile: Profile) -> tuple[str, ...]:

@@ -107,7 +107,7 @@ class StepRunner:
         self._roles = RoleMap(cluster, executor.session.world.names)
         self._has_roles_from_steps = False
         self._shift = executor.seconds - reproducer.start.seconds
-        self._clients = GivenCalls(executor.session)
+        self._clients = GivenCalls(executor.session, cluster.effects)
         self._calls: dict[Call, GivenCall] = {}
         """What has become of each recorded call."""
         self._leader = self._tracker.elected

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Sequence
 from operator import attrgetter
 
 from demi.core.clusters.client_lines import BEGINS, MALFORMED, SETUP
+from demi.core.clusters.effects import ONLY_READS, WRITES_KEY
 from demi.core.clusters.evidence import (
     DISAGREEMENT,
     MISSING,
@@ -34,6 +35,9 @@ def read_history(trace: Trace) -> list[Call]:
             for event in parse_events(entry.log):
                 if event.is_of_workload and event.server in nodes:
                     history.add_event(event, step)
+    effects = trace.header.effects
+    for call in history.calls:
+        call.effect = effects.find(call.name)
     return [call for call in history.calls if call.name != SETUP]
 
 
@@ -67,8 +71,8 @@ def _infer_from_sentence(violation: Violation, operations: Sequence[Call]) -> Ev
         server = next(iter(detail.nodes), "")
         return Evidence(OUTAGE, CitedCall(server, 0, named[1] if named else "acquire"))
     if key := re.match(r"the servers disagree on (\w+)", detail.text):
-        writes = [call for call in operations if (call.name, call.key) == ("write", key[1])]
-        reads = (call for call in reversed(own) if (call.name, call.key) == ("read", key[1]))
+        writes = [call for call in operations if (call.effect, call.key) == (WRITES_KEY, key[1])]
+        reads = (call for call in reversed(own) if (call.effect, call.key) == (ONLY_READS, key[1]))
         return cite(DISAGREEMENT, next(reads, None), writes)
     values = [*map(int, re.findall(r"\b\d{6,18}\b", detail.text))]
     causes = [

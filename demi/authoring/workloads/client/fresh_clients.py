@@ -25,6 +25,7 @@ from demi.core.clusters.client_lines import (
     is_read_only,
     server_of,
 )
+from demi.core.clusters.effects import CONSUMES, ENQUEUES, INSERTS, REMOVES
 
 FIRST_VISIT_PERIODS, VISITS_PER_LIMIT = 3, 4
 """A fresh client comes once trouble has lasted so long, and so often within a deadline. Both are guesses."""
@@ -93,12 +94,15 @@ class FreshClients(Extension):
         elif self.performer.keeps_libraries and place in self._served and not is_refused:
             self._note_trouble(place, "fails", ())
 
+    def _find_effect(self, call: Invocation) -> str:
+        return str(self.plan["kinds"].get(call.name, {}).get("effect", ""))
+
     def _follow_values(self, call: Invocation, result: Result) -> None:
-        if call.name in ("add", "append", "enqueue") and result.is_ok:
+        if self._find_effect(call) in (INSERTS, ENQUEUES) and result.is_ok:
             self._due_values.add(call.arguments[0])
-        elif call.name == "remove":
+        elif self._find_effect(call) == REMOVES:
             self._due_values.discard(call.arguments[0])
-        elif call.name == "dequeue":
+        elif self._find_effect(call) == CONSUMES:
             self._due_values.discard(result.value)
 
     def _find_missing(self, call: Invocation, result: Result) -> object:
@@ -106,9 +110,9 @@ class FreshClients(Extension):
         if "workload" in self.plan:
             is_wrong = is_read_only(call.name) and self.schedule.has_wrong_read()
             return "is wrong" if is_wrong else None
-        if call.name == "dequeue":
+        if self._find_effect(call) == CONSUMES:
             return "is empty" if self._due_values and result.value is None else None
-        if call.name == "read" and self._due_values:
+        if is_read_only(call.name) and self._due_values:
             return min(self._due_values.difference(from_ranges(result.value)), default=None)
         return None
 

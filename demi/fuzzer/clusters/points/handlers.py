@@ -90,7 +90,9 @@ def find_handlers(subject: Subject, trace: Trace) -> set[str]:
         share_start(subject.world, None)
         session = subject.session(seed)
         orders = FollowItems(number(profile.prefix), subject.target), Proceed(HEALTHY_SECONDS)
-        strategy = FixedOrders(session, Cluster(list_fixed(profile)), orders)
+        strategy = FixedOrders(
+            session, Cluster(list_fixed(profile), effects=profile.effects), orders
+        )
         healthy = _list_requests(subject, clients, session, strategy, MAX_STEPS)
         if not any(visit.gets_value for visit in healthy):
             return set()

@@ -227,7 +227,9 @@ class _SurveyRun(PlanStrategy):
     ) -> None:
         profile = subject.target.profile(subject.config)
         world = subject.world
-        super().__init__(subject.session(seed), Cluster(list_fixed(profile)))
+        super().__init__(
+            subject.session(seed), Cluster(list_fixed(profile), effects=profile.effects)
+        )
         assert profile.steady_clients is not None
         self._subject = subject
         self._profile = profile

@@ -203,7 +203,9 @@ def _with_controls(subject: Subject, task: TrialTask, result: PointResult) -> Po
 class _TrialRun(PlanStrategy):
     def __init__(self, subject: Subject, task: TrialTask) -> None:
         self._profile = profile = subject.target.profile(subject.config)
-        super().__init__(subject.session(task.seed), Cluster(list_fixed(profile)))
+        super().__init__(
+            subject.session(task.seed), Cluster(list_fixed(profile), effects=profile.effects)
+        )
         self._subject = subject
         self._task = task
         self._deadline = time.monotonic() + task.seconds

@@ -9,7 +9,7 @@ from enum import Enum
 from operator import attrgetter
 from typing import NamedTuple
 
-from demi.core.clusters.client_lines import OK, is_write
+from demi.core.clusters.client_lines import OK
 from demi.core.clusters.operations import Call
 from demi.core.events import Kind
 from demi.core.locations import WORKLOAD_CLIENT
@@ -204,10 +204,13 @@ def _make_chart(trace: Trace) -> Chart | None:
     wrong = evidence and find_wrong_result(violation, evidence, operations, disturbances)
     # Whoever has led before anything worked has led something else, such as the cluster's metadata.
     ready = next((one.step for one in operations if one.status == OK), 0)
-    terms = [term for term in find_terms(trace.entries, trace.header.nodes) if term.end >= ready]
+    effects = trace.header.effects
+    terms = [
+        term for term in find_terms(trace.entries, trace.header.nodes, effects) if term.end >= ready
+    ]
     used = [term for term in terms if term.evidence == IS_USED]
     terms = [term for term in terms if term.evidence != IS_USED]
-    writes = [one for one in operations if is_write(one.name)]
+    writes = [one for one in operations if effects.is_write(one.name)]
     confirmed = [part for term in terms for part in _split_at_outages(term, writes)]
     inputs = list_inputs(trace) if trace.header.parent else []
     return Chart(

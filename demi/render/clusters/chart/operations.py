@@ -10,6 +10,14 @@ from itertools import takewhile
 from typing import NamedTuple
 
 from demi.core.clusters.client_lines import OK, is_fresh, parse_ranges
+from demi.core.clusters.effects import (
+    CONSUMES,
+    ENQUEUES,
+    ONLY_READS,
+    REMOVES,
+    TRANSACTS,
+    WRITES_KEY,
+)
 from demi.core.clusters.evidence import (
     DISAGREEMENT,
     MISSING,
@@ -71,7 +79,7 @@ def find_wrong_result(
         return _find_lasting_difference(violation, evidence, causes, operations, faults)
     if last is None:
         return None
-    if evidence.expected and last.name == "read":
+    if evidence.expected and last.effect == ONLY_READS:
         got = last.response or "nothing"
         return WrongResult(last, [f"- {evidence.expected}  expected", f"+ {got}  returned"])
     if not violation.detail.rows:
@@ -98,7 +106,9 @@ def _find_disagreement(
     violation: Violation, operations: Sequence[Call], key: str, faults: Disturbances
 ) -> WrongResult | None:
     """Return the read from which on a server returns another value for a key than some other server."""
-    reads = [one for one in operations if (one.name, one.key, one.status) == ("read", key, OK)]
+    reads = [
+        one for one in operations if (one.effect, one.key, one.status) == (ONLY_READS, key, OK)
+    ]
     own = [one for one in reads if one.server in violation.detail.nodes]
     latest = {one.server: one for one in reads}.values()
     other = next((one for one in latest if own and one.response != own[-1].response), None)
@@ -118,11 +128,11 @@ def _find_disagreement(
 def _ranges_read(operation: Call, write: Call, value: int) -> list[range] | None:
     """Return what a read has found where a value belongs, or None if it has not looked there."""
     text = operation.response
-    if operation.status != OK or operation.name not in ("read", "transact"):
+    if operation.status != OK or operation.effect not in (ONLY_READS, TRANSACTS):
         return None
-    if write.name == "write" and operation.key != write.key:
+    if write.effect == WRITES_KEY and operation.key != write.key:
         return None
-    if operation.name == "transact":
+    if operation.effect == TRANSACTS:
         try:
             keys = [key for _, key, written in write.arguments[0] if written == value]
             text = next(
@@ -151,11 +161,11 @@ def _find_lasting_difference(
         return None
     write = writes[-1]
     later = [one for one in operations if one.first_step >= write.step]
-    if write.name == "enqueue":
+    if write.effect == ENQUEUES:
         empty = [
             one
             for one in later
-            if one.name == "dequeue" and one.status == OK and one.result is None
+            if one.effect == CONSUMES and one.status == OK and one.result is None
         ]
         first = next(iter(faults.skip_lag(empty, write.first_step)), None)
         return WrongResult(first, [f"- {value}  missing: the queue is empty"]) if first else None
@@ -186,7 +196,7 @@ def _find_lasting_difference(
         return WrongResult(first, [f"+ {value}  removed{again}"])
     last_right = next(filter(has, reversed(judged)), None)
     earlier = [one for one in operations if one.step <= first.first_step and _has_one_value(one)]
-    removed = {one.key for one in operations if one.name == "remove" and _has_one_value(one)}
+    removed = {one.key for one in operations if one.effect == REMOVES and _has_one_value(one)}
     statuses = {one.key: one.status for one in earlier if one.key not in removed}
     lost = [
         one

@@ -12,6 +12,7 @@ from typing import NamedTuple
 
 from demi.core.clusters.client_lines import FAILS, OK
 from demi.core.clusters.cues import AtStep
+from demi.core.clusters.effects import ACQUIRES
 from demi.core.clusters.evidence import ISOLATION, CitedCall, Evidence
 from demi.core.clusters.operations import Call
 from demi.core.error_lines import find_first_error
@@ -287,7 +288,7 @@ def _describe_write(chart: Chart, write: Call) -> StoryEvent:
     outcome = "is refused" if write.status == FAILS else "has an unknown outcome"
     text = f"{write.text} at {write.server} {outcome}"
     if write.status == OK:
-        verb = "grants" if write.name == "acquire" else "acknowledges"
+        verb = "grants" if write.effect == ACQUIRES else "acknowledges"
         text = f"{chart.find_responder(write)} {verb} {write.text}"
     if chart.wrong is not None and (read := chart.wrong.last_right) is not None:
         text += f"; {chart.find_responder(read)} still reads it at {chart.times[read.step]:.1f} s"
