@@ -18,7 +18,7 @@ class Agreement:
     r"""The invariant that no two log lines of a run give one key different values. Pass it to `target.check`.
 
     A server whose disk is erased or damaged forgets its promises, so the check ends with such a fault.
-    A search in which no line has matched does not pass.
+    A search in which no run has compared two lines does not pass.
 
     Args:
         name: The name of the invariant.
@@ -33,7 +33,9 @@ class Agreement:
         _validate(name, pattern)
         self.name = name
         self.pattern = pattern
+        self.goal = ANNOUNCEMENT, f"{name}, {pattern}"
         self._mark: object = None
+        self._has_ended = False
         self._seen = Announcements(pattern)
 
     def start(self) -> Memory:
@@ -42,19 +44,25 @@ class Agreement:
 
     def check(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:
         if memory or any(fault.kind in _ERASURES for fault in view.faults):
+            self._read(view, has_ended=True)
             return True, None
         return False, self._read(view).conflict
 
     def premise(self, view: View) -> bool:
-        return self._read(view).has_matched
+        return self._read(view).has_compared
 
     def note_goals(self, view: View, record: Exercise) -> None:
-        record.attempt((ANNOUNCEMENT, f"{self.name}, {self.pattern}"), self.premise(view))
+        record.attempt(self.goal, self.premise(view))
 
-    def _read(self, view: View) -> Announcements:
+    def _read(self, view: View, *, has_ended: bool = False) -> Announcements:
         self._mark, continues, news = view.read_log(self._mark)
         if not continues:
-            self._seen = Announcements(self.pattern)
+            servers = {*view.names} - {WORKLOAD_CLIENT}
+            self._seen = Announcements(self.pattern, has_one_server=len(servers) == 1)
+            self._has_ended = False
+        self._has_ended |= has_ended
+        if self._has_ended:  # Later lines could not violate it, so they are no evidence either.
+            return self._seen
         for node, lines, _ in news:
             if node >= 0 and view.names[node] != WORKLOAD_CLIENT:
                 for line in lines:

@@ -9,6 +9,7 @@ from demi.console.outcomes import OutcomeSummary, describe_progress, outcomes_me
 from demi.console.session import CommandSession
 from demi.console.violation import keep_and_show
 from demi.core.atomic_write import remove
+from demi.core.exercise import Exercise
 from demi.dpor.tally import SearchEnd
 from demi.engine.clusters.outcome_exploration import OutcomeExploration, ScenarioOutcomes
 from demi.engine.loading.loader import LoadedTarget
@@ -52,6 +53,11 @@ def explore_outcomes(
         keep_and_show(session, loaded, subject, settings, trace, "explore")
         for trace in keeper.findings.values()
     ]
+    record = Exercise(runs=exploration.count_orders(), is_systematic=True)
+    if not (any(failures) or exploration.end is SearchEnd.INTERRUPTED):
+        with session.progress() as line:
+            line.update("making the control run")
+            record = exploration.weigh_evidence()
     report = OutcomeSummary(
         exploration,
         name,
@@ -59,6 +65,7 @@ def explore_outcomes(
         rest if has_rest else None,
         time.monotonic() - began,
         require_complete,
+        record,
     )
     session.writer.emit(report.message())
     return int(report.decision.exit_code)

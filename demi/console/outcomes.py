@@ -4,24 +4,26 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import groupby
 from pathlib import Path
 from string import ascii_uppercase
 
-from demi.console.activity import inconclusive_data
+from demi.console.activity import control_lines, describe_omissions, inconclusive_data
 from demi.console.messages import command, summary
 from demi.console.writer import Line, Message
 from demi.core.clusters.client_lines import BEGINS, FAILS, OK, is_read_only
+from demi.core.exercise import Exercise
 from demi.core.formatting import plural
 from demi.core.invariant import Verdict
 from demi.dpor.tally import SearchEnd
 from demi.engine.clusters.outcome_exploration import (
     ASSUMPTIONS,
+    LEFT_OUT,
     OutcomeExploration,
     ScenarioOutcomes,
 )
-from demi.engine.verdict import Decision, HuntVerdict, completed_runs, decide
+from demi.engine.verdict import Decision, HuntVerdict, decide
 from demi.operation_orders.runner import StepText
 from demi.operation_orders.search import Outcome
 from demi.operation_orders.tree import Node, Request, Result
@@ -183,24 +185,24 @@ class OutcomeSummary:
     rest: Path | None
     seconds: float
     require_complete: bool
+    record: Exercise
 
     @property
     def decision(self) -> Decision:
         exploration = self.exploration
-        evidence = completed_runs(exploration.count_orders())
-        if gap := exploration.find_gap():
-            evidence.unchecked["the scenario"] = gap
-        if self.require_complete and not exploration.is_complete:
-            evidence.unchecked["some orders"] = "the exploration is not complete"
+        evidence = self.record
+        if self.require_complete and not (exploration.is_complete or evidence.inconclusive):
+            unchecked = {"some orders": "the exploration is not complete"}
+            evidence = replace(evidence, unchecked=unchecked)
         is_interrupted = exploration.end is SearchEnd.INTERRUPTED and not self.has_failure
         return decide([True] * self.has_failure, evidence, is_interrupted=is_interrupted)
 
     def message(self) -> Message:
         exploration = self.exploration
         decision = self.decision
-        omissions = exploration.list_omissions()
-        gap = exploration.find_gap()
+        omissions = [*LEFT_OUT, *describe_omissions(self.record)]
         lines = [Line("assumes", "; ".join(ASSUMPTIONS)), Line("left out", "; ".join(omissions))]
+        lines += control_lines(self.record)
         commands = []
         if exploration.end in _ENDS:
             lines.append(Line("stopped", _ENDS[exploration.end], "warn"))
@@ -214,8 +216,8 @@ class OutcomeSummary:
                 command(*sys.argv[1:], *each, *(() if resumes else ("--resume", self.rest)))
             )
         verdict: str = decision.verdict.value
-        if gap and not self.has_failure and exploration.end is not SearchEnd.INTERRUPTED:
-            lines.append(Line("nothing", f"was shown: {gap}", "bad"))
+        if gap := self.record.inconclusive:
+            lines += Line("result", f"inconclusive: {gap.why}.", "bad"), Line("remedy", gap.remedy)
         elif not self.has_failure:
             lines.append(self._describe_result())
         if decision.verdict is HuntVerdict.NOT_FOUND and exploration.is_complete:

@@ -109,6 +109,8 @@ class Step(msgspec.Struct, eq=False):
     """The lines of `log` that demi has added, and that no program has printed."""
     cut_off: Sequence[tuple[int, int, Any]] = ()
     """The sender, receiver and packet of each datagram that it sent over a cut link. None is an event."""
+    unfinished: Sequence[str] = ()
+    """The lines of `log` that a server had not finished when its process ended."""
 
 
 class World(Protocol):

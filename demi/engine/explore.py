@@ -400,10 +400,14 @@ def record_exercise(job: ExplorationJob, bounds: Bounds, result: Result) -> Exer
 
     if result.violations or not result.depth or result.ended is SearchEnd.INTERRUPTED:
         return Exercise()
-    if result.ended is SearchEnd.SECONDS and job.subject.world.capabilities.how != "in process":
-        return Exercise()  # Further runs of real programs would overrun the time limit.
+    subject = job.subject
     step_limit = 0 if result.executions or result.complete else bounds.steps or 0
-    return sample_orders(job.subject, job.prefix, job.program, job.seed, result.depth, step_limit)
+    record = sample_orders(subject, job.prefix, job.program, job.seed, result.depth, step_limit)
+    if not has_fault_points(subject):
+        return record
+    from demi.fuzzer.clusters.control import complete_evidence  # Only clusters need it.
+
+    return complete_evidence(subject, subject.target.profile(subject.config), job.seed, record)
 
 
 def load_checkpoint(path: Path | None) -> dict[str, object] | None:

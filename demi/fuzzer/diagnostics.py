@@ -279,6 +279,8 @@ class ActivityWatch:
             seen.attempt(
                 (CHECK, invariant.name), is_excused or invariant.name not in self._premises
             )
+            if own_goal := getattr(invariant, "goal", None):
+                seen.attempt(own_goal, invariant.name not in self._premises)
         seen.never_quiescent_runs = int(self._only_rest and len(self._premises) == self._judges)
         self._note_requests(diagnostics)
         seen.runs_with_choice |= diagnostics.has_finalized

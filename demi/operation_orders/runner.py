@@ -9,16 +9,18 @@ from __future__ import annotations
 
 import json
 from collections.abc import Collection, Mapping, Sequence
+from hashlib import blake2b
 from itertools import permutations
 from typing import NamedTuple
 
 import msgspec
 
 from demi.core.branching import SupportsBranching
-from demi.core.clusters.client_lines import BEGINS, FIRST_VALUE, OK, PROBES, is_read_only, server_of
+from demi.core.clusters.client_lines import BEGINS, FIRST_VALUE, OK, PROBES, server_of
 from demi.core.clusters.operations import Call
 from demi.core.events import Event, External, Kind
-from demi.core.target import Scenario
+from demi.core.exercise import Exercise
+from demi.core.target import Profile, Scenario
 from demi.core.world import Step, batched_steps, supports
 from demi.faults import kinds
 from demi.faults.clusters.load import ListedOperation, switch_load
@@ -60,17 +62,11 @@ class StepText(msgspec.Struct, frozen=True):
 
 
 class GroupSummary(msgspec.Struct, frozen=True):
-    """What all runs of a group have in common.
-
-    Attributes:
-        start: Identifies the state before the group.
-        recovers_always: Whether each run is followed by a recovery, and not only one of each outcome.
-    """
+    """What all runs of a group have in common. `start` identifies the state before the group."""
 
     start: str
     steps: tuple[StepText, ...]
     has_faults: bool
-    recovers_always: bool
 
     @property
     def operations(self) -> list[StepText]:
@@ -81,6 +77,8 @@ class MadeRun(NamedTuple):
     run: OrderRun
     schedule: Sequence[Taken]
     """The steps of the real cluster, up to a violation or else the scenario's end."""
+    record: Exercise
+    """What the run has tested. It is empty if an earlier run has had the same final state."""
 
 
 class GroupRunner:
@@ -95,8 +93,11 @@ class GroupRunner:
             self._start = GroupStart(subject, self._group, seed)
         self.summary = _summarize(self._group, self._start.digest)
 
-    def run(self, guide: Guide, recovered: Collection[tuple[Result, ...]]) -> MadeRun:
-        """Make a run. `recovered` has the results after which a recovery has been checked already."""
+    def run(self, guide: Guide, recovered: Collection[str] | None) -> MadeRun:
+        """Make a run, and check its recovery unless its final state is among the `recovered` ones.
+
+        With None, the run ends with the scenario.
+        """
         with batched_steps(self._subject.world):
             real = self._start.begin_run()
             order = _Order(real, self._group)
@@ -107,9 +108,16 @@ class GroupRunner:
                     raise make_divergence_error(len(states))
                 states.append(order.take(event))
             ending = order.finish()
-        needs_recovery = self.summary.recovers_always or ending.results not in recovered
-        if needs_recovery and real.session.violation is None:
-            ending = msgspec.structs.replace(ending, unjudged=self._recover(real))
+            # Equal results may hide what one order has damaged, such as a cache.
+            facts = real.world.digest(), ending.results, ending.precedence
+        final_state = blake2b(repr(facts).encode(), digest_size=12).hexdigest()
+        record = self._conclude(real, recovered is not None and final_state not in recovered)
+        reasons = [run.why for run in record.unjudged]
+        reasons += (
+            f"the check {name} gave up: {why}" for name, why in real.session.stopped_checks()
+        )
+        unjudged = "" if real.session.violation else min(reasons, default="")
+        ending = msgspec.structs.replace(ending, final_state=final_state, unjudged=unjudged)
         if (found := real.session.violation) is not None:
             values = found.detail.evidence.values if found.detail.evidence else ()
             ending = msgspec.structs.replace(
@@ -118,14 +126,22 @@ class GroupRunner:
                 severity=found.severity,
                 cites_steady_clients=min(values, default=0) >= FIRST_VALUE,
             )
-        return MadeRun(OrderRun(tuple(states), ending), real.taken)
+        return MadeRun(OrderRun(tuple(states), ending), real.taken, record)
 
-    def _recover(self, real: ClusterSteps) -> str:
-        """Repair all faults and let the clients read everything back. Return why that is no verdict."""
+    def _conclude(self, real: ClusterSteps, needs_recovery: bool) -> Exercise:
+        session = real.session
+        profile = self._subject.target.profile(self._subject.config)
+        if session.violation is None:
+            if not needs_recovery:
+                return Exercise()
+            self._recover(real, profile)
+        return judge_run(session, profile, session.violation)
+
+    def _recover(self, real: ClusterSteps, profile: Profile) -> None:
+        """Repair all faults and let the clients read everything back."""
         subject = self._subject
         session = real.session
         later = Choices(real.world)
-        profile = subject.target.profile(subject.config)
         used = [one.id for one in real.taken if isinstance(one, External)]
         strategy = take_over(session, [Inject(switch_load(PROBES))], used)
         limit = session.steps + MAX_STEPS
@@ -136,10 +152,6 @@ class GroupRunner:
         session.violation = follow_recovery(subject, profile, session, outcome).violation
         if session.violation is not None:
             real.taken += later.taken
-            return ""
-        reasons = [one.why for one in judge_run(session, profile, None).unjudged]
-        reasons += (f"the check {name} gave up: {why}" for name, why in session.stopped_checks())
-        return min(reasons, default="")
 
 
 def _summarize(group: Group, start: str) -> GroupSummary:
@@ -147,11 +159,7 @@ def _summarize(group: Group, start: str) -> GroupSummary:
     steps += (_describe(one, is_final=True) for one in group.finals)
     events = [one for one in group.start if isinstance(one, External)]
     events += (event for one in group.members if isinstance(one, Faults) for event in one.events)
-    # Without a final operation, equal results may hide that one order has lost a write.
-    changes = [one for one in steps if not (one.is_final or is_read_only(one.name))]
-    has_final_operation = any(one.is_final and one.name for one in steps)
-    recovers_always = len(changes) > 1 and not has_final_operation
-    return GroupSummary(start, tuple(steps), any(map(is_fault, events)), recovers_always)
+    return GroupSummary(start, tuple(steps), any(map(is_fault, events)))
 
 
 def _describe(step: FinalStep, *, is_final: bool) -> StepText:

@@ -108,6 +108,8 @@ class Ending(msgspec.Struct, frozen=True):
         cites_steady_clients: Whether that violation is only about values that the steady clients wrote.
         flaw: Why it has not followed its order to the end, if so.
         unjudged: Why its recovery has neither passed nor failed, if so.
+        final_state: A digest of all that the nodes have received and the clients have seen before the
+            recovery. Two runs with the same one recover alike.
     """
 
     results: tuple[Result, ...]
@@ -118,6 +120,7 @@ class Ending(msgspec.Struct, frozen=True):
     cites_steady_clients: bool = False
     flaw: str = ""
     unjudged: str = ""
+    final_state: str = ""
 
 
 class OrderRun(msgspec.Struct, frozen=True):

@@ -39,6 +39,8 @@ class LogEntry(NamedTuple):
     """The number of steps after which a fault last began or was repaired."""
     remarks: Sequence[str] = ()
     """Those of the lines that demi has added."""
+    unfinished: Sequence[str] = ()
+    """Those of the lines that the end of a process has cut off."""
 
 
 _EMPTY = LogEntry(None, -1, (), (), -2)
@@ -72,6 +74,7 @@ class RunLog:
                     node=node,
                     lines=lines,
                     remarks=step.remarks,
+                    unfinished=step.unfinished,
                 )
 
     def add(self, step: Step) -> None:
@@ -90,7 +93,9 @@ class RunLog:
             last_fault_step = self.steps
             faults = faults_after_remarks(faults, node, step.remarks, self.now())
         lines = () if step.boot_logs else step.log
-        self.entry = LogEntry(entry, event[1], lines, faults, last_fault_step, step.remarks)
+        self.entry = LogEntry(
+            entry, event[1], lines, faults, last_fault_step, step.remarks, step.unfinished
+        )
         if step.boot_logs:
             self._add_by_node(step)
 
@@ -149,7 +154,10 @@ class RunLog:
         entry = self.entry
         while entry is not mark and entry.previous is not None:
             is_fault = entry.last_fault_step != entry.previous.last_fault_step
-            steps.append((entry.node, entry.lines, is_fault))
+            lines = entry.lines
+            if entry.unfinished:
+                lines = [line for line in lines if line not in entry.unfinished]
+            steps.append((entry.node, lines, is_fault))
             entry = entry.previous
         return self.entry, entry is mark, steps[::-1]
 

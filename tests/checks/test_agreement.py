@@ -83,8 +83,36 @@ def test_a_search_needs_announcements_that_agree(tmp_path, pattern, first, code,
 
 @pytest.mark.slow
 @pytest.mark.needs("ptrace")
-@pytest.mark.parametrize(("fault", "code"), [("crash", 0), ("empty_disk", 0), ("power_loss", 1)])
+@pytest.mark.parametrize(("fault", "code"), [("crash", 0), ("empty_disk", 5), ("power_loss", 1)])
 def test_only_an_erased_disk_excuses_a_second_value(tmp_path, fault, code):
+    """With a new disk before each second line, nothing is ever compared."""
     cluster = SmallCluster(tmp_path)
     (tmp_path / "target.py").write_text(ERASED.replace("FAULT", fault))
     assert cluster.fuzz("-n 6 --no-minimize") == code
+
+
+@pytest.mark.parametrize(
+    ("pattern", "lines", "has_compared"),
+    [
+        (r"(\d)=(\w)", ["1=x", "2=y"], False),
+        (r"(\d)=(\w)", ["1=x", "1=x"], True),
+        (r"(\d)=", ["1=x"], False),
+        (r"(\d)=", ["1=x", "2=y"], True),
+    ],
+)
+def test_it_takes_two_lines_to_compare(pattern, lines, has_compared):
+    seen = Announcements(pattern)
+    for line in lines:
+        seen.note_line("a", line)
+    assert seen.has_compared == has_compared
+
+
+@pytest.mark.slow
+@pytest.mark.needs("ptrace")
+@pytest.mark.parametrize(("end", "code"), [("", 0), (r"\\n", 1)])
+def test_only_a_last_line_that_was_cut_off_is_ignored(tmp_path, end, code):
+    command = f"""sh -c 'sleep 1; printf "applied 1 digest 8{end}"' """
+    last_words = f"[servers.c]\nends = true\ncommand = '''{command}'''\n"
+    source = last_words + TOML.replace("PATTERN", r"applied (\d+) digest (\d+)")
+    (tmp_path / "target.toml").write_text(source)
+    assert SmallCluster(tmp_path).fuzz("-n 2 --no-minimize", "target.toml") == code

@@ -10,6 +10,7 @@ from demi.dpor.result import Result
 from demi.dpor.tally import SearchEnd
 from demi.engine.clusters.outcome_exploration import (
     ASSUMPTIONS,
+    LEFT_OUT,
     OutcomeExploration,
     ScenarioOutcomes,
 )
@@ -33,6 +34,7 @@ def explore_outcomes(
     with exploration:
         for explored in exploration.explore():
             outcomes += _list_outcomes(subject, exploration, explored, found)
+    gap = None if found else exploration.weigh_evidence().inconclusive
     verdict = Verdict.EXHAUSTED if exploration.end is SearchEnd.DONE else Verdict.NOT_FOUND
     limits = [one.describe_bound() for one in exploration.scenarios]
     limits += (flaw for one in exploration.scenarios for flaw in one.search.flaws)
@@ -55,7 +57,7 @@ def explore_outcomes(
         model="; ".join(ASSUMPTIONS),
         bounds="",
         ended=exploration.end,
-        notes=tuple(f"left out: {one}" for one in exploration.list_omissions()),
+        notes=tuple(f"left out: {one}" for one in LEFT_OUT),
         sound=False,
     )
     return Exploration(
@@ -68,7 +70,7 @@ def explore_outcomes(
         result.sound,
         result.notes,
         result,
-        "" if found else exploration.find_gap(),
+        gap.why if gap else "",
         tuple(outcomes),
     )
 

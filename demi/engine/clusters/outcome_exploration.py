@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from fnmatch import fnmatchcase
 from math import inf
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple, Self
+from typing import TYPE_CHECKING, Any, NamedTuple, Self
 
 import msgspec
 
@@ -17,9 +17,11 @@ from demi.core.atomic_write import write
 from demi.core.clusters.client_lines import CONNECT, FAILS, OK, is_read_only
 from demi.core.errors import DivergenceError, TargetError, UsageError, nearest
 from demi.core.events import Event
+from demi.core.exercise import Exercise
 from demi.core.formatting import plural
 from demi.dpor.tally import SearchEnd
 from demi.engine.explore import Procedure, describe_example_scenario, has_fault_points
+from demi.fuzzer.clusters.control import weigh_chosen_runs
 from demi.operation_orders.group import NoGroupError
 from demi.operation_orders.runner import GroupRunner, GroupSummary, StepText
 from demi.operation_orders.search import ALGORITHMS, Method, Outcome, OutcomeSearch
@@ -33,8 +35,8 @@ from demi.trace.model import Trace
 if TYPE_CHECKING:
     from demi.dpor.bounds import Bounds
 
-VERSION = 1
-"""That of the saved file."""
+VERSION = 2
+"""That of the saved file. Version 1 has not checked the final state of each run, so those are made again."""
 STRATEGY = "explore scenario"
 TICK_SECONDS = 0.2
 ASSUMPTIONS = (
@@ -51,18 +53,18 @@ LEFT_OUT = (
 class _RunTask(NamedTuple):
     scenario: str
     guide: Guide
-    recovered: frozenset[tuple[Result, ...]]
+    recovered: frozenset[str]
 
 
 class _RecordTask(NamedTuple):
     scenario: str
     path: tuple[Event, ...]
-    recovered: frozenset[tuple[Result, ...]]
+    has_violation: bool
     is_finding: bool
 
 
 _Task = _RunTask | _RecordTask
-_Answer = tuple[GroupSummary, OrderRun] | Trace
+_Answer = tuple[GroupSummary, OrderRun, Exercise] | Trace
 
 
 class _Worker:
@@ -75,8 +77,9 @@ class _Worker:
         subject = self._subject
         runner = self._find_runner(task.scenario)
         if isinstance(task, _RunTask):
-            return runner.summary, runner.run(task.guide, task.recovered).run
-        schedule = runner.run(Guide(task.path), task.recovered).schedule
+            made = runner.run(task.guide, task.recovered)
+            return runner.summary, made.run, made.record
+        schedule = runner.run(Guide(task.path), () if task.has_violation else None).schedule
         if task.is_finding:
             return record_verified(subject, schedule, self._seed, strategy=STRATEGY)
         return record(
@@ -98,6 +101,8 @@ class _Worker:
 class _SavedGroup(msgspec.Struct):
     summary: GroupSummary
     runs: list[OrderRun]
+    record: dict[str, Any] = {}
+    """The result of `Exercise.to_saved`."""
 
 
 class _Saved(msgspec.Struct):
@@ -115,12 +120,15 @@ def _read_saved(saved: Mapping[str, object]) -> _Saved:
     remedy = "name another file, or delete this one to start over"
     if "scenario" not in saved:
         what = "the saved exploration is not that of a scenario"
-    elif saved.get("version") != VERSION:
+    elif saved.get("version") not in (1, VERSION):
         what = f"the saved exploration has version {saved.get('version')}, and not {VERSION}"
     else:
         try:
-            return msgspec.convert(saved, _Saved)
-        except msgspec.ValidationError as error:
+            converted = msgspec.convert(saved, _Saved)
+            for group in converted.groups.values():
+                Exercise.from_saved(group.record)
+            return converted
+        except ValueError as error:
             what = f"the saved exploration is damaged: {error}"
     raise UsageError(what, where="--resume", remedy=remedy)
 
@@ -171,6 +179,15 @@ class ScenarioOutcomes:
     search: OutcomeSearch = field(init=False)
     summary: GroupSummary | None = None
     end: SearchEnd | None = None
+    record: Exercise = field(default_factory=Exercise)
+    """What the recoveries of its runs have tested."""
+    recovered: set[str] = field(default_factory=set)
+    """The final states whose recovery has passed."""
+
+    def add_run(self, run: OrderRun) -> None:
+        self.tree.add(run)
+        if not (run.ending.fingerprint or run.ending.unjudged):
+            self.recovered.add(run.ending.final_state)
 
     @property
     def is_complete(self) -> bool:
@@ -301,11 +318,10 @@ class OutcomeExploration:
         if 0 < self._procedure.keep <= len(fingerprints):
             raise _Ended(SearchEnd.VIOLATION)
 
-    def _list_recovered(self) -> frozenset[tuple[Result, ...]]:
-        return frozenset(results for results, found in self.current.search.outcomes if not found)
-
     def _fetch(self, guide: Guide, later: Iterator[Guide]) -> None:
-        pool, name, recovered = self._pool, self.current.name, self._list_recovered()
+        pool = self._pool
+        name = self.current.name
+        recovered = frozenset(self.current.recovered)
         if 0 < self._procedure.max_executions <= self.runs:
             raise _Ended(SearchEnd.EXECUTIONS)
 
@@ -339,30 +355,35 @@ class OutcomeExploration:
         self._pool.interim.clear()
         self.on_tick()
 
-    def _add(self, explored: ScenarioOutcomes, summary: GroupSummary, run: OrderRun) -> None:
+    def _add(
+        self, explored: ScenarioOutcomes, summary: GroupSummary, run: OrderRun, tested: Exercise
+    ) -> None:
         if explored.summary not in (None, summary):
             what = f"the start of the scenario {explored.name} differs between two processes"
             raise DivergenceError(what, remedy=usual_causes(self._subject.world))
         explored.summary = summary
         self.runs = self.runs + 1
-        explored.tree.add(run)
+        explored.add_run(run)
+        explored.record.add(tested)
         # Saved runs count only once a new one has shown that the scenario still begins as it did.
         if (saved := self._saved.pop(explored.name, None)) is not None:
             try:
                 for earlier in saved.runs if saved.summary == summary else ():
-                    explored.tree.add(earlier)
+                    explored.add_run(earlier)
                 has_changed = saved.summary != summary
             except DivergenceError:
                 has_changed = True
             if has_changed:
                 raise _make_changed_error()
+            explored.record.add(Exercise.from_saved(saved.record))
             self.runs -= 1
 
     def record(self, explored: ScenarioOutcomes, outcome: Outcome, *, is_finding: bool) -> Trace:
         """Return the trace of an outcome's simplest order. A finding is replayed from a cold start."""
         ending = outcome.ending
-        recovered = frozenset(() if ending.fingerprint else [ending.results])
-        task = _RecordTask(explored.name, outcome.simplest.path, recovered, is_finding)
+        task = _RecordTask(
+            explored.name, outcome.simplest.path, bool(ending.fingerprint), is_finding
+        )
         began = time.monotonic()
         self._pool.submit(task)
         while task not in self._traces:
@@ -385,18 +406,16 @@ class OutcomeExploration:
     def count_orders(self) -> int:
         return sum(one.search.orders for one in self.scenarios)
 
-    def find_gap(self) -> str:
+    def weigh_evidence(self) -> Exercise:
+        """Return the record of all orders, with the control. Call it once nothing has failed."""
         begun = [one for one in self.scenarios if one.end is not None]
         unseen = [] if self.end is SearchEnd.VIOLATION else self.scenarios[len(begun) :]
-        return next(filter(None, (one.find_gap() for one in (*begun, *unseen))), "")
-
-    def list_omissions(self) -> list[str]:
-        summaries = [one.summary for one in self.scenarios if one.summary is not None]
-        is_checked = all(summary.recovers_always for summary in summaries)
-        return [
-            *LEFT_OUT,
-            *([] if is_checked else ["the recovery after all but one order of an outcome"]),
-        ]
+        records = [explored.record for explored in begun]
+        for explored in (*begun, *unseen):
+            if gap := explored.find_gap():
+                records.append(Exercise(unchecked={f"the scenario {explored.name}": gap}))
+                break
+        return weigh_chosen_runs(self._subject, self._seed, records)
 
     # ---- the file
 
@@ -416,11 +435,11 @@ class OutcomeExploration:
     def _resume(self, saved: _Saved) -> None:
         if saved.seed != self._seed or saved.program != self._digest_program():
             raise _make_changed_error()
-        self._saved = saved.groups
+        self._saved = saved.groups if saved.version == VERSION else {}
 
     def save(self, path: Path) -> None:
         groups = {
-            one.name: _SavedGroup(one.summary, one.tree.runs)
+            one.name: _SavedGroup(one.summary, one.tree.runs, one.record.to_saved())
             for one in self.scenarios
             if one.summary is not None
         }

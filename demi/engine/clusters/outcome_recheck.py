@@ -81,12 +81,12 @@ def recheck_outcome(
                 raise KeyboardInterrupt
             result.runs = explored.search.orders
             _record_evidence(exploration, trace, result, records_pass)
+            result.has_timed_out = explored.end is SearchEnd.SECONDS
+            if not (result.is_still or result.has_timed_out):
+                result.obstacle = _find_uncovered(explored, order) or _find_gap(exploration, result)
     except DemiError as error:
         result.obstacle = error.what
         return result
-    result.has_timed_out = explored.end is SearchEnd.SECONDS
-    if not (result.is_still or result.has_timed_out):
-        result.obstacle = explored.find_gap() or _find_uncovered(explored, order)
     result.bound = explored.describe_bound()
     return result
 
@@ -103,6 +103,13 @@ def _record_evidence(
         if (seen := result.run.violation) is not None:
             result.violation, result.name = seen, name_failure(seen, handlers_of(result.run))
             result.is_still = is_same_failure(trace.violation, seen)
+
+
+def _find_gap(exploration: OutcomeExploration, result: OutcomeRecheck) -> str:
+    if result.violation is not None:
+        return ""  # That other failure is the answer.
+    gap = exploration.weigh_evidence().inconclusive
+    return f"{gap.why}; {gap.remedy}" if gap else ""
 
 
 def _find_uncovered(explored: ScenarioOutcomes, order: ExploredOrder) -> str:
