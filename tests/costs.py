@@ -6,7 +6,6 @@ or not; what a fixture does counts for the test that asked for it first.
 
 from __future__ import annotations
 
-import os
 import re
 from collections.abc import Collection, Generator, Mapping
 from pathlib import Path
@@ -57,10 +56,11 @@ def is_defined(root: Path, test: str) -> bool:
     return (root / file).is_file() and f"def {function}(" in (root / file).read_text("utf-8")
 
 
-def cpu_seconds() -> float:
-    """Return the processor time of this process and of all that it has started."""
-    total = sum(os.times()[:4])
-    for child in psutil.Process().children(recursive=True):
+def cpu_seconds(process: psutil.Process | None = None) -> float:
+    """Return the processor time of a process, or else of this one, and of all that it has started."""
+    process = process or psutil.Process()
+    total = sum(process.cpu_times()[:4])
+    for child in process.children(recursive=True):
         try:
             total += sum(child.cpu_times()[:4])
         except psutil.Error:  # it has ended meanwhile, and counts next time

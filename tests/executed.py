@@ -104,6 +104,10 @@ class ModuleRecorder:
         return report
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
+        if module_records.is_over_budget(
+            report
+        ):  # It has not run, so its record is as good as before.
+            return
         if not report.passed:  # It has not shown what it executes, so it runs again next time.
             self.records[report.nodeid] = None
         elif report.when == "teardown":

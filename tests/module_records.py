@@ -17,6 +17,12 @@ from pathlib import Path
 
 SNAPSHOT = "tests/module_records.txt.xz"
 """Its first line lists the modules. Each further one has a test, after a hexadecimal mask of its modules."""
+OVER_BUDGET = "over budget", True
+"""The user property of a test that `budget.py` has skipped. Such a test keeps its record."""
+
+
+def is_over_budget(report: object) -> bool:
+    return OVER_BUDGET in map(tuple, getattr(report, "user_properties", ()))
 
 
 def connect(root: Path) -> sqlite3.Connection:

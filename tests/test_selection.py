@@ -7,6 +7,7 @@ from pathlib import Path
 
 import module_records
 import pytest
+from budget import fill, rank
 from changes import Changes
 from costs import TABLE, read_costs
 from rotation import SLICE_SECONDS, make_slices
@@ -125,6 +126,12 @@ def test_importing_child():
 """
 
 
+def commit(project):
+    git = "git", "-c", "user.name=a", "-c", "user.email=a@example.org"
+    for words in ("init -q", "add .", "commit -qm first"):
+        subprocess.run([*git, *words.split()], cwd=project, check=True)
+
+
 def write_files(root, files):
     for name, source in files.items():
         (root / name).parent.mkdir(parents=True, exist_ok=True)
@@ -141,9 +148,7 @@ def test_since_selects_the_tests_that_executed_a_module_and_those_without_a_reco
         "tests/test_a.py": INDIRECT,
     }
     write_files(project, files)
-    git = "git", "-c", "user.name=a", "-c", "user.email=a@example.org"
-    for words in ("init -q", "add .", "commit -qm first"):
-        subprocess.run([*git, *words.split()], cwd=project, check=True)
+    commit(project)
     assert "1 failed, 6 passed" in run(project, "-p", "tests.executed").stdout
 
     def changed():
@@ -164,6 +169,63 @@ def test_since_selects_the_tests_that_executed_a_module_and_those_without_a_reco
     assert changed() == with_own_records | {"import"}
 
 
+def test_the_tests_of_a_rarely_executed_file_and_first_cases_come_first():
+    costs = {"common[1]": 1, "common[2]": 1, "common_but_slow": 9, "rare": 2, "unrelated": 0.1}
+    ranked = rank(costs, [["rare"], ["common[1]", "common[2]", "common_but_slow", "rare"]])
+    assert ranked == ["rare", "common[1]", "common_but_slow", "unrelated", "common[2]"]
+    assert fill(ranked, costs, 4) == ["rare", "common[1]", "unrelated"]
+
+
+@pytest.mark.slow
+def test_without_records_the_budget_goes_to_the_tests_of_the_changed_package(project):
+    write_files(project, {"demi/b/x.py": "", "tests/b/test_b.py": "def test_near(): pass"})
+    with (project / TABLE).open("a") as table:
+        table.write("60 tests/b/test_b.py::test_near\n")
+    commit(project)
+    write_files(project, {"demi/b/x.py": "LIMIT = 1"})
+    printed = run(project, "--collect-only", "--since", "HEAD", "--budget", "100").stdout
+    assert printed.startswith("tests/b/test_b.py::test_near\n")
+    assert "There are no records" in printed
+    assert (
+        "Selected 3 of 8 concerned tests" in printed and "leaves out 5, of 360 seconds" in printed
+    )
+
+    module_records.write(project, {"tests/test_a.py::test_new": module_records.pack(["demi/y.py"])})
+    printed = run(project, "--collect-only", "--since", "HEAD", "--budget", "inf").stdout
+    assert "they lack 7 tests, which count as concerned, and name 1 modules" in printed
+    assert "Selected 7 of 7" in printed
+    assert (
+        run(project, "--since", "HEAD", "--budget", "0").returncode == pytest.ExitCode.USAGE_ERROR
+    )
+
+
+UNDERESTIMATED = """
+import time, budget, costs, pytest
+budget.MEASURING_INTERVAL_SECONDS = 0
+budget.cpu_seconds = lambda *_: costs.cpu_seconds(*_) + len(open("spent").read())
+
+@pytest.mark.parametrize("case", range(8))
+def test_costly(case):
+    with open("spent", "a") as spent: spent.write(100 * "s")
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("workers", [0, 1])
+def test_a_run_that_costs_more_than_planned_stops_and_keeps_its_records(project, workers):
+    write_files(project, {"demi/__init__.py": "", "spent": ""})
+    commit(project)
+    write_files(project, {"tests/test_a.py": UNDERESTIMATED})
+    last = "tests/test_a.py::test_costly[7]"
+    module_records.write(project, {last: module_records.pack(["demi/__init__.py"])})
+    options = "-p", "tests.executed", "-p", "xdist.plugin", "-n", str(workers)
+    done = run(project, *options, "--since", "HEAD", "--budget", "300")
+    assert done.returncode == 0, done.stdout
+    assert "3 passed, 5 skipped" in done.stdout
+    assert "Selected 8 of 8" in done.stdout and "left out 5 more" in done.stdout
+    assert module_records.read(project)[last] == ["demi/__init__.py"]
+
+
 LIMITS = "BASE = 1\nMOST = 2 * BASE\nOTHER = 3\ndef check(): return 4"
 
 
@@ -179,6 +241,10 @@ LIMITS = "BASE = 1\nMOST = 2 * BASE\nOTHER = 3\ndef check(): return 4"
         ("tests/dpor/programs/test_ring.py", "", {"dpor"}),
         ("tests/cli/test_cli.py", "", {"cli"}),
         ("tests/starter.py", "", {"cli"}),
+        ("tests/dpor/programs/store.py", "", {"dpor"}),
+        ("demi/__init__.py", '__version__ = "1"', {"docs", "page[README.md]"}),
+        ("demi/__init__.py", '__version__ = "1"\nOTHER = 1', {"cli", "dpor"}),
+        ("examples/store.py", "", {"dpor", "docs", "page[README.md]"}),
         ("examples/lock.py", "", {"dpor", "docs", "page[README.md]"}),
         ("docs/targets/faults.md", "", {"docs"}),
         ("README.md", "", {"docs", "page[README.md]"}),
@@ -189,16 +255,21 @@ LIMITS = "BASE = 1\nMOST = 2 * BASE\nOTHER = 3\ndef check(): return 4"
 )
 def test_what_is_not_executed_concerns_its_users(tmp_path, changed, old, expected):
     files = {
+        "demi/__init__.py": '__version__ = "2"',
         "demi/core/limits.py": LIMITS,
         "demi/dpor/search.py": "from demi.core.limits import MOST",
         "targets/raft/__init__.py": "",
-        "tests/dpor/test_dpor.py": "load('lock.py')",
+        "tests/dpor/test_dpor.py": 'load(ROOT / "examples" / name)',
         "tests/cli/conftest.py": "from tests.starter import run_demi",
-        "tests/cli/test_cli.py": "",
+        "tests/cli/test_cli.py": "from shop import store",
     }
     records = {
-        "tests/dpor/test_dpor.py::dpor": ["demi/dpor/search.py"],
-        "tests/cli/test_cli.py::cli": ["demi/core/limits.py", "targets/raft/__init__.py"],
+        "tests/dpor/test_dpor.py::dpor": ["demi/__init__.py", "demi/dpor/search.py"],
+        "tests/cli/test_cli.py::cli": [
+            "demi/__init__.py",
+            "demi/core/limits.py",
+            "targets/raft/__init__.py",
+        ],
         "tests/test_docs.py::docs": [],
         "tests/test_docs.py::page[README.md]": [],
     }
