@@ -15,58 +15,27 @@ from types import FunctionType, ModuleType
 
 from demi.core.moved import MODULES, NAMES, forwarder
 
-TODAY = {
-    "demi.authoring.processes": "demi.authoring.programs",
-    "demi.history.invariant": "demi.history.invariants",
-    "demi.history.operation": "demi.history",
-    "demi.history.reading": "demi.history.readers",
-    "demi.interpose.actor": "demi.interpose.actors",
-    "demi.interpose.actor_world": "demi.interpose.actors.world",
-    "demi.interpose.aio": "demi.interpose.asyncio",
-    "demi.interpose.aio.framings": "demi.interpose.framing.recognize",
-    "demi.interpose.asyncio.recognize": "demi.interpose.framing.recognize",
-    "demi.interpose.framing.maelstrom": "demi.interpose.framing.messaging",
-    "demi.interpose.framing.mqtt": "demi.interpose.framing.messaging",
-    "demi.interpose.framing.nats": "demi.interpose.framing.messaging",
-    "demi.interpose.framing.postgres": "demi.interpose.framing.databases",
-    "demi.interpose.framing.resp": "demi.interpose.framing.databases",
-    "demi.interpose.http1": "demi.interpose.framing.http1",
-    "demi.interpose.websocket": "demi.interpose.framing.messaging",
-    "demi.interpose.world": "demi.interpose",
-    "demi.minimizer.minimize": "demi.minimizer",
-    "demi.minimizer.regression": "demi._compat",
-    "demi.minimizer.regression_test": "demi._compat",
-    "demi.oracle": "demi.invariant",
-    "demi.scheduler.registry": "demi.scheduler.strategies",
-    "demi.scheduler.run": "demi.scheduler",
-    "demi.scheduler.strategy": "demi.scheduler.strategies",
-    "demi.scheduler.sts": "demi.scheduler.lenient",
-    "demi.trace_codec": "demi.trace.codec",
-    "demi.verdict": "demi.invariant",
-    "demi.version": "demi",
-    "targets": "demi.targets",
-}
-"""The new name of each old module or package. Submodules move with their package."""
+
+def _list_names(module: str) -> list[str]:
+    """Return a module's name, and then those that it has got since, of which the last is the current one."""
+    package = module
+    while package and package not in MODULES:
+        package = package.rpartition(".")[0]
+    if not package:
+        return [module]
+    return [module, *_list_names(MODULES[package] + module.removeprefix(package))]
 
 
 def today(module: str) -> str:
     """Return the current name of a module of an earlier release, or "" if there was no such module."""
-    if module in MODULES:
-        return MODULES[module]
-    above = module
-    below = ""
-    while above not in TODAY:
-        above, dot, last = above.rpartition(".")
-        if not dot:
-            return ""
-        below = f".{last}{below}"
-    return MODULES.get(TODAY[above] + below, TODAY[above] + below)
+    current = _list_names(module)[-1]
+    return "" if current == module else current
 
 
 def spec_of(module: str) -> ModuleSpec | None:
     """Return the import spec for a module name of an earlier release, or None."""
     new = today(module)
-    if not new or (module not in TODAY and not _exists(new)):
+    if not new or (module not in MODULES and not _exists(new)):
         return None
     return ModuleSpec(module, _Alias(new), is_package=True)
 
@@ -91,13 +60,15 @@ class _Alias(Loader):
     def exec_module(self, module: ModuleType) -> None:
         """Make the old module look up each attribute in the new one."""
         new = import_module(self._new)
-        was = TODAY.get(module.__name__, module.__name__)
-        vars(module).update(
-            __doc__=new.__doc__,
-            __getattr__=lambda name: (
-                forwarder(was)(name) if name in NAMES.get(was, ()) else getattr(new, name)
-            ),
-        )
+
+        def find(name: str) -> object:
+            # A definition may have left the module under any of its names.
+            for earlier in _list_names(module.__name__):
+                if name in NAMES.get(earlier, ()):
+                    return forwarder(earlier)(name)
+            return getattr(new, name)
+
+        vars(module).update(__doc__=new.__doc__, __getattr__=find)
         package, _, name = module.__name__.rpartition(".")
         function = forwarder(package)(name) if name in NAMES.get(package, ()) else None
         if isinstance(function, FunctionType):

@@ -8,7 +8,7 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -17,9 +17,11 @@ from demi.core.events import Event, External, Kind, Program, Wait, number
 from demi.core.invariant import Detail, Invariant, StateInvariant, View
 from demi.core.target import Choice, Profile, Target
 from demi.core.world import World
+from demi.fuzzer.plan import FuzzPlan
+from demi.fuzzer.run import one_run
 from demi.interpose.actors.node import Context, Node
 from demi.interpose.actors.world import ActorWorld
-from demi.scheduler.execute import Subject
+from demi.scheduler.execute import Outcome, Subject
 
 TESTS = Path(__file__).parent
 Sends = Sequence[tuple[str, Any]]
@@ -308,3 +310,8 @@ def in_process(code: str, hash_seed: int) -> str:
     )
     assert done.returncode == 0, done.stderr
     return done.stdout
+
+
+def hunt(subject: Subject, plan: FuzzPlan, numbers: Iterator[int]) -> Iterator[tuple[int, Outcome]]:
+    """Execute some runs lazily, one by one. Unlike `search`, this ends at the first error."""
+    return ((number, one_run(subject, plan, number)) for number in numbers)

@@ -20,7 +20,7 @@ from pathlib import Path
 from demi.core.target import Target, as_target, configure
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.record import record_run
-from demi.fuzzer.run import hunt_parallel
+from demi.fuzzer.run import drain_events, search
 from demi.minimizer.driver import minimize
 from demi.scheduler.execute import Subject
 from demi.trace.codec import save
@@ -43,8 +43,8 @@ def record(target: Target, bug: str, seed: int) -> None:
         wanted=target.bugs[bug].finds,
         events_min=LENGTH_MIN.get(bug, LENGTH_MIN.get(target.name, 0)),
     )
-    found = hunt_parallel(
-        lambda: Subject(target, config), plan, runs=RUNS_MAX, seconds=0, workers=2
+    found = drain_events(
+        search(lambda: Subject(target, config), plan, runs=RUNS_MAX, seconds=0, workers=2)
     ).found
     if not found:
         print(f"{bug}: not found in {RUNS_MAX} runs")

@@ -22,7 +22,7 @@ from measuring import adopt_orphans, adopt_restored_processes, cpu_seconds_of_tr
 
 from demi.core.target import configure
 from demi.fuzzer.plan import make_plan
-from demi.fuzzer.run import hunt
+from demi.fuzzer.run import one_run
 from demi.scheduler.execute import Subject
 
 
@@ -41,7 +41,8 @@ def main() -> None:
     config = configure(target)
     plan = make_plan(target, config, (), "", 3, 0, seed=options.seed)
     with Subject(target, config) as subject:
-        for number, outcome in hunt(subject, plan, iter(range(options.runs))):
+        for number in range(options.runs):
+            outcome = one_run(subject, plan, number)
             steps += outcome.steps
             if (violation := outcome.violation) is not None:
                 counts[f"{violation.fingerprint} ({violation.severity.value})"] += 1

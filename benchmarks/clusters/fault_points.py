@@ -28,7 +28,7 @@ from demi.engine.prepare import HuntJob
 from demi.fuzzer.clusters.points.selection import list_trials
 from demi.fuzzer.clusters.points.trial import SurveyTask, TrialTask, perform
 from demi.fuzzer.plan import make_plan
-from demi.fuzzer.run import hunt_parallel
+from demi.fuzzer.run import drain_events, search
 from demi.scheduler.execute import Subject
 
 
@@ -59,8 +59,8 @@ def measure_share(subject: Subject, runs: int, seed: int) -> None:
 
     share.relay.function = perform_timed
     began = read_seconds()
-    result = hunt_parallel(
-        lambda: Subject(target, config), plan, runs=runs, seconds=0, keep=runs, share=share
+    result = drain_events(
+        search(lambda: Subject(target, config), plan, runs=runs, seconds=0, keep=runs, share=share)
     )
     whole = read_seconds() - began
     print(f"{result.runs} runs in {whole:.0f} s, with {result.others}; {result.share}")

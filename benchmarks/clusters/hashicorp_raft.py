@@ -18,7 +18,7 @@ from pathlib import Path
 import demi
 from demi.fuzzer.plan import make_plan
 from demi.fuzzer.record import record_run
-from demi.fuzzer.run import hunt
+from demi.fuzzer.run import one_run
 from demi.scheduler.execute import Subject
 from demi.targets.hashicorp_raft import target
 from demi.trace.codec import save
@@ -40,7 +40,8 @@ def search(seed: int, minutes: float, out: Path) -> list[Trace]:
     plan, began = make_plan(target.target, {}, (), "", 3, 0, seed=seed), read_cpu_minutes()
     counts, violated, traces = Counter[str](), set[str](), []
     with Subject(target.target, {}) as subject:
-        for number, outcome in hunt(subject, plan, itertools.count()):
+        for number in itertools.count():
+            outcome = one_run(subject, plan, number)
             spent = read_cpu_minutes() - began
             if violation := outcome.violation:
                 violated.add(violation.invariant)

@@ -15,7 +15,7 @@ from published import BUGS
 from demi.core.target import configure
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.record import record_run
-from demi.fuzzer.run import hunt_parallel
+from demi.fuzzer.run import drain_events, search
 from demi.scheduler.execute import Subject
 from demi.trace.codec import load, save
 from demi.trace.model import Trace
@@ -46,8 +46,8 @@ def original(bug: str, seed: int, deliveries: int = 0, steps: int = 0) -> Trace 
         wanted=target.bugs[about.name].finds,
         events_min=deliveries,
     )
-    found = hunt_parallel(
-        lambda: Subject(target, config), plan, runs=RUNS_MAX, seconds=0, workers=1
+    found = drain_events(
+        search(lambda: Subject(target, config), plan, runs=RUNS_MAX, seconds=0, workers=1)
     ).found
     if not found:
         return None

@@ -38,7 +38,7 @@ from rich.table import Table
 from demi.core.errors import TargetError
 from demi.core.target import Target, as_target, configure
 from demi.fuzzer.plan import FuzzPlan, matches
-from demi.fuzzer.run import hunt, hunt_parallel
+from demi.fuzzer.run import drain_events, one_run, search
 from demi.scheduler.execute import Subject
 from demi.targets.pysyncobj import TARGET as PYSYNCOBJ
 from demi.targets.raft import TARGET as RAFT
@@ -107,7 +107,8 @@ def hunts(bug: str, strategy: str, seeds: range, most: int, untuned: bool = Fals
         started = time.perf_counter()
         spent = 0
         with Subject(target, config) as subject:
-            for number, outcome in hunt(subject, plan, count()):
+            for number in count():
+                outcome = one_run(subject, plan, number)
                 spent += outcome.steps
                 if matches(plan, outcome):
                     numbers.append(number + 1)
@@ -125,7 +126,9 @@ def nothing(runs: int) -> str:
     profile = RAFT.profile(config)
     plan = FuzzPlan(profile, profile.strategy, seed=0, steps=profile.steps)
     started = time.perf_counter()
-    result = hunt_parallel(lambda: Subject(RAFT, config), plan, runs=runs, seconds=0, workers=2)
+    result = drain_events(
+        search(lambda: Subject(RAFT, config), plan, runs=runs, seconds=0, workers=2)
+    )
     found = result.found[0].violation.fingerprint if result.found else "not found"
     return f"raft, no bug: {found} in {result.runs:,} runs, {time.perf_counter() - started:.0f} s"
 
@@ -174,11 +177,13 @@ def firsts(
                         steps=profile.steps,
                         wanted=bug.finds,
                     )
-                    result = hunt_parallel(
-                        lambda target=target, config=config: Subject(target, config),
-                        plan,
-                        runs=max(1, most // profile.steps),
-                        seconds=0,
+                    result = drain_events(
+                        search(
+                            lambda target=target, config=config: Subject(target, config),
+                            plan,
+                            runs=max(1, most // profile.steps),
+                            seconds=0,
+                        )
                     )
                     numbers.append(result.found[0].number + 1 if result.found else 0)
                 yield f"{target.name} {bug.name} {strategy}", numbers

@@ -29,7 +29,7 @@ from rich.table import Table
 from demi.core.target import configure
 from demi.fuzzer.plan import FuzzPlan, matches
 from demi.fuzzer.record import record_run
-from demi.fuzzer.run import hunt
+from demi.fuzzer.run import one_run
 from demi.minimizer.driver import minimize
 from demi.minimizer.oracles import minimize_repeated
 from demi.scheduler.execute import Subject
@@ -124,9 +124,7 @@ def black_box(case: str) -> tuple[str, list[str]]:
     profile, finds = TARGET.profile(config), TARGET.bugs[case].finds
     plan = FuzzPlan(profile, profile.strategy, steps=profile.steps, wanted=finds)
     began, passed = busy(), time.monotonic()
-    number = next(
-        n for n, outcome in hunt(subject, plan, iter(range(99))) if matches(plan, outcome)
-    )
+    number = next(n for n in range(99) if matches(plan, one_run(subject, plan, n)))
     original = record_run(subject, plan, number)
     report, rate = minimize_repeated(subject, original, REPEATS)
     subject.world.close()
@@ -168,7 +166,8 @@ def measured(subject: Subject, case: str, seed: int) -> tuple[float, ...] | None
         wanted=TARGET.bugs[case].finds,
     )
     began = time.process_time()
-    for number, outcome in hunt(subject, plan, iter(range(RUNS_MAX))):
+    for number in range(RUNS_MAX):
+        outcome = one_run(subject, plan, number)
         if matches(plan, outcome):
             original = record_run(subject, plan, number)
             report = minimize(subject, original)

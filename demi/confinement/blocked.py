@@ -16,7 +16,7 @@ import posix
 import re
 import signal
 from codecs import unicode_escape_decode
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, replace
 from types import FrameType
 
@@ -114,18 +114,6 @@ def add_listener(listener: Listener) -> None:
     It is called in the middle of the application's code, so it should only take note.
     """
     _listeners.append(listener)
-
-
-@contextlib.contextmanager
-def collect_blocked() -> Iterator[list[BlockedConnection]]:
-    """Yield a list that receives the connections which this process is refused meanwhile."""
-    found: list[BlockedConnection] = []
-    listener = found.append
-    _listeners.append(listener)
-    try:
-        yield found
-    finally:
-        _listeners.remove(listener)
 
 
 def _notify(connection: BlockedConnection) -> None:

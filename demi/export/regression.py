@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 
 from demi.trace.codec import encode
 from demi.trace.masking import mask_trace
-from demi.trace.model import JUDGED, Entry, Trace
+from demi.trace.model import Trace
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,15 +72,6 @@ def _name_test(trace: Trace) -> str:
     assert trace.violation is not None  # the minimizer verified it
     words = re.findall(r"[A-Za-z0-9]+", f"{trace.header.target} {trace.violation.invariant}")
     return "_".join(words).lower()[:80]
-
-
-def minimal_trace_lines(trace: Trace) -> list[str]:
-    """Return the lines of a trace file, reduced to what lenient replay needs: ids, payloads and groups."""
-    judged = trace.header.judged
-    extra = {} if judged is None else {JUDGED: list(judged)}
-    header = replace(trace.header, boot={}, parent="", original="", extra=extra)
-    entries = tuple(Entry(e.id, msg=e.msg, group=e.group) for e in trace.entries)
-    return encode(Trace(header, entries)).decode().splitlines()
 
 
 def _sanitize(text: str) -> str:

@@ -505,8 +505,3 @@ def lenient(problem: Problem, plan: Candidate) -> Lenient:
     """Return the default replay strategy, which matches by content and then ignores masked fields."""
     watch = WATCHED if len(plan) <= WATCHED_MAX else ()
     return Lenient(plan, problem.subject.target.mask, watch)
-
-
-def by_content(problem: Problem, plan: Candidate) -> Lenient:
-    """Return a strategy that matches by exact content only, as the published baselines do."""
-    return Lenient(plan)

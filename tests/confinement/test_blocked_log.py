@@ -8,6 +8,8 @@ import posix
 
 from demi.confinement import blocked
 
+from .blocked_connections import collect_blocked
+
 
 def test_an_interrupted_handler_reports_each_connection_once(monkeypatch):
     log = blocked.BlockedLog()
@@ -26,7 +28,7 @@ def test_an_interrupted_handler_reports_each_connection_once(monkeypatch):
         return data
 
     monkeypatch.setattr(posix, "pread", read_and_be_interrupted)
-    with blocked.collect_blocked() as found:
+    with collect_blocked() as found:
         block(1)
         block(4)
     os.close(log.descriptor)

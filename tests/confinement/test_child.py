@@ -22,12 +22,13 @@ from pathlib import Path
 import pytest
 
 from demi.confinement import decisions, landlock, seccomp
-from demi.confinement.blocked import BlockedConnection, collect_blocked
+from demi.confinement.blocked import BlockedConnection
 from demi.confinement.channel import call_outside
 from demi.confinement.child import current_enforcement, fork_confined
 from demi.confinement.policy import Policy
 from demi.confinement.syscalls import syscall
 
+from .blocked_connections import collect_blocked
 from .conftest import needs_confinement, snapshot
 
 pytestmark = needs_confinement

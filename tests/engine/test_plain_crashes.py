@@ -2,6 +2,7 @@
 
 import pytest
 from small_cluster import SmallCluster
+from systems import hunt
 
 from demi.core.invariant import Severity
 from demi.core.target import configure
@@ -12,7 +13,6 @@ from demi.faults.arguments import is_assumed
 from demi.fuzzer.plan import make_plan
 from demi.fuzzer.record import record_found
 from demi.fuzzer.results import FoundRun
-from demi.fuzzer.run import hunt
 from demi.scheduler.execute import Subject
 
 

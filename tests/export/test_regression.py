@@ -5,6 +5,7 @@ from __future__ import annotations
 import ast
 import subprocess
 import sys
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -12,13 +13,23 @@ import pytest
 import demi
 from demi.core.invariant import same_bug
 from demi.core.target import configure
-from demi.export.regression import Import, minimal_trace_lines, regression_test
+from demi.export.regression import Import, regression_test
 from demi.targets.raft import TARGET as RAFT
-from demi.trace.codec import load
+from demi.trace.codec import encode, load
+from demi.trace.model import JUDGED, Entry, Trace
 
 ROOT = Path(__file__).parent.parent.parent
 TRACES = ROOT / "traces" / "raft"
 BUGS = sorted(RAFT.bugs)
+
+
+def minimal_trace_lines(trace: Trace) -> list[str]:
+    """Return the lines of a trace file, reduced to what lenient replay needs: ids, payloads and groups."""
+    judged = trace.header.judged
+    extra = {} if judged is None else {JUDGED: list(judged)}
+    header = replace(trace.header, boot={}, parent="", original="", extra=extra)
+    entries = tuple(Entry(e.id, msg=e.msg, group=e.group) for e in trace.entries)
+    return encode(Trace(header, entries)).decode().splitlines()
 
 
 @pytest.mark.slow_after(1)

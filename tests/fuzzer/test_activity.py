@@ -20,7 +20,7 @@ from demi.fuzzer import run as making
 from demi.fuzzer.diagnostics import in_sample
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.results import Block, BlockTally, HuntResult
-from demi.fuzzer.run import fill_block, hunt_parallel
+from demi.fuzzer.run import drain_events, fill_block, search
 from demi.interpose.actors.node import Context, Node
 from demi.interpose.actors.world import ActorWorld
 from demi.scheduler.execute import Subject
@@ -74,7 +74,7 @@ def test_the_first_run_tells_how_far_it_came_when_the_time_is_up() -> None:
 
 def hunt(workers: int) -> HuntResult:
     plan = FuzzPlan(PROFILE, "random", seed=3, steps=20)
-    return hunt_parallel(make, plan, runs=RUNS, seconds=0, workers=workers)
+    return drain_events(search(make, plan, runs=RUNS, seconds=0, workers=workers))
 
 
 def test_what_never_happened_is_named() -> None:
@@ -128,7 +128,7 @@ def test_a_task_that_ends_in_an_error_unseen_is_told() -> None:
 
     target = demi.services("unseen", {"server": server}).target
     plan = FuzzPlan(target.profile({}), "random", steps=20)
-    found = hunt_parallel(lambda: Subject(target, {}), plan, runs=3, seconds=0)
+    found = drain_events(search(lambda: Subject(target, {}), plan, runs=3, seconds=0))
     line = "a task ended with ValueError: no such user; nothing awaits it"
     assert found.activity.logged == {line: 3}
 

@@ -11,7 +11,7 @@ from demi.core.errors import ContractError
 from demi.core.invariant import Detail, Violation
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.results import REFUSED_MAX, Block, BlockTally, FoundRun
-from demi.fuzzer.run import BLOCK_RUNS, RunSpan, hunt_parallel
+from demi.fuzzer.run import BLOCK_RUNS, RunSpan, drain_events, search
 from demi.scheduler.outcome import ExitReason
 
 
@@ -85,7 +85,7 @@ def test_what_blocks_gave_back_is_made_lowest_first() -> None:
     """So the lowest violation is known as soon as can be."""
     engine = Half()
     plan = FuzzPlan(LOCK_PROFILE, "random")
-    done = hunt_parallel(lock, plan, runs=3 * BLOCK_RUNS, seconds=0, engine=engine)
+    done = drain_events(search(lock, plan, runs=3 * BLOCK_RUNS, seconds=0, engine=engine))
     assert done.runs == 3 * BLOCK_RUNS
     firsts = [0, BLOCK_RUNS, 2 * BLOCK_RUNS]
     assert engine.given[:6] == [*firsts, *(first + 10 for first in firsts)]

@@ -9,7 +9,7 @@ from demi.engine.loading.project import make_subject
 from demi.fuzzer.coverage import Coverage
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.record import record_run
-from demi.fuzzer.run import hunt_parallel, one_run
+from demi.fuzzer.run import drain_events, one_run, search
 from demi.scheduler.execute import Subject
 from demi.targets.raft import TARGET
 
@@ -45,14 +45,9 @@ def test_counts_do_not_depend_on_the_number_of_workers() -> None:
     seen = []
     for workers in (1, 2):
         told: list[tuple[int, int, int]] = []
-        hunt_parallel(
-            subject,
-            PLAN,
-            runs=RUNS,
-            seconds=0,
-            workers=workers,
-            cover=True,
-            progress=lambda now, told=told: told.append((now.runs, now.classes, now.states)),
+        drain_events(
+            search(subject, PLAN, runs=RUNS, seconds=0, workers=workers, cover=True),
+            lambda now, told=told: told.append((now.runs, now.classes, now.states)),
         )
         seen.append(told[-1])
     assert seen[0] == seen[1] and min(seen[0]) > 0
@@ -61,11 +56,8 @@ def test_counts_do_not_depend_on_the_number_of_workers() -> None:
 @pytest.mark.slow
 def test_nothing_is_counted_unless_asked() -> None:
     told: list[tuple[int, int]] = []
-    hunt_parallel(
-        subject,
-        PLAN,
-        runs=60,
-        seconds=0,
-        progress=lambda now: told.append((now.classes, now.states)),
+    drain_events(
+        search(subject, PLAN, runs=60, seconds=0),
+        lambda now: told.append((now.classes, now.states)),
     )
     assert set(told) == {(0, 0)}

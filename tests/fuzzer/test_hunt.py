@@ -10,7 +10,7 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
-from systems import LOCK, LOCK_PROFILE, lock, subject_of
+from systems import LOCK, LOCK_PROFILE, hunt, lock, subject_of
 
 from demi.core.errors import DivergenceError, TargetError
 from demi.core.invariant import Detail, StateInvariant, View
@@ -19,7 +19,7 @@ from demi.fuzzer import run as making
 from demi.fuzzer.plan import FuzzPlan, matches
 from demi.fuzzer.record import record_found, record_run
 from demi.fuzzer.results import FoundRun, HuntProgress, HuntResult
-from demi.fuzzer.run import hunt, hunt_parallel, one_run
+from demi.fuzzer.run import drain_events, one_run, search
 from demi.interpose.actors.node import Context, Node
 from demi.interpose.actors.world import ActorWorld
 from demi.scheduler.execute import Subject
@@ -91,7 +91,7 @@ def blocks(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> I
 def test_the_answer_does_not_depend_on_workers_or_timing(
     workers: int, keep: int, reference: list[tuple[int, Any]], blocks: None
 ) -> None:
-    got = hunt_parallel(both, WANTED, runs=RUNS, seconds=0, keep=keep, workers=workers)
+    got = drain_events(search(both, WANTED, runs=RUNS, seconds=0, keep=keep, workers=workers))
     assert got == expected(reference, keep)
     assert got.found[0] == min(got.found, key=lambda one: one.number)
 
@@ -116,17 +116,17 @@ def test_wanted_is_a_prefix_and_short_runs_may_be_passed_over(
 
 
 def test_nothing_found_says_how_far_it_looked() -> None:
-    got = hunt_parallel(lambda: lock(careful=True), PLAN, runs=30, seconds=0)
+    got = drain_events(search(lambda: lock(careful=True), PLAN, runs=30, seconds=0))
     assert (got.runs, got.found, got.others) == (30, (), {})
     assert not got.timed_out and not got.interrupted
-    assert hunt_parallel(lock, PLAN, runs=0, seconds=0).runs == 0
+    assert drain_events(search(lock, PLAN, runs=0, seconds=0)).runs == 0
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("workers", [1, 2])
 def test_a_spent_time_budget_stops_and_says_so(workers: int) -> None:
-    got = hunt_parallel(
-        lambda: lock(careful=True), PLAN, runs=10**9, seconds=workers * 0.5, workers=workers
+    got = drain_events(
+        search(lambda: lock(careful=True), PLAN, runs=10**9, seconds=workers * 0.5, workers=workers)
     )
     assert got.timed_out and not got.interrupted and got.found == ()
     assert got.runs > 0
@@ -143,8 +143,8 @@ def test_ctrl_c_keeps_what_was_found(workers: int, monkeypatch: pytest.MonkeyPat
         if now.runs >= 80:
             raise KeyboardInterrupt
 
-    got = hunt_parallel(
-        both, WANTED, runs=RUNS, seconds=0, keep=1000, workers=workers, progress=progress
+    got = drain_events(
+        search(both, WANTED, runs=RUNS, seconds=0, keep=1000, workers=workers), progress
     )
     assert got.interrupted and not got.timed_out
     assert seen[-1][0] >= 80
@@ -178,7 +178,7 @@ def test_ctrl_c_inside_a_block_loses_nothing() -> None:
             return None, look(view)
 
     subject.invariants = (Counting(), *subject.invariants)
-    got = hunt_parallel(lambda: subject, WANTED, runs=RUNS, seconds=0, keep=1000)
+    got = drain_events(search(lambda: subject, WANTED, runs=RUNS, seconds=0, keep=1000))
     assert got.interrupted
     assert [one.number for one in got.found] == numbers[:2]
     assert got.runs == stop_at
@@ -187,13 +187,9 @@ def test_ctrl_c_inside_a_block_loses_nothing() -> None:
 @pytest.mark.slow
 def test_progress_counts_runs_and_steps(reference: list[tuple[int, Any]]) -> None:
     seen: list[tuple[int, int]] = []
-    hunt_parallel(
-        both,
-        WANTED,
-        runs=RUNS,
-        seconds=0,
-        keep=1000,
-        progress=lambda now: seen.append((now.runs, now.steps)),
+    drain_events(
+        search(both, WANTED, runs=RUNS, seconds=0, keep=1000),
+        lambda now: seen.append((now.runs, now.steps)),
     )
     assert seen == sorted(seen) and seen[-1] == (RUNS, sum(o.steps for _, o in reference))
 
@@ -203,7 +199,7 @@ def test_progress_counts_runs_and_steps(reference: list[tuple[int, Any]]) -> Non
 
 def test_a_found_run_is_recorded_and_replays() -> None:
     subject = lock()
-    (found,) = hunt_parallel(lock, PLAN, runs=RUNS, seconds=0).found
+    (found,) = drain_events(search(lock, PLAN, runs=RUNS, seconds=0)).found
     trace = record_run(subject, PLAN, found.number)
     assert trace.violation == found.violation and len(trace) == found.steps
     assert trace.header.seed == found.seed == PLAN.seed + found.number
@@ -278,7 +274,7 @@ def broken() -> Subject:
 
 def what_happens(seed: int, workers: int, keep: int = 1) -> str:
     plan = FuzzPlan(Profile(), "random", seed=seed)
-    result = hunt_parallel(broken, plan, runs=100, seconds=0, keep=keep, workers=workers)
+    result = drain_events(search(broken, plan, runs=100, seconds=0, keep=keep, workers=workers))
     refused = [f"{one.count} from {one.number}: {one.error.what}" for one in result.refused]
     return f"{[one.number for one in result.found]} of {result.runs}, {refused}"
 
@@ -307,12 +303,14 @@ def test_a_hunt_is_given_up_after_many_errors_in_a_row(workers: int) -> None:
     plan = FuzzPlan(
         Profile(), "random", seed=42, steps=1
     )  # whose run, and no other to 62, is without
-    result = hunt_parallel(
-        lambda: subject_of(lambda: ActorWorld({"a": Hopeless})),
-        plan,
-        runs=10_000,
-        seconds=0,
-        workers=workers,
+    result = drain_events(
+        search(
+            lambda: subject_of(lambda: ActorWorld({"a": Hopeless})),
+            plan,
+            runs=10_000,
+            seconds=0,
+            workers=workers,
+        )
     )
     assert result.gave_up
     assert result.runs == 21
@@ -323,7 +321,7 @@ def test_a_hunt_is_given_up_after_many_errors_in_a_row(workers: int) -> None:
 @pytest.mark.parametrize("workers", [1, 2])
 def test_an_error_loses_nothing_that_was_found_before_it(workers: int) -> None:
     plan = FuzzPlan(Profile(), "random", seed=0)
-    result = hunt_parallel(broken, plan, runs=1000, seconds=0, keep=1000, workers=workers)
+    result = drain_events(search(broken, plan, runs=1000, seconds=0, keep=1000, workers=workers))
     assert result.found
     assert result.error is None
     assert not result.gave_up
@@ -341,7 +339,7 @@ def test_a_world_that_cannot_be_built_is_told_as_itself(workers: int) -> None:
         raise TargetError("no such world", remedy="build it")
 
     with pytest.raises(TargetError, match="no such world"):
-        hunt_parallel(make, PLAN, runs=10, seconds=0, workers=workers)
+        drain_events(search(make, PLAN, runs=10, seconds=0, workers=workers))
 
 
 PARENT = os.getpid()
@@ -381,7 +379,7 @@ def test_a_run_that_kills_its_process_each_time_is_found_with_its_seed(
         "ProcessDied",
         "KeyError@on_message",
     }
-    result = hunt_parallel(make, plan, runs=40, seconds=0, keep=40, workers=2)
+    result = drain_events(search(make, plan, runs=40, seconds=0, keep=40, workers=2))
     assert [(one.number, one.seed, one.violation.detail.key) for one in result.found] == expected
     assert "SIGKILL" in " ".join(one.violation.detail.text for one in result.found)
 
@@ -399,7 +397,7 @@ def test_a_run_that_ends_its_process_is_recorded_up_to_the_event_that_does_it() 
 
     plan = FuzzPlan(Profile(), "random", steps=9)
     subject = subject_of(lambda: ActorWorld({"a": Deadly, "b": Deadly}))
-    (found,) = hunt_parallel(lambda: subject, plan, runs=5, seconds=0, workers=2).found
+    (found,) = drain_events(search(lambda: subject, plan, runs=5, seconds=0, workers=2)).found
     trace = record_found(subject, plan, found)
     assert found.number == 0
     assert trace.violation is not None
@@ -420,5 +418,5 @@ def test_a_program_that_starts_slowly_has_its_whole_time_for_runs(
         return lock(careful=True)
 
     monkeypatch.setattr(time, "monotonic", lambda: clock[0])
-    got = hunt_parallel(make, PLAN, runs=3, seconds=10)
+    got = drain_events(search(make, PLAN, runs=3, seconds=10))
     assert (got.runs, got.timed_out) == (3, False)

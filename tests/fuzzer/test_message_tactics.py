@@ -5,12 +5,13 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
+from systems import hunt
 
 import demi
 from demi.core.target import as_target, configure
 from demi.fuzzer.patience import MIN_PATIENCE_STEPS, draw_patience
 from demi.fuzzer.plan import FuzzPlan, make_plan
-from demi.fuzzer.run import hunt, hunt_parallel
+from demi.fuzzer.run import drain_events, search
 from demi.scheduler.execute import Subject
 from demi.scheduler.outcome import ExitReason
 from demi.targets.raft import TARGET as RAFT
@@ -133,8 +134,8 @@ def test_any_number_of_workers_finds_the_same_run_of_raft_without_weights():
     found = []
     for workers in (1, 2):
         plan = FuzzPlan(profile, "mixed", seed=1, steps=profile.steps)
-        result = hunt_parallel(
-            lambda: Subject(RAFT, config), plan, runs=100, seconds=0, workers=workers
+        result = drain_events(
+            search(lambda: Subject(RAFT, config), plan, runs=100, seconds=0, workers=workers)
         )
         found.append([(run.seed, run.steps, run.violation.invariant) for run in result.found])
     assert found[0] == found[1]

@@ -14,7 +14,7 @@ from demi.fuzzer import run as making
 from demi.fuzzer.checkpoint import from_data, to_data
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.results import HuntResult
-from demi.fuzzer.run import hunt_parallel
+from demi.fuzzer.run import drain_events, search
 
 from .test_hunt import WANTED, both, broken
 
@@ -30,14 +30,16 @@ def settled_states(
     workers: int, make: Any, plan: FuzzPlan, keep: int, runs: int = RUNS
 ) -> list[dict[str, Any]]:
     states: list[dict[str, Any]] = []
-    hunt_parallel(
-        make,
-        plan,
-        runs=runs,
-        seconds=0,
-        keep=keep,
-        workers=workers,
-        settled=lambda state: states.append(json.loads(json.dumps(to_data(state)))),
+    drain_events(
+        search(
+            make,
+            plan,
+            runs=runs,
+            seconds=0,
+            keep=keep,
+            workers=workers,
+            settled=lambda state: states.append(json.loads(json.dumps(to_data(state)))),
+        )
     )
     return states
 
@@ -52,13 +54,13 @@ def test_any_settled_state_leads_to_the_same_answer(
     monkeypatch.setattr(making, "BLOCK_RUNS", 10)
     monkeypatch.setattr(making, "SETTLED_SECONDS", 0.0)
     plan = replace(WANTED, wanted="", each=True) if each else WANTED
-    undisturbed = hunt_parallel(both, plan, runs=RUNS, seconds=0, keep=keep)
+    undisturbed = drain_events(search(both, plan, runs=RUNS, seconds=0, keep=keep))
     states = settled_states(before, both, plan, keep)
     assert states[-1]["runs"] == undisturbed.runs
     for state in (states[0], states[len(states) // 2]):
         done = from_data(state)
-        went_on = hunt_parallel(
-            both, plan, runs=RUNS, seconds=0, keep=keep, workers=after, before=done
+        went_on = drain_events(
+            search(both, plan, runs=RUNS, seconds=0, keep=keep, workers=after, before=done)
         )
         assert told(went_on) == told(undisturbed)
 
@@ -68,11 +70,11 @@ def test_errors_of_the_program_are_counted_over_both_parts(monkeypatch: pytest.M
     monkeypatch.setattr(making, "BLOCK_RUNS", 31)
     monkeypatch.setattr(making, "SETTLED_SECONDS", 0.0)
     plan = FuzzPlan(Profile(), "random")
-    undisturbed = hunt_parallel(broken, plan, runs=200, seconds=0, keep=1000)
+    undisturbed = drain_events(search(broken, plan, runs=200, seconds=0, keep=1000))
     assert undisturbed.lost > 1
     for state in settled_states(1, broken, plan, 1000, 200):
         done = from_data(state)
-        went_on = hunt_parallel(broken, plan, runs=200, seconds=0, keep=1000, before=done)
+        went_on = drain_events(search(broken, plan, runs=200, seconds=0, keep=1000, before=done))
         assert told(went_on) == told(undisturbed)
 
 

@@ -60,7 +60,9 @@ class Model:
         subject = SimpleNamespace(world=SimpleNamespace(names=["n1", "client"]))
         turns = point_share.make_share(SimpleNamespace(plan=plan, subject=subject))
         make = partial(Subject, target, configure(target))
-        return run.hunt_parallel(make, plan, runs=runs, seconds=0, share=turns, **options)
+        return run.drain_events(
+            run.search(make, plan, runs=runs, seconds=0, share=turns, **options)
+        )
 
 
 @pytest.fixture

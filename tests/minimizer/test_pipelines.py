@@ -11,6 +11,7 @@ from baselines import BASELINES
 from baselines.demi_sts import channel_tails
 from baselines.demi_tfb import clock_of, one_replay, wildcard_ddmin
 from baselines.no_diverge import faithful
+from baselines.oracle import by_content
 from baselines.other_matches import Ambiguous, search_matches
 from marks import one_in
 from systems import inject, lock, never, program, subject_of
@@ -23,7 +24,7 @@ from demi.minimizer.certificate import NOT_ESTABLISHED, minimality
 from demi.minimizer.driver import first_run, minimize
 from demi.minimizer.model import Budget
 from demi.minimizer.pipelines.default import find_pipeline
-from demi.minimizer.problem import Problem, by_content
+from demi.minimizer.problem import Problem
 from demi.scheduler.candidate import Match, RequestedEvent
 from demi.scheduler.execute import Subject, execute
 from demi.targets.raft import TARGET as RAFT

@@ -29,7 +29,7 @@ from demi.core.target import Profile, configure
 from demi.core.world import Step, World
 from demi.fuzzer.plan import FuzzPlan, generate
 from demi.fuzzer.record import record_run
-from demi.fuzzer.run import hunt_parallel
+from demi.fuzzer.run import drain_events, search
 from demi.interpose.actors.node import Context, Node
 from demi.interpose.actors.world import ActorWorld
 from demi.scheduler.execute import Choices, Subject, execute
@@ -368,7 +368,7 @@ def test_swarm_finds_what_needs_slow_classes_without_tuned_weights() -> None:
     plan = FuzzPlan(
         profile, "swarm", seed=7, steps=profile.steps, wanted=RAFT.bugs["raft-42"].finds
     )
-    assert hunt_parallel(lambda: Subject(RAFT, config), plan, runs=50, seconds=0).found
+    assert drain_events(search(lambda: Subject(RAFT, config), plan, runs=50, seconds=0)).found
 
 
 @pytest.mark.slow
@@ -500,7 +500,7 @@ def test_priorities_find_bugs_in_runs_of_thousands_of_steps(name: str) -> None:
     profile = RAFT.profile(config)
     assert profile.steps == 3000
     plan = FuzzPlan(profile, name, seed=200, steps=profile.steps, wanted=RAFT.bugs["raft-46"].finds)
-    assert hunt_parallel(lambda: Subject(RAFT, config), plan, runs=25, seconds=0).found
+    assert drain_events(search(lambda: Subject(RAFT, config), plan, runs=25, seconds=0)).found
 
 
 @pytest.mark.parametrize(

@@ -27,7 +27,7 @@ from demi.core.target import Profile
 from demi.dpor.explore import explore_processes
 from demi.fuzzer import run as making
 from demi.fuzzer.plan import FuzzPlan
-from demi.fuzzer.run import hunt_parallel
+from demi.fuzzer.run import drain_events, search
 from demi.interpose.actors.node import Context, Node
 from demi.interpose.actors.world import ActorWorld
 from demi.scheduler.execute import Subject
@@ -70,8 +70,10 @@ def test_a_hunt_gives_the_same_answer_when_a_worker_is_killed(
     monkeypatch.setattr(making, "BLOCK_RUNS", 70)
     plan = FuzzPlan(Profile(), "random", seed=9)
     quiet, killed = (
-        hunt_parallel(
-            fragile(tmp_path / "mark", moment), plan, runs=300, seconds=0, keep=300, workers=2
+        drain_events(
+            search(
+                fragile(tmp_path / "mark", moment), plan, runs=300, seconds=0, keep=300, workers=2
+            )
         )
         for moment in (-1, at)
     )

@@ -9,12 +9,12 @@ from pathlib import Path
 
 import pytest
 from starter import run_demi
+from systems import hunt
 
 from demi.core.events import Event, External, Kind, number
 from demi.core.target import configure
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.record import record_run
-from demi.fuzzer.run import hunt
 from demi.scheduler.execute import Subject
 from demi.targets.aiohttp_shop import TARGET
 from demi.trace.codec import encode

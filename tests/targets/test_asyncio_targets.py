@@ -7,10 +7,10 @@ import subprocess
 import sys
 
 import pytest
+from systems import hunt
 
 from demi.core.target import Target, configure
 from demi.fuzzer.plan import FuzzPlan
-from demi.fuzzer.run import hunt
 from demi.scheduler.execute import Subject
 from demi.targets.raftos import TARGET as RAFTOS
 from demi.targets.redis_client import TARGET as REDIS

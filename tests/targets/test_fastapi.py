@@ -11,11 +11,11 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from systems import hunt
 
 from demi.core.target import Target
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.record import record_run
-from demi.fuzzer.run import hunt
 from demi.interpose.asyncio.host import Host, Service
 from demi.interpose.asyncio.world import AsyncioWorld
 from demi.scheduler.execute import Subject

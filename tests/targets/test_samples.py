@@ -5,11 +5,11 @@ from __future__ import annotations
 import statistics
 
 import pytest
+from systems import hunt
 
 from demi.core.target import Target, configure
 from demi.fuzzer.plan import FuzzPlan, matches
 from demi.fuzzer.record import record_run
-from demi.fuzzer.run import hunt
 from demi.minimizer.certificate import WITHIN_BOUND, minimality
 from demi.minimizer.driver import minimize
 from demi.minimizer.model import Budget

@@ -13,10 +13,10 @@ pytest.importorskip("uvicorn")
 
 
 from marks import mostly_slow
+from systems import hunt
 
 from demi.core.target import configure
 from demi.fuzzer.plan import FuzzPlan
-from demi.fuzzer.run import hunt
 from demi.scheduler.candidate import trace_to_candidate
 from demi.scheduler.execute import Subject, as_recorded, execute
 from demi.scheduler.lenient import FollowRecorded

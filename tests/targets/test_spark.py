@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import pytest
+from systems import hunt
 
 import demi
 from demi.core.target import configure
 from demi.fuzzer.plan import FuzzPlan, matches
 from demi.fuzzer.record import record_run
-from demi.fuzzer.run import hunt
 from demi.minimizer.driver import minimize
 from demi.scheduler.execute import Subject
 from demi.targets.spark import TARGET

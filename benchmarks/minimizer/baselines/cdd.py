@@ -18,10 +18,11 @@ from collections.abc import Callable, Sequence
 from typing import TypeVar
 
 from baselines.ddmin import InternalTrial, Trial
+from baselines.oracle import by_content
 from demi.minimizer.model import ShorterRun
 from demi.minimizer.passes.inputs import atoms
 from demi.minimizer.pipelines.default import Pipeline
-from demi.minimizer.problem import Problem, by_content
+from demi.minimizer.problem import Problem
 
 Atom = TypeVar("Atom")
 P_START = 0.1  # that an atom is needed, before anything is known

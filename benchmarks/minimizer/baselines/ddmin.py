@@ -7,11 +7,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from baselines.oracle import by_content
 from demi.minimizer.engine import ddmin
 from demi.minimizer.model import ShorterRun
 from demi.minimizer.passes.inputs import Positions, external_ddmin
 from demi.minimizer.pipelines.default import Pipeline
-from demi.minimizer.problem import Problem, by_content
+from demi.minimizer.problem import Problem
 
 
 class Trial:

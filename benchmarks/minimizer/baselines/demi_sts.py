@@ -14,11 +14,12 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 
 from baselines.ddmin import Trial
+from baselines.oracle import by_content
 from baselines.provenance import provenance
 from demi.minimizer.model import Candidate, ShorterRun
 from demi.minimizer.passes.inputs import Positions, atoms
 from demi.minimizer.pipelines.default import Pipeline
-from demi.minimizer.problem import Problem, by_content
+from demi.minimizer.problem import Problem
 from demi.scheduler.candidate import RequestedEvent
 
 Channel = tuple[int, int, int]

@@ -20,6 +20,7 @@ from dataclasses import replace
 from typing import Any
 
 from baselines.demi_sts import channel_tails, halved, halves
+from baselines.oracle import by_content
 from baselines.other_matches import search_matches
 from baselines.provenance import provenance
 from demi.core.events import External
@@ -27,7 +28,7 @@ from demi.minimizer.engine import Pass
 from demi.minimizer.model import Candidate, ShorterRun
 from demi.minimizer.passes.inputs import Positions, atoms
 from demi.minimizer.pipelines.default import Pipeline
-from demi.minimizer.problem import Problem, by_content
+from demi.minimizer.problem import Problem
 from demi.scheduler.candidate import Match, RequestedEvent
 
 CLOCK = "term"

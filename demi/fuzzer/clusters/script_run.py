@@ -180,7 +180,7 @@ class ScriptRun:
         yield from self._age_before(faults[0])
         stops = {event.stem: event for fault in faults for event in fault.begin}
         restarts = {event.nodes[0]: event for fault in faults for event in fault.repair}
-        order = self._shuffle([*restarts])
+        order = self._draws.shuffled([*restarts])
         events = [*stops.values(), *(restarts[node] for node in order)]
         repairs = yield from self._run.begin_action(events, self._limit)
         for repair in repairs:
@@ -283,11 +283,8 @@ class ScriptRun:
 
     def _list_faults(self, kind: str) -> list[LongFault]:
         """Return each server's fault of a kind, in a random order."""
-        order = self._shuffle(self._servers)
+        order = self._draws.shuffled(self._servers)
         return [fault for node in order for fault in self._faults[node] if fault.kind == kind]
-
-    def _shuffle(self, items: Sequence[_Item]) -> list[_Item]:
-        return sorted(items, key=lambda _: self._draws.unit())
 
     def _draw_bool(self) -> bool:
         return bool(self._draws.below(2))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from random import Random
 from typing import Protocol, TypeVar
 
@@ -76,6 +76,18 @@ class Draws:
     def choice(self, items: Sequence[_Item]) -> _Item:
         """Return one of the items, each with the same probability."""
         return items[int(self.unit() * len(items))]
+
+    def shuffled(self, items: Iterable[_Item]) -> list[_Item]:
+        return sorted(items, key=lambda _: self.unit())
+
+    def weighted_choice(self, weighted: Collection[tuple[_Item, float]]) -> _Item:
+        """Return the item of one of some pairs, with a probability in proportion to its weight."""
+        left = self.unit() * sum(weight for _, weight in weighted)
+        for item, weight in weighted:
+            left -= weight
+            if left < 0:
+                return item
+        return [*weighted][-1][0]  # Rounding has left a rest, or all weights are 0.
 
 
 RETRIES_MAX = 32  # a weight of 0.05 is refused 32 times in a row once in 5 runs; then it is taken

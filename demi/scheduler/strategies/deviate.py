@@ -173,7 +173,7 @@ class OrdinaryOrder:
             _, receiver, sender, number = message
             lanes.setdefault((receiver, sender, number >> LANE_BITS), []).append(message)
         if self._shuffling is None:
-            in_turn = sorted(lanes.values(), key=lambda _: draws.unit())
+            in_turn = draws.shuffled(lanes.values())
             shuffled = [one for lane in in_turn for one in lane]
         else:
             shuffled = _interleave([*lanes.values()], draws)

@@ -25,6 +25,7 @@ from unittest.mock import patch
 
 import pytest
 from aio_programs import do, ext, run
+from systems import hunt
 
 import demi
 from demi.core.errors import ContractError, TargetError
@@ -32,7 +33,6 @@ from demi.core.events import External, Kind
 from demi.core.target import Choice, Config, Profile, Target
 from demi.core.world import World
 from demi.fuzzer.plan import FuzzPlan
-from demi.fuzzer.run import hunt
 from demi.interpose.asyncio import watchdog
 from demi.interpose.asyncio.host import Host, Service, Stuck
 from demi.interpose.asyncio.world import AsyncioWorld

@@ -12,7 +12,7 @@ import demi
 from demi.core.errors import TargetError
 from demi.core.events import External
 from demi.fuzzer.plan import FuzzPlan
-from demi.fuzzer.run import hunt_parallel
+from demi.fuzzer.run import drain_events, search
 from demi.interpose.asyncio.host import Service
 from demi.interpose.asyncio.world import AsyncioWorld
 from demi.scheduler.execute import Subject
@@ -152,7 +152,7 @@ def test_a_hunt_leaves_out_what_http2_cannot_do_and_says_so() -> None:
     subject = Subject(target.target, {})
     plan = FuzzPlan(target.target.profile({}), "mixed", steps=60)
     try:
-        result = hunt_parallel(lambda: subject, plan, runs=20, seconds=0, keep=99)
+        result = drain_events(search(lambda: subject, plan, runs=20, seconds=0, keep=99))
     finally:
         subject.world.close()
     assert (result.error, result.runs) == (None, 20)

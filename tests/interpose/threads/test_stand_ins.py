@@ -13,13 +13,16 @@ from typing import Any
 import pytest
 
 from demi.core.errors import TargetError
-from demi.interpose.network.nodes import network_within
+from demi.core.world import Step
+from demi.interpose.network.nodes import NodePorts
 from demi.interpose.python import process_setup
 from demi.interpose.python.call_sites import EscapeError, failure_of
 from demi.interpose.threads.kernel import Kernel
 from demi.interpose.threads.program import Image, Program
 from demi.interpose.threads.watchdog import StuckError, WallBudget
 from demi.interpose.threads.world import ThreadsWorld
+from demi.machine.lanes import LaneNet
+from demi.machine.rules import NEWEST
 
 
 @pytest.fixture(autouse=True)
@@ -31,7 +34,9 @@ def _runs() -> Iterator[None]:
 
 def begin(kernel: Kernel) -> None:
     """One node that has been switched on."""
-    kernel.network = network_within(kernel)
+    links = LaneNet([], [])  # Without a world, messages between nodes never arrive.
+    links.step = Step((0, 0, 0, 0))
+    kernel.network = NodePorts(kernel, links, NEWEST)
     kernel.network.begins(kernel.hosts[0])
 
 
