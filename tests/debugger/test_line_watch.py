@@ -12,8 +12,10 @@ from contextlib import chdir
 from dataclasses import replace
 from pathlib import Path
 
+import drawn_values
 import pytest
 from elftools.elf.elffile import ELFFile
+from marks import short_and_long
 from msgspec import structs
 from needs import require
 from starter import run_demi
@@ -265,13 +267,15 @@ def test_gdb_prints_maps_and_goroutines(go):
 
 
 @pytest.mark.slow
-def test_the_marked_statements_are_those_that_pyelftools_reads(c):
-    with open(c.folder / "tally", "rb") as file:
+@pytest.mark.parametrize("options", ["-g", "-gdwarf-4 -gdwarf64 -gno-as-loc-support"])
+def test_the_marked_statements_are_those_that_pyelftools_reads(c, options):
+    subprocess.run(f"cc {options} -o marked tally.c -ldl".split(), cwd=c.folder, check=True)
+    with open(c.folder / "marked", "rb") as file:
         dwarf = ELFFile(file).get_dwarf_info()
         programs = map(dwarf.line_program_for_CU, dwarf.iter_CUs())
         rows = [entry.state for program in programs for entry in program.get_entries()]
     marked = {row.address for row in rows if row and row.is_stmt and not row.end_sequence}
-    assert list_statements(ElfFile(str(c.folder / "tally"))) == sorted(marked)
+    assert list_statements(ElfFile(str(c.folder / "marked"))) == sorted(marked) != []
 
 
 @pytest.mark.slow
@@ -314,7 +318,10 @@ def test_stripped_go_says_how_to_get_values(stripped_go):
 @pytest.mark.needs("gdb")
 def test_cpp_and_rust_show_their_containers(tmp_path, build, file, field):
     recorded = Recorded(tmp_path, "./tally", build, events=["n 2", "n 7"])
-    assert "{2, 7}" in recorded.rows(f"{file}:8", field)[-1][2]
+    size = "size" if field == "seen" else "len"
+    row = recorded.rows(f"{file}:8", field, f"{field}[1] * 2", f"{field}.{size}() - 3")[-1]
+    assert "{2, 7}" in row[2] and row[3] == "14"
+    assert row[4] == str(2**64 - 1) if size == "size" else "overflows" in row[4]
     assert {7, 8} <= {*recorded.rows(f"{file}:add", key="lines")[0][2:]}
 
 
@@ -342,6 +349,139 @@ def test_python_shows_lines_and_changes(python):
 def test_python_refuses_what_only_the_objects_reveal(python):
     assert "uses up a TextIOWrapper" in python.refusal("tally.py:20", "list(sys.stdin)")
     assert "nearest line with code is 20" in python.refusal("tally.py:21")
+
+
+def find_mark(file, mark):
+    """Return the place of the line of a program in `watched/` that ends with a word."""
+    lines = (Path(__file__).with_name("watched") / file).read_text().splitlines()
+    return f"{file}:{next(n for n, line in enumerate(lines, 1) if line.endswith(mark))}"
+
+
+def list_changes(recorded, place, expression):
+    rows = [row for row in recorded.watch(place, expression, "--writes") if row.get("stack")]
+    return [(row["values"][expression], row["stack"][0].split()[0]) for row in rows]
+
+
+@pytest.fixture(scope="module")
+def go_rules(tmp_path_factory):
+    require("go", "gdb")
+    build = "go build -gcflags=-N -o rules rules.go"
+    return Recorded(tmp_path_factory.mktemp("go"), "./rules", build, events=["n 2"])
+
+
+@pytest.fixture(scope="module")
+def c_rules(tmp_path_factory):
+    require("cc", "gdb")
+    build = "cc -g3 -o rules rules.c"
+    return Recorded(tmp_path_factory.mktemp("c"), "./rules", build, events=["n 1", "n 2"])
+
+
+@pytest.fixture(scope="module")
+def python_rules(tmp_path_factory):
+    command = f"{sys.executable} -S rules.py"
+    return Recorded(tmp_path_factory.mktemp("python"), command, events=["n 1"])
+
+
+@pytest.mark.slow
+@pytest.mark.always
+@pytest.mark.parametrize("count", short_and_long(120, 1000))
+@pytest.mark.parametrize("language", drawn_values.LANGUAGES)
+def test_drawn_expressions_have_the_values_that_the_program_prints(language, count, tmp_path):
+    require("ptrace", *{"c": ["cc", "gdb"], "python": []}.get(language, [language, "gdb"]))
+    result = drawn_values.compare(language, count, count, tmp_path, run_demi)
+    assert result.wrong == []
+    assert len(result.refused) <= count / 10 < result.right / 5
+
+
+@pytest.mark.slow
+def test_go_has_its_own_precedence_strings_and_constants(go_rules):
+    expected = {
+        "term&1 == 0": "true",
+        "1<<flags-1": "7",
+        "n.role": '"lead"',
+        'n.role == "lead"': "true",
+        "n.state == candidate": "true",
+        "n.small + limit": "44",
+        "n.err == nil && n.log != nil": "true",
+        "n.log[1:]": "{5, 6}",
+        "n.log.array[0]": "4",
+        "len(n.log) < n.small": "true",
+        "main.shared": "9",
+        "n.vote == n.other": "true",
+        "n.log[3]": "<index out of range, with length 3>",
+    }
+    (row,) = go_rules.rows(find_mark("rules.go", "outer"), *expected, "*n")
+    assert dict(zip(expected, row[2:], strict=False)) == expected
+    assert 'role = "lead",' in row[-1]
+
+
+@pytest.mark.slow
+def test_a_name_in_go_means_the_variable_that_the_line_sees(go_rules):
+    assert go_rules.rows(find_mark("rules.go", "before"), "term")[0][2] == "2"
+    assert go_rules.rows(find_mark("rules.go", "continued"), "term")[0][2] == "2"
+    assert go_rules.rows(find_mark("rules.go", "inner"), "term")[0][2] == "102"
+    closure = find_mark("rules.go", "closure")
+    assert go_rules.rows(closure, "flags", "shared")[0][2:] == ("3", "9")
+    assert "belongs to the enclosing function" in go_rules.refusal(closure, "hidden")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("text", "said"),
+    [
+        ("n.votes[1]", "watch the whole map"),
+        ("n.rol", "has no field rol"),
+        ("term +", "it is incomplete"),
+        ("n.err.(error)", "cannot evaluate it from"),
+        ("<-done", "could change the program"),
+    ],
+)
+def test_an_expression_is_refused_although_its_line_is_never_reached(go_rules, text, said):
+    assert said in go_rules.refusal(find_mark("rules.go", "never"), text)
+
+
+@pytest.mark.slow
+def test_a_bit_field_changes_without_its_neighbours(c_rules):
+    place = find_mark("rules.c", "start")
+    assert list_changes(c_rules, place, "node.term") == [("5", "raise_term"), ("10", "raise_term")]
+    assert list_changes(c_rules, place, "node.id[1]") == [
+        ("1 '\\001'", "main"),
+        ("2 '\\002'", "main"),
+    ]
+
+
+@pytest.mark.slow
+def test_c_shows_macros_and_all_bytes_and_folds_only_equal_values(c_rules):
+    place = find_mark("rules.c", "loop")
+    texts = "node.id", "node.name", "SUM * 2", "node.term - 9 < 0", '$_streq(node.name, "n1")'
+    assert c_rules.rows(place, *texts)[0][2:] == ('"\\000\\001\\000"', '"n1"', "5", "1", "1")
+    assert [row[0] for row in c_rules.rows(place, "node.match")] == [1, 1, 1, 2, 2, 2]
+    assert [row[0] for row in c_rules.rows(place, "node.fixed")] == [1, 2]
+
+
+@pytest.mark.slow
+def test_python_keeps_the_order_of_a_dictionary_and_tells_long_values_apart(python_rules):
+    place = find_mark("rules.py", "loop")
+    (row,) = python_rules.rows(place, "list(store.recent.keys())", "list(range(400))")
+    assert row[2] == "['b', 'c', 'a']"
+    assert len(python_rules.rows(place, "table")) == 3
+
+
+@pytest.mark.slow
+def test_a_name_in_python_means_what_the_line_sees(python_rules):
+    (row,) = python_rules.rows(find_mark("rules.py", "closure"), "later", "hidden", "table[0]")
+    assert [value[:10] for value in row[2:]] == ["<NameError", "<NameError", "0"]
+    assert "the program's own sum" in python_rules.refusal(find_mark("rules.py", "loop"), "sum([])")
+
+
+@pytest.mark.slow
+def test_python_names_a_writer_only_if_it_has_seen_it(python_rules):
+    assert list_changes(python_rules, find_mark("rules.py", "start"), "self.log") == [
+        ("['stray']", "an"),
+        ("['stray', 'own']", "tick"),
+        ("['stray', 'own', 'alias']", "an"),
+        ("['stray', 'own', 'alias', 'OWN']", "tick"),
+    ]
 
 
 @pytest.mark.parametrize(

@@ -33,6 +33,12 @@ _SETTINGS = (
     "set print null-stop on",
     "set print frame-arguments none",
 )
+_PROVIDE_PACKAGE = (
+    "python import sys, types; sys.dont_write_bytecode = True;"
+    " sys.modules['demi'] = types.ModuleType('demi');"
+    f" sys.modules['demi'].__path__ = [{str(Path(__file__).parents[2])!r}]"
+)
+"""Lets gdb's Python import `languages`, without running `demi/__init__.py`, which it may be too old for."""
 
 
 def _trust_rust_scripts() -> list[str]:
@@ -52,7 +58,7 @@ def _trust_rust_scripts() -> list[str]:
 class GdbEvaluator:
     """A gdb that has read a file's symbols, and can look at any stopped process of that program."""
 
-    def __init__(self, world: ProcessWorld, path: str, *, is_rust: bool = False) -> None:
+    def __init__(self, world: ProcessWorld, path: str, language: str) -> None:
         require_gdb()
         self._world = world
         self._cleanup = ExitStack()
@@ -66,11 +72,14 @@ class GdbEvaluator:
         self._server = ReadOnlyServer()
         self._libraries: object = None
         script = Path(__file__).with_name("inside_gdb.py")
-        settings = *_SETTINGS, *(_trust_rust_scripts() if is_rust else ())
+        settings = [*_SETTINGS, _PROVIDE_PACKAGE]
+        if language == "rust":
+            settings += _trust_rust_scripts()
+        variables = {"DEMI_GDB_SOCKET": str(theirs.fileno()), "DEMI_GDB_LANGUAGE": language}
         with theirs:
             self._process = subprocess.Popen(
                 [*gdb_command(settings, is_batch=True), "-x", str(script), path],
-                env=gdb_environment() | {"DEMI_GDB_SOCKET": str(theirs.fileno())},
+                env=gdb_environment() | variables,
                 stdin=subprocess.DEVNULL,
                 stdout=self._output,
                 stderr=self._output,

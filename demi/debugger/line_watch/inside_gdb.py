@@ -13,17 +13,24 @@ import socket
 from contextlib import suppress
 from typing import Any
 
+from demi.debugger.line_watch.languages.c import CEvaluation
+from demi.debugger.line_watch.languages.evaluation import Evaluation, Scope, Undecided
+from demi.debugger.line_watch.languages.formatting import format_value, install_printers
+from demi.debugger.line_watch.languages.go import GoEvaluation
+from demi.debugger.line_watch.languages.problems import Invalid, NoValue, SideEffect
+from demi.debugger.line_watch.languages.rust import RustEvaluation
+from demi.debugger.line_watch.languages.syntax import Node, parse
+
 CALLERS = 4
 _LOCATION = re.compile(r"(0x[0-9a-f]+) +(?:in .* )?at (.+):(\d+)$", re.MULTILINE)
-_UNKNOWN_NAME = re.compile(r'No symbol "(\w+)" in current context')
 _INVALID = re.compile(r"No symbol|no member|no component|syntax error|not a structure", re.I)
 _CHANGES = re.compile(r"Writing to \w+ is not allowed|may-call-functions|not an lvalue")
-_TEXT_ADDRESS = re.compile(r'0x[0-9a-f]+ (?:<[^>]*> )?(?=")')
+_EVALUATIONS: dict[str, type[Evaluation]] = {"go": GoEvaluation, "rust": RustEvaluation}
 
 
 def serve(gdb: Any) -> None:
     """Answer requests until demi closes the connection."""
-    evaluator = Evaluator(gdb)
+    evaluator = Evaluator(gdb, os.environ["DEMI_GDB_LANGUAGE"])
     with socket.socket(fileno=int(os.environ["DEMI_GDB_SOCKET"])).makefile("rw") as link:
         for request in link:
             name, *arguments = json.loads(request)
@@ -33,15 +40,14 @@ def serve(gdb: Any) -> None:
 class Evaluator:
     """Its public methods are the requests. `gdb` is the module of that name."""
 
-    def __init__(self, gdb: Any) -> None:
+    def __init__(self, gdb: Any, language: str) -> None:
         self._gdb = gdb
-        self._types: dict[int, Any] = {}
-
-        class GoLength(gdb.Function):  # type: ignore[misc]
-            def invoke(self, value: Any) -> Any:
-                return _count_go_elements(gdb, value)
-
-        GoLength("demi_len")
+        self._language = language
+        self._scope = Scope(None, "", 0)
+        self._trees: dict[tuple[str, int], Node] = {}
+        self._followed: dict[int, tuple[Any, str]] = {}
+        """For each located address, a pointer to its value, or else to the owner of a named bit field."""
+        install_printers(gdb, language)
 
     def execute(self, commands: list[str]) -> None:
         for command in commands:
@@ -106,34 +112,56 @@ class Evaluator:
             block = block.superblock
         return block
 
+    def check(self, address: int, line: int, texts: list[str]) -> list[tuple[str, str]]:
+        """Return why each expression can have no value at an address, as far as the symbols show that."""
+        block = self._gdb.block_for_pc(address)
+        function = self._function_at(address)
+        # Only a frame tells whether the line belongs to an inlined function or to its caller.
+        if function is None or not function.superblock.is_static:
+            return []
+        self._scope = Scope(block, _find_path(self._gdb.find_pc_line(address)), line)
+        self.execute([f"list *{address}"])  # This selects the macros.
+        results = []
+        for text in texts:
+            try:
+                self._evaluation.evaluate_alone(self._parse(text))
+            except (Invalid, SideEffect) as error:
+                results.append((str(error), error.problem))
+                continue
+            except (NoValue, Undecided, self._gdb.error):
+                pass
+            results.append(("", ""))
+        return results
+
     # ---- at a stop
 
-    def evaluate(self, line: int, condition: str, texts: list[str]) -> list[tuple[str, str]]:
-        """Return the condition, if any, and if it holds the expressions, each with its `Problem`."""
+    def evaluate(self, line: int, condition: str, texts: list[str]) -> list[tuple[str, ...]]:
+        """Return the condition, if any, and if it holds the expressions, each as a `Value`."""
         self._select_frame(line)
         results = []
         if condition:
-            results.append(self._describe(condition, lambda value: "true" if value else ""))
+            results.append(self._describe(condition, is_condition=True))
             if results[0] != ("true", ""):
                 return results
-        return results + [self._describe(text, _format) for text in texts]
+        return results + [self._describe(text) for text in texts]
 
     def list_variables(self) -> list[str]:
-        """Return the names of the local variables at the last stop."""
+        """Return the names of the local variables at the last stop or check."""
         names = []
-        with suppress(RuntimeError):
-            block = self._gdb.selected_frame().block()
-            while block is not None:
-                names += [one.name for one in block if one.is_variable or one.is_argument]
-                block = None if block.function else block.superblock
+        block = self._scope.block
+        while block is not None:
+            names += [one.name for one in block if one.is_variable or one.is_argument]
+            block = None if block.function else block.superblock
         return [name.lstrip("&") for name in names if not name.startswith(("~", "."))]
 
-    def locate(self, text: str) -> tuple[int, int, str]:
-        """Return the address and size of an expression at the last stop, and what kind of thing it is."""
+    def locate(self, text: str) -> tuple[int, int, int, str]:
+        """Return the address, size and bit mask of an expression at the last stop, and what it is."""
         gdb = self._gdb
-        value = self._parse(text)
-        if value.address is None:
-            return 0, 0, "local"
+        tree = self._parse(text)
+        field = self._evaluation.find_bit_field(tree)
+        value = field.owner if field else self._evaluation.evaluate_alone(tree)
+        if not isinstance(value, gdb.Value) or value.address is None:
+            return 0, 0, 0, "local"
         address = int(value.address)
         frame = gdb.newest_frame()
         while frame.type() == gdb.INLINE_FRAME:
@@ -141,12 +169,17 @@ class Evaluator:
         with suppress(gdb.error):
             low, high = (int(one.read_register("sp")) for one in (frame, frame.older() or frame))
             if low - 128 <= address < high:  # A leaf function may use the red zone below its stack.
-                return 0, 0, "local"
-        self._types[address] = value.type
+                return 0, 0, 0, "local"
+        if field:
+            address += field.position // 8
+            mask = (1 << field.bits) - 1 << field.position % 8
+            self._followed[address] = value.address, field.name
+            return address, (mask.bit_length() + 7) // 8, mask, ""
+        self._followed[address] = value.address, ""
         is_pointer = value.type.strip_typedefs().code == gdb.TYPE_CODE_PTR
-        return address, value.type.sizeof, "pointer" if is_pointer else ""
+        return address, value.type.sizeof, -1, "pointer" if is_pointer else ""
 
-    def describe_write(self, address: int) -> tuple[tuple[str, str], list[str]]:
+    def describe_write(self, address: int) -> tuple[tuple[str, ...], list[str]]:
         """Return the new value at a located address, and the callers that have written it."""
         gdb = self._gdb
         stack: list[str] = []
@@ -158,14 +191,14 @@ class Evaluator:
                 file = place.symtab and os.path.basename(place.symtab.filename)
                 stack.append(f"{name} ({file}:{place.line})" if file else name)
                 frame = frame.older()
-        pointer = gdb.Value(address).cast(self._types[address].pointer())
+        pointer, bit_field = self._followed[address]
         try:
-            value = pointer.dereference()
-            if str(value.type).startswith(
-                "[]"
-            ):  # `append` writes the new elements only afterwards.
-                return (f"{value.type} of length {value['len']}", ""), stack
-            return (_format(value), ""), stack
+            value = pointer.dereference()[bit_field] if bit_field else pointer.dereference()
+            if str(value.type).startswith("[]"):
+                # `append` writes the new elements only afterwards.
+                return (f"{value.type} of length {value['len']}", "", "?"), stack
+            text, digest = format_value(gdb, value)
+            return (text, "", digest), stack
         except gdb.error as error:
             return (str(error), "failed"), stack
 
@@ -178,68 +211,44 @@ class Evaluator:
         frame = newest = self._gdb.newest_frame()
         while frame.find_sal().line != line and frame.type() == self._gdb.INLINE_FRAME:
             frame = frame.older()
-        (frame if frame.find_sal().line == line else newest).select()
+        frame = frame if frame.find_sal().line == line else newest
+        frame.select()
+        self._scope = Scope(frame.block(), _find_path(frame.find_sal()), line, frame)
 
-    def _describe(self, text: str, show: Any) -> tuple[str, str]:
+    @property
+    def _evaluation(self) -> Evaluation:
+        return _EVALUATIONS.get(self._language, CEvaluation)(self._gdb, self._scope)
+
+    def _parse(self, text: str) -> Node:
+        key = text, self._scope.line
+        if key not in self._trees:
+            if self._language == "c":  # A program that was built with -g3 has its macros.
+                with suppress(self._gdb.error):
+                    answer = self._gdb.execute(f"macro expand {text}", to_string=True)
+                    text = answer.partition("expands to:")[2].strip() or text
+            self._trees[key] = parse(text, self._language)
+        return self._trees[key]
+
+    def _describe(self, text: str, *, is_condition: bool = False) -> tuple[str, ...]:
         try:
-            shown = show(self._parse(text))
-        except self._gdb.error as error:
+            tree = self._parse(text)
+            if is_condition:
+                return "true" if self._evaluation.is_true(tree) else "", ""
+            shown, digest = format_value(self._gdb, self._evaluation.evaluate_alone(tree))
+        except NoValue as error:
+            return str(error), error.problem
+        except (self._gdb.error, ArithmeticError, TypeError, ValueError) as error:
             reason = str(error).rstrip(".")
             if "optimized out" in reason:
                 return "optimized out", "optimized"
             if _CHANGES.search(reason):
                 return "it assigns or calls a function", "changes"
             return reason, "invalid" if _INVALID.search(reason) else "failed"
-        return ("optimized out", "optimized") if shown == "<optimized out>" else (shown, "")
-
-    def _parse(self, text: str) -> Any:
-        """Evaluate an expression. In Go, accept `len` and the names that the source uses."""
-        gdb = self._gdb
-        function = gdb.selected_frame().function()
-        if function is None or not function.symtab.filename.endswith(".go"):
-            return gdb.parse_and_eval(text)
-        text = re.sub(r"(?<![\w.$])len\(", "$demi_len(", text)
-        while True:
-            try:
-                return gdb.parse_and_eval(text)
-            except gdb.error as error:
-                unknown = _UNKNOWN_NAME.match(str(error))
-                if unknown is None or not (other := self._find_go_name(unknown[1], function.name)):
-                    raise
-                text, count = re.subn(rf"(?<![\w.&']){unknown[1]}\b", other, text)
-                if not count:
-                    raise
-
-    def _find_go_name(self, name: str, function: str) -> str:
-        """Return gdb's spelling of a variable that has moved to the heap, or that the package has."""
-        if self._gdb.lookup_symbol(f"&{name}")[0] is not None:
-            return f"(*'&{name}')"
-        package = re.match(r"(?:[^(\[]*/)?[^.]*", function)
-        qualified = f"{package[0] if package else ''}.{name}"
-        return f"'{qualified}'" if self._gdb.lookup_global_symbol(qualified) else ""
+        return ("optimized out", "optimized") if shown == "<optimized out>" else (shown, "", digest)
 
 
-def _format(value: Any) -> str:
-    value.fetch_lazy()  # Otherwise an error would become part of the text.
-    if str(value.type).startswith(("map[", "chan ")) and not int(value):
-        return "nil"  # Go's script would read through it.
-    return " ".join(_TEXT_ADDRESS.sub("", value.format_string()).splitlines())
-
-
-def _count_go_elements(gdb: Any, value: Any) -> Any:
-    """Return the length of a string, slice, map or channel."""
-    if value.type.strip_typedefs().code == gdb.TYPE_CODE_PTR and not int(value):
-        return 0
-    names = [field.name for field in _pointed_to(gdb, value.type).fields()]
-    for name in ("len", "used", "count", "qcount"):  # Maps have changed in Go 1.24.
-        if name in names:
-            return value[name]
-    raise gdb.GdbError(f"{value.type} has no length")
-
-
-def _pointed_to(gdb: Any, kind: Any) -> Any:
-    kind = kind.strip_typedefs()
-    return kind.target().strip_typedefs() if kind.code == gdb.TYPE_CODE_PTR else kind
+def _find_path(place: Any) -> str:
+    return place.symtab.fullname() if place.symtab else ""
 
 
 if __name__ == "__main__":

@@ -15,7 +15,9 @@ from demi.core.errors import UsageError
 from demi.debugger.breakpoints import Cause, TracedProgram, program_of, watched_parts
 from demi.debugger.line_watch.addresses import find_in_stripped_go, find_with_gdb
 from demi.debugger.line_watch.evaluator import GdbEvaluator
-from demi.debugger.line_watch.question import HitLog, Problem, Value
+from demi.debugger.line_watch.languages.problems import NoValue
+from demi.debugger.line_watch.languages.syntax import find_language, parse
+from demi.debugger.line_watch.question import HitLog, Problem, Value, would_change
 from demi.debugger.native import GET_GO_SYMBOLS, GET_SYMBOLS, has_symbols
 from demi.debugger.program_visit import StopEvent
 from demi.debugger.writes import WATCHED_MAX
@@ -28,16 +30,24 @@ from demi.interpose.processes.world import ProcessWorld
 
 _IDLE_VISITS = 200
 """After so many visits in a row that find no further object, a process is no longer stopped for that."""
+_WHAT_WORKS = (
+    "write variables, fields, elements and operators as in the program, or watch the parts"
+)
 
 
 @dataclass
 class _Field:
-    """A followed field, with its last content and the write that has made it."""
+    """A followed field, with its last content and the write that has made it. `mask` selects its bits."""
 
     address: int
-    content: bytes
+    size: int
+    mask: int
+    content: int = 0
     last_write: object = None
     written_parts: frozenset[int] = frozenset()
+
+    def read(self, process: Process) -> int:
+        return int.from_bytes(process.read(self.address, self.size), "little") & self.mask
 
 
 @dataclass
@@ -63,6 +73,12 @@ class NativeWatch(NodeDebugger):
         self._gdbs: dict[tuple[int, int], GdbEvaluator] = {}
         self._lines: dict[tuple[int, int], dict[int, int]] = {}
         self._stripped: set[str] = set()
+        self._language = find_language(self._question.place.file)
+        for text in self._question.texts:
+            try:
+                parse(text, self._language)
+            except NoValue as error:
+                raise _refuse(text, Value(str(error), error.problem), _WHAT_WORKS) from None
 
     @contextmanager
     def installed(self) -> Iterator[None]:
@@ -147,7 +163,12 @@ class NativeWatch(NodeDebugger):
         place = self._question.place
         name = os.path.basename(module.path)
         if has_symbols(module.readable_path):
-            lines = find_with_gdb(self._gdb_of(process, module), module.elf, place)
+            gdb = self._gdb_of(process, module)
+            lines = find_with_gdb(gdb, module.elf, place)
+            if is_program and len(lines) == 1:  # Elsewhere the scopes may differ.
+                ((address, line),) = lines.items()
+                answer = gdb.call("check", address, line, self._question.texts)
+                self._reject_invalid(gdb, [Value(*result) for result in answer])
             if not (is_program and self._question.has_expressions):
                 self._gdbs.pop(module.elf.checksum).close()
             return lines
@@ -170,8 +191,7 @@ class NativeWatch(NodeDebugger):
         key = module.elf.checksum
         if key not in self._gdbs:
             path = self._world.found_outside(module.path, process.host.name)
-            is_rust = self._question.place.file.endswith(".rs")
-            self._gdbs[key] = GdbEvaluator(self._world, path, is_rust=is_rust)
+            self._gdbs[key] = GdbEvaluator(self._world, path, self._language)
         return self._gdbs[key]
 
     # ---- stops
@@ -212,7 +232,8 @@ class NativeWatch(NodeDebugger):
         gdb = self._look_at(StopEvent(thread), watched)
         answer = gdb.call("evaluate", line, question.condition, question.expressions)
         results = [Value(*result) for result in answer]
-        self._reject_invalid(gdb, results)
+        if question.place.is_one_line and self._log.stops == 1:  # In a range, scopes differ.
+            self._reject_invalid(gdb, results)
         values = self._log.accept(results)
         if values is None:
             return
@@ -222,19 +243,17 @@ class NativeWatch(NodeDebugger):
             self._log.add(thread, line, values, instance=len(watched.fields))
 
     def _reject_invalid(self, gdb: GdbEvaluator, results: Sequence[Value]) -> None:
-        """Raise UsageError for a wrong expression at the first stop. In a range, scopes differ."""
-        place = self._question.place
-        invalid = [value.text for value in results if value.problem == Problem.INVALID]
-        if invalid and place.is_one_line and self._log.stops == 1:
-            names = ", ".join(dict.fromkeys(gdb.call("list_variables"))) or "none"
-            raise UsageError(
-                invalid[0], where=str(place), remedy=f"its local variables are {names}"
-            )
+        """Raise UsageError for an expression that can have no value at the line."""
+        for text, value in zip(self._question.texts, results, strict=False):
+            if value.problem in (Problem.INVALID, Problem.CHANGES):
+                names = ", ".join(dict.fromkeys(gdb.call("list_variables"))) or "none"
+                remedy = f"its local variables are {names}"
+                raise _refuse(text, value, remedy, str(self._question.place))
 
     def _follow(self, process: Process, watched: _WatchedProcess, gdb: GdbEvaluator) -> bool:
         """Watch the field that the last stop sees, and return whether it is a new one."""
         (text,) = self._question.expressions
-        address, size, kind = gdb.call("locate", text)
+        address, size, mask, kind = gdb.call("locate", text)
         if kind == "local":
             raise UsageError(
                 f"{text!r} is a local variable or a computed value, so it cannot be followed",
@@ -250,7 +269,9 @@ class NativeWatch(NodeDebugger):
             self._log.remarks[remark] = None
         is_new = all(one.address != address for one in watched.fields)
         if is_new and watched.program.watch(watched_parts(address, size, False)):
-            watched.fields.append(_Field(address, process.read(address, size)))
+            followed = _Field(address, size, mask)
+            followed.content = followed.read(process)
+            watched.fields.append(followed)
             watched.idle_visits = 0
             return True
         watched.idle_visits += 1
@@ -269,10 +290,10 @@ class NativeWatch(NodeDebugger):
         instance, followed = next(
             (instance, one)
             for instance, one in enumerate(watched.fields, 1)
-            if one.address <= part < one.address + len(one.content)
+            if one.address <= part < one.address + one.size
         )
         before = followed.content
-        followed.content = thread.process.read(followed.address, len(before))
+        followed.content = followed.read(thread.process)
         if log.step < self._question.first_step:
             return
         log.count_stop()
@@ -291,3 +312,9 @@ class NativeWatch(NodeDebugger):
         log.add_change(thread, Value(*value), stack, instance)
         followed.last_write = len(log.hits), log.step, stack
         followed.written_parts |= {part}
+
+
+def _refuse(text: str, value: Value, remedy: str, where: str = "") -> UsageError:
+    if value.problem == Problem.CHANGES:
+        return would_change(text, value.text)
+    return UsageError(f"{text!r} is refused: {value.text}", where=where, remedy=remedy)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import ast
 from collections.abc import Iterator, Sequence
 from contextlib import AbstractContextManager
+from inspect import CO_OPTIMIZED
 from pathlib import Path
 from types import CodeType
 
@@ -14,6 +15,11 @@ from demi.debugger.line_watch.read_only import make_read_only
 from demi.debugger.python_agents import PythonAgents, may_run_python
 from demi.interpose.processes.kernel.process import Thread
 from demi.interpose.processes.world import ProcessWorld
+
+_TASK_CHARACTERS = 4096
+"""The agent has room for twice as long a reply, and asks for the rest."""
+_Scopes = dict[tuple[str, int], tuple[str, list[str]]]
+"""By a function's name and first line: its class, and the enclosing functions' variables."""
 
 
 class PythonWatch:
@@ -28,8 +34,12 @@ class PythonWatch:
         self._paths: dict[str, str] = {}
         question = log.question
         condition = make_read_only(question.condition) if question.condition else None
-        expressions = [(*make_read_only(text),) for text in question.expressions]
-        self._task = ascii((condition and (*condition,), expressions, question.follows_writes))
+        expressions = [make_read_only(text) for text in question.expressions]
+        parts = [*filter(None, [condition]), *expressions]
+        self._variables = {name for part in parts for name in part.variables}
+        self._task = ascii(
+            (condition and (*condition,), [*map(tuple, expressions)], question.follows_writes)
+        )
 
     def installed(self) -> AbstractContextManager[None]:
         """Return the context in which the run must take place."""
@@ -50,7 +60,7 @@ class PythonWatch:
         if kind == "hello":
             return f"watch 0 {self._place.file}"
         if kind == "task":
-            return self._task
+            return self._task[int(text) :][:_TASK_CHARACTERS]
         if kind == "file":
             return ascii(self._select_lines(thread.process.host.name, text))
         self._agents.reveal()
@@ -65,8 +75,10 @@ class PythonWatch:
             self._log.add(thread, place, accepted, instance=instance)
         return ""
 
-    def _select_lines(self, node: str, path: str) -> tuple[list[tuple[int, int]], list[str] | None]:
-        """Return the wanted ranges of a file's lines, and the names of their functions if those are known."""
+    def _select_lines(
+        self, node: str, path: str
+    ) -> tuple[list[tuple[int, int]], list[str] | None, _Scopes]:
+        """Return the wanted ranges of a file's lines, and their functions and scopes if those are known."""
         place = self._place
         if self._paths.setdefault(node, path) != path:
             raise place.ambiguous((self._paths[node], path))
@@ -76,16 +88,22 @@ class PythonWatch:
             if place.function:
                 raise UsageError(f"{path} cannot be read", remedy="name lines instead") from error
             self._log.code_lines.update(range(place.first, place.last + 1))
-            return [(place.first, place.last)], None
+            return [(place.first, place.last)], None, {}
         ranges = [*_find_function(tree, place)] if place.function else [(place.first, place.last)]
         wanted = {line for first, last in ranges for line in range(first, last + 1)}
-        functions = [*_list_code(compile(tree, path, "exec", dont_inherit=True))]
+        module = compile(tree, path, "exec", dont_inherit=True)
+        functions = [*_list_code(module)]
         with_code = {line for _, lines in functions for line in lines}
         if wanted.isdisjoint(with_code):
             raise place.without_code(with_code)
         self._log.code_lines |= wanted & with_code
         names = {name for name, lines in functions if not wanted.isdisjoint(lines)}
-        return ranges, sorted(names)
+        scopes = {
+            key: (class_name, sorted(self._variables.intersection(outer)))
+            for key, (class_name, outer) in _list_scopes(module)
+            if key[0] in names and key[1] <= max(wanted)
+        }
+        return ranges, sorted(names), scopes
 
 
 def _find_function(parent: ast.AST, place: Place, scope: str = "") -> Iterator[tuple[int, int]]:
@@ -98,6 +116,19 @@ def _find_function(parent: ast.AST, place: Place, scope: str = "") -> Iterator[t
             yield node.body[0].lineno, node.end_lineno or node.lineno
         else:
             yield from _find_function(node, place, f"{scope}.{node.name}")
+
+
+def _list_scopes(
+    parent: CodeType, class_name: str = "", outer: frozenset[str] = frozenset()
+) -> Iterator[tuple[tuple[str, int], tuple[str, list[str]]]]:
+    """Yield the items of `_Scopes` for all that is defined in some code."""
+    for code in parent.co_consts:
+        if isinstance(code, CodeType):
+            is_function = code.co_flags & CO_OPTIMIZED
+            own_class = class_name if is_function else code.co_name
+            yield (code.co_name, code.co_firstlineno), (own_class, sorted(outer))
+            own = {*code.co_varnames, *code.co_cellvars} if is_function else set()
+            yield from _list_scopes(code, own_class, outer | own)
 
 
 def _list_code(code: CodeType) -> Iterator[tuple[str, set[int]]]:

@@ -7,6 +7,7 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Sequence
 from enum import StrEnum
 from typing import Any, NamedTuple
+from zlib import crc32
 
 from demi.core.errors import UsageError
 from demi.interpose.processes.kernel.process import Thread
@@ -16,6 +17,7 @@ MAX_EVALUATIONS = 20_000
 """The default limits without and with expressions."""
 MAX_LINES = 2_000
 VALUE_CHARACTERS = 300
+UNKNOWN_WRITER = "an unknown place"
 _PLACE = re.compile(r"([^\s:'\"]+):(?:(\d{1,7})(?:-(\d{1,7}))?|([A-Za-z_(][\w.:()*~]*))", re.ASCII)
 
 
@@ -98,6 +100,11 @@ class Question(NamedTuple):
         return bool(self.expressions or self.condition)
 
     @property
+    def texts(self) -> list[str]:
+        """The condition, if there is one, and the expressions."""
+        return [*filter(None, [self.condition]), *self.expressions]
+
+    @property
     def max_stops(self) -> int:
         return self.limit or (MAX_EVALUATIONS if self.has_expressions else MAX_VISITS)
 
@@ -115,16 +122,21 @@ class Problem(StrEnum):
 
 
 class Value(NamedTuple):
-    """A formatted value, or what is shown in its place."""
+    """A formatted value, or what is shown in its place.
+
+    If gdb has omitted a part, `digest` stands for the whole value, or is "?" if even that is too long.
+    """
 
     text: str
     problem: str = Problem.NONE
+    digest: str = ""
 
 
 class Hit(NamedTuple):
     """A visit of a line or, with a `stack`, a change of a field.
 
-    `instance` tells apart the objects of one process whose field is followed, and counts from 1.
+    `instance` tells apart the objects of one process whose field is followed, and counts from 1. `digests`
+    tells apart the values that are shortened to the same text.
     """
 
     step: int
@@ -135,6 +147,7 @@ class Hit(NamedTuple):
     values: tuple[str, ...] = ()
     stack: tuple[str, ...] = ()
     instance: int = 1
+    digests: tuple[object, ...] = ()
 
 
 class LimitReached(Exception):
@@ -166,14 +179,13 @@ class HitLog:
             raise LimitReached
         self.stops += 1
 
-    def accept(self, results: Sequence[Value]) -> tuple[str, ...] | None:
+    def accept(self, results: Sequence[Value]) -> Sequence[Value] | None:
         """Return the values of a visit, or None unless its condition holds. That comes first in `results`.
 
         Raises UsageError if an expression would change the program.
         """
         question = self.question
-        texts = *filter(None, [question.condition]), *question.expressions
-        for text, value in zip(texts, results, strict=False):
+        for text, value in zip(question.texts, results, strict=False):
             if value.problem == Problem.CHANGES:
                 raise would_change(text, value.text)
             if value.problem:
@@ -182,13 +194,13 @@ class HitLog:
             condition, *results = results
             if condition.problem or not condition.text:
                 return None
-        return tuple(f"<{one.text}>" if one.problem else _shorten(one.text) for one in results)
+        return results
 
     def add(
         self,
         thread: Thread,
         line: int,
-        values: tuple[str, ...],
+        values: Sequence[Value],
         stack: Sequence[str] = (),
         instance: int = 1,
     ) -> None:
@@ -196,14 +208,25 @@ class HitLog:
         if self.step >= self.question.first_step:
             node: Any = thread.process.host
             seconds = node.time.now / 1e9
-            name = node.name
-            hit = Hit(self.step, seconds, name, thread.number, line, values, (*stack,), instance)
-            self.hits.append(hit)
+            texts = tuple(map(_format, values))
+            digests = tuple(map(self._digest, values))
+            place = self.step, seconds, node.name, thread.number, line
+            self.hits.append(Hit(*place, texts, (*stack,), instance, digests))
+
+    def _digest(self, value: Value) -> object:
+        if not value.digest and len(value.text) <= VALUE_CHARACTERS:
+            return None
+        if value.digest == "?":
+            return self.stops
+        return value.digest or crc32(value.text.encode(errors="replace"))
 
     def add_change(self, thread: Thread, value: Value, stack: Sequence[str], instance: int) -> None:
-        """Note that a followed field has a new value."""
-        text = f"<{value.text}>" if value.problem else _shorten(value.text)
-        self.add(thread, 0, (text,), stack or ["an unknown place"], instance)
+        """Note that a followed field has a new value. "" in the stack is a function that is not known."""
+        callers = [caller or UNKNOWN_WRITER for caller in stack or [""]]
+        if callers[0] == UNKNOWN_WRITER:
+            remark = f"a change in {UNKNOWN_WRITER} has the time at which demi noticed it, and may be older"
+            self.remarks[remark] = None
+        self.add(thread, 0, [value], callers, instance)
 
     def note_unfollowed(self, followed: int) -> None:
         """Remark that a process has more objects with the field than can be followed."""
@@ -219,7 +242,10 @@ def would_change(expression: str, reason: str) -> UsageError:
     )
 
 
-def _shorten(text: str) -> str:
+def _format(value: Value) -> str:
     """Leave out the middle of a long value, since a log or a list mostly changes at its end."""
+    if value.problem:
+        return f"<{value.text}>"
+    text = value.text
     half = VALUE_CHARACTERS // 2
     return text if len(text) <= VALUE_CHARACTERS else f"{text[:half]} ... {text[-half:]}"

@@ -78,6 +78,8 @@ class _Guards(ast.NodeTransformer):
 
     def visit_Call(self, node: ast.Call) -> ast.expr:
         called = node.func
+        if ast.unparse(node) == "vars()":  # It would show the scope of demi's own evaluation.
+            raise UsageError("vars() needs an argument here", remedy="name the variables instead")
         if isinstance(called, ast.Name) and called.id in FUNCTIONS and not node.keywords:
             function = _guard("function", ast.Constant(called.id))
         elif isinstance(called, ast.Attribute) and called.attr in METHODS and not node.keywords:

@@ -20,7 +20,7 @@ class Row:
 
     @property
     def content(self) -> tuple[object, ...]:
-        return self.lines, self.hit.values, self.hit.stack, self.hit.instance
+        return self.lines, self.hit.values, self.hit.digests, self.hit.stack, self.hit.instance
 
 
 def fold(log: HitLog, breaks: Sequence[int]) -> list[Row]:
@@ -34,7 +34,9 @@ def fold(log: HitLog, breaks: Sequence[int]) -> list[Row]:
     for hits in _split_passes(log):
         own = [
             Row(same[0], (*dict.fromkeys(hit.line for hit in same if hit.line),))
-            for same in ([*group] for _, group in groupby(hits, lambda hit: hit.values))
+            for same in (
+                [*group] for _, group in groupby(hits, lambda hit: (hit.values, hit.digests))
+            )
         ]
         content = [row.content for row in own]
         key = (hits[0].node, bisect_right(breaks, hits[0].step))

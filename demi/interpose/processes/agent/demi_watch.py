@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import builtins
 import os
+from _thread import get_ident
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -17,7 +18,8 @@ if TYPE_CHECKING:
 
 MAX_FOLLOWED = 16
 CALLERS = 4
-_CONTAINERS = dict, list, tuple, set, frozenset, str, bytes, bytearray
+_CONTAINERS = dict, list, tuple, set, frozenset, str, bytes, bytearray, range, type(int.__dict__)
+_NO_SCOPE: tuple[str, list[str]] = "", []
 
 
 class SideEffect(Exception):
@@ -25,18 +27,29 @@ class SideEffect(Exception):
 
 
 class Guards:
-    """The operations that `read_only.py` puts into an expression."""
+    """The operations that `read_only.py` puts into an expression, in a scope of variables and a class."""
 
-    @staticmethod
-    def function(name: str) -> Any:
-        return getattr(builtins, name)  # The program may have its own `max`.
+    def __init__(self, variables: dict[str, Any], class_name: str) -> None:
+        self._variables = variables
+        self._class_name = class_name
+
+    def function(self, name: str) -> Any:
+        builtin = getattr(builtins, name)
+        own = self._variables.get(name, builtin)
+        if own is not builtin and callable(own):  # A variable such as `max = 5` cannot be meant.
+            raise SideEffect(f"it calls the program's own {name}")
+        return builtin
 
     @staticmethod
     def method(owner: object, name: str) -> Any:
-        for kind in _CONTAINERS:
-            if isinstance(owner, kind):
-                return getattr(kind, name).__get__(owner)
-        raise SideEffect(f"it calls {name} of a {type(owner).__name__}")
+        kind = type(owner)
+        is_deque = (kind.__module__, kind.__name__) == ("collections", "deque")
+        if is_deque or isinstance(owner, _CONTAINERS):
+            method = getattr(owner, name)
+            # A subclass may have its own. One that is compiled, as in OrderedDict, only reads.
+            if type(method) is type(len) and getattr(method, "__self__", None) is owner:
+                return method
+        raise SideEffect(f"it calls {name} of a {kind.__name__}")
 
     @staticmethod
     def item(owner: Any, key: object) -> object:
@@ -50,14 +63,31 @@ class Guards:
             raise SideEffect(f"it uses up a {type(value).__name__}")
         return value
 
-    @staticmethod
-    def private(owner: object, name: str) -> object:
-        """Read an attribute whose name Python has prefixed with that of a class."""
-        for kind in type(owner).__mro__:
-            mangled = f"_{kind.__name__.lstrip('_')}{name}"
+    def private(self, owner: object, name: str) -> object:
+        """Read an attribute whose name Python has prefixed with that of a class, at best the line's own."""
+        for class_name in self._class_name, *(kind.__name__ for kind in type(owner).__mro__):
+            mangled = f"_{class_name.lstrip('_')}{name}"
             if hasattr(owner, mangled):
                 return getattr(owner, mangled)
         return getattr(owner, name)
+
+
+class Scope:
+    """What the names at a line mean.
+
+    Attributes:
+        shared: The global variables.
+        hiding: The variables of the function and of those around it. They hide global ones, even while they
+            have no value, or the function does not use them.
+    """
+
+    def __init__(self, frame: FrameType, class_name: str, enclosing: list[str]) -> None:
+        code = frame.f_code
+        self.class_name = class_name
+        self.shared = frame.f_globals
+        self.hiding = {*enclosing} - {*code.co_names}  # The latter may be declared `global`.
+        if frame.f_locals is not frame.f_globals:
+            self.hiding.update(code.co_varnames, code.co_cellvars, code.co_freevars)
 
 
 class Expression:
@@ -68,13 +98,24 @@ class Expression:
         self.variables, self.attributes = variables, attributes
 
     def evaluate(
-        self, own: dict[str, Any], shared: dict[str, Any], show: Callable[[object], str] = repr
+        self, own: dict[str, Any], scope: Scope, show: Callable[[object], str] = repr
     ) -> tuple[str, str]:
-        """Return the value in a scope of locals and globals, and the `Problem` if there is none."""
-        scope = {name: shared[name] for name in self.variables if name in shared}
-        scope.update({name: own[name] for name in self.variables if name in own}, _demi=Guards)
+        """Return the value with these local variables, and the `Problem` if there is none."""
+        variables: dict[str, Any] = {}
+        for name in self.variables:
+            if name in own:
+                variables[name] = own[name]
+            elif name in scope.shared and name not in scope.hiding:
+                variables[name] = scope.shared[name]
+        visible = {
+            name: getattr(builtins, name)
+            for name in self.variables
+            if hasattr(builtins, name) and name not in scope.hiding
+        }
+        visible["__import__"] = __import__  # Compiled code looks for it in the calling frame.
+        variables.update(_demi=Guards(variables, scope.class_name), __builtins__=visible)
         try:
-            return show(eval(self._code, scope)), ""
+            return show(eval(self._code, variables)), ""
         except SideEffect as error:
             return str(error), "changes"
         except Exception as error:
@@ -84,10 +125,11 @@ class Expression:
 class Followed:
     """An expression in the scope in which it was found, with its last value."""
 
-    def __init__(self, expression: Expression, frame: FrameType) -> None:
-        self._expression, self._shared = expression, frame.f_globals
+    def __init__(self, expression: Expression, frame: FrameType, scope: Scope) -> None:
+        self._expression = expression
+        self._scope = scope
         own = frame.f_locals
-        names = [name for name in expression.variables if name in own and own is not self._shared]
+        names = [name for name in expression.variables if name in own and own is not scope.shared]
         # The owner of an attribute stays the same, while a plain variable is read from its frame.
         self._frame = frame if names and not expression.attributes else None
         self._own = {name: own[name] for name in names}
@@ -96,11 +138,13 @@ class Followed:
 
     def read(self) -> tuple[str, str]:
         own = self._frame.f_locals if self._frame else self._own
-        return self._expression.evaluate(own, self._shared)
+        return self._expression.evaluate(own, self._scope)
 
 
 class Watcher:
     """Traces the functions that have the wanted lines, or that name a followed field.
+
+    Any other function can change the field through an alias. So while it runs, the writer is unknown.
 
     Args:
         request: Sends a request to demi.
@@ -112,14 +156,20 @@ class Watcher:
         self, request: Callable[[str, str], str], is_wanted: Callable[[str], bool], is_armed: bytes
     ) -> None:
         self._request, self._is_wanted, self._is_armed = request, is_wanted, is_armed
-        condition, expressions, self._follows_writes = eval(request("task", ""))
+        task = ""
+        while part := request("task", str(len(task))):
+            task += part
+        condition, expressions, self._follows_writes = eval(task)
         self._condition = Expression(*condition) if condition else None
         self._expressions = [Expression(*one) for one in expressions]
         self._files: dict[str, tuple[set[int], list[str] | None]] = {}
+        self._scopes: dict[str, dict[tuple[str, int], tuple[str, list[str]]]] = {}
         self._folder = os.getcwd()
         self._followed: list[Followed] = []
         self._writers: dict[CodeType, bool] = {}
         self._last_stack: list[tuple[CodeType, int]] = []
+        self._last_thread = 0
+        self._is_in_other_code = True
 
     def on_call(self, frame: FrameType) -> Any:
         """Return the trace function for a new frame, or None."""
@@ -127,16 +177,22 @@ class Watcher:
         if code.co_filename not in self._files:
             self._files[code.co_filename] = self._ask_for_lines(code.co_filename)
         names = self._files[code.co_filename][1]
-        if self._follows_writes and self._may_write(code):
+        is_wanted = names is None or code.co_name in names
+        if not self._follows_writes:
+            return self._on_event if is_wanted else None
+        if is_wanted or self._may_write(code):
             self._report_changes()
             return self._on_event
-        return self._on_event if names is None or code.co_name in names else None
+        if not self._is_in_other_code:
+            self._report_changes()
+            self._is_in_other_code = True
+        return self._on_other_event
 
     def _ask_for_lines(self, file: str) -> tuple[set[int], list[str] | None]:
         if not self._is_wanted(file):
             return set(), []
         path = os.path.normpath(os.path.join(self._folder, file))
-        ranges, names = eval(self._request("file", path))
+        ranges, names, self._scopes[file] = eval(self._request("file", path))
         return {line for first, last in ranges for line in range(first, last + 1)}, names
 
     def _may_write(self, code: CodeType) -> bool:
@@ -159,10 +215,23 @@ class Watcher:
             self._note_running(frame.f_back if event == "return" else frame)
         return self._on_event
 
+    def _on_other_event(self, frame: FrameType, event: str, argument: object) -> Any:
+        """Notice that another thread runs, or that a function returns to one that is traced."""
+        if self._followed:
+            if event == "return" and frame.f_back and frame.f_back.f_trace == self._on_event:
+                self._report_changes()
+                self._note_running(frame.f_back)
+            elif get_ident() != self._last_thread:
+                self._report_changes()
+                self._note_running(None)
+        return self._on_other_event
+
     def _note_running(self, frame: FrameType | None) -> None:
         """Remember which line makes the next change. In a frame that is not traced, that is unknown."""
         self._last_stack = []
-        if frame is not None and frame.f_trace is None:
+        self._last_thread = get_ident()
+        self._is_in_other_code = frame is None or frame.f_trace != self._on_event
+        if self._is_in_other_code:
             return
         while frame is not None and len(self._last_stack) < CALLERS:
             self._last_stack.append((frame.f_code, frame.f_lineno))
@@ -171,23 +240,28 @@ class Watcher:
     def _visit(self, frame: FrameType) -> None:
         results: list[tuple[str, str]] = []
         kind, instance = "visit", 1
-        if self._condition or self._expressions:
-            os.setpgid(-1, 0)  # The run does not notice what happens up to the request.
+        if not (self._condition or self._expressions):
+            self._request(kind, ascii((frame.f_lineno, results, instance)))
+            return
+        os.setpgid(-1, 0)  # The run does not notice what happens up to the request.
+        code = frame.f_code
+        known = self._scopes[code.co_filename].get((code.co_name, code.co_firstlineno), _NO_SCOPE)
+        scope = Scope(frame, *known)
         if self._condition:
-            holds = self._condition.evaluate(frame.f_locals, frame.f_globals, _format_truth)
+            holds = self._condition.evaluate(frame.f_locals, scope, _format_truth)
             results.append(holds)
         if not results or results[0] == ("true", ""):
-            results += [one.evaluate(frame.f_locals, frame.f_globals) for one in self._expressions]
+            results += [one.evaluate(frame.f_locals, scope) for one in self._expressions]
             if self._follows_writes:
-                kind, instance = self._follow(frame)
+                kind, instance = self._follow(frame, scope)
         if kind:
             self._request(kind, ascii((frame.f_lineno, results, instance)))
         else:
             os.setpgid(-1, 2)
 
-    def _follow(self, frame: FrameType) -> tuple[str, int]:
+    def _follow(self, frame: FrameType, scope: Scope) -> tuple[str, int]:
         """Follow the field that a frame sees. Return the request to make, if any, and its number."""
-        found = Followed(self._expressions[0], frame)
+        found = Followed(self._expressions[0], frame, scope)
         if any(one.identity == found.identity for one in self._followed):
             return "", 0
         if len(self._followed) == MAX_FOLLOWED:
@@ -200,11 +274,17 @@ class Watcher:
             value = followed.read()
             if value != followed.value:
                 followed.value = value
-                stack = [
-                    f"{code.co_name} ({os.path.basename(code.co_filename)}:{line})"
-                    for code, line in self._last_stack
-                ]
-                self._request("change", ascii((stack, [value], instance)))
+                self._request("change", ascii((self._describe_writer(), [value], instance)))
+
+    def _describe_writer(self) -> list[str]:
+        """Return the stack of what has run since the last comparison, with "" for an unknown function."""
+        if get_ident() != self._last_thread:  # Either thread may have run a part of a line.
+            return []
+        stack = [
+            f"{code.co_name} ({os.path.basename(code.co_filename)}:{line})"
+            for code, line in self._last_stack
+        ]
+        return ["", *stack] if self._is_in_other_code else stack
 
 
 def _format_truth(value: object) -> str:

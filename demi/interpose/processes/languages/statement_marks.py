@@ -32,25 +32,31 @@ def list_statements(elf: ElfFile) -> list[int]:
     try:
         while start < len(data):
             (size,) = struct.unpack_from("<I", data, start)
+            start += 4
+            offset_format = "I"
             if size == _DWARF_64:
-                return []
-            found.update(_run_program(data[start + 4 : start + 4 + size]))
-            start += 4 + size
+                (size,) = struct.unpack_from("<Q", data, start)
+                start += 8
+                offset_format = "Q"
+            found.update(_run_program(data[start : start + size], offset_format))
+            start += size
     except (IndexError, struct.error, ZeroDivisionError):
         return []
     return sorted(found)
 
 
-def _run_program(unit: bytes) -> Iterator[int]:
+def _run_program(unit: bytes, offset_format: str) -> Iterator[int]:
     """Yield the addresses of the marked rows of one unit, which is given without its length."""
     version = unit[0]
     at = 4 if version >= 5 else 2
-    header_size, quantum = struct.unpack_from("<IB", unit, at)
-    fields = at + (6 if version >= 4 else 5)
+    (header_size,) = struct.unpack_from(f"<{offset_format}", unit, at)
+    at += struct.calcsize(offset_format)
+    quantum = unit[at]
+    fields = at + (2 if version >= 4 else 1)
     default, _, line_range, first_special = unit[fields : fields + 4]
     operand_counts = unit[fields + 3 : fields + 3 + first_special]
     advances = [(code - first_special) // line_range * quantum for code in range(256)]
-    at = at + 4 + header_size
+    at += header_size
     address = 0
     is_marked = bool(default)
     while at < len(unit):
