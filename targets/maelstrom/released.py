@@ -27,6 +27,10 @@ NODES = ("n1", "n2", "n3")
 CLIENTS = ("c1", "c2", "c3")
 
 
+def is_sample(command: str) -> bool:
+    return command.split()[:1] == [OURS]
+
+
 def node(command: str, topology: bool) -> Server:
     """Describe a Maelstrom node.
 
@@ -35,7 +39,7 @@ def node(command: str, topology: bool) -> Server:
         topology: Whether it is sent a list of its neighbours.
     """
     given = f"{sys.executable} -S {Path(__file__).with_name(OURS)}"
-    words = split_command(command.replace(OURS, given, 1) if command.startswith(OURS) else command)
+    words = split_command(command.replace(OURS, given, 1) if is_sample(command) else command)
     found = [str(Path(word).resolve()) if Path(word).is_file() else word for word in words]
     return Server(found, maelstrom="topology" if topology else True)
 
