@@ -52,6 +52,8 @@ class WorkloadLegacy(NamedTuple):
     """All sentences of a user's checker have one fingerprint."""
     trusts_clients: bool
     """No fresh client comes, none is renewed, and a program has no contender and may never end."""
+    believes_ok_false: bool
+    """A program's answer `"ok": false` is a success, unless it has the key `error`."""
     judges_by_names: bool
     """In any workload, a requested `dequeue` or `poll` adds no load."""
 
@@ -78,5 +80,6 @@ def legacy_of(version: int) -> WorkloadLegacy:
         never_rests_writers=version < 6,
         merges_complaints=version < 6,
         trusts_clients=version < 6,
+        believes_ok_false=version < 7,
         judges_by_names=version < 7,
     )

@@ -8,6 +8,7 @@ from small_cluster import SmallCluster
 
 import demi
 from demi.interpose.processes.programs.project_files import list_class_path
+from tests.verdicts.small_project import SmallProject
 
 TARGET = """faults = FAULTS
 servers.db.command = "sleep 1000000"
@@ -24,6 +25,20 @@ def generate(turn):
 def only_ones(operations):
     return "it is two" if any(one.result == 2 for one in operations) else None
 ones = demi.Workload({"read": []}, generate, only_ones)
+"""
+SET_CLIENT = """import json, sys, wire
+for request in map(json.loads, sys.stdin):
+    try:
+        link = wire.connect(request["host"])
+        if request["f"] == "read":
+            answer = json.dumps({"ok": wire.read(link)})
+        else:
+            wire.add(link, request.get("value", 1))
+            answer = 'ANSWER'
+        link.close()
+    except OSError as error:
+        answer = json.dumps({"info": repr(error)})
+    print(answer, flush=True)
 """
 
 
@@ -60,9 +75,19 @@ def run_natively(cluster, target):
         ("echo '[1]'", "printed '[1]', and not"),
         ("""echo '{"ok": 1}'; sleep 0.1; echo '{"ok": 2}'""", "after its last answer"),
         ("""echo '{"ok": false, "error": "refused"}'""", 'any "ok" means success'),
+        ("""echo '{"ok": false, "message": "refused"}'""", 'any "ok" means success'),
         ("head -c 17M /dev/zero", "more than 16 MiB"),
     ],
-    ids=["exits", "hangs", "talks", "other JSON", "answers twice", "contradicts", "floods"],
+    ids=[
+        "exits",
+        "hangs",
+        "talks",
+        "other JSON",
+        "answers twice",
+        "contradicts",
+        "false with a message",
+        "floods",
+    ],
 )
 def test_a_client_that_breaks_the_protocol_is_named(tmp_path, sixth, message):
     # After a fault, an exit is a finding. Without any, a burst leaves no time for a second answer.
@@ -70,6 +95,37 @@ def test_a_client_that_breaks_the_protocol_is_named(tmp_path, sixth, message):
     assert cluster.fuzz(target="target.toml") == 2
     assert "the client sh client.sh" in cluster.text
     assert message in cluster.text
+
+
+@pytest.mark.slow
+@pytest.mark.needs("ptrace")
+@pytest.mark.parametrize(
+    ("answer", "is_own", "options", "code"),
+    [
+        ('{"ok": false}', False, "", 2),
+        ('{"ok": false, "reason": "down"}', False, "", 2),
+        ('{"ok": true, "reason": "stored"}', False, "", 0),
+        ('{"ok": false}', True, "", 0),
+        ('{"ok": false, "reason": "down"}', False, "--set workload_version=6", 0),
+    ],
+    ids=["bare", "with a reason", "true", "an own result", "as recorded earlier"],
+)
+def test_ok_false_acknowledges_no_write(tmp_path, answer, is_own, options, code):
+    SmallProject(tmp_path, client=SET_CLIENT.replace("ANSWER", answer))
+    cluster = SmallCluster(tmp_path)
+    target = TARGET.replace("FAULTS", '["crash"]').replace("sh client.sh", "python3 -S client.py")
+    target = target.replace("sleep 1000000", "python3 -S durable.py")
+    if is_own:
+        (tmp_path / "own.py").write_text(WORKLOAD.replace("read", "swap"))
+        target = target.replace('["read"]', '["swap"]')
+    else:
+        target = target.replace('["read"]\ndefinition = "own.py:ones"', '["add", "read"]')
+    (tmp_path / "target.toml").write_text(target)
+    assert (
+        cluster.fuzz(f"-n 1 --steps 150 --no-minimize --no-coverage {options}", "target.toml")
+        == code
+    )
+    assert ('any "ok" means success' in " ".join(cluster.text.split())) == (code == 2)
 
 
 @pytest.mark.slow
