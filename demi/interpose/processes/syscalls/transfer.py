@@ -49,7 +49,7 @@ from demi.linux.constants import (
     O_ACCMODE,
     SPLICE_F_NONBLOCK,
 )
-from demi.machine.pipes import PipeEnd
+from demi.machine.pipes import PAGE, PipeEnd
 from demi.machine.tcp import TcpSocket
 from demi.machine.udp import LARGEST, UdpSocket
 from demi.machine.unix import STREAM, Received
@@ -60,6 +60,7 @@ _HEADER = struct.Struct(
 )  # `struct msghdr`: the name, the buffers and the control data with their sizes, and the flags.
 _MESSAGE = 64  # bytes of one `struct mmsghdr`
 _MANY = 1024 * 1024
+_LONG_WRITE_BYTES = 256 * 1024
 _NOBODY = struct.pack("<3I", 0, 65534, 65534)
 Buffers = Sequence[tuple[int, int]]
 _WRITTEN = TcpSocket, PipeEnd, NodeUnix
@@ -251,11 +252,17 @@ def send(
 
 
 def _send_to(
-    thread: Thread, opened: OpenFileDescription, data: bytes, flags: int, to: Any, sent: list[Any]
+    thread: Thread,
+    opened: OpenFileDescription,
+    data: bytes,
+    flags: int,
+    to: Any,
+    sent: list[Any],
+    skipped: int = 0,
 ) -> int | None:
     """Write to a TCP socket, pipe or Unix socket; a blocking write continues until all is taken.
 
-    `sent` holds descriptors to pass with the first byte.
+    `sent` holds descriptors to pass with the first byte. `data` lacks the first `skipped` bytes of the call.
     """
     pollable = opened.pollable
     process = thread.process
@@ -269,7 +276,7 @@ def _send_to(
         there: Any = pollable.names.get(name) if name is not None else pollable.peer
         if (sent or pollable.tells or (there is not None and there.tells)) and not thread.moved:
             parcel = passing.Parcel(process, sent, owner_of(process))
-    rest = data[thread.moved :] if thread.moved else data
+    rest = data[thread.moved - skipped :]
     while True:
         if local:
             done = pollable.send(rest, name, parcel)
@@ -294,6 +301,53 @@ def _send_to(
     if done == -errno.EPIPE and told and not (flags & MSG_NOSIGNAL or thread.moved):
         process.signal(signal.SIGPIPE, (process.number, 0, 0), thread.tracee.tid)
     return thread.moved or done
+
+
+def _send_buffers(
+    thread: Thread, opened: OpenFileDescription, buffers: Buffers, flags: int, to: Any
+) -> int | None:
+    """Write buffers as `send` does, but read only as much of a long one as a stream can take now.
+
+    A write that waits is made again whenever there is room, so reading all would take quadratic time.
+    """
+    process = thread.process
+    total = sum(size for _, size in buffers)
+    room = _find_most_room(opened.pollable) if total > _LONG_WRITE_BYTES else None
+    if room is None or flags & MSG_OOB:
+        data = b"".join([process.read(address, size) for address, size in buffers])
+        return send(thread, opened, data, flags, to)
+    while True:
+        skipped = thread.moved
+        left = total - skipped
+        # A pipe divides a write by its length within a page, so that must stay the same.
+        size = min(left, (room // PAGE + 2) * PAGE + left % PAGE)
+        data = _read_part(process, buffers, skipped, size)
+        result = _send_to(thread, opened, data, flags, to, [], skipped)
+        if size == left or result != skipped + size:
+            return result
+
+
+def _find_most_room(pollable: object) -> int | None:
+    """Return a bound on the bytes that a stream takes without waiting, or None if this is no stream."""
+    if isinstance(pollable, PipeEnd):
+        return pollable.pipe.pages * PAGE
+    if isinstance(pollable, TcpSocket):
+        return pollable.room
+    if isinstance(pollable, NodeUnix) and pollable.kind == STREAM:
+        return 2 * pollable.most
+    return None
+
+
+def _read_part(process: Process, buffers: Buffers, skipped: int, size: int) -> bytes:
+    """Return `size` bytes of a process's buffers, after their first `skipped` ones."""
+    parts = []
+    for address, length in buffers:
+        taken = min(length - skipped, size)
+        if taken > 0:
+            parts.append(process.read(address + skipped, taken))
+            size -= taken
+        skipped = max(0, skipped - length)
+    return b"".join(parts)
 
 
 def _open_file_of(thread: Thread, fd: int) -> OpenFileDescription | None:
@@ -334,14 +388,11 @@ def writev(thread: Thread, fd: int, address: int, count: int, *_: int) -> int | 
 def _write(thread: Thread, fd: int, buffers: Buffers) -> int | None:
     """Write buffers to a simulated descriptor, or pass a real one to the kernel."""
     opened = _open_file_of(thread, fd)
-    process = thread.process
     if opened is None:
         return write_file(thread, fd)
     if opened.flags & O_ACCMODE == os.O_RDONLY:
         return -errno.EBADF
-    return send(
-        thread, opened, b"".join([process.read(address, size) for address, size in buffers]), 0
-    )
+    return _send_buffers(thread, opened, buffers, 0, None)
 
 
 def recvfrom(
@@ -369,11 +420,10 @@ def sendto(
 ) -> int | None:
     """Emulate the `sendto` system call for a traced thread."""
     opened = _open_file_of(thread, fd)
-    process = thread.process
     if not isinstance(opened, Socket):
         return no_socket(thread, fd)
     to = read_destination(thread, name, name_size)[1] if name else None
-    return send(thread, opened, process.read(address, size), flags, to)
+    return _send_buffers(thread, opened, [(address, size)], flags, to)
 
 
 def recvmsg(thread: Thread, fd: int, header_address: int, flags: int, *_: int) -> int | None:
@@ -423,9 +473,10 @@ def sendmsg(thread: Thread, fd: int, address: int, flags: int, *_: int) -> int |
         process.read(address, _HEADER.size)
     )
     to = read_destination(thread, name, size)[1] if name else None
-    data = b"".join([process.read(where, size) for where, size in _vector(process, vector, count)])
+    buffers = _vector(process, vector, count)
     if not isinstance(opened.pollable, NodeUnix):
-        return send(thread, opened, data, flags, to)
+        return _send_buffers(thread, opened, buffers, flags, to)
+    data = b"".join([process.read(where, size) for where, size in buffers])
     try:
         sent = passing.sent_with(process, control, room) if control and room else []
     except OSError as error:
