@@ -1,5 +1,7 @@
 """Failures of one symptom are told apart by their lines, and the store keeps what it has not sorted."""
 
+import errno
+import os
 from dataclasses import replace
 from pathlib import Path
 
@@ -10,7 +12,7 @@ from demi.core.errors import TargetError
 from demi.core.locations import CodePoint
 from demi.core.reach import FileReach, FirstHit, Reach
 from demi.engine.searching.hunt import decide_result
-from demi.engine.searching.unreached import summarize_reach
+from demi.engine.searching.unreached import format_lcov, summarize_reach
 from demi.engine.verdict import completed_runs
 from demi.fuzzer.checkpoint import from_data, to_data
 from demi.fuzzer.results import HuntResult, RefusedRuns
@@ -115,3 +117,18 @@ def test_overloads_are_different_functions():
         "note@5",
         "main",
     }
+
+
+def test_lcov_names_a_source_that_cannot_be_reached_by_its_recorded_path(tmp_path, monkeypatch):
+    reach = Reach({name: FileReach({2: "f"}, {}) for name in ("open.c", "closed/a.c")})
+    (tmp_path / "open.c").touch()
+    stat = os.stat
+
+    def refuse(path, **options):  # Root may search any folder.
+        if "closed" in str(path):
+            raise PermissionError(errno.EACCES, "Permission denied")
+        return stat(path, **options)
+
+    monkeypatch.setattr(os, "stat", refuse)
+    rows = format_lcov(reach, tmp_path).splitlines()
+    assert "SF:closed/a.c" in rows and f"SF:{tmp_path / 'open.c'}" in rows

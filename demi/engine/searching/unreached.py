@@ -7,6 +7,7 @@ the lines that first ran after one.
 from __future__ import annotations
 
 import math
+import os
 import re
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
@@ -161,7 +162,8 @@ def format_lcov(reach: Reach, folder: Path) -> str:
     rows = ["TN:"]
     for path, file in sorted(reach.files.items()):
         if path.isprintable():
-            source = (folder / path).resolve() if (folder / path).is_file() else path
+            # Unlike `Path.is_file`, this does not raise for a folder that may not be searched.
+            source = (folder / path).resolve() if os.path.isfile(folder / path) else path
             rows += f"SF:{source}", *_format_record(file), "end_of_record"
     return "\n".join(rows) + "\n"
 

@@ -45,7 +45,7 @@ def describe_exposure(protects_files: bool) -> str:
     reach = "black boxes listen on real ports, and can reach real servers and signal real processes"
     if not protects_files:
         return f"{reach}; they can also change any file of this user"
-    unprotected = "modes, times and the files in /dev/shm"
+    unprotected = "modes, owners, times, extended attributes and the files in /dev/shm"
     if landlock.abi_version() < landlock.ABI_TRUNCATE:
         unprotected = f"truncations, {unprotected}"
     return (

@@ -273,8 +273,10 @@ class ProcessInspection(ProcessLifecycle):
         error = find_printed_error(lines or step.log)
         if error is not None:
             return [self._noted(RAISED, node, error.stack, error.text)]
-        stack = self._code_watcher.locate_crash(step.log) if self._code_watcher else ()
-        return [Suspension(RAISED, node, step.failure.error, stack)] if stack else []
+        if self._code_watcher is None:
+            return []
+        stack, reason = self._code_watcher.locate_crash(step.log)
+        return [Suspension(RAISED, node, reason or step.failure.error, stack)] if stack else []
 
     def _has_agent(self, node: int) -> bool:
         return AGENT_FILE in self._servers[node].files

@@ -45,8 +45,6 @@ _WRITES = numbers_of("write", "writev", "pwrite64", "pwritev", "pwritev2", "fsyn
 _OPEN_AT = numbers_of("openat")
 _OPEN = numbers_of("open")
 _CRASH_SIGNALS = signal.SIGABRT, signal.SIGBUS, signal.SIGFPE, signal.SIGILL, signal.SIGSEGV
-_COMPLAINT = re.compile(r"\b(error|fatal|failed|cannot|can't|corrupt\w*|abort\w*)\b", re.IGNORECASE)
-"""Words that make a line an error although it has no level, if its server ends in the same step."""
 # Python reads the files of its environment before any of the program, also in `/tmp` or `/var`.
 _CODE_FILE = re.compile(r"\.(pyc?|so|_?pth)\b[.\d]*$|/(pyvenv\.cfg|pybuilddir\.txt)$")
 
@@ -208,14 +206,26 @@ class CodeWatcher:
         if number in _CRASH_SIGNALS and traps and self._query.with_stacks and not self._signalled:
             self._signalled = traps.read_signalled_stack(thread)
 
-    def locate_crash(self, log: Sequence[str]) -> Stack:
-        """Return where a server that has ended in this step got its signal, or else logged its last error."""
+    def locate_crash(self, log: Sequence[str]) -> tuple[Stack, str]:
+        """Return where a server that has ended in this step got its signal, or else logged its reason.
+
+        The stack comes with that line of the log, if there is one.
+        """
+        if self._signalled or not log:
+            return self._signalled, ""
         errors = [index for index, line in enumerate(log) if find_first_error([line])]
-        errors = errors or [index for index, line in enumerate(log) if _COMPLAINT.search(line)]
-        if self._signalled or not errors:
-            return self._signalled
-        write = find_log_write(self._found, errors[-1])
-        return without_logger(write.stack) if write else ()
+        write = find_log_write(self._found, errors[-1] if errors else len(log) - 1)
+        # Many programs give their reason without a level. But one that went on elsewhere has not given one.
+        if write is None or not (errors or self._has_ended_after(write)):
+            return (), ""
+        index = errors[-1] if errors else int(write.task)
+        return without_logger(write.stack), log[index].strip()
+
+    def _has_ended_after(self, write: Suspension) -> bool:
+        """Return whether all that was seen after a write lies in the functions that have made it."""
+        found = [*self._found]
+        functions = {frame.function for frame in write.stack}
+        return all(later.stack[0].function in functions for later in found[found.index(write) :])
 
     def note_send(self, thread: Thread) -> Stack:
         """Note and return the stack of a watched thread that has just sent a message."""
