@@ -23,6 +23,17 @@ from demi.scheduler.clusters.roles import describe_cluster
 
 EXTRA_STEPS = 3000
 """A candidate may take so many steps more than twice the original."""
+DAMAGE_SECONDS = 2.0
+"""A candidate ends once a loss that waiting does not cure has lasted so long."""
+
+
+def choose_hang_seconds(problem: Problem) -> float:
+    """Return after how many virtual seconds the hang of the best run ends a candidate."""
+    clients = profile_of(problem).steady_clients
+    is_lasting = clients and problem.best.violation.detail.key.startswith(clients.final_keys)
+    if is_lasting and not problem.has_slow_recovery:
+        return DAMAGE_SECONDS
+    return problem.short_wait_seconds
 
 
 def make_candidate_settings(problem: Problem) -> CandidateSettings:

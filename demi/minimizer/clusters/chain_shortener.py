@@ -13,7 +13,7 @@ from math import inf
 from random import Random
 
 from demi.core.invariant import HANG
-from demi.minimizer.clusters.best_run import profile_of
+from demi.minimizer.clusters.best_run import choose_hang_seconds, profile_of
 from demi.minimizer.clusters.groups import groups_of, list_halves
 from demi.minimizer.clusters.moves import Moves, estimate_reaction_seconds
 from demi.minimizer.clusters.script_trials import ScriptTrials
@@ -45,7 +45,11 @@ class ChainShortener:
         self._trials = trials
         self._clients = profile_of(problem).steady_clients
         self._reaction_seconds = estimate_reaction_seconds(trials.injections)
-        self._settings = replace(trials.settings, hold_seconds=self._reaction_seconds)
+        self._settings = replace(
+            trials.settings,
+            hold_seconds=self._reaction_seconds,
+            hang_seconds=choose_hang_seconds(problem),
+        )
         self._random = Random(0)
 
     def shorten(self) -> Questioning[None]:

@@ -45,6 +45,7 @@ from demi.history.clusters.reproducer import (
 )
 from demi.minimizer.certificate import RemovalResult, summarize_removal
 from demi.minimizer.clusters.best_run import (
+    choose_hang_seconds,
     confirm_best,
     is_listed,
     is_reordered,
@@ -72,8 +73,9 @@ from demi.trace.model import Trace
 
 SHORT_WAIT_SECONDS = 1.0
 """What is left of a wait that the failure does not need."""
-DAMAGE_SECONDS = 2.0
-"""A candidate ends once a loss that waiting does not cure has lasted so long."""
+WAIT_CUT_SHARE = 0.2
+"""Two limits that differ by less are taken for one. It is a guess."""
+MAX_WAIT_CUTS = 12
 OVERTAKINGS = 12
 """The cited operations of a burst are tried with so many orders of their messages."""
 ELECTIONS = 4
@@ -240,11 +242,10 @@ class _Reducer:
         violation = problem.best.violation
         losses = (f"{violation.invariant}/{key}/{HANG}" for key in clients.final_keys)
         self._known_hangs = problem.fingerprint, *losses
-        is_lasting = violation.detail.key.startswith(clients.final_keys)
         self._can_only_read = any(is_read_only(name) for name, _ in clients.operations)
         evidence = violation.detail.evidence
         self._is_loss = evidence is not None and evidence.symptom in (MISSING, REVIVED)
-        self._hang_seconds = DAMAGE_SECONDS if is_lasting else problem.short_wait_seconds
+        self._hang_seconds = choose_hang_seconds(problem)
 
     @property
     def _best(self) -> Reproducer:
@@ -645,16 +646,29 @@ class _Reducer:
         has_idled = is_listed(self._steady) or any(one.label == QUIET for one in self._steady.plan)
         if best.keeps_reading or has_idled or not best.has_long_wait:
             return False
-        # If idling alone fails, a failure with reads does not show that both have one cause.
-        if self._fails_without_faults():
-            return True
-        reading = replace(best, keeps_reading=True)
+        count = len(self._accepted)
+        if not any(is_fault(step.external) for step in best.injections):
+            # Idling is a cause of its own if it fails sooner than the reading clients do.
+            self._shorten_longest_wait()
+        elif self._fails_without_faults():
+            return True  # A failure with reads would not show that both have one cause.
+        reading = replace(self._best, keeps_reading=True)
         # The reads shift the random timeouts, so one passing run may be chance.
         attempts = (reading.shifted(0, attempt * OFFSET_SECONDS) for attempt in range(PROBES))
-        if not self._try(attempts):
-            return True
-        self._accepted.pop()
-        return False
+        fails_with_reads = self._try(attempts)
+        del self._accepted[count:]
+        return not fails_with_reads
+
+    def _shorten_longest_wait(self) -> None:
+        for _ in range(MAX_WAIT_CUTS):
+            best = self._best
+            gaps = pairwise((best.start, *best.steps, best.end))
+            seconds, position = max(
+                (later.seconds - earlier.seconds, later.position) for earlier, later in gaps
+            )
+            shorter = best.shifted(position, -WAIT_CUT_SHARE * seconds)
+            if not (best.has_long_wait and self._try([shorter], 1)):
+                return
 
     def _needs_confirming_writes(self) -> bool:
         """Confirm a loss with reads first. If they show it, that run becomes the best."""

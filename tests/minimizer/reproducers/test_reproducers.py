@@ -78,7 +78,7 @@ def test_the_native_plan_has_the_operations(lost_write):
 
 def test_no_fault_stays_to_pass_time(tmp_path):
     trace = load_result(search(tmp_path, "expires", "run.seconds(3)", *PAUSE))
-    assert describe_needs(trace).startswith("no fault")
+    assert describe_needs(trace).startswith("no fault") and not reproducer_of(trace).keeps_reading
     waits = [float(step.split()[2]) for step in list_steps(trace) if ". wait " in step]
     assert len(waits) == 1 and 17 < waits[0] < 22
 
