@@ -36,6 +36,8 @@ without tests, such as app.main:app. The other tools take the number of a findin
 Runs are deterministic, so `watch`, `debug` and `what_if` can examine any step afterwards. After changing
 the code, call `again` to check the fix."""
 
+CALL_AGAIN = "the check is unfinished; call `again` once more, which continues after these runs"
+
 Messages = list[dict[str, Any]]
 """The lines that a command prints with `--json`. The last one is its summary."""
 Result = Annotated[CallToolResult, Messages]
@@ -178,8 +180,18 @@ async def findings(context: Context) -> Result:
 
 
 async def again(context: Context, numbers: Sequence[int] = (), seconds: int = 30) -> Result:
-    """Check whether findings (by default all) still occur with the code as it is now."""
-    return await _call(context, "again", f"--max-time={seconds}s", *numbers)
+    """Check whether findings (by default all) still occur with the code as it is now.
+
+    A cluster needs minutes. Each call continues after the runs of the last, unless the code has changed.
+    """
+    result = await _call(context, "again", f"--max-time={seconds}s", *numbers)
+    assert result.structured_content is not None
+    messages: Messages = result.structured_content["result"]
+    if any(message.get("can_continue") for message in messages):
+        note = {"type": "note", "about": "unfinished", "text": CALL_AGAIN}
+        messages.insert(-1, note)
+        result.content.insert(-1, TextContent(type="text", text=json.dumps(note)))
+    return result
 
 
 async def minimize(

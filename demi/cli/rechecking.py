@@ -6,17 +6,20 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, NamedTuple
 
 from demi.console.messages import notice
+from demi.console.recheck_progress import describe_state
 from demi.console.writer import Line, Message
 from demi.core.errors import DemiError, ExitCode
 from demi.core.formatting import count, plural
 from demi.core.invariant import Violation
 from demi.engine.drivers import driver_for
-from demi.engine.rechecking.recheck_request import RecheckRequest
+from demi.engine.rechecking.recheck_request import RecheckRequest, RecheckState
 from demi.engine.verdict import exit_code_of
 from demi.fuzzer.driver import RECHECK_MAX_STEPS
 
 if TYPE_CHECKING:
+    from demi.console.progress import ProgressLine
     from demi.console.session import CommandSession
+    from demi.engine.clusters.cluster_recheck import ClusterRecheck
     from demi.engine.loading.loader import LoadedTarget
     from demi.scheduler.execute import Subject
     from demi.trace.model import Trace
@@ -46,6 +49,40 @@ class _Heartbeat:
         if elapsed >= self._due:
             self._due = elapsed + self.INTERVAL_SECONDS
             self._writer.detail(notice("runs", f"{count(runs)} so far", runs=runs))
+
+
+class _StateReporter:
+    """Shows how far a cluster's check has got, and tells the process that has started this one."""
+
+    def __init__(
+        self, session: CommandSession, progress: ProgressLine, request: RecheckRequest
+    ) -> None:
+        self._writer = session.writer
+        self._progress = progress
+        self._heartbeat = _Heartbeat(session)
+        self._owes_estimate = not request.variations
+        self._state = RecheckState()
+
+    def report(self, so_far: ClusterRecheck) -> None:
+        elapsed = self._progress.elapsed
+        passed = so_far.passes + so_far.other_passes
+        state = self._state._replace(
+            passed=passed,
+            planned=so_far.planned,
+            early_answer=so_far.early_answer,
+            discarded=so_far.discarded,
+        )
+        if state != self._state:
+            state = state._replace(seconds_left=round(elapsed * so_far.work_left))
+            self._state = state
+            self._writer.detail(notice("state", describe_state(state), **state._asdict()))
+        self._progress.update(f"replay  {describe_state(state)}")
+        self._heartbeat.send(passed, elapsed)
+        if self._owes_estimate and state.seconds_left and passed >= ESTIMATE_AFTER_RUNS:
+            self._owes_estimate = False
+            total = round(elapsed + state.seconds_left)
+            text = f"the check needs {state.planned} runs, which take about {total} s"
+            self._writer.emit(notice("estimate", text, runs=state.planned, seconds=total))
 
 
 class Rechecker(NamedTuple):
@@ -114,18 +151,11 @@ class Rechecker(NamedTuple):
         from demi.engine.clusters.fault_recheck import recheck_faults
 
         writer = self.session.writer
-        has_estimated = False
-        heartbeat = _Heartbeat(self.session)
         with self.session.progress() as progress:
+            reporter = _StateReporter(self.session, progress, self.request)
 
-            def keep_going(runs: int, planned: int) -> bool:
-                nonlocal has_estimated
-                progress.update(f"replay  {runs} of {planned} runs  {progress.elapsed:.0f} s")
-                heartbeat.send(runs, progress.elapsed)
-                if runs >= ESTIMATE_AFTER_RUNS and not (has_estimated or self.request.variations):
-                    has_estimated, total = True, round(progress.elapsed * planned / runs)
-                    text = f"the check needs {planned} runs, which take about {total} s"
-                    writer.emit(notice("estimate", text, runs=planned, seconds=total))
+            def keep_going(so_far: ClusterRecheck) -> bool:
+                reporter.report(so_far)
                 return self.request.is_patient or not 0 < self.seconds <= progress.elapsed
 
             result = recheck_faults(self.subject, self.trace, self.request, keep_going)
@@ -163,6 +193,7 @@ class Rechecker(NamedTuple):
                 failure=result.name,
                 complete=result.is_complete,
                 suggests_fix=result.suggests_fix,
+                early_answer=result.early_answer,
                 counts=counts,
                 remarks=result.list_remarks(),
             )

@@ -37,6 +37,7 @@ from demi.trace.model import (
     DECODED,
     HEADER_KEYS,
     IS_INPUT,
+    RAN_LINES,
     REACTION,
     SENDER,
     THREADS,
@@ -76,7 +77,7 @@ _encode = _encoder.encode
 _extra = attrgetter("extra")
 _COMMENTARY = frozenset(
     {DECIDES, DECIDING, IS_INPUT, LOCATIONS, REACTION, SENDER, THREADS, TIME, TOPOLOGY, UNSYNCED}
-    | {CUE, DECODED, UNDELIVERED}
+    | {CUE, DECODED, RAN_LINES, UNDELIVERED}
 )
 
 

@@ -43,14 +43,14 @@ class Calibrator:
         self._pool.submit(None)
 
     def finish(self, report: Report, show_progress: Callable[[], None]) -> Trace:
-        """Return the trace of a report with the counts, and with the line that a recheck must reach."""
-        from demi.engine.clusters.idle_code import with_last_new_line  # It needs Linux.
+        """Return the trace of a report with the counts, and with the lines that a recheck must reach."""
+        from demi.engine.clusters.idle_code import with_ran_code  # It needs Linux.
 
         trace = self._count(report, show_progress)
         if find_point(trace.entries):
             return trace
         with with_config(self._subject, trace.header.config) as own:
-            return with_last_new_line(own, trace)
+            return with_ran_code(own, trace)
 
     def _count(self, report: Report, show_progress: Callable[[], None]) -> Trace:
         while self._pool is not None and self._pool.tasks:

@@ -7,13 +7,15 @@ Any run with the finding's violation means *still*. *Gone* needs all of this:
 - a run with each other declared fault on the same victim;
 - the seeds of the finding's original runs, and some variations of those;
 - `FRESH_RUNS` runs of the default search;
-- a variation that runs the last new line before the last fault, unless that line was edited;
+- variations that reach the unedited code which ran before the last fault (`idle_code.py`);
 - no other failure in any of these, and the evidence that a search needs to pass, with its control.
 
 The passes are evidence only if variations can fail, which `calibrate` finds out while the bug is still there.
 Otherwise the search must be `DISCOVERY_FACTOR` times as long as the one that found the bug, and must complete
 each of the target's scenarios. The numbers do not depend on the measured rate, since an edit can change that
 to anything.
+
+The likeliest runs to fail come first, and give an early answer that is no verdict.
 """
 
 from __future__ import annotations
@@ -25,8 +27,10 @@ from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import chain, count, islice
+from math import inf
 from pathlib import Path
-from typing import NamedTuple
+from statistics import fmean
+from zlib import crc32
 
 from demi.core.branching import share_start
 from demi.core.errors import DemiError
@@ -36,6 +40,7 @@ from demi.core.formatting import plural
 from demi.core.invariant import AVAILABLE, Violation, worst_first
 from demi.core.target import configure_recorded
 from demi.core.world import Step
+from demi.engine.clusters.trial_runner import TrialRunner, name_trial
 from demi.engine.rechecking.recheck_progress import SavedProgress
 from demi.engine.rechecking.recheck_request import (
     CALIBRATION_FAILURES,
@@ -68,7 +73,6 @@ from demi.scheduler.execute import Subject, execute, with_config
 from demi.scheduler.lenient import FollowRecorded
 from demi.scheduler.run_code import REACTION_SECONDS
 from demi.scheduler.strategies.long_faults import find_long_faults
-from demi.scheduler.workers import Killed, Workers
 from demi.store.findings import GONE, STILL, UNCLEAR
 from demi.trace.clusters.explored import explored_order_of
 from demi.trace.clusters.failure_name import handlers_of, name_failure, sentence_of
@@ -78,6 +82,8 @@ from demi.trace.model import VARIATIONS, Trace, stored_in_footer, with_footer_ke
 PASSES = 30
 """They miss a bug that shows in 15 % of the variations once in 130 checks."""
 FRESH_RUNS = 10
+EARLY_FRESH_RUNS = 3
+"""So many follow the original seed. They have caught edits that made a bug too rare for any variation."""
 DISCOVERY_FACTOR = 5
 FRESH_SEED_OFFSET = 1_000
 EARLY_PASSES = 5
@@ -91,15 +97,14 @@ MAX_FLAWS_IN_A_ROW = 10
 CALIBRATION_RUNS = 16
 MAX_CHANCE_OF_PASSES = 0.05
 """An unfinished check suggests a fix if the faulty program would pass its variations at most so often."""
-TICK_STEPS = 100
-TICK_SECONDS = 0.2
 _UP_TO_0_6 = re.compile(r"0\.[0-6]\.")
 """Matches the releases whose regression tests request a full recheck. Those tests get a shorter one."""
 _PATIENT = "a run that waits for longer"
 _OWN = "a variation of its faults"
+_FRESH = "a new search"
 
-Progress = Callable[[int, int], bool]
-"""Is given the number of runs that were made and that are planned, and says whether time remains."""
+Progress = Callable[["ClusterRecheck"], bool]
+"""Is given the evidence so far, and says whether time remains."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -200,6 +205,9 @@ class ClusterRecheck:
         milder: The fingerprints of the violations that need an assumption which the finding does not.
         obstacle: Why the check could not be completed, other than for lack of time.
         is_sample: Only a fixed number of variations was asked for.
+        early_answer: What the first runs have shown, once they have passed.
+        work_left: How many times the work that this check has done is still to do, or 0 if that is unknown.
+        discarded: Why the runs that an earlier check has saved are not used, if so.
     """
 
     calibration: Calibration
@@ -218,6 +226,9 @@ class ClusterRecheck:
     milder: Counter[str] = field(default_factory=Counter)
     obstacle: str = ""
     has_timed_out: bool = False
+    early_answer: str = ""
+    work_left: float = 0.0
+    discarded: str = ""
 
     @property
     def is_complete(self) -> bool:
@@ -269,7 +280,7 @@ class ClusterRecheck:
             for event, runs in self.missed_events.most_common(2)
         )
         others = (f"{plural(n, 'run')} showed {name} instead" for name, n in self.milder.items())
-        return [*missed, *others]
+        return [*filter(None, [self.discarded]), *missed, *others]
 
 
 class _UntilAbsent(FollowRecorded):
@@ -305,7 +316,7 @@ def recheck_cluster(
     recorded: Subject,
     trace: Trace,
     request: RecheckRequest,
-    progress: Progress = lambda runs, planned: True,
+    progress: Progress = lambda result: True,
     *,
     records_pass: bool = False,
 ) -> ClusterRecheck:
@@ -317,7 +328,7 @@ def recheck_cluster(
         check = _Check(subject, trace, request, progress, resources)
         with suppress(_StopCheck):
             check.gather_evidence()
-        check.save_progress()
+        check.forget_flaws()
         result = check.result
         shown = check.failing or (check.passing if records_pass else None)
         if shown is not None:
@@ -330,11 +341,22 @@ class _StopCheck(BaseException):
     """The check needs no further run, or cannot have one."""
 
 
-class _Task(NamedTuple):
-    """A trial for a worker, with its position among those that were submitted together."""
+@dataclass(slots=True)
+class _Series:
+    """Runs of one kind, which are made until `wanted` of them count."""
 
-    position: int
-    trial: Trial
+    where: str
+    trials: Iterator[Trial]
+    wanted: int
+    passes: int = 0
+    flaws_in_a_row: int = 0
+    flaws: Counter[str] = field(default_factory=Counter)
+
+    def peek(self, number: int) -> list[Trial]:
+        """Return the next trials, and leave them in the series."""
+        trials = [*islice(self.trials, min(number, self.wanted))]
+        self.trials = chain(trials, self.trials)
+        return trials
 
 
 class _Check:
@@ -358,13 +380,14 @@ class _Check:
         self._source = read_failing_run(subject, trace, subject.config)
         calibration = stored_in_footer(trace.footer, VARIATIONS, Calibration) or Calibration()
         self.result = ClusterRecheck(calibration, is_sample=request.variations > 0)
-        self._saved = SavedProgress(subject, trace, request, TrialResult)
-        self._results: list[TrialResult] = []
+        self._saved = SavedProgress(subject, trace, request)
+        self.result.discarded = self._saved.remark
+        self._runner = TrialRunner(subject, self._saved, request.workers, resources, self._tick)
+        self._results: list[tuple[Trial, TrialResult]] = []
+        self._search_runs = 0
+        """How many of the planned runs are those of a search, which take longer than a variation."""
         self.failing: Trial | None = None
         self.passing: Trial | None = None
-        self._pool: Workers[_Task, TrialResult] | None = None
-        if request.workers > 1:
-            self._pool = resources.enter_context(Workers(request.workers, self._begin_worker))
 
     def gather_evidence(self) -> None:
         source = self._source
@@ -377,26 +400,22 @@ class _Check:
         variations = (Variation(source, number) for number in numbers)
         if result.is_sample:
             result.planned = self._request.variations
-            self._collect(variations, result.planned, _OWN)
+            self._collect(_Series(_OWN, variations, result.planned))
             self._make_other_runs([(_PATIENT, Variation(source, 0, is_patient=True))])
             self._weigh_evidence()
             return
-        others = self._list_other_runs()
-        passes = PASSES
-        fresh = FRESH_RUNS
-        if self._is_old_test:
-            passes = TEST_VARIATIONS
-            fresh = 0
-        elif not result.calibration.can_fail:
-            fresh = max(
-                fresh, DISCOVERY_FACTOR * (self._request.discovery or UNKNOWN_DISCOVERY_RUNS)
-            )
-        fresh = max(fresh, len(self._subject.target.profile(source.config).scenarios))
-        result.planned = passes + len(others) + fresh
-        self._collect(variations, EARLY_PASSES, _OWN)
+        own = _Series(_OWN, variations, TEST_VARIATIONS if self._is_old_test else PASSES)
+        search = self._plan_search()
+        originals = [*map(self._read_original, self._request.originals)]
+        seeds = _list_seed_runs([*originals, source])
+        others = self._list_other_runs(originals)
+        self._search_runs = len(seeds) + search.wanted
+        result.planned = own.wanted + len(others) + self._search_runs
+        self._answer_early(own, len(first), seeds, search)
+        self._collect(own, EARLY_PASSES)
         self._make_other_runs(others)
-        self._collect(variations, passes - EARLY_PASSES, _OWN)
-        self._search(fresh)
+        self._collect(own)
+        self._collect(search)
         self._weigh_evidence()
         result.obstacle = (
             result.find_lost_timing()
@@ -405,14 +424,47 @@ class _Check:
             or self._find_idle_line()
         )
 
-    def _find_idle_line(self) -> str:
-        """Return the line that preceded the last fault, if it is unedited and no longer runs, or ""."""
-        from demi.engine.clusters.idle_code import find_idle_line  # It needs Linux.
+    def _answer_early(
+        self, own: _Series, variations: int, seeds: Sequence[tuple[str, Trial]], search: _Series
+    ) -> None:
+        result = self.result
+        seed_runs = (trial for _, trial in seeds)
+        self._runner.announce([*own.peek(variations), *seed_runs, *search.peek(EARLY_FRESH_RUNS)])
+        self._collect(own, variations)
+        failed = result.calibration.failed
+        fixed = [
+            trial
+            for trial, found in self._results
+            if isinstance(trial, Variation) and trial.number in failed and _has_passed(found)
+        ]
+        answer = "a run with its faults now passes"
+        if fixed:
+            verb = "passes" if len(fixed) == 1 else "pass"
+            answer = f"{len(fixed)} of {plural(len(failed), 'run')} that failed before now {verb}"
+        result.early_answer = answer
+        self._make_other_runs(seeds)
+        has_seed_passed = result.other_passes == len(seeds)
+        self._collect(search, EARLY_FRESH_RUNS)
+        if has_seed_passed and search.passes:
+            new_runs = plural(search.passes, "new run")
+            result.early_answer = f"{answer}, and so do the original seed and {new_runs}"
 
+    def _find_idle_line(self) -> str:
+        """Return a line that preceded the last fault, if it is unedited and no longer runs, or ""."""
+        from demi.engine.clusters.idle_code import find_idle_line, list_reached  # They need Linux.
+
+        subject = self._subject
         trials = [Variation(self._source, number) for number in range(WATCHED_VARIATIONS)]
         trials.insert(1, Variation(self._source, 0, is_patient=True))
-        runs = (partial(run_trial, self._subject, trial) for trial in trials)
-        if not (line := find_idle_line(self._subject, self._trace, runs)):
+
+        def watch(trial: Trial) -> list[tuple[str, int]]:
+            def run() -> list[tuple[str, int]]:
+                self._tick()
+                return list_reached(subject, partial(run_trial, subject, trial))
+
+            return self._saved.recall(f"lines of {name_trial(trial)}", list[tuple[str, int]], run)
+
+        if not (line := find_idle_line(subject, self._trace, map(watch, trials))):
             return ""
         return (
             f"{line} ran before its last fault, and is still in the program, but did not run in"
@@ -421,7 +473,7 @@ class _Check:
 
     def _find_lost_cue(self) -> str:
         """Return a recorded trigger that variations have awaited and none has met, or ""."""
-        met = {event for found in self._results for event in found.met_cues}
+        met = {event for _, found in self._results for event in found.met_cues}
         for event in list_cue_events(self._source):
             if self.result.missed_events[event] and event not in met:
                 return f"its faults have waited for {event}, which no longer comes"
@@ -433,7 +485,7 @@ class _Check:
 
         fault = find_marked_fault(self._source.plan)
         line = fault.last_line if fault else None
-        if line is None or any(found.has_marker for found in self._results):
+        if line is None or any(found.has_marker for _, found in self._results):
             return ""
         if not can_still_log(self._subject, line.kind):
             return ""
@@ -444,38 +496,48 @@ class _Check:
 
     def _weigh_evidence(self) -> None:
         """Give up if the runs so far would leave a search inconclusive."""
-        records = [found.record for found in self._results if found.record is not None]
+        records = [found.record for _, found in self._results if found.record is not None]
         calibration = self.result.calibration
         if calibration.can_fail:  # The variations stand in for the scenarios.
             for record in records:
                 record.goals = {goal for goal in record.goals if goal[0] != SCENARIO}
-        if gap := weigh_chosen_runs(self._subject, self._source.seed, records).inconclusive:
-            self._give_up(f"{gap.why}; {gap.remedy}. {calibration}")
 
-    def save_progress(self) -> None:
-        """Keep the results, unless there was an obstacle, which may be that of this machine."""
-        self._saved.save(() if self.result.obstacle else self._results)
+        def find_gap() -> str:
+            gap = weigh_chosen_runs(self._subject, self._source.seed, records).inconclusive
+            return f"{gap.why}; {gap.remedy}" if gap else ""
 
-    def _search(self, runs: int) -> None:
-        """Make the runs of a new search, which begins with the target's scenarios."""
+        if gap := self._saved.recall(self._name_evidence(), str, find_gap):
+            self._give_up(f"{gap}. {calibration}")
+
+    def _name_evidence(self) -> str:
+        names = " ".join(name_trial(trial) for trial, _ in self._results)
+        return f"evidence of {crc32(names.encode())}"
+
+    def forget_flaws(self) -> None:
+        """Let the next check try again what has been an obstacle, which may be that of this machine."""
+        if self.result.obstacle:
+            self._saved.forget([*self._runner.flawed, self._name_evidence()])
+
+    def _plan_search(self) -> _Series:
+        """Return the runs of a new search, which begins with the target's scenarios."""
         config = self._source.config
-        first = self._source.seed + FRESH_SEED_OFFSET
         profile = self._subject.target.profile(config)
+        runs = FRESH_RUNS
+        if self._is_old_test:
+            runs = 0
+        elif not self.result.calibration.can_fail:
+            runs = max(runs, DISCOVERY_FACTOR * (self._request.discovery or UNKNOWN_DISCOVERY_RUNS))
+        first = self._source.seed + FRESH_SEED_OFFSET
         if profile.scenarios:
             first = first_scenario_seed(profile, first)
-        self._collect((SearchRun(seed, config) for seed in count(first)), runs, "a new search")
+        trials = (SearchRun(seed, config) for seed in count(first))
+        return _Series(_FRESH, trials, max(runs, len(profile.scenarios)))
 
-    def _list_other_runs(self) -> list[tuple[str, Trial]]:
-        """Return the runs with the finding's seeds, its other faults and its originals, each described."""
+    def _list_other_runs(self, originals: Sequence[FailingRun]) -> list[tuple[str, Trial]]:
+        """Return the runs with the finding's other faults and those of its originals, each described."""
         subject = self._subject
         source = self._source
-        originals = [*map(self._read_original, self._request.originals)]
-        seeds = {run.seed: run for run in (*originals, source)}
-        runs: list[tuple[str, Trial]] = [
-            (f"the run of the seed {seed}", SearchRun(seed, run.config, run.predates_chains))
-            for seed, run in seeds.items()
-        ]
-        runs.append((_PATIENT, Variation(source, 0, is_patient=True)))
+        runs: list[tuple[str, Trial]] = [(_PATIENT, Variation(source, 0, is_patient=True))]
         declared = find_long_faults(
             subject.target.profile(subject.config).choices, subject.world.names
         )
@@ -502,25 +564,24 @@ class _Check:
             if not (second.is_complete or second.violation):
                 self._give_up(f"{where} shows nothing: {second.flaw}")
 
-    def _collect(self, trials: Iterator[Trial], wanted: int, where: str) -> None:
-        """Make runs until so many of them count."""
-        passes = 0
-        in_a_row = 0
-        flaws = Counter[str]()
-        while passes < wanted:
-            for found in self._run_trials(
-                [(where, trial) for trial in islice(trials, wanted - passes)]
-            ):
-                flaw = f"it shows {found.violation.fingerprint}" if found.violation else found.flaw
-                if not flaw:
-                    passes = passes + 1
-                    in_a_row = 0
+    def _collect(self, series: _Series, limit: int | None = None) -> None:
+        """Make runs until all that are wanted count, or at least `limit` of them."""
+        wanted = series.wanted if limit is None else min(limit, series.wanted)
+        while series.passes < wanted:
+            trials = islice(series.trials, wanted - series.passes)
+            for found in self._run_trials([(series.where, trial) for trial in trials]):
+                if _has_passed(found):
+                    series.passes += 1
+                    series.flaws_in_a_row = 0
                     continue
-                flaws[flaw] += 1
-                in_a_row += 1
-                if in_a_row >= MAX_FLAWS_IN_A_ROW or flaws.total() > ATTEMPTS_PER_PASS * wanted:
-                    ((reason, runs),) = flaws.most_common(1)
-                    self._give_up(f"{runs} of {passes + flaws.total()} runs do not count: {reason}")
+                flaw = f"it shows {found.violation.fingerprint}" if found.violation else found.flaw
+                series.flaws[flaw] += 1
+                series.flaws_in_a_row += 1
+                flaws = series.flaws.total()
+                has_too_many = flaws > ATTEMPTS_PER_PASS * series.wanted
+                if has_too_many or series.flaws_in_a_row >= MAX_FLAWS_IN_A_ROW:
+                    ((reason, runs),) = series.flaws.most_common(1)
+                    self._give_up(f"{runs} of {series.passes + flaws} runs do not count: {reason}")
 
     def _give_up(self, obstacle: str) -> None:
         self.result.obstacle = obstacle
@@ -528,35 +589,28 @@ class _Check:
 
     def _run_trials(self, runs: Sequence[tuple[str, Trial]]) -> Iterator[TrialResult]:
         """Yield the results of some runs in their order, after adding each to the evidence."""
-        done = dict(enumerate(self._saved.earlier[len(self._results) :]))
-        for position, (_, trial) in enumerate(runs):
-            if self._pool is not None and position not in done:
-                self._pool.submit(_Task(position, trial))
-        for position, (where, trial) in enumerate(runs):
-            while position not in done:
-                self._tick()
-                if self._pool is None:
-                    done[position] = run_trial(self._subject, trial, _Ticker(self._tick))
-                    continue
-                for task, answer in self._pool.answers(TICK_SECONDS):
-                    done[task.position] = (
-                        TrialResult(flaw=f"its process ended with {answer.text}")
-                        if isinstance(answer, Killed)
-                        else answer
-                    )
-            self._results.append(done[position])
-            self._record_result(where, trial, done[position])
-            yield done[position]
+        self._runner.announce(trial for _, trial in runs)
+        for where, trial in runs:
+            found = self._runner.run(trial)
+            self._results.append((trial, found))
+            self._record_result(where, trial, found)
+            self.result.work_left = self._estimate_steps_left() / (self._runner.steps or inf)
+            yield found
 
-    def _begin_worker(self) -> Callable[[_Task], TrialResult]:
-        subject = Subject(self._subject.target, self._subject.config)
-        return lambda task: run_trial(subject, task.trial)
+    def _estimate_steps_left(self) -> float:
+        """Return 0 before there is a run of each kind to go by."""
+        steps = 0.0
+        variations = self.result.planned - self._search_runs
+        for kind, planned in (SearchRun, self._search_runs), (Variation, variations):
+            made = [found for trial, found in self._results if isinstance(trial, kind)]
+            if planned and not made:
+                return 0.0
+            if (left := planned - sum(map(_has_passed, made))) > 0:
+                steps += left * fmean(found.steps for found in made)
+        return steps
 
     def _tick(self) -> None:
-        has_time = self._progress(
-            self.result.passes + self.result.other_passes, self.result.planned
-        )
-        if not has_time and self._saved.may_stop_after(len(self._results)):
+        if not self._progress(self.result) and self._saved.may_stop:
             self.result.has_timed_out = True
             raise _StopCheck
 
@@ -564,7 +618,8 @@ class _Check:
         result = self.result
         seen = found.violation
         recorded = self._recorded
-        result.runs, result.steps = result.runs + 1, result.steps + found.steps
+        result.runs += 1
+        result.steps += found.steps
         if (
             found.record
             and found.record.unjudged
@@ -615,17 +670,12 @@ class _Check:
         return self.result.name in known and name not in known
 
 
-class _Ticker:
-    """An observer that calls a function every so many steps."""
+def _has_passed(found: TrialResult) -> bool:
+    return found.violation is None and not found.flaw
 
-    def __init__(self, tick: Callable[[], None]) -> None:
-        self._tick = tick
-        self._steps = count(1)
 
-    def began(self, boot: Step) -> None: ...
-
-    def before(self, event: Event, enabled: Sequence[Event]) -> None:
-        if next(self._steps) % TICK_STEPS == 0:
-            self._tick()
-
-    def after(self, step: Step) -> None: ...
+def _list_seed_runs(failing: Sequence[FailingRun]) -> list[tuple[str, Trial]]:
+    return [
+        (f"the run of the seed {seed}", SearchRun(seed, run.config, run.predates_chains))
+        for seed, run in {run.seed: run for run in failing}.items()
+    ]

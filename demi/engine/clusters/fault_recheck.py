@@ -27,7 +27,7 @@ def recheck_faults(
     recorded: Subject,
     trace: Trace,
     request: RecheckRequest,
-    progress: Progress = lambda runs, planned: True,
+    progress: Progress = lambda result: True,
     *,
     records_pass: bool = False,
 ) -> ClusterRecheck:

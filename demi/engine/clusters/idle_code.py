@@ -5,22 +5,17 @@ An edit that raises a threshold or a delay makes every run pass, and has fixed n
 
 from __future__ import annotations
 
-import glob
 import re
-import zlib
 from collections.abc import Callable, Collection, Iterable, Sequence
-from contextlib import suppress
-from itertools import islice
 from pathlib import Path
 from typing import NamedTuple
 
-from demi.core.branching import starting_cold
 from demi.core.locations import CodePoint
+from demi.engine.clusters.ran_lines import Place, has_ran_lines, list_owed_functions, with_ran_lines
+from demi.engine.clusters.source_files import COMPILED_SOURCES, SourceFiles
 from demi.faults.clusters.points import read_fact
 from demi.interpose.processes.faults.callers import MAX_FRAMES
-from demi.interpose.processes.used_files import list_used_files
-from demi.interpose.processes.world import processes
-from demi.scheduler.clusters.new_lines import find_last_new_line, watch_lines
+from demi.scheduler.clusters.new_lines import find_ran_code, watch_lines
 from demi.scheduler.execute import Subject
 from demi.scheduler.outcome import Observer
 from demi.scheduler.sources import recorded_versions
@@ -28,7 +23,6 @@ from demi.trace.model import Trace, stored_in_footer, with_footer_key
 
 CALLER_LINES = "caller_lines"
 """The footer key by which a later check tells whether the lines that led to a fault have been edited."""
-_COMPILED_SOURCES = ".go", ".rs", ".c", ".cc", ".cpp", ".cxx", ".h", ".hpp"
 _FRAME = re.compile(r"(.+?)(?:\+\d+)? \((\S+?)(?::\d+)?\)|((\S+)\+0x\w+)")
 """A function and its source file or binary, or else an address in a binary without symbols."""
 _LINE = re.compile(r"(.+) \((\S+):(\d+)\)")
@@ -39,18 +33,10 @@ def _read_frames(stack: Iterable[str]) -> list[tuple[str, str]]:
     return [(frame[1] or frame[3], frame[2] or frame[4]) for frame in frames]
 
 
-def _list_program_files(subject: Subject) -> list[Path]:
-    if (world := processes(subject.world)) is None:
-        return []
-    with starting_cold(world):
-        world.reset(0)
-    return list_used_files(world)
-
-
 def can_still_log(subject: Subject, line: str) -> bool:
     """Return whether the longest phrase of a log line is in one of the files of a target's programs."""
     phrase = max(re.findall(r"[A-Za-z]+(?: [A-Za-z]+)*", line), key=len, default="").encode()
-    return any(phrase in path.read_bytes() for path in _list_program_files(subject))
+    return any(phrase in path.read_bytes() for path in SourceFiles(subject).used)
 
 
 class _CallerLine(NamedTuple):
@@ -70,33 +56,23 @@ def _list_callers(trace: Trace) -> list[str]:
     return callers.split(" < ")[: MAX_FRAMES // 2]
 
 
-def _read_checksums(subject: Subject, names: Collection[str]) -> dict[str, list[int]]:
-    """Return a checksum for each line of those source files whose names are unambiguous."""
-    world = processes(subject.world)
-    if world is None or not names:
-        return {}
-    used = _list_program_files(subject)
-    checksums = {}
-    for name in names:
-        paths = [path for path in used if path.name == name]
-        if not paths and name.endswith(_COMPILED_SOURCES):
-            paths = [*islice(world.beside.rglob(glob.escape(name)), 2)]
-        if len(paths) == 1:
-            with suppress(OSError):
-                lines = paths[0].read_bytes().split(b"\n")
-                checksums[name] = [zlib.crc32(line.strip()) for line in lines]
-    return checksums
-
-
 def with_caller_lines(subject: Subject, trace: Trace) -> Trace:
     """Return a new finding with what `find_idle_caller` needs to know about today's source."""
-    return _with_lines(subject, trace, _list_callers(trace))
+    callers = _list_callers(trace)
+    return _with_lines(SourceFiles(subject), trace, callers) if any(callers) else trace
 
 
-def with_last_new_line(subject: Subject, trace: Trace) -> Trace:
-    """Return a finding without a fault point, with what `find_idle_line` needs. This makes one run."""
-    line = find_last_new_line(subject, trace)
-    return _with_lines(subject, trace, [_format_line(line)]) if line else trace
+def with_ran_code(subject: Subject, trace: Trace, *, is_minimal: bool = True) -> Trace:
+    """Return a finding without a fault point, with what `find_idle_line` needs. This makes one run.
+
+    Among the many faults of a run that is not minimal, the last one seldom matters, and the line before it
+    is the rarest of the run. So that line is not owed after every edit.
+    """
+    sources = SourceFiles(subject)
+    ran = find_ran_code(subject, trace, lambda name: sources.find(name) is not None)
+    if ran.last_new and is_minimal:
+        trace = _with_lines(sources, trace, [_format_line(ran.last_new)])
+    return with_ran_lines(subject, sources, trace, ran.lines)
 
 
 def _format_line(line: CodePoint) -> str:
@@ -107,46 +83,53 @@ def _read_recorded_lines(trace: Trace) -> list[_CallerLine]:
     return stored_in_footer(trace.footer, CALLER_LINES, list[_CallerLine]) or []
 
 
-def find_idle_line(
-    subject: Subject, trace: Trace, runs: Iterable[Callable[[Observer], object]]
-) -> str:
-    """Return the line that `with_last_new_line` has noted, if it is unedited and no run reaches it."""
-    if not (recorded := _read_recorded_lines(trace)):
+def list_reached(subject: Subject, run: Callable[[Observer], object]) -> list[Place]:
+    """Make a run, and return the lines that it executes."""
+    return sorted({(Path(line.path).name, line.line) for line in watch_lines(subject, run)})
+
+
+def find_idle_line(subject: Subject, trace: Trace, runs: Iterable[Collection[Place]]) -> str:
+    """Return a line that `with_ran_code` has noted, if it is unedited and none of some runs reaches it.
+
+    The runs are asked for only while there is such a line.
+    """
+    recorded = _read_recorded_lines(trace)
+    if not (recorded or has_ran_lines(trace)):
         return ""
-    file = recorded[0].file
-    frames = set[str]()
+    sources = SourceFiles(subject)
+    owed = list_owed_functions(subject, sources, trace)
     # A line that no file has stands for a run that has executed nothing yet.
-    idle = _find_idle_line(subject, trace, [f"- ({file}:0)"])
-    for run in runs if idle else ():
-        if (lines := watch_lines(subject, file, run)) is None:
-            return ""
-        frames.update(map(_format_line, lines))
-        if lines and not _find_idle_line(subject, trace, frames):
-            return ""
+    reached = {(line.file, 0) for line in recorded}
+
+    def describe_idle() -> str:
+        idle = [rest for rest in (function.without(reached) for function in owed) if rest.lines]
+        most = max(idle, key=lambda function: len(function.lines), default="")
+        return _find_idle_line(sources, trace, reached) or str(most)
+
+    remaining = iter(runs)
+    while (idle := describe_idle()) and (lines := next(remaining, None)) is not None:
+        if not lines:
+            return ""  # This build shows no lines, so it cannot be told.
+        reached.update(lines)
     return idle
 
 
-def _with_lines(subject: Subject, trace: Trace, stack: Iterable[str]) -> Trace:
+def _with_lines(sources: SourceFiles, trace: Trace, stack: Iterable[str]) -> Trace:
     frames = [*filter(None, map(_LINE.fullmatch, stack))]
-    checksums = _read_checksums(subject, {frame[2] for frame in frames})
     lines = []
     for function, file, number in (frame.groups() for frame in frames):
-        if 0 < int(number) <= len(own := checksums.get(file, [])):
+        if 0 < int(number) <= len(own := sources.list_checksums(file)):
             checksum = own[int(number) - 1]
             lines.append(_CallerLine(function, file, checksum, own.count(checksum)))
     return with_footer_key(trace, CALLER_LINES, lines) if lines else trace
 
 
-def _find_idle_line(subject: Subject, trace: Trace, frames: Collection[str]) -> str:
+def _find_idle_line(sources: SourceFiles, trace: Trace, active: set[Place]) -> str:
     """Return the outermost line of a fault point that has neither been edited nor run, or ""."""
     recorded = _read_recorded_lines(trace)
-    active = {(one[2], int(one[3])) for one in map(_LINE.fullmatch, frames) if one}
-    # The stacks of C and Rust have no lines in a survey.
-    checksums = _read_checksums(
-        subject, {file for file, _ in active} & {one.file for one in recorded}
-    )
+    files = {file for file, _ in active}  # The stacks of C and Rust have no lines in a survey.
     for line in reversed(recorded):
-        own = checksums.get(line.file, [])
+        own = sources.list_checksums(line.file) if line.file in files else []
         numbers = [number for number, one in enumerate(own, 1) if one == line.checksum]
         if own and len(numbers) < line.copies:
             return ""  # It was edited, and may no longer need the lines that it called.
@@ -160,21 +143,26 @@ def find_idle_caller(subject: Subject, trace: Trace, stacks: Iterable[Sequence[s
     frames = {frame for stack in stacks for frame in stack}
     active = {name for name, _ in _read_frames(frames)}
     idle = [(name, file) for name, file in _read_frames(_list_callers(trace)) if name not in active]
-    if not idle:
-        return _find_idle_line(subject, trace, frames)
-    name, file = idle[-1]  # The others may be helpers that the fix no longer needs.
-    is_idle = _still_exists(subject, trace, name, file)
-    return name if is_idle else _find_idle_line(subject, trace, frames)
+    if not (idle or _read_recorded_lines(trace)):
+        return ""
+    sources = SourceFiles(subject)
+    for name, file in idle[-1:]:  # The others may be helpers that the fix no longer needs.
+        if _still_exists(subject, sources, trace, name, file):
+            return name
+    lines = {(frame[2], int(frame[3])) for frame in map(_LINE.fullmatch, frames) if frame}
+    return _find_idle_line(sources, trace, lines)
 
 
-def _still_exists(subject: Subject, trace: Trace, name: str, file: str) -> bool:
+def _still_exists(
+    subject: Subject, sources: SourceFiles, trace: Trace, name: str, file: str
+) -> bool:
     if name.startswith(f"{file}+0x"):  # An address means the same only in the same build.
         build = recorded_versions(subject.target, subject.world).get(file)
         return build == trace.header.versions.get(file)
     # A compiled program that gives lines has the names of its functions, and of their files.
     is_go = file.endswith(".go")
-    is_compiled = file.endswith(_COMPILED_SOURCES)
-    paths = (path for path in _list_program_files(subject) if is_compiled or path.name == file)
+    is_compiled = file.endswith(COMPILED_SOURCES)
+    paths = (path for path in sources.used if is_compiled or path.name == file)
     contents = [
         one for one in map(Path.read_bytes, paths) if not is_compiled or file.encode() in one
     ]

@@ -438,6 +438,10 @@ class OutcomeExploration:
         self._saved = saved.groups if saved.version == VERSION else {}
 
     def save(self, path: Path) -> None:
+        write(path, self.encode())
+
+    def encode(self) -> bytes:
+        """Return the runs so far as JSON, which `Procedure.checkpoint` takes once it is decoded."""
         groups = {
             one.name: _SavedGroup(one.summary, one.tree.runs, one.record.to_saved())
             for one in self.scenarios
@@ -446,7 +450,7 @@ class OutcomeExploration:
         program = self._digest_program()
         groups = self._saved | groups
         saved = _Saved("explore", VERSION, self.pattern, self._seed, program, groups)
-        write(path, msgspec.json.encode(saved))
+        return msgspec.json.encode(saved)
 
 
 def _make_changed_error() -> UsageError:

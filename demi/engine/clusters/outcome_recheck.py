@@ -7,6 +7,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass, replace
 
+import msgspec
+
 from demi.core.errors import DemiError
 from demi.core.formatting import plural
 from demi.core.invariant import same_bug
@@ -19,6 +21,7 @@ from demi.engine.clusters.cluster_recheck import (
 )
 from demi.engine.clusters.outcome_exploration import OutcomeExploration, ScenarioOutcomes
 from demi.engine.explore import Procedure
+from demi.engine.rechecking.recheck_progress import SavedProgress
 from demi.engine.rechecking.recheck_request import RecheckRequest
 from demi.operation_orders.search import Method
 from demi.scheduler.execute import Subject
@@ -29,6 +32,9 @@ from demi.trace.model import Trace
 MAX_RUNS = 2000
 MAX_TEST_RUNS = 600
 """The limits of `demi again` and of a regression test, for a scenario that cannot be finished. Guesses."""
+UNSAVED_SHARE = 0.05
+"""Saving writes all runs, so it waits for so many new ones. Only a killed command loses those."""
+_ORDERS = "orders"
 
 
 @dataclass
@@ -58,29 +64,24 @@ def recheck_outcome(
 ) -> OutcomeRecheck:
     result = OutcomeRecheck(Calibration(), is_sample=False, scenario=order.scenario)
     result.where = f"an order of the scenario {order.scenario}"
-    runs = MAX_TEST_RUNS if request.variations else MAX_RUNS
-    procedure = Procedure(workers=max(1, request.workers), max_executions=runs)
     target = replace(recorded.target, machine=0, shared_start=None)
-    expected = trace.violation.fingerprint if trace.violation else ""
     try:
-        with (
-            Subject(target, recorded.config) as subject,
-            OutcomeExploration(
-                subject, order.scenario, trace.header.seed, procedure, Method()
-            ) as exploration,
-        ):
-            exploration.fails = lambda outcome: same_bug(expected, outcome.ending.fingerprint)
-
-            def report_progress() -> None:
-                if not progress(exploration.runs, runs):
-                    exploration.end_soon()
-
-            exploration.on_tick = report_progress
-            explored = next(exploration.explore())
-            if explored.end is SearchEnd.INTERRUPTED:
-                raise KeyboardInterrupt
-            result.runs = explored.search.orders
-            _record_evidence(exploration, trace, result, records_pass)
+        with Subject(target, recorded.config) as subject:
+            saved = SavedProgress(subject, trace, request)
+            result.discarded = saved.remark
+            earlier_runs, encoded = saved.get(_ORDERS, tuple[int, bytes]) or (0, b"null")
+            limit = MAX_TEST_RUNS if request.variations else MAX_RUNS
+            procedure = Procedure(
+                workers=max(1, request.workers),
+                max_executions=max(1, limit - earlier_runs),
+                checkpoint=msgspec.json.decode(encoded),
+            )
+            seed = trace.header.seed
+            exploration = OutcomeExploration(subject, order.scenario, seed, procedure, Method())
+            with exploration:
+                explored = _explore(exploration, trace, result, progress, saved, earlier_runs)
+                result.runs = explored.search.orders
+                _record_evidence(exploration, trace, result, records_pass)
             result.has_timed_out = explored.end is SearchEnd.SECONDS
             if not (result.is_still or result.has_timed_out):
                 result.obstacle = _find_uncovered(explored, order) or _find_gap(exploration, result)
@@ -91,12 +92,51 @@ def recheck_outcome(
     return result
 
 
+def _explore(
+    exploration: OutcomeExploration,
+    trace: Trace,
+    result: OutcomeRecheck,
+    progress: Progress,
+    saved: SavedProgress,
+    earlier_runs: int,
+) -> ScenarioOutcomes:
+    expected = trace.violation.fingerprint if trace.violation else ""
+    exploration.fails = lambda outcome: same_bug(expected, outcome.ending.fingerprint)
+    saved_runs = 0
+
+    def save(least_new_runs: float) -> None:
+        nonlocal saved_runs
+        if exploration.runs >= saved_runs + least_new_runs:
+            saved_runs = exploration.runs
+            saved.put(_ORDERS, (earlier_runs + saved_runs, exploration.encode()))
+
+    def report_progress() -> None:
+        save(max(1, UNSAVED_SHARE * (earlier_runs + saved_runs)) if saved_runs else 1)
+        result.passes = _count_passes(exploration.current)
+        if not progress(result) and saved.may_stop:
+            exploration.end_soon()
+
+    exploration.on_tick = report_progress
+    try:
+        explored = next(exploration.explore())
+    finally:
+        save(1)
+    if explored.end is SearchEnd.INTERRUPTED:
+        raise KeyboardInterrupt
+    return explored
+
+
+def _count_passes(explored: ScenarioOutcomes) -> int:
+    outcomes = explored.search.list_outcomes()
+    return sum(outcome.orders for outcome in outcomes if not outcome.ending.fingerprint)
+
+
 def _record_evidence(
     exploration: OutcomeExploration, trace: Trace, result: OutcomeRecheck, records_pass: bool
 ) -> None:
     explored = exploration.current
     outcomes = explored.search.list_outcomes()
-    result.passes = sum(one.orders for one in outcomes if not one.ending.fingerprint)
+    result.passes = _count_passes(explored)
     failures = sorted(explored.search.list_failures(), key=lambda one: not exploration.fails(one))
     for outcome in failures[:1] or (outcomes[:1] if records_pass else ()):
         result.run = exploration.record(explored, outcome, is_finding=bool(failures))

@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from itertools import takewhile
 
 from demi.core.errors import DemiError
 from demi.core.formatting import plural
@@ -40,6 +41,7 @@ from demi.trace.model import Trace
 
 LATER_CHANGES = *range(1, 9), 12, 16, 24, 32, 64
 """The changes of the disk after an error before which a recheck kills the server."""
+_TRIALS = "trials"
 
 
 @dataclass
@@ -82,25 +84,48 @@ def recheck_point(
     with Subject(
         replace(recorded.target, machine=0, shared_start=None), recorded.config
     ) as subject:
-        saved = SavedProgress(subject, trace, request, PointResult)
+        saved = SavedProgress(subject, trace, request)
+        result.discarded = saved.remark
+        earlier = saved.get(_TRIALS, list[PointResult]) or []
+        kept = len(earlier)
         with start_workers(subject, max(1, request.workers)) as pool:
-            for _ in _search_around(search, pool, point, node, result, saved.earlier):
+            for _ in _search_around(search, pool, point, node, result, earlier):
                 if any(_is_recorded_cause(trace, cause) for cause in search.causes):
                     break
-                has_time = progress(len(search.results), len(search.trials))
-                if not has_time and saved.may_stop_after(len(search.results)):
+                if len(search.results) > kept:
+                    saved.put(_TRIALS, search.results)
+                    kept = len(search.results)
+                _count_passes(search, result, len(earlier))
+                if not progress(result) and saved.may_stop:
                     result.has_timed_out = True
                     break
+        if len(search.results) > kept:
+            saved.put(_TRIALS, search.results)
+        _count_passes(search, result, len(earlier))
         failing = _record_evidence(search, trace, result, request.known)
         if result.is_complete:
             result.obstacle = _find_gap(subject, search, trace)
-        saved.save(() if result.obstacle else search.results)
+        if search.count_flaws():  # They may be due to this machine.
+            saved.put(_TRIALS, [*takewhile(lambda trial: not trial.flaw, search.results)])
         with suppress(DemiError):  # The verdict stands without the trace.
             if failing is not None:
                 result.run = record_trial(subject, failing.task)
             elif records_pass and result.is_complete:
                 result.run = record_trial(subject, search.task_of(search.trials[0]))
     return result
+
+
+def _count_passes(search: PointSearch, result: PointRecheck, earlier: int) -> None:
+    """`earlier` of the results are those of an earlier check."""
+    has_passed = [not (trial.violation or trial.flaw) for trial in search.results]
+    result.runs = len(has_passed)
+    result.planned = len(search.trials)
+    result.passes = sum(has_passed)
+    if result.runs > earlier:
+        result.work_left = (result.planned - result.runs) / (result.runs - earlier)
+    if 0 < (recorded := result.recorded_trials) == sum(has_passed[:recorded]):
+        trials = plural(recorded, "trial")
+        result.early_answer = f"the call that failed before now passes {recorded} of {trials}"
 
 
 def _find_gap(subject: Subject, search: PointSearch, trace: Trace) -> str:
@@ -228,9 +253,6 @@ def _record_evidence(
     search: PointSearch, trace: Trace, result: PointRecheck, known: Sequence[str]
 ) -> Cause | None:
     """Enter the evidence of a search in the result, and return the failure that decides it, if any."""
-    result.runs = len(search.results)
-    result.planned = len(search.trials)
-    result.passes = len([one for one in search.results if not (one.violation or one.flaw)])
     for flaw, count in search.count_flaws().most_common(1):
         result.obstacle = f"{count} of {result.runs} trials do not count: {flaw}"
 

@@ -37,6 +37,7 @@ from demi.engine.rechecking.recheck_request import (
     CALIBRATION_FAILURES,
     UNKNOWN_DISCOVERY_RUNS,
     RecheckRequest,
+    RecheckState,
 )
 from demi.faults.clusters.points import find_point
 from demi.store.findings import GONE, PROBABLY_GONE, STILL, UNCLEAR, Finding
@@ -77,6 +78,7 @@ MORE_TIME = "raise --max-time"
 NEW_SEARCH = "search again with demi fuzz"
 """The remedies for a check that has left its answer unclear."""
 
+PROGRESS_FILE = "recheck.msgpack"
 _TICK_SECONDS = 0.25
 _STOP_SECONDS = 10.0
 
@@ -107,6 +109,13 @@ class Reproduction:
     """The fixed number of variations that was asked for has passed, which is too few for `GONE`."""
     suggests_fix: bool = False
     """The check is unfinished, but runs that failed before have passed."""
+    early_answer: str = ""
+    """What the first runs of an unfinished check have shown."""
+
+    @property
+    def can_continue(self) -> bool:
+        """Whether the time has ended the check of a cluster, whose runs the next one need not repeat."""
+        return bool(self.counts) and self.remedy == MORE_TIME
 
     @property
     def stored_verdict(self) -> str:
@@ -143,11 +152,13 @@ class _Demand(NamedTuple):
         runs: That length.
         orders: The runs that it gets if the time allows.
         has_holds: Whether a replay never helps, because the trace names lines of the source.
+        run: What to call the trace.
     """
 
     runs: int = DISCOVERY_FACTOR * UNKNOWN_DISCOVERY_RUNS
     orders: int = MAX_ORDERS
     has_holds: bool = False
+    run: str = "minimized run"
 
     @classmethod
     def of(cls, path: Path, discovery: int) -> _Demand:
@@ -161,7 +172,8 @@ class _Demand(NamedTuple):
         runs = min(DISCOVERY_FACTOR * (discovery or UNKNOWN_DISCOVERY_RUNS), 1_000_000)
         # A test that an earlier release has searched had up to the default number of runs.
         usual = RUNS if has_holds and not discovery else MAX_ORDERS
-        return cls(runs, max(runs, usual), has_holds)
+        run = "minimized run" if header.parent else "recorded run"
+        return cls(runs, max(runs, usual), has_holds, run)
 
 
 def recheck_finding(
@@ -173,7 +185,7 @@ def recheck_finding(
     *,
     seconds: float = DEFAULT_SECONDS,
     request: RecheckRequest | None = None,
-    on_estimate: Callable[[str], None] = lambda text: None,
+    on_state: Callable[[RecheckState], None] = lambda state: None,
     on_replay: Callable[[Reproduction], None] = lambda result: None,
     on_tick: Callable[[], None] = lambda: None,
 ) -> Reproduction:
@@ -187,7 +199,7 @@ def recheck_finding(
         environment: Its environment.
         seconds: The time for other orders, or 0 for no limit.
         request: What else to check, and how.
-        on_estimate: Called with a sentence about how long a cluster's runs will take.
+        on_state: Called whenever another run of a cluster has passed.
         on_replay: Called as soon as the first replay has passed, before other orders are tried.
         on_tick: Called several times a second, to show progress.
     """
@@ -210,8 +222,8 @@ def recheck_finding(
     try:
         for message in _read_messages(process, seconds + HANG_SECONDS, on_tick):
             messages[message.get("about", message["type"])] = message
-            if message.get("about") == "estimate":
-                on_estimate(message["text"])
+            if message.get("about") == "state":
+                on_state(RecheckState(*(message[name] for name in RecheckState._fields)))
             elif message["type"] == "replay" and not (
                 message.get("fingerprint") or message.get("only_faults")
             ):
@@ -277,6 +289,7 @@ def interpret_replay(
     demand: _Demand | None = None,
 ) -> Reproduction:
     """Interpret the JSON messages of `demi replay`, by their type or topic, and its exit code."""
+    demand = demand or _Demand()
     if "summary" not in messages and fingerprint == ENDS_PROCESS:
         return Reproduction(STILL, "replaying it still crashes the process")
     if "summary" in messages and "outcome" in messages.get("orders", ()):
@@ -289,7 +302,7 @@ def interpret_replay(
     seen = messages["summary"].get("fingerprint")
     if seen and same_bug(fingerprint, seen):
         severity = Severity(messages["summary"].get("severity") or Severity.FAILURE)
-        return Reproduction(STILL, _describe_failure(messages), severity=severity)
+        return Reproduction(STILL, _describe_failure(messages, demand.run), severity=severity)
     if orders and orders["refused"]:
         return Reproduction(UNCLEAR, str(orders["refused"]))
     if seen:
@@ -301,7 +314,7 @@ def interpret_replay(
         tried = orders["tried"] if orders else 0
         where = f"any of {tried} orders" if tried > 1 else "the orders that were tried"
         return Reproduction(GONE, f"the finding's requests do not fail in {where}")
-    return _interpret_passing_replay(replay, orders, demand or _Demand())
+    return _interpret_passing_replay(replay, orders, demand)
 
 
 def _interpret_cluster(orders: Mapping[str, Any], summary: Mapping[str, Any]) -> Reproduction:
@@ -316,7 +329,12 @@ def _interpret_cluster(orders: Mapping[str, Any], summary: Mapping[str, Any]) ->
     if orders["complete"]:
         return replace(result, other=seen, is_sample=verdict == UNCLEAR and not seen)
     if orders["timed_out"]:
-        return replace(result, remedy=MORE_TIME, suggests_fix=orders["suggests_fix"])
+        return replace(
+            result,
+            remedy=MORE_TIME,
+            suggests_fix=orders["suggests_fix"],
+            early_answer=orders["early_answer"],
+        )
     return replace(result, remedy=NEW_SEARCH)
 
 
@@ -341,7 +359,7 @@ def without_known_others(result: Reproduction, stored: Sequence[Finding]) -> Rep
     return result
 
 
-def _describe_failure(messages: Mapping[str, Mapping[str, Any]]) -> str:
+def _describe_failure(messages: Mapping[str, Mapping[str, Any]], run: str) -> str:
     """Describe in a phrase how a finding still fails, given the JSON messages of its replay."""
     if "replay" not in messages:  # the driver has sent its requests anew
         return "its requests fail"
@@ -349,8 +367,8 @@ def _describe_failure(messages: Mapping[str, Mapping[str, Any]]) -> str:
         return "the violation still occurs when its inputs run in another order"
     rate = messages.get("rate")
     if rate is not None and rate["hits"] < rate["tries"]:
-        return f"its minimized run fails in {rate['hits']} of {rate['tries']} replays"
-    return "its minimized run fails"
+        return f"its {run} fails in {rate['hits']} of {rate['tries']} replays"
+    return f"its {run} fails"
 
 
 def _interpret_passing_replay(
@@ -362,7 +380,7 @@ def _interpret_passing_replay(
     if inputs := [name for name in absent if name.startswith("ext:")]:
         return Reproduction(UNCLEAR, f"the input {inputs[0]} is not possible here")
     is_stale = bool(absent)
-    reason = "its minimized run does not fail"
+    reason = f"its {demand.run} does not fail"
     if is_stale:
         reason = f"only {replay['used']} of its {total} recorded events can still happen"
     if orders and (is_stale or demand.has_holds):
@@ -392,7 +410,6 @@ def recheck_stored(
     seconds: float = DEFAULT_SECONDS,
     discovery: int = 0,
     workers: int = 1,
-    keeps_progress: bool = False,
     known: tuple[str, ...] = (),
     **callbacks: Any,
 ) -> Reproduction:
@@ -403,9 +420,8 @@ def recheck_stored(
     request = RecheckRequest(
         discovery, workers=workers, originals=originals, saves=True, known=known
     )
-    if keeps_progress:
-        folder = folder_of(finding.trace.resolve().parent, finding.id)
-        request = replace(request, progress=str(folder / "recheck.msgpack"))
+    folder = folder_of(finding.trace.resolve().parent, finding.id)
+    request = replace(request, progress=str(folder / PROGRESS_FILE))
     result = recheck_finding(
         finding.trace.resolve(),
         finding.fingerprint,

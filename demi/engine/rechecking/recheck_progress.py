@@ -1,15 +1,16 @@
-"""Keep the results of a cluster's recheck in a file, so that the next night continues after them.
+"""Keep the results of a cluster's recheck in a file, so that the next one continues after them.
 
-A recheck makes its runs in a fixed order, and each run is deterministic. So the results of its first runs
-stay valid as long as the finding, the target, its programs and demi are unchanged.
+Each run of a recheck is deterministic. So its result stays valid as long as the finding, the target, its
+programs and demi are unchanged.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import zlib
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from pathlib import Path
-from typing import Generic, TypeVar
+from typing import TypeVar
 
 import msgspec
 
@@ -24,46 +25,103 @@ from demi.trace.model import Trace
 
 Result = TypeVar("Result")
 
+_FORMAT = 2
+_DAMAGED = "their file is damaged"
+_OTHER_RELEASE = "another release of demi has made them"
+_OTHER_PROGRAM = "the target or its programs have changed"
+_OTHER_TRACE = "the finding has another trace now"
+
 
 class _Saved(msgspec.Struct):
+    """`results` is an encoded dictionary. Without the checksum, one wrong bit could make a run pass."""
+
     conditions: list[str]
-    results: list[msgspec.Raw]
+    results: msgspec.Raw
+    checksum: int = 0
 
 
-class SavedProgress(Generic[Result]):
-    """The file that a request names as `progress`. Without one, nothing is read or written.
+class SavedProgress:
+    """Results by their names, in the file that a request names as `progress`, or else only in memory.
 
     Attributes:
-        earlier: The results of the check's first runs, which need not be made again.
+        remark: Says why the results of an earlier check are not used, if there were any.
     """
 
-    def __init__(
-        self, subject: Subject, trace: Trace, request: RecheckRequest, kind: type[Result]
-    ) -> None:
-        self.earlier: list[Result] = []
+    def __init__(self, subject: Subject, trace: Trace, request: RecheckRequest) -> None:
+        self.remark = ""
+        self._results: dict[str, bytes] = {}
+        self._has_new_result = False
         self._path: Path | None = None
         if not request.progress:
             return
-        # With a damaged file the check starts over, and its runs report a program that cannot start.
-        with suppress(OSError, msgspec.DecodeError, DemiError):
-            self._conditions = [
-                __version__,
-                digest(trace),
-                digest_installation(subject.target, subject.world),
-                *(Path(original).name for original in request.originals),
-            ]
-            self._path = Path(request.progress)
-            saved = msgspec.msgpack.decode(self._path.read_bytes(), type=_Saved)
-            if saved.conditions == self._conditions:
-                self.earlier = [msgspec.msgpack.decode(one, type=kind) for one in saved.results]
+        try:
+            installation = digest_installation(subject.target, subject.world)
+        except (OSError, DemiError):
+            return  # The runs will report a program that cannot start.
+        checks = [check.name for check in subject.invariants]
+        settings = zlib.crc32(repr((sorted(subject.config.items()), checks)).encode())
+        self._conditions = {
+            _OTHER_RELEASE: f"{__version__} {_FORMAT}",
+            _OTHER_TRACE: digest(trace),
+            _OTHER_PROGRAM: f"{installation} {settings}",
+        }
+        self._path = Path(request.progress)
+        if why := self._load(self._path):
+            self.remark = f"the saved runs of an earlier check are discarded, since {why}"
+            self._write()
 
-    def may_stop_after(self, runs: int) -> bool:
-        """Return whether the time limit applies. Each night adds a run, or a slow check would never end."""
-        return self._path is None or runs > len(self.earlier)
+    def _load(self, path: Path) -> str:
+        try:
+            saved = msgspec.msgpack.decode(path.read_bytes(), type=_Saved)
+            for (why, today), then in zip(self._conditions.items(), saved.conditions, strict=True):
+                if today != then:
+                    return why
+            if saved.checksum != zlib.crc32(saved.results):
+                return _DAMAGED
+            self._results = msgspec.msgpack.decode(saved.results, type=dict[str, bytes])
+        except FileNotFoundError:
+            pass
+        except (OSError, ValueError, msgspec.DecodeError):
+            return _DAMAGED
+        return ""
 
-    def save(self, results: Sequence[Result]) -> None:
+    @property
+    def may_stop(self) -> bool:
+        """Whether a time limit applies. Each check adds a run, or repeating a short one would never end."""
+        return self._path is None or self._has_new_result
+
+    def get(self, name: str, kind: type[Result]) -> Result | None:
+        if name not in self._results:
+            return None
+        try:
+            return msgspec.msgpack.decode(self._results[name], type=kind)
+        except msgspec.DecodeError:
+            return None  # That run is made again.
+
+    def put(self, name: str, result: object) -> None:
+        """Write the file at once, so that a killed command loses only the runs that it was making."""
+        self._has_new_result = True
+        if self._path is not None:
+            self._results[name] = msgspec.msgpack.encode(result)
+            self._write()
+
+    def recall(self, name: str, kind: type[Result], compute: Callable[[], Result]) -> Result:
+        """Return a saved result, or else compute and save it."""
+        if (result := self.get(name, kind)) is None:
+            result = compute()
+            self.put(name, result)
+        return result
+
+    def forget(self, names: Iterable[str]) -> None:
+        """Drop results that may be due to this machine, and not to the program."""
+        for name in names:
+            self._results.pop(name, None)
+        self._write()
+
+    def _write(self) -> None:
         if self._path is None:
             return
-        encoded = [msgspec.Raw(msgspec.msgpack.encode(result)) for result in results]
+        results = msgspec.msgpack.encode(self._results)
+        saved = _Saved([*self._conditions.values()], msgspec.Raw(results), zlib.crc32(results))
         with suppress(OSError):  # The verdict stands without the file.
-            write(self._path, msgspec.msgpack.encode(_Saved(self._conditions, encoded)))
+            write(self._path, msgspec.msgpack.encode(saved))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from typing import NamedTuple
 
 import msgspec
 
@@ -14,6 +15,21 @@ CALIBRATION_FAILURES = 2
 """So many variations must have failed on the faulty program for later passes to be evidence."""
 TEST_VARIATIONS = 12
 """So many variations of a cluster's plan make a regression test or a lenient replay."""
+
+
+class RecheckState(NamedTuple):
+    """How far the check of a cluster has got. A plan or a time that is unknown is 0.
+
+    Attributes:
+        early_answer: What its first runs have shown, or "". That is no verdict.
+        discarded: Why it has not continued an earlier check, if there was one.
+    """
+
+    passed: int = 0
+    planned: int = 0
+    seconds_left: int = 0
+    early_answer: str = ""
+    discarded: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,7 +44,7 @@ class RecheckRequest:
         originals: The paths of a cluster's runs before they were minimized.
         variations: If not 0, make only so many variations of a cluster's plan, and no other run.
         saves: Write a new run that fails into the project's folder of traces.
-        progress: The file in which the check of a cluster keeps its results for the next night, or "".
+        progress: The file in which the check of a cluster keeps its results for the next one, or "".
         known: The fingerprints of the stored findings. Any other failure is reported before these.
         is_embedded: The trace is part of a regression test. One of 0.6.0 gets no longer search than it had.
     """

@@ -19,7 +19,7 @@ from demi.core.invariant import CRASH
 from demi.core.locations import RAISED
 from demi.core.target import EPISODES
 from demi.engine.clusters.triage import Triage, find_explanation, separate_from_known
-from demi.engine.drivers import driver_for
+from demi.engine.drivers import driver_for, is_cluster
 from demi.engine.events import (
     FindingMatch,
     Listener,
@@ -196,6 +196,7 @@ def process_violation(
     if in_memory or is_deadly or finding.error is not None or finding.interrupted:
         return finding
     try:
+        _note_ran_code(prepared.subject, store, finding)
         return replace(
             finding,
             timer_assumption=_timer_assumption(prepared.subject, finding.trace),
@@ -341,6 +342,23 @@ def _keep_original(store: HuntStore, finding: MinimizedViolation) -> None:
         return
     if is_worth_keeping(original, finding.trace):
         store.ledger.use_store(lambda _: add_original(match.finding, original))
+
+
+def _note_ran_code(subject: Subject, store: HuntStore, finding: MinimizedViolation) -> None:
+    """Give a cluster's finding that is not minimized the lines which a recheck has to reach."""
+    match = finding.match
+    trace = finding.trace
+    if match is None or not match.holds_trace or finding.report is not None:
+        return
+    if not (is_cluster(subject) and subject.world.capabilities.exact) or find_point(trace.entries):
+        return
+    from demi.engine.clusters.idle_code import with_ran_code  # It needs Linux.
+    from demi.store.findings import replace_trace
+
+    with suppress(DemiError), with_config(subject, trace.header.config) as own:
+        noted = with_ran_code(own, trace, is_minimal=False)
+        if noted is not trace:
+            store.ledger.use_store(lambda opened: replace_trace(opened, match.finding, noted))
 
 
 def _minimize(

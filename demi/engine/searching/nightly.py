@@ -81,7 +81,7 @@ class _Rechecks:
                 self._report(Notice(text, "unclear", data={"id": finding.id}))
 
     def _check(self, store: Store, finding: Finding, seconds: float) -> None:
-        from demi.engine.rechecking.recheck import MORE_TIME, recheck_stored
+        from demi.engine.rechecking.recheck import recheck_stored
         from demi.store import findings as table
 
         result = recheck_stored(
@@ -90,7 +90,6 @@ class _Rechecks:
             seconds=seconds,
             discovery=table.discovery_runs(store, finding),
             workers=worker_count(self._prepared.settings),
-            keeps_progress=True,
         )
         outcome = result.stored_verdict, result.reason, current_commit()
         if finding.verdict == table.GONE and result.verdict == table.UNCLEAR:
@@ -99,7 +98,7 @@ class _Rechecks:
         table.store_recheck_result(store, finding.id, *outcome, timestamp())
         word = {table.GONE: "gone", table.STILL: "still"}.get(result.verdict, "unclear")
         text = f"finding {finding.id}: {result.reason}"
-        if result.counts and result.remedy == MORE_TIME:
+        if result.can_continue:
             text += "; the next night continues from there"
         self._report(Notice(text, word, data={"id": finding.id, "counts": dict(result.counts)}))
         has_returned = result.verdict == table.STILL and finding.seemed_fixed

@@ -64,7 +64,12 @@ def _make_attempts(subject: Subject, trace: Trace, progress: Progress) -> Iterat
         if is_repeatable(subject, trace):
             yield follow(subject, trace)[0]
         if find_point(trace.entries) or explored_order_of(trace):
-            result = recheck_faults(subject, trace, RecheckRequest(), progress)
+            result = recheck_faults(
+                subject,
+                trace,
+                RecheckRequest(),
+                lambda so_far: progress(so_far.passes, so_far.planned),
+            )
             yield result.run if result.is_still else None
         else:
             limit = MAX_VARIATIONS if is_cluster(subject) else TEST_VARIATIONS

@@ -1,10 +1,10 @@
-"""Find the code that a server has newly entered before a fault, and watch whether other runs reach it."""
+"""Find the code that the servers have run before a fault, and watch whether other runs reach it."""
 
 from __future__ import annotations
 
 import os
 from collections.abc import Callable, Sequence
-from contextlib import suppress
+from typing import NamedTuple
 
 from demi.core.branching import share_start, starting_cold
 from demi.core.errors import DemiError
@@ -23,6 +23,20 @@ from demi.scheduler.execute import Subject, execute
 from demi.scheduler.outcome import Observer, Observers
 from demi.scheduler.replay import StrictReplay
 from demi.trace.model import Trace
+
+MAX_STEPS_WITHOUT_SOURCE = 500
+"""A replay is given up if no line of these first steps has a source file. It is a guess."""
+
+
+class RanCode(NamedTuple):
+    """All lines that the servers have run, and where the victim has last entered code that was new."""
+
+    lines: frozenset[CodePoint] = frozenset()
+    last_new: CodePoint | None = None
+
+
+class _LacksSource(BaseException):
+    pass
 
 
 class _NewLines:
@@ -54,33 +68,52 @@ class _NewLines:
         self.seen.update(lines)
 
 
-def find_last_new_line(subject: Subject, trace: Trace) -> CodePoint | None:
-    """Return where the victim of a trace's last fault has last entered code that it had not run before."""
+class _LinesWithSource(_NewLines):
+    """Ends the replay of a program whose source is not there, since a recheck could not use its lines."""
+
+    def __init__(self, world: SupportsCodeWatch, has_source: Callable[[str], bool]) -> None:
+        super().__init__(world)
+        self._has_source = has_source
+        self._steps = 0
+
+    def after(self, step: Step) -> None:
+        super().after(step)
+        self._steps += 1
+        if self._steps == MAX_STEPS_WITHOUT_SOURCE:
+            names = {os.path.basename(line.path) for _, line in self.seen}
+            if not any(map(self._has_source, sorted(names))):
+                raise _LacksSource
+
+
+def find_ran_code(subject: Subject, trace: Trace, has_source: Callable[[str], bool]) -> RanCode:
+    """Replay a trace up to its last fault. Without one, only its failing step is left out."""
     world = subject.world
     faults = [at for at, one in enumerate(trace) if one.is_external and is_fault(one.external())]
-    if not faults or not supports(world, SupportsCodeWatch):
-        return None
-    replay = StrictReplay(trace, subject.world, faults[-1])
-    observer = _NewLines(world)
+    end = faults[-1] if faults else len(trace) - 1
+    if end < 1 or not supports(world, SupportsCodeWatch):
+        return RanCode()
+    replay = StrictReplay(trace, subject.world, end)
+    observer = _LinesWithSource(world, has_source)
     share_start(subject.world, trace.header.shared_start)
-    with suppress(DemiError), starting_cold(subject.world):
-        observers = Observers(replay, observer)
-        execute(subject, replay, trace.header.seed, steps=faults[-1], observer=observers)
-        victims = trace.entries[faults[-1]].name.nodes
-        names = subject.world.names
-        lines = [line for node, line in observer.first_lines if names[node] in victims]
-        return lines[-1] if lines else None
-    return None
+    try:
+        with starting_cold(subject.world):
+            observers = Observers(replay, observer)
+            execute(subject, replay, trace.header.seed, steps=end, observer=observers)
+    except (DemiError, _LacksSource):
+        return RanCode()
+    victims = trace.entries[end].name.nodes if faults else ()
+    new = [line for node, line in observer.first_lines if subject.world.names[node] in victims]
+    return RanCode(_list_own_lines(observer), new[-1] if new else None)
 
 
-def watch_lines(
-    subject: Subject, file: str, run: Callable[[Observer], object]
-) -> set[CodePoint] | None:
-    """Make a run, and return the lines that it executes in a file, or None if no lines can be seen."""
+def _list_own_lines(observer: _NewLines) -> frozenset[CodePoint]:
+    return frozenset(line for _, line in observer.seen if not is_of_transport_library(line.path))
+
+
+def watch_lines(subject: Subject, run: Callable[[Observer], object]) -> frozenset[CodePoint]:
+    """Make a run, and return the lines that the servers execute, as far as those can be seen."""
     if not supports(world := subject.world, SupportsCodeWatch):
-        return None
+        return frozenset()
     with starting_cold(subject.world):
         run(observer := _NewLines(world))
-    if not observer.seen:
-        return None
-    return {line for _, line in observer.seen if os.path.basename(line.path) == file}
+    return _list_own_lines(observer)

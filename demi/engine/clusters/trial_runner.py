@@ -1,0 +1,114 @@
+"""Make the trials of a recheck, here or in workers, unless an earlier check has saved their results."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import ExitStack
+from hashlib import blake2b
+from itertools import count
+
+from demi.core.events import Event
+from demi.core.world import Step
+from demi.engine.rechecking.recheck_progress import SavedProgress
+from demi.fuzzer.clusters.trials import SearchRun, Trial, TrialResult, run_trial
+from demi.scheduler.execute import Subject
+from demi.scheduler.workers import Killed, Workers
+
+TICK_STEPS = 100
+TICK_SECONDS = 0.2
+
+
+def name_trial(trial: Trial) -> str:
+    """Return a name that is the same in each check of a finding, whatever the order of its runs."""
+    if isinstance(trial, SearchRun):
+        facts: object = sorted(trial.config.items()), trial.without_chains
+        name = f"seed {trial.seed}"
+    else:
+        source = trial.source
+        facts = sorted(source.config.items()), source.seed, source.plan, source.reproducer
+        name = f"{'patient ' * trial.is_patient}variation {trial.number}"
+    return f"{name} {blake2b(repr(facts).encode(), digest_size=8).hexdigest()}"
+
+
+class TrialRunner:
+    """Gives the same results for any number of workers. `tick` may raise an exception to end the check.
+
+    Attributes:
+        steps: Those of the runs that it has made itself.
+        flawed: The names of the results that have neither passed nor failed.
+    """
+
+    def __init__(
+        self,
+        subject: Subject,
+        saved: SavedProgress,
+        workers: int,
+        resources: ExitStack,
+        tick: Callable[[], None],
+    ) -> None:
+        self._subject = subject
+        self._saved = saved
+        self._tick = tick
+        self._results: dict[str, TrialResult] = {}
+        self._submitted: set[str] = set()
+        self.steps = 0
+        self.flawed: set[str] = set()
+        self._pool: Workers[Trial, TrialResult] | None = None
+        if workers > 1:
+            self._pool = resources.enter_context(Workers(workers, self._begin_worker))
+
+    def announce(self, trials: Iterable[Trial]) -> None:
+        """Let the workers begin trials whose results will be asked for."""
+        if self._pool is None:
+            return
+        for trial in trials:
+            name = name_trial(trial)
+            if name not in self._submitted and self._find(name) is None:
+                self._submitted.add(name)
+                self._pool.submit(trial)
+
+    def run(self, trial: Trial) -> TrialResult:
+        self.announce([trial])
+        name = name_trial(trial)
+        while (result := self._find(name)) is None:
+            self._tick()
+            if self._pool is None:
+                self._keep(trial, run_trial(self._subject, trial, _Ticker(self._tick)))
+            else:
+                for task, answer in self._pool.answers(TICK_SECONDS):
+                    self._keep(task, answer)
+        if result.flaw:
+            self.flawed.add(name)
+        return result
+
+    def _find(self, name: str) -> TrialResult | None:
+        return self._results.get(name) or self._saved.get(name, TrialResult)
+
+    def _keep(self, trial: Trial, answer: TrialResult | Killed) -> None:
+        name = name_trial(trial)
+        if isinstance(answer, Killed):  # Ctrl-C may have done that, so it is not saved.
+            self._results[name] = TrialResult(flaw=f"its process ended with {answer.text}")
+            return
+        self._results[name] = answer
+        self.steps += answer.steps
+        self._saved.put(name, answer)
+
+    def _begin_worker(self) -> Callable[[Trial], TrialResult]:
+        subject = Subject(self._subject.target, self._subject.config)
+        return lambda trial: run_trial(subject, trial)
+
+
+class _Ticker:
+    """An observer that calls a function every so many steps."""
+
+    def __init__(self, tick: Callable[[], None]) -> None:
+        self._tick = tick
+        self._steps = count(1)
+
+    def began(self, boot: Step) -> None: ...
+
+    def before(self, event: Event, enabled: Sequence[Event]) -> None:
+        if next(self._steps) % TICK_STEPS == 0:
+            self._tick()
+
+    def after(self, step: Step) -> None: ...

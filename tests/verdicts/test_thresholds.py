@@ -1,0 +1,68 @@
+"""A finding that was never minimized is not gone while the code that it ran merely lies idle."""
+
+import shutil
+
+import pytest
+
+from tests.verdicts.small_project import SmallProject
+
+pytestmark = [pytest.mark.slow, pytest.mark.needs("ptrace")]
+SERVER = """
+    import sys
+    from base import load, serve, store
+
+    LIMIT = 3
+    values = load("log")
+
+    def compact():
+        store("log", values[1:], "w")
+
+    def add(value):
+        values.append(value)
+        store("log", [value])
+        if len(values) == LIMIT and "compacts" in sys.argv:
+            compact()
+        return ["stored"]
+
+    serve({"add": add, "read": lambda: values})
+"""
+SHORT_CHECK = """
+    from demi.engine.clusters import cluster_recheck as check
+    check.PASSES = check.FRESH_RUNS = check.DISCOVERY_FACTOR = check.WATCHED_VARIATIONS = 1
+"""
+RAISE = "server.py", "LIMIT = 3", "LIMIT = 3000"
+FIX = "server.py", "values[1:]", "values"
+
+
+@pytest.fixture(scope="module")
+def found(tmp_path_factory):
+    servers = '{"n1": "python3 -S server.py compacts"}'
+    options = "faults=['crash'], recovery=6, steps=150"
+    folder = tmp_path_factory.mktemp("found")
+    project = SmallProject(folder, servers, options, SHORT_CHECK, server=SERVER)
+    assert project.fuzz("-n 5").code == 1
+    assert project.demi("again -j 1").lines["again"]["reason"] == "its recorded run fails"
+    return folder
+
+
+EDITS = {
+    "a raised threshold": ([RAISE], "unclear"),
+    "beside another edit": ([RAISE, ("server.py", '"stored"', '"added"')], "unclear"),
+    "a factor": ([("server.py", "== LIMIT", "== LIMIT * 1000")], "unclear"),
+    "a number that is never met": ([("server.py", "LIMIT = 3", "LIMIT = 0")], "unclear"),
+    "the fix": ([FIX], "gone"),
+    "the fix, and a lower threshold": ([FIX, ("server.py", "LIMIT = 3", "LIMIT = 2")], "gone"),
+    "an option that is dropped": ([("target.py", " compacts", "")], "gone"),
+}
+
+
+@pytest.mark.parametrize("name", EDITS)
+def test_gone_needs_the_code_that_the_failure_ran(found, tmp_path, name):
+    edits, verdict = EDITS[name]
+    project = SmallProject(tmp_path)
+    shutil.copytree(found, tmp_path, dirs_exist_ok=True)
+    for edit in edits:
+        project.edit(*edit)
+    result = project.demi("again -j 1").lines["again"]
+    assert result["verdict"] == verdict, result
+    assert ("(server.py:" in result["reason"]) == (verdict == "unclear")
