@@ -18,6 +18,10 @@ from demi.faults.clusters.roles import RoleTracker, is_leading_role
             "n3",
         ),
         (["n3 promoted to primary"], "n3"),
+        (["n1 leader elected", "n2 INFO leader elected term=2"], "n2"),
+        (["n2 Leader elected for term 2", "n3 no leader elected yet"], "n2"),
+        (["n2 leader elected: 10.0.0.1", "n3 new leader elected"], ""),
+        (["n2 leader elected leader=1 term=2", "n3 Leader elected: node-1"], ""),
         (["n3 LEADING", "n1 Notification: my state:LOOKING; n.sid:3, n.state:LEADING"], "n3"),
     ],
 )

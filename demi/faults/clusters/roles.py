@@ -55,7 +55,9 @@ _CLAIM = re.compile(
     r"\b(?:bec[ao]me|becoming|entering|elected|am|is new|now|promoted to|switching to|transition to)"
     r"(?: (?!(?:from|with|to|of|by|on|at|for|behind)\b)\w+){0,3}"
     r" (?:leader|primary|master)\b(?![:=]| (?:is |at )?[^\W\d]*\d)"
-    r"|\bnew(?: \w+)? leader for\b|\bleadership acquired\b|\bLEADING\b",
+    r"|\bnew(?: \w+)? leader for\b|\bleadership acquired\b|\bLEADING\b"
+    # "leader elected: 10.0.0.2" and "new leader elected" are what followers log.
+    r"|(?<!new )\bleader elected\b(?!:? (?:is )?[^\W\d]*-?\d|.*\bleader\w*[:=])",
     re.I,
 )
 _SUBJECT = re.compile(r"(\w*\d\w*)\W? (?:is|was|has|became)\b")
