@@ -56,7 +56,9 @@ def describe_exit(trace: Trace, violation: Violation) -> str:
     status = violation.detail.key.partition("@")[0]
     if violation.invariant != CRASH or not status.startswith("exit ") or not trace.entries:
         return ""
-    raised = [one.task for one in locations_in(trace.entries[-1].extra) if one.kind == RAISED]
+    locations = locations_in(trace.entries[-1].extra)
+    # Where only the place of an exit is known, its location has the status instead of an error.
+    raised = [place.task for place in locations if place.kind == RAISED and place.task != status]
     if _ENDLESS_AWAIT in violation.detail.text:
         raised = [_ENDLESS_AWAIT]
     return f"{', '.join(violation.detail.nodes)} ends with {status}: {raised[0]}" if raised else ""

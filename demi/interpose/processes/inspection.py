@@ -30,6 +30,7 @@ from demi.core.locations import (
     LineQuery,
     Suspension,
 )
+from demi.core.log_lines import without_prefix
 from demi.core.world import Step
 from demi.faults.recognize import kind_of
 from demi.interpose.framing.descriptors import Descriptors, read_descriptors
@@ -276,7 +277,8 @@ class ProcessInspection(ProcessLifecycle):
         if self._code_watcher is None:
             return []
         stack, reason = self._code_watcher.locate_crash(step.log)
-        return [Suspension(RAISED, node, reason or step.failure.error, stack)] if stack else []
+        error_text = without_prefix(reason) or step.failure.error
+        return [Suspension(RAISED, node, error_text, stack)] if stack else []
 
     def _has_agent(self, node: int) -> bool:
         return AGENT_FILE in self._servers[node].files
