@@ -13,6 +13,8 @@ from contextlib import contextmanager
 _SIZE = 256
 _shared = mmap.mmap(-1, _SIZE)
 _costs = mmap.mmap(-1, _SIZE)
+_NOTICE_BYTES = 1024
+_urgent_notice = mmap.mmap(-1, _NOTICE_BYTES)
 CONTROL = "making the control, which erases the data"
 """The phase that follows the runs of a search, and so their progress line."""
 STARTING = "starting"
@@ -32,6 +34,20 @@ def note_costs(virtual_seconds: float, node: str, cpu_seconds: float) -> None:
     _costs[:] = text.encode()[:_SIZE].ljust(_SIZE, b"\0")
     if current_phase() == CONTROL:
         report_work(f"{CONTROL}, {text}")
+
+
+def post_urgent_notice(text: str) -> None:
+    """Have a search show a notice now, since the step that gives it may not end for a long time."""
+    _urgent_notice[:] = text.encode(errors="replace")[:_NOTICE_BYTES].ljust(_NOTICE_BYTES, b"\0")
+
+
+def take_urgent_notices() -> list[str]:
+    """Return the notice that was posted last, if there is a new one."""
+    text = _urgent_notice[:].rstrip(b"\0").decode(errors="ignore")
+    if not text:
+        return []
+    _urgent_notice[:] = bytes(_NOTICE_BYTES)
+    return [text]
 
 
 def set_phase(text: str) -> None:

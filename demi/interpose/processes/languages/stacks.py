@@ -108,6 +108,22 @@ def stack_of(thread: Thread) -> str:
     return " < ".join([native[0], *lines] if lines else native)
 
 
+def name_running_function(thread: Thread) -> str:
+    """Return `main.poll (store.go:16)`: the innermost own function of a thread that has stopped anywhere."""
+    runtime = runtime_of(thread.process)
+    points: list[CodePoint] = []
+    if isinstance(runtime, GoRuntime):
+        points = runtime.stack_at_instruction(thread)
+    elif isinstance(runtime, PythonInterpreter):
+        points = runtime.stack(thread)
+    for point in points:
+        if not is_standard_library(point):
+            return _describe([point])[0]
+    pid = thread.process.pid
+    name = _describe_address(pid, mapped(pid), thread.tracee.pc)
+    return name.partition("+0x")[0]  # The offset differs with each stop in one loop.
+
+
 def _native_frames(thread: Thread) -> list[str]:
     """Guess a thread's native call stack by scanning its stack memory for return addresses."""
     process = thread.process

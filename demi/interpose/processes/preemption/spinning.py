@@ -25,6 +25,7 @@ from typing import Any
 
 from demi.interpose.processes.kernel.node import ProcessNode
 from demi.interpose.processes.kernel.process import Process, Thread, mapped, mapped_file
+from demi.interpose.processes.preemption.busy_notice import note_busy_thread
 from demi.interpose.processes.tracer.processor import instructions
 
 _MAX_LOOP_INSTRUCTIONS = 5_000  # the instructions in which a loop must repeat
@@ -97,6 +98,7 @@ def leave_loop(node: ProcessNode, thread: Thread) -> int | None:
                 thread.rounds.append(tracee.save())
     finally:
         tracee.step_singly(False)
+    note_busy_thread(node, thread)
     address = place[1]
     waits = _is_repeating(thread) and not _is_interpreter_loop(process, seen)
     for mapping in mapped(process.pid) if waits else ():
@@ -185,6 +187,7 @@ def at_loop(node: ProcessNode, thread: Thread) -> int | None:
     if node.queue:
         node.ready(thread)
     else:
+        note_busy_thread(node, thread)
         node.spinning.append(thread)  # It resumes in the node's next step.
     return None
 
