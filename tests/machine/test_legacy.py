@@ -1,4 +1,4 @@
-"""Each switch of versions 6 to 8 keeps a trace of its release replaying, which diverges without it."""
+"""Each switch of versions 6 to 9 keeps a trace of its release replaying, which diverges without it."""
 
 import runpy
 import shutil
@@ -36,7 +36,7 @@ def test_an_old_trace_needs_its_switch(switch, monkeypatch, tmp_path):
     target = runpy.run_path(str(FOLDER / "cases.py"))["CASES"][switch]()
     trace = FOLDER / f"{switch}.jsonl.gz"
     assert not demi.replay(trace, target).divergence
-    version = max(one for one in (6, 7, 8) if getattr(rules.rules_of(one), switch))
+    version = max(one for one in (6, 7, 8, 9) if getattr(rules.rules_of(one), switch))
     monkeypatch.setitem(rules._RULES, version, replace(rules.rules_of(version), **{switch: False}))
     assert demi.replay(trace, target).divergence
 

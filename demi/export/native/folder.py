@@ -25,6 +25,7 @@ from demi.interpose.processes.programs.project_files import (
     with_shell_words,
     write_files,
 )
+from demi.interpose.processes.programs.script_imports import list_script_files
 from demi.interpose.processes.programs.stop_settings import read_grace_seconds, read_stop_signal
 
 SHARED_DISK = ".shared"
@@ -124,6 +125,7 @@ def _write_release(
     """Copy the packages that a command needs, and return how it is started."""
     words = _list_words(server)
     copy_files(list_class_path(with_shell_words(words), beside), own, beside)
+    copy_files(list_script_files(with_shell_words(words), beside), own, beside)
     link_node_modules(words, own, beside)
     copy_packages(with_shell_words(words), own, beside)
     command = command_of(words, own, addresses, server.environment)

@@ -18,6 +18,7 @@ from demi.interpose.black_box.machines import GO_ON, STOP, BoxMachines, BoxProgr
 from demi.interpose.black_box.protection import can_protect_files, describe_exposure
 from demi.interpose.processes.programs.program import command_of
 from demi.interpose.processes.programs.project_files import copy_files, list_class_path
+from demi.interpose.processes.programs.script_imports import list_script_files
 from demi.interpose.processes.world import ProcessWorld
 
 SILENCE_SECONDS = 1.0  # timeouts that are longer do not come when nothing else happens
@@ -76,6 +77,7 @@ class BlackBoxWorld(ProcessWorld):
         assert self._place is not None
         folder = self._place.path / host.name
         copy_files([*words, *list_class_path(words, self._beside)], folder, self._beside)
+        copy_files(list_script_files(words, self._beside), folder, self._beside)
         environment = self._servers[node].environment
         command = command_of(words, folder, self.addresses(node), environment)
         if self._protects_files(node):

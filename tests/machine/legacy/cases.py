@@ -1,6 +1,6 @@
-"""A small system for each switch of versions 6 to 8, whose run shows the old behaviour.
+"""A small system for each switch of versions 6 to 9, whose run shows the old behaviour.
 
-`PYTHON cases.py SWITCH` records its trace, where PYTHON has release 0.6.0, 0.7.0 or 0.8.0. Some cases
+`PYTHON cases.py SWITCH` records its trace, where PYTHON has release 0.6.0 to 0.9.0. Some cases
 write their files into the current folder.
 """
 
@@ -79,6 +79,12 @@ def class_path():
     code = "import os, time; time.sleep(1); print(len(os.listdir())); time.sleep(1)"
     words = ["python", "-Sc", code, "-cp", "./none:./loops.py"]
     return demi.processes("path", {"a": demi.Server(words, ends=True, shows={"line": "(.+)"})})
+
+
+def script_with_import():
+    code = "import os, time; time.sleep(1); print(len(os.listdir())); time.sleep(1)"
+    words = ["python", "-Sc", code, "importing.js"]
+    return demi.processes("script", {"a": demi.Server(words, ends=True, shows={"line": "(.+)"})})
 
 
 def read_only_mount():
@@ -213,6 +219,7 @@ CASES = {
         "trap '' HUP; for _ in 1 2 3 4 5; do sleep 1; done", demi.send_signal("a", "HUP")
     ),
     "hides_crash_loops": crash_loop,
+    "overlooks_script_imports": script_with_import,
 }
 
 

@@ -43,6 +43,7 @@ from demi.interpose.processes.programs.project_files import (
     list_class_path,
     with_shell_words,
 )
+from demi.interpose.processes.programs.script_imports import list_script_files
 from demi.interpose.processes.syscalls import stops
 from demi.interpose.processes.syscalls.copy_on_write import (
     with_traps,
@@ -121,6 +122,10 @@ class NodeCommands(NodeDisks):
         copy_files(words, folder, self._beside)
         if not self.legacy.overlooks_class_paths:
             copy_files(list_class_path(with_shell_words(words), self._beside), folder, self._beside)
+        if not self.legacy.overlooks_script_imports:
+            copy_files(
+                list_script_files(with_shell_words(words), self._beside), folder, self._beside
+            )
         if not self.legacy.host_shows_through:
             link_node_modules(words, folder, self._beside)
             named = words if self.legacy.shells_hide_packages else with_shell_words(words)

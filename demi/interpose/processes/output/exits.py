@@ -12,7 +12,8 @@ from demi.interpose.processes.kernel.node import ProcessNode
 from demi.interpose.processes.programs.program import INSTALLS, Server
 
 _SIGNALS_OF_BAD_CODE = "SIGSEGV", "SIGILL", "SIGTRAP"
-_MISSING_FILE = re.compile(r"No module named|was not found|No such file|Cannot find module")
+_MISSING_MODULE = re.compile(r"No module named|Cannot find (module|package)")
+_MISSING_FILE = re.compile(rf"{_MISSING_MODULE.pattern}|was not found|no such file", re.I)
 _JAVA_FRAME = re.compile(r"(\t|\\t)(at \S+\(.*\)|\.\.\. \d+ more)$")
 _GO_PANIC = re.compile(r"panic: |fatal error: ")
 _GO_STACK = re.compile(r"goroutine \d+ ")
@@ -105,7 +106,7 @@ def advise_start(host: ProcessNode, server: Server, output: str, beside: Path) -
 
 def _names_file_in(folder: Path, output: str, server: Server) -> bool:
     """Return whether some output may name an entry of a folder that the server's command does not name."""
-    if "No module named" in output:  # A package may lie deeper, as in `src`.
+    if _MISSING_MODULE.search(output):  # It may lie deeper, as in `src`, or have an alias.
         return True
     words = {*re.findall(r"[\w-]+", output)}
     entries = (entry for entry in folder.glob("*") if entry.name not in server.words)

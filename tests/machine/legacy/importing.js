@@ -1,0 +1,1 @@
+require("./loops.py"); // Only whether this file is copied matters.
