@@ -32,12 +32,17 @@ _UNOPTIMIZED = (
 
 
 class StoryStep(NamedTuple):
-    """A sentence of the story at a step of the trace. Only those of a minimized run have a number."""
+    """A sentence of the story at a step of the trace. Only those of a minimized run have a number.
+
+    If it tells an operation, that lasts from the step `began` to the step `ended`.
+    """
 
     step: int
     seconds: float | None
     text: str
     number: int = 0
+    began: int = 0
+    ended: int = 0
 
 
 def list_story(trace: Trace) -> list[StoryStep]:
@@ -46,18 +51,25 @@ def list_story(trace: Trace) -> list[StoryStep]:
     if (chart := chart_of(shown)) is None:
         externals = (step for step, entry in enumerate(shown, 1) if entry.is_external)
         return [StoryStep(step, None, describe_step(shown, step)) for step in externals]
-    return [
-        StoryStep(event.step, chart.times[event.step], event.text.strip(), event.number)
-        for event in tell_story(chart)
-        if event.rank not in (Rank.MESSAGE, Rank.CLUE, Rank.CONTEXT)
-    ]
+    story = []
+    for event in tell_story(chart):
+        if event.rank not in (Rank.MESSAGE, Rank.CLUE, Rank.CONTEXT):
+            told = StoryStep(event.step, chart.times[event.step], event.text.strip(), event.number)
+            for call in chart.operations:
+                if event.step in (call.first_step, call.step) and call.text in event.text:
+                    told = told._replace(began=call.first_step, ended=call.step)
+            story.append(told)
+    return story
 
 
 def select_story_steps(question: Question, story: Sequence[StoryStep], text: str) -> Question:
-    """Limit a question to the value of `--steps`: from one numbered step until the one after another."""
+    """Limit a question to the value of `--steps`: from one numbered step until the one after another.
+
+    The operations of those steps are included from their beginning to their end.
+    """
     steps = {str(one.number): one.step for one in story if one.number}
     if not steps:
-        remedy = "minimize it first, or use --from and --to, which take the steps of the trace"
+        remedy = "minimize it first, or use --from and --to, which take the events of the trace"
         raise UsageError("this run has no numbered story", where="--steps", remedy=remedy)
     first, _, last = text.partition("-")
     last = last or first
@@ -65,8 +77,10 @@ def select_story_steps(question: Question, story: Sequence[StoryStep], text: str
         remedy = f"give a number from 1 to {len(steps)}, or a range such as 1-{len(steps)}"
         raise UsageError(f"the story has no steps {text!r}", where="--steps", remedy=remedy)
     following = steps.get(str(int(last) + 1))
-    end = None if following is None else max(following - 1, steps[last])
-    return question._replace(first_step=steps[first], last_step=end)
+    chosen = [told for told in story if int(first) <= told.number <= int(last)]
+    begin = min(told.began or told.step for told in chosen)
+    end = following and max(following - 1, steps[last], *(told.ended for told in chosen))
+    return question._replace(first_step=begin, last_step=end)
 
 
 def check_question(question: Question, trace: Trace, story_steps: str) -> None:
@@ -115,18 +129,21 @@ def print_lines(job: ReplayJob, local: LocalRun, question: Question, story_steps
             )
         local.replace(found, question.last_step or question.first_step)
         story, answer = ask()
-    for message in _interleave(local.trace, answer, story):
+    unit = "event" if any(told.number for told in story) else "step"
+    for message in _interleave(local.trace, answer, story, unit):
         session.writer.emit(message)
     for message in _list_remarks(answer.log):
         session.writer.emit(message)
     if answer.divergence is not None:
         report_divergence(job, answer.divergence)
         return ExitCode.DIVERGED
-    session.writer.emit(_summarize(answer, has_same_output=not other_outputs))
+    session.writer.emit(_summarize(answer, unit, has_same_output=not other_outputs))
     return ExitCode.OK
 
 
-def _interleave(trace: Trace, answer: Answer, story: Sequence[StoryStep]) -> Iterator[Message]:
+def _interleave(
+    trace: Trace, answer: Answer, story: Sequence[StoryStep], unit: str
+) -> Iterator[Message]:
     """Yield the rows, each after the sentences of the story up to its step."""
     log = answer.log
     if not log.hits:
@@ -135,21 +152,27 @@ def _interleave(trace: Trace, answer: Answer, story: Sequence[StoryStep]) -> Ite
     for time, row in enumerate(fold(log, [one.step for one in waiting]), 1):
         while waiting and waiting[0].step <= row.hit.step:
             yield _story_message(waiting.pop(0))
-        yield _row_message(trace, log, row, time)
+        yield _row_message(trace, log, row, time, unit)
     yield from map(_story_message, waiting)
 
 
 def _story_message(told: StoryStep) -> Message:
     time = "" if told.seconds is None else f"{told.seconds:.1f} s"
-    data = {"about": "step", **told._asdict()}
+    data = {
+        "about": "step",
+        "step": told.step,
+        "seconds": told.seconds,
+        "text": told.text,
+        "number": told.number,
+    }
     return Message("note", data, (Line("", f"{time:>8}  {told.text}", room=0, wrap=False),))
 
 
-def _row_message(trace: Trace, log: HitLog, row: Row, time: int) -> Message:
+def _row_message(trace: Trace, log: HitLog, row: Row, time: int, unit: str) -> Message:
     question = log.question
     hit = row.hit
     values = dict(zip(question.expressions, hit.values, strict=True))
-    parts = [f"{hit.seconds:6.1f} s     step {hit.step}", hit.node]
+    parts = [f"{hit.seconds:6.1f} s     {unit} {hit.step}", hit.node]
     if row.lines and not (question.place.is_one_line and values):
         parts.append(format_lines(row.lines, log.code_lines))
     if hit.instance > 1:
@@ -188,13 +211,13 @@ def _list_remarks(log: HitLog) -> Iterator[Message]:
     yield from (notice("note", remark, "warn") for remark in log.remarks)
 
 
-def _summarize(answer: Answer, has_same_output: bool) -> Message:
+def _summarize(answer: Answer, unit: str, has_same_output: bool) -> Message:
     log = answer.log
     place = answer.log.question.place
     data = {"hits": len(log.hits), "complete": answer.is_complete, "same_output": has_same_output}
     if not answer.is_complete:
         text = (
-            f"in step {log.step}, at the limit of {plural(log.stops, 'stop')}; choose a line that"
+            f"in {unit} {log.step}, at the limit of {plural(log.stops, 'stop')}; choose a line that"
         )
         return notice(
             "stopped", f"{text} runs less often, {_NARROW}, or raise --limit", "warn", **data
@@ -206,4 +229,4 @@ def _summarize(answer: Answer, has_same_output: bool) -> Message:
     else:
         text = f"{place} is not reached"
     same = "the run and its output are" if has_same_output else "the events are"
-    return notice("watched", f"{text}; up to step {log.step}, {same} as recorded", "head", **data)
+    return notice("watched", f"{text}; up to {unit} {log.step}, {same} as recorded", "head", **data)

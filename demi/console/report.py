@@ -10,7 +10,7 @@ from typing import NamedTuple
 from demi.console.writer import WIDTH, Line, layout
 from demi.core.formatting import plural
 from demi.render.cause import find_sites_and_step
-from demi.render.cells import ansi
+from demi.render.cells import Row, ansi
 from demi.render.clusters.chart.drawing import ChartDrawing
 from demi.render.clusters.chart.jobs import JOB_ROWS, follow_job
 from demi.render.clusters.chart.model import Chart
@@ -87,14 +87,24 @@ def _lead_lines(chart: Chart) -> list[Line]:
 
 
 def story_lines(chart: Chart, rows: int) -> list[Line]:
-    """Return the chart of a cluster and its story, in about so many rows."""
+    """Return the chart of a cluster and its story, in about so many rows.
+
+    A numbered story is always whole. If it leaves no room for the chart, only `-v` shows that.
+    """
     plain = _is_ascii_only()
     drawn = ChartDrawing(chart, WIDTH - 1, plain).list_rows()
     job_rows = JOB_ROWS + (REPRODUCER_ROWS if chart.reproducer else 0)
     least = job_rows if any(follow_job(chart)) else MIN_EXPLAINING_ROWS
     room = max(least, rows - len(drawn))
-    drawn = format_with_chart(chart, drawn, format_story(chart, WIDTH, room, plain))
-    return [Line("", row.text, room=0, wrap=False, painted=ansi(row)) for row in drawn]
+    story = format_story(chart, WIDTH, room, plain)
+    if chart.reproducer and len(story) + len(drawn) > rows:
+        story = format_story(chart, WIDTH, max(least, rows), plain)
+        return [*_as_lines(story), *as_details(_as_lines(drawn))]
+    return _as_lines(format_with_chart(chart, drawn, story))
+
+
+def _as_lines(rows: Iterable[Row]) -> list[Line]:
+    return [Line("", row.text, room=0, wrap=False, painted=ansi(row)) for row in rows]
 
 
 def context_lines(trace: Trace) -> list[Line]:

@@ -103,12 +103,16 @@ def next_commands(
         finding: The violation.
         by_number: Name the finding by its number if the store holds this very trace.
     """
+    from demi.render.clusters.watch_hint import suggest_watch_options
+
     trace = [str(finding.path), *target_options(loaded, finding.original)]
     if by_number and finding.match is not None and finding.match.holds_trace:
         trace = [str(finding.match.finding.id)]
     commands = [command("view", *trace)]
     if ends_process(finding.original.violation):  # a command that runs it would not come back
         return commands
+    if options := suggest_watch_options(finding.trace):
+        commands.append(command("watch", *trace, *options))
     repeat = (
         [] if subject.world.capabilities.exact else ["--lenient", "--times", REPLAYS_OF_INEXACT]
     )

@@ -21,6 +21,7 @@ from demi.core.locations import (
 from demi.render.cause import describe_pattern, find_sites_and_step, racing_statements
 from demi.render.cells import brief
 from demi.render.clusters.chart.model import chart_of
+from demi.render.clusters.chart.story import tell_story
 from demi.render.clusters.code_leads import explain_lead, list_other_leads
 from demi.render.headline import list_needs_and_lead, state_violation
 from demi.render.network import topology_of
@@ -109,6 +110,11 @@ class Explanation:
     @cached_property
     def _statements(self) -> dict[int, Site]:
         return statement_steps(self.trace, racing_statements(self.trace))
+
+    @cached_property
+    def story_length(self) -> int:
+        """The number of the last step of a cluster's numbered story, or 0."""
+        return max(event.number for event in tell_story(self.chart)) if self.chart else 0
 
     @cached_property
     def failed_steps(self) -> list[int]:

@@ -34,6 +34,7 @@ from demi.render.cells import (
     short_names,
     width,
 )
+from demi.render.clusters.chart.model import chart_of, name_position
 from demi.render.clusters.messages.lines import MessageLine
 from demi.render.differences import describe_changes
 from demi.render.outline import Outline, outline, with_messages
@@ -141,6 +142,7 @@ def rows(
         apart,
         names_code=bool(shown.decisive),
         is_prose=shown.is_prose,
+        unit=name_position(chart_of(trace)),
     )
     return [
         *heading(trace, cells, glyphs, ascii, (first, last), shown.description),
@@ -242,14 +244,16 @@ class Painter:
         has_notes: bool = False,
         names_code: bool = False,
         is_prose: bool = False,
+        unit: str = "step",
     ) -> None:
         """Lay out one lane per node in `cells` columns, sized for the labels of the entries in `window`.
         The `idle` nodes are left out if the node names would not fit otherwise. The step `deciding` gets
         a mark, and with `has_times` each step gets its virtual time. For `has_notes`, see `plan_layout`.
         With `names_code`, the notes begin with a function, and need room more than the labels do.
-        With `is_prose`, the lanes have no labels at all.
+        With `is_prose`, the lanes have no labels at all. `unit` is the word for a row.
         """
         self.found = violation
+        self._unit = unit
         self._deciding = deciding
         self._clock = CLOCK_CELLS if has_times else 0
         told = violation.detail.text[:WORDS_SCANNED] if violation else ""
@@ -282,7 +286,7 @@ class Painter:
         """Return the row with the names of the nodes above their lanes."""
         layout = self.layout
         strip = Strip(self.layout.cells)
-        strip.put(layout.gutter - self._clock - 4, "step", "dim")
+        strip.put(max(0, layout.gutter - self._clock - len(self._unit)), self._unit, "dim")
         if self._clock:
             strip.put(layout.gutter - 4, "time", "dim")
         for column, name in zip(layout.lanes, self._titles(list(self.lanes)), strict=True):
@@ -302,7 +306,7 @@ class Painter:
     def fold_row(self, count: int, word: str) -> Row:
         """Return the row that stands for some hidden steps."""
         dots = self.glyphs.dot * 3
-        text = f"{dots} {count} {word} {'step' if count == 1 else 'steps'} {dots}"
+        text = f"{dots} {count} {word} {self._unit}{'s' * (count != 1)} {dots}"
         return Row(clip(text, self.layout.cells, self.glyphs.more))
 
     def step(

@@ -23,7 +23,9 @@ from demi.render.cells import safe
 from demi.render.clusters.chart.model import Chart, chart_of
 from demi.render.clusters.chart.story import Rank, tell_story
 from demi.render.clusters.messages.lines import MessageLine, MessageRows, describe_messages
+from demi.render.clusters.messages.observed_steps import ObservedSteps
 from demi.render.clusters.sequence import (
+    STORY_MARK,
     describe_marks,
     describe_rows,
     describe_size,
@@ -108,6 +110,8 @@ class Outline(NamedTuple):
     reproducer: frozenset[int] = frozenset()
     """The steps of a numbered story, which even a small screen keeps with all their lines."""
     messages: MessageRows = MessageRows()
+    pinned: frozenset[int] = frozenset()
+    """The steps in which the wrong operation reaches its server and is answered. No screen folds them."""
 
     @property
     def is_prose(self) -> bool:
@@ -147,6 +151,9 @@ def outline(trace: Trace, with_times: bool = True) -> Outline:
     deciding = find_cause(trace).deciding
     if (chart := chart_of(trace)) is not None and (shown.notes or trace.chosen is None):
         return _with_story(shown, chart, deciding, with_times)
+    if chart is not None and shown.steps:
+        pinned = frozenset(step for step, _ in ObservedSteps(chart).describe_wrong_call())
+        shown = shown._replace(steps=shown.steps | pinned, pinned=pinned)
     if deciding is None or not deciding.step:
         return shown
     if not shown.steps or deciding.step in shown.steps:
@@ -187,6 +194,12 @@ def _with_story(
     """Add the story of a cluster to its outline. A small screen keeps the story and the lead."""
     notes = {**shown.notes, **describe_story_rows(chart, with_times)}
     story = sorted(tell_story(chart), key=lambda event: (event.rank, -event.step))
+    pinned = dict(ObservedSteps(chart).describe_wrong_call())
+    for step, text in pinned.items():
+        time = f" {chart.times[step]:.1f}s" if with_times else ""
+        is_told = any(event.step == step and event.rank is not Rank.MESSAGE for event in story)
+        mark = notes[step][0][0] if step in notes else STORY_MARK
+        notes[step] = [*notes[step], f"  {text}"] if is_told else [f"{mark}{time} {text}"]
     opening = chart.failing_step
     if deciding is not None and deciding.step:
         notes.setdefault(deciding.step, [deciding.what])
@@ -197,7 +210,13 @@ def _with_story(
         event.step for event in story if chart.reproducer and event.rank <= Rank.FAILURE
     )
     return shown._replace(
-        steps=steps, repeated={}, notes=notes, opening=opening, decisive=decisive, reproducer=whole
+        steps=steps,
+        repeated={},
+        notes=notes,
+        opening=opening,
+        decisive=decisive,
+        reproducer=whole,
+        pinned=frozenset(pinned),
     )
 
 

@@ -16,7 +16,7 @@ from demi.core.invariant import Violation, as_columns
 from demi.render.cause import cause_lines, find_cause, outcome_lines
 from demi.render.cells import Glyphs, Row, brief, clip, clip_row, safe, styled_row, width
 from demi.render.clusters.chart.drawing import ChartDrawing
-from demi.render.clusters.chart.model import chart_of
+from demi.render.clusters.chart.model import chart_of, name_position
 from demi.render.clusters.chart.story import format_story, format_with_chart
 from demi.render.clusters.value_story import has_value_story
 from demi.render.headline import list_needs_and_lead, state_violation
@@ -191,7 +191,11 @@ def _verdict(trace: Trace, plain: bool) -> str:
     """Return the line that names the violation and its step."""
     violation = trace.violation
     assert violation is not None
-    where = f"at step {violation.step + 1}" if len(trace) else "while starting"
+    where = (
+        f"at {name_position(chart_of(trace))} {violation.step + 1}"
+        if len(trace)
+        else "while starting"
+    )
     return f"{violation.severity.label} {safe(violation.group, plain)} {where}"
 
 

@@ -186,6 +186,7 @@ class Picture:
                 has_times=model.has_times and cells >= TIMED_CELLS_MIN,
                 names_code=model.has_notes and model.explanation.has_unusual_lines,
                 has_notes=model.has_notes,
+                unit=model.unit,
                 is_prose=model.is_prose,
             )
             for source in sources
@@ -291,7 +292,7 @@ class Picture:
         if spot.mark:
             said = f"{dots} {spot.folded} steps {WORDS[spot.mark]}, from {spot.step} on {dots}"
         else:
-            said = f"  {dots} {plural(spot.folded, 'step')}{'; x unfolds them' * selected} {dots}"
+            said = f"  {dots} {plural(spot.folded, self.model.unit)}{'; x unfolds them' * selected} {dots}"
         relation = "self" if selected else ""
         text = clip(
             self.marks.of(relation) + f"{spot.mark:<2}" + " " * (self._number + 1) + said,
@@ -351,9 +352,10 @@ def title(model: ViewerModel) -> tuple[str, str]:
         named = f"{'AB'[side]}: " if model.pairs else ""
         if model.pairs or not found:  # Otherwise the pane of the cause names it.
             parts.append(f"{named}{safe(about, plain)}")
-        parts.append(
-            "lines of its threads" if model.recorded else f"{len(facts.source)} steps{small}"
-        )
+        size = f"{len(facts.source)} {model.unit}s{small}"
+        if model.unit != "step":
+            size = f"{plural(model.explanation.story_length, 'step')}, {size}"
+        parts.append("lines of its threads" if model.recorded else size)
     if model.filter == OUTLINE:
         parts.append("folded")
     elif model.filter:
@@ -362,4 +364,4 @@ def title(model: ViewerModel) -> tuple[str, str]:
         known = sum(facts.known for facts in model.sides)
         parts.append(f"read {100 * known // max(1, sum(len(f.source) for f in model.sides))}%")
     side_name = f"{'AB'[model.side]} " if model.pairs else ""
-    return dot.join(parts), f"{side_name}step {model.step}/{model.steps}"
+    return dot.join(parts), f"{side_name}{model.unit} {model.step}/{model.steps}"

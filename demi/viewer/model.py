@@ -16,7 +16,7 @@ from demi.core.errors import TraceError, UsageError
 from demi.core.events import EventName, Kind
 from demi.render.cause import explanation_lines
 from demi.render.clusters.chart.drawing import ChartDrawing
-from demi.render.clusters.chart.model import Chart
+from demi.render.clusters.chart.model import Chart, name_position
 from demi.render.clusters.messages.lines import MessageLine
 from demi.render.explanation import Explanation
 from demi.render.outline import Outline, least_folded, outline, with_messages
@@ -155,6 +155,11 @@ class ViewerModel:
     def explanation(self) -> Explanation:
         """The cause, the inputs and the stacks of the trace in focus."""
         return self._explanation_of(self.side)
+
+    @property
+    def unit(self) -> str:
+        """The word for a row of the trace."""
+        return "step" if self.pairs else name_position(self.explanation.chart)
 
     @property
     def deciding_step(self) -> int:
@@ -467,7 +472,7 @@ class ViewerModel:
         shown = self._shown
         if self.filter != OUTLINE or not shown.decisive or not 0 < height < len(self.lines):
             return
-        kept = {self.step, *shown.reproducer}
+        kept = {self.step, *shown.reproducer, *shown.pinned}
         steps = [*dict.fromkeys([*sorted(kept), *shown.decisive])]
         for step in steps:
             # The violation has a line of its own below its step.
@@ -491,7 +496,7 @@ class ViewerModel:
         """Show the hidden steps at or after the selected row, or hide them again."""
         spot = self.selected_ref
         if self.filter != OUTLINE or spot is None:
-            self.note = "no steps are folded here"
+            self.note = f"no {self.unit}s are folded here"
             return
         kept = [0, *sorted(self._shown.steps), self.steps + 1]
         index = bisect_right(kept, spot.step)
@@ -500,7 +505,7 @@ class ViewerModel:
             self._expanded - between if between <= self._expanded else self._expanded | between
         )
         self._show_outline()
-        self.note = "" if between else "no steps are folded after this one"
+        self.note = "" if between else f"no {self.unit}s are folded after this one"
 
     def describe_repetition(self, step: int) -> str:
         """Return what the outline says about a step, such as the repeated ones that it stands for."""

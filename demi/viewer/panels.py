@@ -113,7 +113,7 @@ def _violation(model: ViewerModel, entry: Entry) -> Section | None:
     lines = [(safe(found.detail.text, plain, TEXT_MAX), "bad")]
     if found.detail.condition:
         lines.append((f"only if {safe(found.detail.condition, plain, TEXT_MAX)}", ""))
-    where = f"step {model.violating_step}" if model.violating_step else "while starting"
+    where = f"{model.unit} {model.violating_step}" if model.violating_step else "while starting"
     title = f"{found.severity.label} {safe(found.group, plain)} {where}"
     return Section(title, (*lines, *violation_details(model, is_whole=True)))
 
@@ -173,7 +173,9 @@ def _step(model: ViewerModel, entry: Entry) -> Section:
     cause = facts.cause(step)
     if cause:
         word = "sent" if name.kind == Kind.DELIVER else "armed"
-        lines.append((f"{word} in step {cause} by {safe(facts.entry(cause).id, plain)}", ""))
+        lines.append(
+            (f"{word} in {model.unit} {cause} by {safe(facts.entry(cause).id, plain)}", "")
+        )
     elif entry.is_external:
         lines.append(("external", "input"))
     lines += [
@@ -198,13 +200,21 @@ def _step(model: ViewerModel, entry: Entry) -> Section:
         for made in ids:
             later = effects.get(made)
             unread = model.is_reading
-            when = f" {to} step {later}" if later else "" if unread else f" {to} not in this trace"
+            when = (
+                f" {to} {model.unit} {later}"
+                if later
+                else ""
+                if unread
+                else f" {to} not in this trace"
+            )
             lines.append((f"{word} {safe(made, plain)}{when}", "" if later else "dim"))
             if made in undelivered:
                 said = brief(undelivered[made], 400, _glyphs(model).more, plain)
                 lines.append((f"  it holds {said}", "payload"))
     lines += [(f"loses {safe(gone, plain)}", "lost") for gone in losses(entry)]
-    return Section(f"step {step}  {safe(entry.id, plain)}", tuple(lines) or (("no effect", "dim"),))
+    return Section(
+        f"{model.unit} {step}  {safe(entry.id, plain)}", tuple(lines) or (("no effect", "dim"),)
+    )
 
 
 def _state(model: ViewerModel, entry: Entry) -> Section | None:
@@ -237,7 +247,7 @@ def _state(model: ViewerModel, entry: Entry) -> Section | None:
             text = f"{glyphs.involved} {safe(field, plain)} {was}{format_value(value)}"
             style = "changed"
         lines.append((text, style))
-    title = f"{node} after step {step}" + ("" if changes else ", nothing changed")
+    title = f"{node} after {model.unit} {step}" + ("" if changes else ", nothing changed")
     return Section(title, tuple(lines) or (("shows nothing", "dim"),))
 
 
@@ -281,7 +291,7 @@ def _invariants(model: ViewerModel, entry: Entry) -> Section:
         )
     if not lines:
         lines.append(("the trace names none", "dim"))
-    return Section("invariants after the step", tuple(lines))
+    return Section(f"invariants after the {model.unit}", tuple(lines))
 
 
 def _removal_section(model: ViewerModel, entry: Entry) -> Section | None:

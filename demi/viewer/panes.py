@@ -164,7 +164,7 @@ def source_content(model: ViewerModel, cells: int, height: int, scrolled: int) -
     frames = frames_of_step(model)
     plain = model.plain
     if not frames:
-        text = "The trace has no source line for this step."
+        text = f"The trace has no source line for this {model.unit}."
         deciding = model.explanation.deciding
         text += " Press ! for the cause." if deciding and deciding.frames else ""
         return Content("", [styled_row(line, "dim") for line in wrap_text(text, cells, "", "")])

@@ -197,6 +197,8 @@ class Workspace:
             tabs = [f"{PANES.index(tab) + 1} {tab}" for tab in box.tabs]
             corner = f" {edge} ".join([f"{below} more"] * (below > 0) + tabs)
         name = f" {PANES.index(box.pane) + 1} {'' if box.pane == CAUSE else box.pane + ' '}"
+        if box.pane == STEPS and model.unit != "step":  # `2 steps` would read as their number.
+            name = f" [{PANES.index(STEPS) + 1}] "
         corner = f" {corner} " if corner and width(corner) + len(name) + 12 < cells else ""
         heading = clip(content.title, cells - len(name) - width(corner) - 3, more)
         heading += " " if heading else ""

@@ -20,6 +20,7 @@ def classify():
     for second in range(5):
         classify(second, "n1", TIMER, "n2", "n3")
     assert classifier.silence_seconds == 2.5
+    classify.note_fault = classifier.note_fault
     return classify
 
 
@@ -48,6 +49,16 @@ def test_a_server_that_polls_the_others_campaigns_only_once_the_leader_is_silent
     assert classify(8, "n2", TIMER, "n1") is None  # It asks one after the other.
     assert classify(8, "n2", "n1", "n3") is None
     assert classify(9, "n2", TIMER, "n1", "n3").kind is StepKind.CAMPAIGNS
+
+
+def test_a_request_can_wake_a_server_whose_election_timeout_is_due(classify):
+    classify(4, "n2", "n1", "n1")
+    assert classify(4.2, "n2", "client", "n1", "n3") is None
+    classify.note_fault()
+    assert classify(4.5, "n2", "client", "n1", "n3") is None  # Its leader is not overdue yet.
+    assert classify(6, "n2", "client", "n1") is None
+    assert classify(6, "n2", "client", "n1", "n3").kind is StepKind.CAMPAIGNS
+    assert classify(6, "n3", "n2", "n2").kind is StepKind.VOTES
 
 
 def test_a_leader_is_not_counted_again_without_a_fault():

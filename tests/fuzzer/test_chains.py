@@ -1,5 +1,6 @@
 """Chains on the Raft store of the benchmark, and on a cluster that has no failover."""
 
+import re
 import shutil
 import subprocess
 from dataclasses import replace
@@ -128,7 +129,10 @@ def test_a_chain_is_minimized_to_a_few_moves_and_told_in_roles(store):
         rows = [event.text for event in tell_story(told)]
         cues = (one.external().cue for one in chart.trace if one.is_external)
         for cue in (one for one in cues if one and isinstance(one.after, AtStep)):
-            assert any(f"{cue.actor} {cue.after.kind}" in row for row in rows)
+            assert any(
+                re.search(rf"{cue.actor} (sends|answers|connects|logs)", row) for row in rows
+            )
+            assert not any(f"{cue.actor} {cue.after.kind}" in row for row in rows)
 
 
 @pytest.mark.slow

@@ -161,7 +161,7 @@ def test_no_step_is_marked_if_the_unchanged_script_passes(silent, tmp_path, monk
 def test_a_search_keeps_its_budget_and_minimize_tests_the_rest(silent, tmp_path, monkeypatch):
     monkeypatch.setattr(steps, "DEFAULT_STEPS", 0)
     limited = sequence_of(minimize_again(silent, tmp_path, tests_all_steps=False).trace)
-    assert limited.tested == 2 and "steps were not tested" in limited.untested
+    assert limited.tested == 2 and "events were not tested" in limited.untested
     whole = sequence_of(minimize_again(silent, tmp_path).trace)
     assert whole == sequence_of(silent.best.trace) and not whole.untested
 
@@ -274,4 +274,4 @@ def test_the_experiments_take_no_more_steps_than_their_budget(silent, tmp_path, 
     monkeypatch.setattr(steps.StepTester, "_can_afford", lambda *estimate: True)
     monkeypatch.setattr(steps.Experimenter, "run_series", note_steps_left)
     sequence = sequence_of(minimize_again(silent, tmp_path, tests_all_steps=False).trace)
-    assert min(left) == 0 and "steps were not tested" in sequence.untested
+    assert min(left) == 0 and "events were not tested" in sequence.untested

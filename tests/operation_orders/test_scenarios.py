@@ -71,7 +71,7 @@ def test_all_outcomes_are_listed_with_a_trace_of_each(found):
     traces = [load(cluster.folder / one["saved"]) for one in listed["outcomes"]]
     assert [trace.violation is not None for trace in traces] == [False, False, True]
     rows = [one.text for one in tell_story(chart_of(traces[2]))]
-    assert sum("late from primary to a: datagram copy x" in row for row in rows) == 1
+    assert sum("late from primary to a: copy x" in row for row in rows) == 1
     assert cluster.demi(f"view {listed['outcomes'][1]['saved']}") == 0
 
 

@@ -65,9 +65,7 @@ def test_a_real_cluster_has_its_leaders_its_first_wrong_read_and_a_short_ticket(
 def test_the_readme_and_the_manual_show_a_real_report():
     printed = screen(load(Path(__file__).with_name("jetstream_steps.jsonl.gz")), ())
     assert printed in (ROOT / "docs/findings/reading-a-finding.md").read_text("utf-8")
-    excerpt = (ROOT / "README.md").read_text("utf-8").split("```text\n")[1].split("\n```")[0]
-    steps, ending = excerpt.split("\n...\n")
-    assert printed.startswith(steps) and printed.endswith(ending)
+    assert printed in (ROOT / "README.md").read_text("utf-8")
 
 
 @pytest.mark.slow

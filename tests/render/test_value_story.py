@@ -50,7 +50,7 @@ def test_faults_arrivals_and_elections_are_told_in_order():
         Entry("n3!clock#1", log=("12:00:01 [INF] n3 became leader",)),
     ) == [
         (2, "the link between n1 and n2 is cut until step 4"),
-        (3, "the messages from n1 to n3 are held back until step 8"),
+        (3, "the messages from n1 to n3 are blocked until step 8"),
         (5, "700001 first reaches n2, in append from n1"),
         (7, "the client logs: n1 add(700001) ok"),
         (9, "n3 logs: n3 became leader"),

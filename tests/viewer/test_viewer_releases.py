@@ -10,6 +10,7 @@ from viewing import ROOT, Session, drive
 from demi.cli.commands.view import ViewRequest
 from demi.export.registry import FORMATS
 from demi.export.steps import Source
+from demi.render.clusters.chart.model import name_position
 from demi.render.explanation import UNKNOWN_CAUSE, Explanation
 from demi.render.headline import describe_needs, has_earned_place
 from demi.render.threads import thread_trace
@@ -43,11 +44,12 @@ def test_it_opens_on_its_cause_or_says_that_it_knows_none(
             opening if opening and has_earned_place(deciding) else explanation.chart.failing_step
         )
     expected = [trace.violation.severity.label, cause] if trace.violation else []
+    size = f" {name_position(explanation.chart)}s "
 
     async def play(session: Session) -> None:
         text = session.text()
         assert text.isascii()
-        assert [part for part in (*expected, " steps ", " q quit ") if part not in text] == []
+        assert [part for part in (*expected, size, " q quit ") if part not in text] == []
         if opening:
             assert session.model.step == opening
 

@@ -64,10 +64,10 @@ def watch(
         str, typer.Option(help="Watch only these numbered steps of the story.", metavar="N[-M]")
     ] = "",
     first: Annotated[
-        int, typer.Option("--from", help="Watch from this step of the trace on.", min=0)
+        int, typer.Option("--from", help="Watch from this event of the trace on.", min=0)
     ] = 0,
     last: Annotated[
-        int | None, typer.Option("--to", help="Watch up to this step of the trace.", min=1)
+        int | None, typer.Option("--to", help="Watch up to this event of the trace.", min=1)
     ] = None,
     limit: Annotated[
         int | None,

@@ -4,7 +4,7 @@ A step *broadcasts* if it sends to another server than the one whose message has
 
 | Kind | The step |
 |---|---|
-| Campaigns | A timer makes a server broadcast, which has been silent for longer than a heartbeat allows. |
+| Campaigns | A timer or a request makes a server broadcast, after a longer silence than a leader's. |
 | Takes over | A message makes such a server broadcast, or the server logs that it leads. |
 | Proposes | A request or a message makes a server broadcast that has done so lately. |
 | Sends a heartbeat | A timer does. |
@@ -16,7 +16,7 @@ Where servers do not log who leads, a campaign or a takeover must go to two serv
 that hears from no leader. The rest is routine work, such as asking the others in turn who leads.
 
 The names are those of consensus protocols, but a step gets one by its shape alone. A wrong one costs a search
-only its aim, and never decides a verdict.
+only its aim. It never decides a verdict, and no story tells it.
 """
 
 from __future__ import annotations
@@ -66,20 +66,6 @@ class _Broadcast:
     responders: set[str] = field(default_factory=set)
 
 
-_WITH_SOURCE = {
-    StepKind.VOTES: "for {source}",
-    StepKind.TAKES_OVER: "with the response of {source}",
-    StepKind.ACKNOWLEDGES: "a message of {source}",
-    StepKind.CONFIRMS: "an operation after a message of {source}",
-}
-
-
-def describe_step(kind: StepKind, actor: str, source: str) -> str:
-    """Return a sentence such as `n3 votes for n2`."""
-    rest = _WITH_SOURCE.get(kind, "").format(source=source) if source else ""
-    return f"{actor} {kind} {rest}".rstrip()
-
-
 def is_cut_off(server: str, servers: Collection[str], faults: Sequence[Fault]) -> bool:
     """Return whether no message of a server can reach another one."""
     unreachable = {server}
@@ -101,6 +87,7 @@ class StepClassifier:
         self._sources: dict[str, str] = {}
         self._led_at: dict[str, float] = {}
         """When each server has last heard from one that behaves like a leader."""
+        self._unled_since_fault: set[str] = set()
         self._beats = defaultdict[str, deque[float]](lambda: deque(maxlen=KEPT_HEARTBEATS))
         self._heartbeat_seconds = DEFAULT_HEARTBEAT_SECONDS
         self._has_had_fault = self.knows_heartbeat = False
@@ -112,6 +99,7 @@ class StepClassifier:
 
     def note_fault(self) -> None:
         self._has_had_fault = True
+        self._unled_since_fault = set(self.servers)
 
     def note_stop(self, server: str) -> None:
         self._latest.pop(server, None)
@@ -125,11 +113,14 @@ class StepClassifier:
             self._sources[server] = cause
             if self._is_leading(cause, now):
                 self._led_at[server] = now
+                self._unled_since_fault.discard(server)
         peers = self.servers.intersection(receivers) - {server}
         if output.is_claim:
             kind: StepKind | None = StepKind.TAKES_OVER
         elif peers - {cause}:
             kind = self._classify_broadcast(server, cause, now, output.has_earlier_claim)
+            if kind is None and self._has_timed_out(server, cause, peers, now):
+                kind = StepKind.CAMPAIGNS
             is_election = kind in (StepKind.CAMPAIGNS, StepKind.TAKES_OVER)
             if (
                 is_election
@@ -147,8 +138,20 @@ class StepClassifier:
             kind = self._classify_response(server, cause, now, bool(peers), output.has_lines)
         return None if kind is None else ServerStep(kind, server, self._sources.get(server, ""))
 
+    def _has_timed_out(self, server: str, cause: str, peers: Collection[str], now: float) -> bool:
+        """Return whether a request has woken a server whose election timeout was due.
+
+        A server that only passes the request on sends it to one other, or still hears from its leader.
+        """
+        is_request = cause not in self.servers
+        has_lost_leader = self.knows_heartbeat and server in self._unled_since_fault
+        return is_request and has_lost_leader and not self._is_routine(server, peers, now)
+
     def _is_routine(self, server: str, peers: Collection[str], now: float) -> bool:
-        return len(peers) < 2 or now - self._led_at.get(server, -inf) < self.silence_seconds
+        # Requests can postpone heartbeats, whose learned pace is then too slow. So less silence will do
+        # if it has lasted since a fault.
+        silence = self.silence_seconds / (2 if server in self._unled_since_fault else 1)
+        return len(peers) < 2 or now - self._led_at.get(server, -inf) < silence
 
     def _is_leading(self, server: str, now: float) -> bool:
         latest = self._latest[server]

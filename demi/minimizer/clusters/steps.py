@@ -77,7 +77,7 @@ FIRST_START_SECONDS = 0.5
 """A start goes on after its first wait, in threads and timers. The number is a guess."""
 DEFAULT_STEPS = 4000
 """After a search, repeating the faults takes at most so many steps of its own (`causal_sequences.py`)."""
-NOT_TESTED = "the other steps were not tested, to save time; demi minimize tests them"
+NOT_TESTED = "the other events were not tested, to save time; demi minimize tests them"
 SHORT_RUN_STEPS = 500
 """In a run with no more steps after its first fault, the writes of every step are located."""
 CHANGED_BY_WATCHING = (

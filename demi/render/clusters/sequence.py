@@ -20,7 +20,7 @@ from demi.render.clusters.value_story import cited_values
 from demi.render.payloads import summarize_binary
 from demi.render.sites import bare_place, location_of
 from demi.trace.clusters.sequence import CausalSequence, Evidence, SequenceRow, sequence_of
-from demi.trace.locations import bare_function
+from demi.trace.locations import SourceLine, bare_function
 from demi.trace.message_details import content_of, list_undelivered
 from demi.trace.message_names import message_name
 from demi.trace.model import Entry, Trace
@@ -144,13 +144,18 @@ def describe_story_rows(chart: Chart, with_times: bool = True) -> dict[int, list
 
 
 def _locate_response(entry: Entry) -> str:
-    """Return the project's line that has sent what a client gets in a step, or ""."""
+    frame = find_responding_frame(entry)
+    return f"{PurePosixPath(frame.file).name}:{frame.line}" if frame else ""
+
+
+def find_responding_frame(entry: Entry) -> SourceLine | None:
+    """Return the project's line that has sent what a client gets in a step."""
     sender = location_of(entry, SENT) if entry.name.node == WORKLOAD_CLIENT else None
     own = [
         frame for frame in (sender.frames if sender else ()) if frame.line and not frame.external
     ]
     named = [frame for frame in own if bare_function(frame) == message_name(entry)]
-    return next((f"{PurePosixPath(one.file).name}:{one.line}" for one in named or own), "")
+    return next(iter(named or own), None)
 
 
 def _describe(trace: Trace, row: SequenceRow) -> Iterator[str]:

@@ -116,7 +116,8 @@ class TriggerWatch:
         if server not in servers or not (step.sent or step.cut_off or step.log):
             return None
         is_transport = message and (message.label in _WITHOUT_DATA or message.label == CONNECT)
-        if is_transport and not output.is_claim:
+        # A client's connection can wake a server whose timer is due.
+        if is_transport and message and message.sender in servers and not output.is_claim:
             return None
         sent = (one for one in step.sent if one not in step.lost)
         receivers = {world.names[one[1]] for one in sent if world.label(one) not in _WITHOUT_DATA}

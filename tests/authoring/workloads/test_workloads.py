@@ -96,7 +96,7 @@ def test_a_loss_is_reduced_to_one_restart_and_its_story_is_shown():
     assert found.best.violation.fingerprint == found.run.violation.fingerprint
     value = found.best.violation.detail.text.split()[0]
     shown = [line for lines in outline(trace).notes.values() for line in lines]
-    assert all(any(part in line for line in shown) for part in ("add(a)", f"(a = {value})"))
+    assert any(f"add({value}) on" in line or f"with add({value})" in line for line in shown)
     assert len(outline(trace).steps) <= 25 and shown[0].startswith(("!", "="))
     told = [site.what.partition(": ")[2] for site in find_cause(trace).sites]
     ending = "crashes" if stop == "ext:crash(n1)" else "gets SIGTERM"

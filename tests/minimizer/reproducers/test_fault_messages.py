@@ -64,7 +64,7 @@ def test_a_datagram_over_a_cut_link_is_a_row(tmp_path):
     (row,) = (event.text.strip() for event in tell_story(chart) if event.rank is Rank.MESSAGE)
     assert row.startswith("lost from ") and row.endswith(f"copy parcel-{value}")
     (early,) = (one for one in cluster.messages if one.get("about") == "story")
-    assert row in early["story"] and any("add(c)" in text for text in early["story"])
+    assert row in early["story"] and any(f"add({value})" in text for text in early["story"])
     arrows = [line for lines in describe_messages(chart).lines.values() for line in lines]
     assert any(line.missed and f"parcel-{value}" in line.text for line in arrows)
 

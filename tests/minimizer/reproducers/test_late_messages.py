@@ -1,6 +1,7 @@
 """A run that needs an order of messages is minimized to the late ones, and its story names them."""
 
 import json
+import re
 from dataclasses import replace
 
 import pytest
@@ -96,9 +97,7 @@ def make_cluster(folder, defect="reads locally"):
 def check_story(trace):
     write, late, read = (one.text for one in tell_story(chart_of(trace)) if one.number)
     assert write.startswith("1. write(") and write.endswith("on primary: ok")
-    assert late.startswith("2. late from primary to replica: datagram copy ") and late.endswith(
-        " a"
-    )
+    assert re.fullmatch(r"2\. late from primary to replica: copy .* \d{6}", late)
     assert read.startswith("3. replica read(")
     assert describe_needs(trace).endswith("; one late message")
     assert reproducer_of(trace).overtaking is None
@@ -163,7 +162,7 @@ def test_a_run_that_departs_from_the_default_order_is_minimized(tmp_path, monkey
         reordered = record(subject, kept, found.header.seed, strategy="explore")
         if scenario == "listed":
             rows = [one.text for one in tell_story(chart_of(reordered))]
-            assert sum("late from primary to replica: datagram copy" in row for row in rows) == 1
+            assert sum("late from primary to replica: copy" in row for row in rows) == 1
         check_story(minimize(subject, reordered, tests_all_steps=False).trace)
 
 

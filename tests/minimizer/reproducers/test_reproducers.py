@@ -31,17 +31,18 @@ def lost_write(tmp_path_factory):
 def test_the_story_is_the_whole_reproducer(lost_write):
     _, trace = lost_write
     *steps, last = list_steps(trace)
+    (value,) = trace.violation.detail.evidence.values
     assert steps == [
         "1. n1 crashes, and restarts at once",
-        "2. add(a) on n1: ok",
-        "3. read() on n1: has a",
+        f"2. add({value}) on n1: ok",
+        f"3. read() on n1: has {value}",
         "4. n1 crashes, and restarts at once",
     ]
-    assert last.startswith("5. n1 read(): - a  missing")
+    assert last.startswith(f"5. n1 read(): - {value}  missing")
     assert describe_needs(trace).startswith("two crashes; 2 operations, of ")
     assert trace.violation.detail.text.endswith("no progress for 4 virtual seconds")
     short = [row.text for row in format_story(chart_of(trace), 80, 5)]
-    assert len(short) == 5 and all(step in "".join(short) for step in steps)
+    assert [row[10:] for row in short[1:5]] == steps
     assert "start: " in short[0] and "confirmed: " in short[-1]
 
 

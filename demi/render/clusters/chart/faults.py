@@ -36,8 +36,8 @@ _NOUNS = {
 }
 _ISOLATIONS = {
     kinds.CUT: "{node} is isolated",
-    kinds.SILENT_CUT: "{node} is silently isolated",
-    kinds.CUT_ONE_WAY: "the messages from {node} to the others are held back",
+    kinds.SILENT_CUT: "{node} is isolated, and its packets are dropped",
+    kinds.CUT_ONE_WAY: "the messages from {node} to the others are blocked",
 }
 _TOGETHER_SECONDS = 0.01
 """The cuts of an isolation may heal so far apart. It is a guess, well below the usual heartbeats."""

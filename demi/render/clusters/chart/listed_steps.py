@@ -1,4 +1,4 @@
-"""Put the operations and waits of a reproducer into words, with short names for the values."""
+"""Put the operations and waits of a reproducer into words."""
 
 from __future__ import annotations
 
@@ -6,14 +6,12 @@ import re
 from collections import Counter
 from collections.abc import Iterator
 from itertools import groupby, pairwise
-from string import ascii_lowercase
 from typing import NamedTuple
 
 from demi.core.clusters.client_lines import BEGINS, FAILS, FIRST_GIVEN_VALUE, OK, parse_ranges
 from demi.core.clusters.cues import AtStep
 from demi.core.clusters.operations import Call, list_scalars
 from demi.core.formatting import plural
-from demi.faults.clusters.step_kinds import describe_step
 from demi.faults.recognize import is_repair
 from demi.history.clusters.reproducer import (
     INSTANT_SECONDS,
@@ -38,16 +36,15 @@ class Sentence(NamedTuple):
 
 
 def describe_wait(step: WaitStep) -> str:
-    if step.cue is not None and isinstance(step.cue.after, AtStep):
-        return describe_step(step.cue.after.kind, step.cue.actor, step.cue.source)
-    if step.cue is not None and step.cue.earlier:
-        triggers = dict.fromkeys(str(one.after) for one in (*step.cue.earlier, step.cue))
-        return f"wait for {', and then for '.join(triggers)}"
-    return f"wait for {step.event}" if step.event else f"wait until {step.leader} is elected"
+    """Return the sentence on a wait for a log line or a message."""
+    cues = (*step.cue.earlier, step.cue) if step.cue else ()
+    # The kind of a step is only a guess.
+    events = (f"{cue.actor} to act" if isinstance(cue.after, AtStep) else cue.after for cue in cues)
+    return f"wait for {', and then for '.join(dict.fromkeys(map(str, events))) or step.event}"
 
 
 class ListedSteps:
-    """The sentences on one run. `names` has a letter for each value that they mention."""
+    """The sentences on one run. `values` has the written values that they mention."""
 
     def __init__(self, chart: Chart, reproducer: Reproducer) -> None:
         self._chart = chart
@@ -62,11 +59,7 @@ class ListedSteps:
             for value in list_scalars(call.arguments)
             if isinstance(value, int) and value >= FIRST_GIVEN_VALUE
         )
-        letters = (one for one in ascii_lowercase if one not in chart.trace.header.nodes)
-        self.names = dict(zip(dict.fromkeys(values), letters, strict=False))
-
-    def shorten(self, text: str) -> str:
-        return re.sub(r"\b\d{6}\b", lambda found: self.names.get(int(found[0]), found[0]), text)
+        self.values = [*dict.fromkeys(values)]
 
     def _group_calls(self) -> Iterator[list[Call]]:
         def is_plain(step: object) -> bool:
@@ -86,11 +79,9 @@ class ListedSteps:
         earlier = [call for call in chart.operations if call.first_step <= start.position]
         text = f"start: {plural(len(earlier), 'operation')}"
         if cited := [call.text for call in earlier if call.began in self._cited]:
-            text += f", with {self.shorten(cited[-1])}"
+            text += f", with {cited[-1]}"
         if leaders := chart.list_leaders(start.position + 1):
             text += f"; {leaders[-1]} leads"
-        if legend := ", ".join(f"{name} = {value}" for value, name in self.names.items()):
-            text += f"  ({legend})"
         return Sentence(start.position, text)
 
     def describe_confirmation(self) -> Iterator[Sentence]:
@@ -127,7 +118,7 @@ class ListedSteps:
         text = OK if call.result is None else call.response.strip('"')
         if isinstance(call.result, str) and _RANGES.fullmatch(call.result):
             runs = parse_ranges(call.result)
-            present = [name for one, name in self.names.items() if any(one in run for run in runs)]
+            present = [str(value) for value in self.values if any(value in run for run in runs)]
             text = f"has {join_words(present)}" if present else OK
         text = text if len(text) <= RESULT_CELLS else f"{text[:RESULT_CELLS]}..."
         overlaps = any(call.first_step < one.position < call.step for one in self._reproducer.steps)
@@ -135,14 +126,15 @@ class ListedSteps:
         return f"{text} after {seconds:.2f} s" if overlaps and seconds > INSTANT_SECONDS else text
 
     def describe_waits(self) -> Iterator[Sentence]:
-        """Yield the waits, except those that are told as the duration of a fault."""
+        """Yield the waits, except those for a server's step, and those told as the duration of a fault."""
         chart = self._chart
         reproducer = self._reproducer
         told = [fault for fault in chart.faults if not self.has_own_repair(fault)]
         reading = ", while the clients read" if reproducer.keeps_reading else ""
         for earlier, step in pairwise([reproducer.start, *reproducer.steps, reproducer.end]):
             if isinstance(step, WaitStep):
-                yield Sentence(step.position, describe_wait(step))
+                if step.event is not None:
+                    yield Sentence(step.position, describe_wait(step))
                 continue
             seconds = step.seconds - earlier.seconds
             is_told = any(one.step < step.position <= one.repair_step for one in told)
@@ -155,6 +147,10 @@ class ListedSteps:
         repairs = (one.position for one in self._reproducer.injections if is_repair(one.external))
         if fault.repair_step not in repairs:
             return False
+        if self._chart.wrong is not None:
+            call = self._chart.wrong.operation
+            if call.first_step < fault.repair_step and fault.step < call.step:
+                return True
         times = self._chart.times
         first = times[fault.step] + INSTANT_SECONDS
         last = times[fault.repair_step] - INSTANT_SECONDS
@@ -165,6 +161,6 @@ class ListedSteps:
         )
 
 
-def name_values(chart: Chart) -> dict[int, str]:
-    """Return the short names that the story gives to written values."""
-    return ListedSteps(chart, chart.reproducer).names if chart.reproducer else {}
+def list_told_values(chart: Chart) -> list[int]:
+    """Return the written values that the story of a reproducer mentions."""
+    return ListedSteps(chart, chart.reproducer).values if chart.reproducer else []

@@ -179,6 +179,11 @@ def chart_of(trace: Trace) -> Chart | None:
     return chart
 
 
+def name_position(chart: Chart | None) -> str:
+    """Return what a screen calls a position in a run. Beside a numbered story, only that has steps."""
+    return "event" if chart and chart.reproducer else "step"
+
+
 def _make_chart(trace: Trace) -> Chart | None:
     violation = trace.violation
     servers = list_servers(trace)

@@ -19,12 +19,13 @@ from demi.core.error_lines import find_first_error
 from demi.core.formatting import plural
 from demi.core.invariant import CRASH
 from demi.core.log_lines import classify_line
+from demi.faults.clusters.leader_terms import Term
 from demi.faults.clusters.plan_recorder import RARE_COUNT
 from demi.faults.clusters.point_remarks import REMARK
-from demi.faults.clusters.step_kinds import describe_step
 from demi.faults.kinds import Role
 from demi.faults.recognize import kind_of_entry
 from demi.faults.sentences import describe
+from demi.history.clusters.reproducer import INSTANT_SECONDS, WaitStep
 from demi.history.workloads import announcements
 from demi.render.cells import Row, clip, join_rows, safe, styled_row
 from demi.render.clusters.chart.faults import FaultPeriod, join_words
@@ -33,9 +34,11 @@ from demi.render.clusters.chart.listed_steps import ListedSteps, Sentence
 from demi.render.clusters.chart.model import Chart
 from demi.render.clusters.chart.points import PROGRAM_ENDED
 from demi.render.clusters.log_messages import message_of
+from demi.render.clusters.messages.observed_steps import ObservedSteps, find_awaited_step
 from demi.render.clusters.messages.story_rows import (
-    describe_fault_messages,
     describe_late_messages,
+    describe_lost_messages,
+    describe_messages_before_faults,
     has_chosen_order,
 )
 from demi.render.clusters.value_story import find_unsynced
@@ -47,6 +50,7 @@ ERROR_CELLS = 70
 ERROR_ROWS = 3
 TRANSACTION_CELLS = 64
 MAX_WRITES = 3
+MAX_SENT_ROWS = 3
 _OTHER_WORKER = "another worker reads it"
 """The machine adds this remark to a server's log, also after each restart."""
 
@@ -89,9 +93,8 @@ def tell_story(chart: Chart) -> list[StoryEvent]:
         return _tell_reproducer(chart, ListedSteps(chart, chart.reproducer))
     wrong = chart.wrong and chart.wrong.operation
     writes = [one for one in chart.causes if one is not wrong][-MAX_WRITES:]
+    roles = [*_describe_leaders(chart), *_describe_used_servers(chart)]
     events = [
-        *_describe_leaders(chart),
-        *_describe_used_servers(chart),
         *(StoryEvent(step, Rank.WRITE, text) for step, text in follow_job(chart)),
         *_describe_faults(chart),
         *_describe_inputs(chart),
@@ -99,14 +102,18 @@ def tell_story(chart: Chart) -> list[StoryEvent]:
         *_describe_clues(chart, writes),
     ]
     if chart.trace.header.parent:
-        messages = describe_fault_messages(chart)
-        events += (StoryEvent(step, Rank.MESSAGE, text) for step, text in messages)
-        events += *_describe_cues(chart), *_describe_late_messages(chart)
+        events += _as_messages(describe_messages_before_faults(chart))
+        events += _describe_awaited_steps(chart, _list_cued_waits(chart), roles)
+        events += _as_messages(describe_lost_messages(chart))
+        events += _describe_late_messages(chart)
+    else:
+        events = [*roles, *events]
     detail = chart.trace.violation.detail
     if detail.evidence is not None and detail.evidence.symptom == ISOLATION:
         events += _describe_transactions(chart, detail.evidence, detail.rows)
     else:
-        events += [*(_describe_write(chart, write) for write in writes), _describe_failure(chart)]
+        events += (_describe_write(chart, write) for write in writes)
+        events += _describe_failure(chart, events)
     return sorted(events, key=lambda event: event.step)
 
 
@@ -119,7 +126,13 @@ def _tell_reproducer(chart: Chart, listed: ListedSteps) -> list[StoryEvent]:
     assert chart.trace.violation is not None
     detail = chart.trace.violation.detail
     anomaly = detail.evidence if detail.evidence and detail.evidence.symptom == ISOLATION else None
+    assert chart.reproducer is not None
+    start = listed.describe_start()
+    roles = [*_describe_leaders(chart), *_describe_used_servers(chart)]
+    waits = [step for step in chart.reproducer.steps if isinstance(step, WaitStep)]
     events = [
+        *_as_messages(describe_messages_before_faults(chart)),
+        *_describe_awaited_steps(chart, waits, roles),
         *(StoryEvent(step, Rank.WRITE, text) for step, text in follow_job(chart)),
         *_describe_faults(chart, listed),
         *_describe_inputs(chart),
@@ -129,26 +142,25 @@ def _tell_reproducer(chart: Chart, listed: ListedSteps) -> list[StoryEvent]:
         *_describe_announcement(chart),
     ]
     if anomaly is None:
-        events.append(_describe_failure(chart))
+        events += _describe_failure(chart, events, start.step)
     else:
         events += _describe_transactions(chart, anomaly, detail.rows)
-    start = listed.describe_start()
-    elections = {event.step for event in events}
-    roles = *_describe_leaders(chart), *_describe_used_servers(chart)
-    events += (one for one in roles if one.step > start.step and one.step not in elections)
-    events += (one for one in _describe_clues(chart, chart.causes[-1:]) if one.step > start.step)
-    messages = describe_fault_messages(chart)
-    events += (StoryEvent(step, Rank.MESSAGE, text) for step, text in messages if step > start.step)
+    events += _describe_clues(chart, chart.causes[-1:])
+    events += _as_messages(describe_lost_messages(chart))
+    events = [one for one in events if one.step > start.step or one.rank <= Rank.WRITE]
     numbers = count(1)
     told = as_needed([start])
     for event in sorted(events, key=lambda event: event.step):
         is_step = event.rank < Rank.FAILURE or (event.rank is Rank.FAILURE and anomaly is None)
         number = next(numbers) if is_step else 0
         label = f"{number}. " if number else "   "
-        more = [" " * len(label) + listed.shorten(line) for line in event.more]
-        text = label + (event.text if event.rank is Rank.MESSAGE else listed.shorten(event.text))
-        told.append(event._replace(text=text, more=more, number=number))
+        more = [" " * len(label) + line for line in event.more]
+        told.append(event._replace(text=label + event.text, more=more, number=number))
     return sorted([*told, *as_needed(listed.describe_confirmation())], key=lambda one: one.step)
+
+
+def _as_messages(sentences: Iterable[Sentence]) -> list[StoryEvent]:
+    return [StoryEvent(step, Rank.MESSAGE, text) for step, text in sentences]
 
 
 def _describe_late_messages(chart: Chart) -> Iterator[StoryEvent]:
@@ -156,16 +168,46 @@ def _describe_late_messages(chart: Chart) -> Iterator[StoryEvent]:
     return (StoryEvent(step, rank, text) for step, text in describe_late_messages(chart))
 
 
-def _describe_cues(chart: Chart) -> Iterator[StoryEvent]:
-    """Yield the steps of the servers for which faults and inputs have waited."""
+def _list_cued_waits(chart: Chart) -> Iterator[WaitStep]:
+    """Yield the waits for a kind of step in a run without a list of steps."""
     previous = None
-    for step, entry in enumerate(chart.trace.entries):
+    for position, entry in enumerate(chart.trace.entries):
         cue = entry.external().cue if entry.is_external else None
         if cue is not None and isinstance(cue.after, AtStep) and cue.step != previous:
-            yield StoryEvent(
-                step, Rank.NEEDED, describe_step(cue.after.kind, cue.actor, cue.source)
-            )
+            yield WaitStep.for_cue(cue, chart.times[position], position)
             previous = cue.step
+
+
+def _describe_awaited_steps(
+    chart: Chart, waits: Iterable[WaitStep], roles: Sequence[StoryEvent]
+) -> list[StoryEvent]:
+    """Return the changes of `roles`, and what the servers have done in the steps for which a run waits."""
+    told = {event.step: event for event in roles}
+    claims = {term.first + 1 for term in chart.terms if _is_claimed(term)}
+    waits = [wait for wait in waits if wait.event is None]
+    observed = ObservedSteps(chart) if any(wait.cue for wait in waits) else None
+    sent = []
+    for wait in waits:
+        if observed and wait.cue and isinstance(wait.cue.after, AtStep):
+            step = find_awaited_step(chart, wait.cue, wait.position + 1)
+            if step and not (step in claims and step in told):
+                first, *more = observed.describe(step)[:MAX_SENT_ROWS]
+                sent.append(StoryEvent(step, Rank.NEEDED, first, more))
+                continue
+        else:
+            own = (
+                term.first + 1 for term in (*chart.terms, *chart.used) if term.node == wait.leader
+            )
+            step = max((step for step in own if step <= wait.position), default=0)
+        if step in told:
+            told[step] = told[step]._replace(rank=Rank.NEEDED)
+        else:
+            sent.append(StoryEvent(wait.position, Rank.NEEDED, f"wait for {wait.leader}"))
+    return [*told.values(), *sent]
+
+
+def _is_claimed(term: Term) -> bool:
+    return term.evidence.startswith("logs ")
 
 
 def _describe_announcement(chart: Chart) -> Iterator[StoryEvent]:
@@ -194,11 +236,12 @@ def _describe_leaders(chart: Chart) -> Iterator[StoryEvent]:
         step = term.first + 1
         if term.end + 1 < first_fault or chart.times[step] > chart.window.end:
             continue
-        text = f"{term.node} leads again" if term.node in have_led else f"{term.node} leads"
+        text = f"{term.node} {'logs that it leads' if _is_claimed(term) else 'leads'}"
+        text += " again" if term.node in have_led else ""
         if rivals := [one.node for one in chart.terms if one.first < term.first < one.end]:
-            text += f", and so does {rivals[0]}"
+            text += f", while {rivals[0]} still does"
         have_led.add(term.node)
-        evidence = ", by its log" if term.evidence.startswith("logs ") else f": it {term.evidence}"
+        evidence = "" if _is_claimed(term) else f": it {term.evidence}"
         is_context = step < first_fault or step > chart.failing_step
         # A short screen drops the first leader, so the next one repeats how it is known.
         text += evidence if evidence != last_evidence else ""
@@ -213,7 +256,7 @@ def _describe_used_servers(chart: Chart) -> Iterator[StoryEvent]:
             yield StoryEvent(term.first + 1, rank, f"{term.node} {term.evidence}")
 
 
-def _name_with_role(chart: Chart, node: str, step: int, *, names_followers: bool) -> str:
+def _name_with_role(chart: Chart, node: str, step: int) -> str:
     leaders = chart.list_leaders(step)
     if any(term.node == node and term.first < step - 1 <= term.end for term in chart.used):
         return f"{node} (used by the clients)"
@@ -221,8 +264,7 @@ def _name_with_role(chart: Chart, node: str, step: int, *, names_followers: bool
         return f"{node} (leader)"
     if node in chart.list_leaders(step, with_doubtful=True):
         return f"{node} (last leader)"
-    is_member = any(one.server == node for one in chart.operations)
-    return f"{node} (follower)" if leaders and is_member and names_followers else node
+    return node  # It may follow, campaign, or still believe that it leads.
 
 
 def _duration_of(chart: Chart, fault: FaultPeriod) -> str:
@@ -252,23 +294,19 @@ def _describe_faults(chart: Chart, listed: ListedSteps | None = None) -> Iterato
         fault, *same = group
         text = fault.sentence
         for node in fault.nodes:
-            is_alone = len(fault.nodes) == 1 and not same
-            name = _name_with_role(chart, node, fault.step, names_followers=is_alone)
+            name = _name_with_role(chart, node, fault.step)
             text = name.join(re.split(rf"(?<![\w-]){re.escape(node)}(?![\w-])", text, maxsplit=1))
         nodes = dict.fromkeys(node for one in same for node in one.nodes if node not in fault.nodes)
         if listed is not None and listed.has_own_repair(fault):
             yield _describe_repair(chart, fault, [*nodes])
         else:
             text += _duration_of(chart, fault)
-        if others := [
-            _name_with_role(chart, node, fault.step, names_followers=False) for node in nodes
-        ]:
+        if others := [_name_with_role(chart, node, fault.step) for node in nodes]:
             text += f"; {join_words(others)} too"
         is_idle = fault.kind.role is Role.SCHEDULING or fault.step > chart.failing_step
-        is_context = is_idle and not chart.trace.header.parent
-        rank = (
-            Rank.NEEDED if chart.trace.header.parent else Rank.CONTEXT if is_context else Rank.FAULT
-        )
+        rank = Rank.CONTEXT if is_idle else Rank.FAULT
+        if listed is not None or chart.trace.header.parent:
+            rank = Rank.NEEDED
         remarks = dict.fromkeys(f"  {one.remark}" for one in (fault, *same) if one.remark)
         yield StoryEvent(fault.step, rank, text, [*remarks])
 
@@ -277,7 +315,7 @@ def _describe_inputs(chart: Chart) -> Iterator[StoryEvent]:
     """Yield the inputs that the failure needs. The same one at the same server in a row is told once."""
     for sentence, group in groupby(chart.inputs, lambda one: one.sentence):
         first, *same = group
-        name = _name_with_role(chart, first.node, first.step, names_followers=True)
+        name = _name_with_role(chart, first.node, first.step)
         text = name + sentence.removeprefix(first.node) if first.node in chart.servers else sentence
         if same:
             text += f" {len(same) + 1} times, until {chart.times[same[-1].step]:.1f} s"
@@ -363,24 +401,41 @@ def _describe_repeated_line(chart: Chart) -> Iterator[StoryEvent]:
         )
 
 
-def _describe_failure(chart: Chart) -> StoryEvent:
+def _describe_failure(
+    chart: Chart, others: Sequence[StoryEvent], start: int = 0
+) -> list[StoryEvent]:
+    """Return the failure, after the beginning of its operation if other events come while that lasts."""
+    if chart.wrong is None:
+        return [_describe_violation(chart)]
+    call = chart.wrong.operation
+    server = chart.find_responder(call)
+    steps = [event.step for event in others if event.rank < Rank.CLUE]
+    steps += [fault.repair_step for fault in chart.faults]
+    first, *rest = chart.wrong.difference
+    if first.startswith(("- ", "+ ")):
+        head = f"{server} {call.text}: "
+        more = [" " * len(head) + line for line in rest]
+    else:
+        head = f"{server} {call.text} "
+        more = wrap(" ".join(rest), ERROR_CELLS, max_lines=ERROR_ROWS, placeholder=" ...")
+    end = StoryEvent(call.step, Rank.FAILURE, head + first, more)
+    if not any(call.first_step < step < call.step for step in steps):
+        return [end]
+    # A client may turn to other servers than its own.
+    text = f"{call.text} is sent to {server}" if server == call.server else f"{call.text} begins"
+    if call.first_step < start:
+        text = f"{call.text} has been waiting since {chart.times[call.first_step]:.1f} s"
+    elif chart.times[call.step] - chart.times[call.first_step] > INSTANT_SECONDS:
+        text += ", and waits"
+    return [StoryEvent(max(call.first_step, start), Rank.NEEDED, text), end]
+
+
+def _describe_violation(chart: Chart) -> StoryEvent:
     violation = chart.trace.violation
     step = chart.failing_step
     assert violation is not None
-    if chart.wrong is not None:
-        operation = chart.wrong.operation
-        first, *others = chart.wrong.difference
-        call = f"{operation.server} {operation.text}"
-        if not first.startswith(("- ", "+ ")):
-            error = wrap(" ".join(others), ERROR_CELLS, max_lines=ERROR_ROWS, placeholder=" ...")
-            return StoryEvent(step, Rank.FAILURE, f"{call} {first}", error)
-        indented = [" " * len(f"{call}: ") + line for line in others]
-        return StoryEvent(step, Rank.FAILURE, f"{call}: {first}", indented)
     if violation.invariant == CRASH:
-        names = [
-            _name_with_role(chart, node, step, names_followers=True)
-            for node in violation.detail.nodes
-        ]
+        names = [_name_with_role(chart, node, step) for node in violation.detail.nodes]
         return StoryEvent(step, Rank.FAILURE, f"{join_words(names) or 'a program'} fails by itself")
     for label, server, text in violation.detail.rows:
         if label == announcements.SECOND:
@@ -390,13 +445,24 @@ def _describe_failure(chart: Chart) -> StoryEvent:
 
 
 def shorten_story(events: Sequence[StoryEvent], rows: int) -> tuple[list[StoryEvent], str]:
-    """Return the events that fit some rows, and a sentence on the faults that are left out, if any."""
+    """Return the events that fit some rows, and a sentence on the faults that are left out, if any.
+
+    A numbered story keeps its steps and the changes of leader between them, even if they do not fit.
+    """
+    is_numbered = any(event.number for event in events)
+
+    def is_kept(event: StoryEvent) -> bool:
+        return event.rank <= Rank.FAILURE or (
+            is_numbered and event.rank in (Rank.WRITE, Rank.LEADER)
+        )
 
     def choose(room: int) -> list[StoryEvent]:
         chosen = []
-        for event in sorted(events, key=lambda event: (event.rank, -event.step)):
+        for event in sorted(
+            events, key=lambda event: (not is_kept(event), event.rank, -event.step)
+        ):
             room -= 1 + len(event.more)
-            if room >= 0 or event.rank <= Rank.FAILURE:
+            if room >= 0 or is_kept(event):
                 chosen.append(event)
         return [event for event in events if event in chosen]
 
@@ -409,29 +475,9 @@ def shorten_story(events: Sequence[StoryEvent], rows: int) -> tuple[list[StoryEv
     return kept, f"(after {plural(len(hidden), 'earlier row')} of faults)"
 
 
-def _pack_steps(events: Sequence[StoryEvent], cells: int) -> list[StoryEvent]:
-    """Put as many numbered steps into each row as fit."""
-    packed: list[StoryEvent] = []
-    for event in events:
-        last = packed[-1] if packed else None
-        may_join = last and last.number and event.number and last.rank == event.rank
-        if (
-            last
-            and may_join
-            and not last.more
-            and len(text := f"{last.text}   {event.text}") <= cells
-        ):
-            packed[-1] = last._replace(text=text, more=event.more)
-        else:
-            packed.append(event)
-    return packed
-
-
 def format_story(chart: Chart, cells: int, rows: int, plain: bool = False) -> list[Row]:
-    """Return the story in at most so many escaped rows, each after its time."""
+    """Return the story in escaped rows, each after its time. See `shorten_story` for their number."""
     events, omission = shorten_story(tell_story(chart), rows)
-    if sum(1 + len(event.more) for event in events) > rows:
-        events = _pack_steps(events, cells - TIME_CELLS)
     formatted = [styled_row(" " * TIME_CELLS + omission, "dim")] if omission else []
     for event in events:
         time = f"{chart.times[event.step]:6.1f} s"

@@ -14,7 +14,6 @@ from demi.core.formatting import count
 from demi.core.message_content import find_type_field
 from demi.faults.recognize import kind_of_entry
 from demi.faults.sentences import describe
-from demi.render.clusters.chart.listed_steps import name_values
 from demi.render.clusters.chart.model import Chart
 from demi.render.clusters.log_messages import message_of
 from demi.render.clusters.messages.content import (
@@ -42,6 +41,7 @@ MIN_CONSTANT_MESSAGES = 8
 """A field is left out if so many messages of its kind have it, all with the same value."""
 ID_BITS = 40
 """Larger numbers are ids or times, which a reader cannot compare at a glance."""
+LABELS_OF_ANY_DATA = "datagram", "chunk"
 _STREAMED = re.compile(r"^part of \d+ [A-Z]+ ")
 
 
@@ -89,7 +89,6 @@ class LineWriter:
         self._cited = cited
         self._told = told
         self._logged: set[Hashable] = set()
-        self._names = {str(value): name for value, name in name_values(chart).items()}
         self._disturbances = list_disturbances(chart)
         values: defaultdict[tuple[str, str], list[object]] = defaultdict(list)
         for message in messages:
@@ -135,9 +134,7 @@ class LineWriter:
         if delay >= LATE_SECONDS:
             remarks.append(f"sent {delay:.1f} s earlier")
         if values := first.find_values(self._cited):
-            remarks.insert(
-                0, f"with {', '.join(self._names.get(value, value) for value in values)}"
-            )
+            remarks.insert(0, f"with {', '.join(values)}")
         if remarks:  # They follow the name, since a narrow view cuts off the end.
             name = _shorten_name(first)
             text = f"{name} ({'; '.join(dict.fromkeys(remarks))}){text.removeprefix(name)}"
@@ -161,6 +158,13 @@ class LineWriter:
         repeated = {*name.lower().split()}
         text = " ".join(dropwhile(lambda word: word.lower() in repeated, text.split()))
         return f"{name} {text}".rstrip()[:MAX_LINE_CHARACTERS]
+
+    def quote(self, message: PeerMessage) -> str:
+        """Like `describe`, but a line of text goes without the name that demi has given it."""
+        is_unnamed = message.entry.name.label in LABELS_OF_ANY_DATA
+        if is_unnamed and isinstance(message.content, str) and not message.opaque:
+            return self._format_part(message, message.content)
+        return self.describe(message)
 
     def _format_part(self, message: PeerMessage, part: object) -> str:
         """Return one value of a message. A structure keeps only its telling fields, the numbers first."""

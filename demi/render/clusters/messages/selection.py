@@ -17,7 +17,7 @@ from dataclasses import dataclass, field
 from math import inf
 
 from demi.core.log_lines import distinctive_values
-from demi.render.clusters.chart.listed_steps import name_values
+from demi.render.clusters.chart.listed_steps import list_told_values
 from demi.render.clusters.chart.model import Chart
 from demi.render.clusters.messages.peers import PeerMessage
 from demi.render.clusters.value_story import cited_values
@@ -51,7 +51,7 @@ def list_values_at_issue(chart: Chart) -> set[str]:
     written = distinctive_values(" ".join(call.text for call in chart.causes))
     # The text of a crash only quotes the last lines, whose numbers are mostly the ids of servers.
     cited = () if chart.trace.entries[-1].fail else cited_values(chart.trace)
-    values = dict.fromkeys([*sorted(cited), *sorted(written), *map(str, name_values(chart))])
+    values = dict.fromkeys([*sorted(cited), *sorted(written), *map(str, list_told_values(chart))])
     return {*[*values][:MAX_VALUES]}
 
 

@@ -21,8 +21,8 @@ from demi.trace.model import Entry
 MAX_LOST_ROWS = MAX_LATE_ROWS = 3
 
 
-def describe_fault_messages(chart: Chart) -> Iterator[Sentence]:
-    """Yield the rows of a minimized run. A routine message gets one only if a fault was aimed at it."""
+def describe_messages_before_faults(chart: Chart) -> Iterator[Sentence]:
+    """Yield the messages that faults follow. A routine one is told only if a fault was aimed at it."""
     messages = [*find_messages(chart)]
     cited = list_values_at_issue(chart)
     writer = LineWriter(chart, messages, cited)
@@ -35,12 +35,18 @@ def describe_fault_messages(chart: Chart) -> Iterator[Sentence]:
             continue
         is_aimed = chart.trace.entries[step - 1].external().cue is not None
         if is_aimed or message.kind in rare or message.find_values(cited):
-            content = writer.describe(message)
+            content = writer.quote(message)
             yield Sentence(
                 message.step, f"{message.receiver} gets from {message.sender}: {content}"
             )
+
+
+def describe_lost_messages(chart: Chart) -> Iterator[Sentence]:
+    messages = [*find_messages(chart)]
+    cited = list_values_at_issue(chart)
+    writer = LineWriter(chart, messages, cited)
     for message in islice(_list_lost(chart, messages, cited), MAX_LOST_ROWS):
-        text = f"lost from {message.sender} to {message.receiver}: {writer.describe(message)}"
+        text = f"lost from {message.sender} to {message.receiver}: {writer.quote(message)}"
         yield Sentence(message.lost_step or message.step, text)
 
 
@@ -69,7 +75,7 @@ def describe_late_messages(chart: Chart) -> Iterator[Sentence]:
             by_link.setdefault((message.sender, message.receiver), (one, message))
     writer = LineWriter(chart, [*find_messages(chart)], cited)
     for one, message in islice(by_link.values(), MAX_LATE_ROWS):
-        content = message.name if message.entry.msg is None else writer.describe(message)
+        content = message.name if message.entry.msg is None else writer.quote(message)
         link = f"from {message.sender} to {message.receiver}"
         yield Sentence(one.overtaken_step, f"late {link}: {content}")
         if 0 < one.arrival_step < chart.failing_step:

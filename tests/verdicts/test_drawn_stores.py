@@ -1,0 +1,79 @@
+"""What demi says about drawn Raft stores is compared with what is known about them."""
+
+import pytest
+from small_cluster import ENVIRONMENT, SmallCluster
+
+from demi.trace.codec import load
+from tests.verdicts import drawn_stores
+from tests.verdicts.story_truth import Truth, check_story
+
+pytestmark = [pytest.mark.needs("ptrace", "cc"), pytest.mark.slow]
+
+SEARCH = "fuzz target.py -j 1 --no-minimize --no-coverage --steps 900"
+SCENARIO = """
+@target.scenario
+def busy(run):
+    yield demi.crash(run.leader())
+    yield run.step("votes", within=8)
+"""
+
+
+def make(folder, store, defect=""):
+    cluster = SmallCluster(folder)
+    drawn_stores.build(folder, store, defect)
+    return cluster
+
+
+def choose_defect(seed):
+    return [*drawn_stores.DEFECTS][seed % len(drawn_stores.DEFECTS)]
+
+
+@pytest.mark.always
+@pytest.mark.parametrize("seed", [204, 200, 201, 202, 203, 205])
+@pytest.mark.soak_after(1)
+def test_no_sentence_in_the_story_of_a_chain_is_false(seed, tmp_path, monkeypatch):
+    monkeypatch.setitem(ENVIRONMENT, "DEMI_TACTICS", "chain")
+    defect = choose_defect(seed)
+    cluster = make(
+        tmp_path, drawn_stores.draw(seed, defect) | {"BOOT": 0, "WORK": 0, "servers": 3}, defect
+    )
+    assert cluster.demi(f"{SEARCH} -n 12 --seed {seed}") == 1
+    trace = load(tmp_path / cluster.last("violation")["saved"])
+    sentences, false = check_story(trace)
+    assert false == []
+    sendings = [text for text in sentences if " sends to " in text or " answers " in text]
+    assert sendings
+    # The checks notice a guess, and a message that was not sent.
+    truth = Truth(trace)
+    for step in range(1, len(trace) + 1):
+        assert not truth.is_true(step, "n1 answers n2: never sent")
+        assert trace.entries[step - 1].is_external or not truth.is_true(step, "n1 votes for n2")
+
+
+@pytest.mark.parametrize("logging", [0, 1])
+def test_a_scenario_sees_an_election_while_the_clients_work(logging, tmp_path):
+    cluster = make(tmp_path, drawn_stores.PLAIN | {"LOGGING": logging, "BEAT": 150})
+    with open(tmp_path / "target.py", "a") as file:
+        file.write(SCENARIO)
+    assert cluster.demi("fuzz target.py --scenario busy -j 1 -n 1 --seed 1 --no-coverage") == 0
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("seed", [*range(1, 13), *range(1001, 1009)])
+def test_a_correct_store_passes(seed, tmp_path):
+    cluster = make(tmp_path, drawn_stores.draw(seed))
+    assert cluster.demi(f"{SEARCH} -n 4 --seed {100 * seed}") == 0
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("seed", range(101, 111))
+def test_a_finding_replays_shrinks_and_outlasts_a_harmless_edit(seed, tmp_path):
+    defect = choose_defect(seed)
+    store = drawn_stores.draw(seed, defect)
+    cluster = make(tmp_path, store, defect)
+    assert cluster.demi(f"{SEARCH} -n 40 --seed {100 * seed}") == 1
+    assert cluster.demi("minimize 1 -j 1 -o small.jsonl") == 0
+    assert check_story(load(tmp_path / "small.jsonl"))[1] == []
+    assert cluster.demi("replay 1") == 1
+    drawn_stores.build(tmp_path, store | {"BEAT": store["BEAT"] * 9 // 8}, defect)
+    assert cluster.demi("again 1 -j 1") == 1
