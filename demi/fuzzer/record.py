@@ -34,8 +34,10 @@ from demi.fuzzer.survey import prepare_run
 from demi.interpose.python.process_setup import begin_worker
 from demi.scheduler.execute import Recording, Scripted, Subject, execute, usual_causes, with_config
 from demi.scheduler.outcome import ExitReason, Outcome
+from demi.scheduler.record import Taken
 from demi.scheduler.replay import StepCallback, nondeterminism_error, nothing, replay, replay_cold
 from demi.scheduler.strategies.mixed import weights_in
+from demi.trace.clusters.stored_cues import cue_from_json, cue_to_json
 from demi.trace.codec import decode, entry_line, header_line
 from demi.trace.model import WEIGHTS, Footer, Trace
 
@@ -202,6 +204,7 @@ def record_schedule(
         return None
     if not supports(world, SupportsBranching) or needs_hang_limit(subject, found.violation):
         return None
+    schedule = replace(schedule, choices=tuple(map(_with_stored_cue, schedule.choices)))
     externals = (choice for choice in schedule.choices if isinstance(choice, External))
     world.expect_power_loss(any(map(changes_disk, externals)))
     world.expect_repeats(found.seed)
@@ -318,3 +321,10 @@ def _report(pipe: Connection, parent: int, subject: Subject, plan: FuzzPlan, num
         execute_recipe(
             own, recipe, terrain, _StreamingRecording(own, pipe, plan, count(recipe.seed))
         )
+
+
+def _with_stored_cue(choice: Taken) -> Taken:
+    """A trace rounds the times of a cue, and its replay finds only checkpoints behind the very same one."""
+    if isinstance(choice, External) and choice.cue is not None:
+        return replace(choice, cue=cue_from_json(cue_to_json(choice.cue)))
+    return choice
