@@ -76,7 +76,7 @@ class GroupSummary(msgspec.Struct, frozen=True):
 class MadeRun(NamedTuple):
     run: OrderRun
     schedule: Sequence[Taken]
-    """The steps of the real cluster, up to a violation or else the scenario's end."""
+    """The steps of the real cluster, up to a violation or else the end of the run."""
     record: Exercise
     """What the run has tested. It is empty if an earlier run has had the same final state."""
 
@@ -150,8 +150,7 @@ class GroupRunner:
         )
         outcome = conclude_run(subject, profile, strategy, outcome, later)
         session.violation = follow_recovery(subject, profile, session, outcome).violation
-        if session.violation is not None:
-            real.taken += later.taken
+        real.taken += later.taken
 
 
 def _summarize(group: Group, start: str) -> GroupSummary:

@@ -163,7 +163,7 @@ REPLACED = "replaced"
 """The footer key that says that the minimizer has put other faults in the place of the original's."""
 
 RAN_LINES = "ran_lines"
-"""The footer key with checksums of the source lines that a cluster has run before its last fault."""
+"""The footer key with checksums of the source lines that the servers of a cluster have run."""
 VARIATIONS = "variations"
 """The footer key for how many variations of a cluster's fault plan were run, and which of them failed."""
 

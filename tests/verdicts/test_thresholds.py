@@ -4,7 +4,8 @@ import shutil
 
 import pytest
 
-from tests.verdicts.small_project import SmallProject
+from tests.verdicts.small_project import QUICK, SmallProject
+from tests.verdicts.test_gate import EXPLORE, SCENARIO
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("ptrace")]
 SERVER = """
@@ -66,3 +67,51 @@ def test_gone_needs_the_code_that_the_failure_ran(found, tmp_path, name):
     result = project.demi("again -j 1").lines["again"]
     assert result["verdict"] == verdict, result
     assert ("(server.py:" in result["reason"]) == (verdict == "unclear")
+
+
+AT_THE_START = """
+    from base import load, serve, store
+
+    LIMIT = 3
+    if len(load("log")) >= LIMIT:
+        store("log", load("log")[1:], "w")
+    serve({"add": lambda value: store("log", [value]), "read": lambda: load("log")})
+"""
+ONE_CRASH = """
+    @target.scenario
+    def once(run):
+        yield run.seconds(3)
+        yield [demi.crash("n1"), demi.restart("n1")]
+"""
+IN_THE_SCENARIO = """
+    from base import load, serve, store
+
+    LIMIT = 3
+
+    def add(value):
+        store("log", [value])
+        if value.startswith("6") and len(load("log")) + 1 >= LIMIT:  # The scenario adds 600001.
+            store("log", load("log")[1:], "w")
+
+    serve({"add": add, "read": lambda: load("log")})
+"""
+
+
+@pytest.mark.parametrize(
+    ("server", "rest", "command"),
+    [
+        (AT_THE_START, SHORT_CHECK + ONE_CRASH, f"fuzz target.py {QUICK} -n 1 --scenario once"),
+        (IN_THE_SCENARIO, SCENARIO, f"{EXPLORE} --scenario pair"),
+    ],
+    ids=["after the last fault", "in an explored scenario"],
+)
+def test_a_threshold_is_no_fix_wherever_its_code_runs(tmp_path, server, rest, command):
+    options = "faults=['crash'], recovery=6, steps=150"
+    project = SmallProject(tmp_path, '{"n1": "python3 -S server.py"}', options, rest, server=server)
+    assert project.demi(command).code == 1
+    project.edit(*RAISE)
+    result = project.demi("again -j 1").lines["again"]
+    assert result["verdict"] == "unclear" and "(server.py:" in result["reason"], result
+    project.edit("server.py", "LIMIT = 3000", "LIMIT = 3")
+    project.edit("server.py", "[1:]", "[0:]")
+    assert project.demi("again -j 1").lines["again"]["verdict"] == "gone"

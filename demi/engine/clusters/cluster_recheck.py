@@ -7,7 +7,7 @@ Any run with the finding's violation means *still*. *Gone* needs all of this:
 - a run with each other declared fault on the same victim;
 - the seeds of the finding's original runs, and some variations of those;
 - `FRESH_RUNS` runs of the default search;
-- variations that reach the unedited code which ran before the last fault (`idle_code.py`);
+- variations that reach the unedited code which the failure ran (`idle_code.py`);
 - no other failure in any of these, and the evidence that a search needs to pass, with its control.
 
 The passes are evidence only if variations can fail, which `calibrate` finds out while the bug is still there.
@@ -450,8 +450,8 @@ class _Check:
             result.early_answer = f"{answer}, and so do the original seed and {new_runs}"
 
     def _find_idle_line(self) -> str:
-        """Return a line that preceded the last fault, if it is unedited and no longer runs, or ""."""
-        from demi.engine.clusters.idle_code import find_idle_line, list_reached  # They need Linux.
+        """Return a line that the failure has run, if it is unedited and no longer runs, or ""."""
+        from demi.engine.clusters import idle_code  # It needs Linux.
 
         subject = self._subject
         trials = [Variation(self._source, number) for number in range(WATCHED_VARIATIONS)]
@@ -460,16 +460,12 @@ class _Check:
         def watch(trial: Trial) -> list[tuple[str, int]]:
             def run() -> list[tuple[str, int]]:
                 self._tick()
-                return list_reached(subject, partial(run_trial, subject, trial))
+                return idle_code.list_reached(subject, partial(run_trial, subject, trial))
 
             return self._saved.recall(f"lines of {name_trial(trial)}", list[tuple[str, int]], run)
 
-        if not (line := find_idle_line(subject, self._trace, map(watch, trials))):
-            return ""
-        return (
-            f"{line} ran before its last fault, and is still in the program, but did not run in"
-            f" {len(trials)} variations; lower the threshold at which it runs, or delete it if it is unused"
-        )
+        line = idle_code.find_idle_line(subject, self._trace, map(watch, trials))
+        return line and idle_code.describe_idle_line(line, f"{len(trials)} variations")
 
     def _find_lost_cue(self) -> str:
         """Return a recorded trigger that variations have awaited and none has met, or ""."""

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from demi.core.locations import CodePoint
-from demi.engine.clusters.ran_lines import Place, has_ran_lines, list_owed_functions, with_ran_lines
+from demi.engine.clusters.ran_lines import Place, has_ran_lines, list_owed_lines, with_ran_lines
 from demi.engine.clusters.source_files import COMPILED_SOURCES, SourceFiles
 from demi.faults.clusters.points import read_fact
 from demi.interpose.processes.faults.callers import MAX_FRAMES
@@ -19,6 +19,7 @@ from demi.scheduler.clusters.new_lines import find_ran_code, watch_lines
 from demi.scheduler.execute import Subject
 from demi.scheduler.outcome import Observer
 from demi.scheduler.sources import recorded_versions
+from demi.trace.clusters.explored import explored_order_of
 from demi.trace.model import Trace, stored_in_footer, with_footer_key
 
 CALLER_LINES = "caller_lines"
@@ -72,7 +73,7 @@ def with_ran_code(subject: Subject, trace: Trace, *, is_minimal: bool = True) ->
     ran = find_ran_code(subject, trace, lambda name: sources.find(name) is not None)
     if ran.last_new and is_minimal:
         trace = _with_lines(sources, trace, [_format_line(ran.last_new)])
-    return with_ran_lines(subject, sources, trace, ran.lines)
+    return with_ran_lines(subject, sources, trace, ran)
 
 
 def _format_line(line: CodePoint) -> str:
@@ -81,6 +82,13 @@ def _format_line(line: CodePoint) -> str:
 
 def _read_recorded_lines(trace: Trace) -> list[_CallerLine]:
     return stored_in_footer(trace.footer, CALLER_LINES, list[_CallerLine]) or []
+
+
+def describe_idle_line(line: str, runs: str) -> str:
+    return (
+        f"{line} ran in the failing run, and is still in the program, but did not run in {runs};"
+        " lower the threshold at which it runs, or delete it if it is unused"
+    )
 
 
 def list_reached(subject: Subject, run: Callable[[Observer], object]) -> list[Place]:
@@ -93,18 +101,21 @@ def find_idle_line(subject: Subject, trace: Trace, runs: Iterable[Collection[Pla
 
     The runs are asked for only while there is such a line.
     """
-    recorded = _read_recorded_lines(trace)
+    # The recheck of a scenario watches only one order of each outcome, which may well lack that line.
+    recorded = [] if explored_order_of(trace) else _read_recorded_lines(trace)
     if not (recorded or has_ran_lines(trace)):
         return ""
     sources = SourceFiles(subject)
-    owed = list_owed_functions(subject, sources, trace)
+    owed = list_owed_lines(subject, sources, trace)
     # A line that no file has stands for a run that has executed nothing yet.
     reached = {(line.file, 0) for line in recorded}
 
     def describe_idle() -> str:
-        idle = [rest for rest in (function.without(reached) for function in owed) if rest.lines]
-        most = max(idle, key=lambda function: len(function.lines), default="")
-        return _find_idle_line(sources, trace, reached) or str(most)
+        idle = [line for line in owed if not line.is_in(reached)]
+        # A text that the file has several times does not say which line is meant.
+        first = min(idle, key=lambda line: len(line.numbers) > 1, default="")
+        last_new = _find_idle_line(sources, trace, reached) if recorded else ""
+        return last_new or str(first)
 
     remaining = iter(runs)
     while (idle := describe_idle()) and (lines := next(remaining, None)) is not None:

@@ -59,7 +59,7 @@ class _RunTask(NamedTuple):
 class _RecordTask(NamedTuple):
     scenario: str
     path: tuple[Event, ...]
-    has_violation: bool
+    with_recovery: bool
     is_finding: bool
 
 
@@ -79,7 +79,7 @@ class _Worker:
         if isinstance(task, _RunTask):
             made = runner.run(task.guide, task.recovered)
             return runner.summary, made.run, made.record
-        schedule = runner.run(Guide(task.path), () if task.has_violation else None).schedule
+        schedule = runner.run(Guide(task.path), () if task.with_recovery else None).schedule
         if task.is_finding:
             return record_verified(subject, schedule, self._seed, strategy=STRATEGY)
         return record(
@@ -378,12 +378,20 @@ class OutcomeExploration:
             explored.record.add(Exercise.from_saved(saved.record))
             self.runs -= 1
 
-    def record(self, explored: ScenarioOutcomes, outcome: Outcome, *, is_finding: bool) -> Trace:
+    def record(
+        self,
+        explored: ScenarioOutcomes,
+        outcome: Outcome,
+        *,
+        is_finding: bool,
+        with_recovery: bool = False,
+    ) -> Trace:
         """Return the trace of an outcome's simplest order. A finding is replayed from a cold start."""
         ending = outcome.ending
-        task = _RecordTask(
-            explored.name, outcome.simplest.path, bool(ending.fingerprint), is_finding
-        )
+        with_recovery = with_recovery or bool(
+            ending.fingerprint
+        )  # The violation may come only then.
+        task = _RecordTask(explored.name, outcome.simplest.path, with_recovery, is_finding)
         began = time.monotonic()
         self._pool.submit(task)
         while task not in self._traces:

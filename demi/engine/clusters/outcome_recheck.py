@@ -6,6 +6,7 @@ A fix changes the messages, so the recorded order shows little, and other operat
 from __future__ import annotations
 
 from dataclasses import dataclass, replace
+from functools import partial
 
 import msgspec
 
@@ -19,11 +20,13 @@ from demi.engine.clusters.cluster_recheck import (
     Progress,
     is_same_failure,
 )
+from demi.engine.clusters.idle_code import describe_idle_line, find_idle_line, list_reached
 from demi.engine.clusters.outcome_exploration import OutcomeExploration, ScenarioOutcomes
 from demi.engine.explore import Procedure
 from demi.engine.rechecking.recheck_progress import SavedProgress
 from demi.engine.rechecking.recheck_request import RecheckRequest
 from demi.operation_orders.search import Method
+from demi.scheduler.clusters.new_lines import replay_under
 from demi.scheduler.execute import Subject
 from demi.trace.clusters.explored import ExploredOrder
 from demi.trace.clusters.failure_name import handlers_of, name_failure
@@ -82,9 +85,11 @@ def recheck_outcome(
                 explored = _explore(exploration, trace, result, progress, saved, earlier_runs)
                 result.runs = explored.search.orders
                 _record_evidence(exploration, trace, result, records_pass)
-            result.has_timed_out = explored.end is SearchEnd.SECONDS
-            if not (result.is_still or result.has_timed_out):
-                result.obstacle = _find_uncovered(explored, order) or _find_gap(exploration, result)
+                result.has_timed_out = explored.end is SearchEnd.SECONDS
+                if not (result.is_still or result.has_timed_out):
+                    result.obstacle = _find_uncovered(explored, order)
+                if result.is_complete and result.violation is None:
+                    result.obstacle = _find_gap(subject, exploration, trace)
     except DemiError as error:
         result.obstacle = error.what
         return result
@@ -145,11 +150,19 @@ def _record_evidence(
             result.is_still = is_same_failure(trace.violation, seen)
 
 
-def _find_gap(exploration: OutcomeExploration, result: OutcomeRecheck) -> str:
-    if result.violation is not None:
-        return ""  # That other failure is the answer.
-    gap = exploration.weigh_evidence().inconclusive
-    return f"{gap.why}; {gap.remedy}" if gap else ""
+def _find_gap(subject: Subject, exploration: OutcomeExploration, trace: Trace) -> str:
+    """Return why orders that have all passed do not show that a finding is gone, or ""."""
+    if gap := exploration.weigh_evidence().inconclusive:
+        return f"{gap.why}; {gap.remedy}"
+    explored = exploration.current
+    outcomes = explored.search.list_outcomes()
+    traces = (
+        exploration.record(explored, outcome, is_finding=False, with_recovery=True)
+        for outcome in outcomes
+    )
+    runs = (list_reached(subject, partial(replay_under, subject, passing)) for passing in traces)
+    line = find_idle_line(subject, trace, runs)
+    return line and describe_idle_line(line, "the simplest order of any outcome")
 
 
 def _find_uncovered(explored: ScenarioOutcomes, order: ExploredOrder) -> str:

@@ -1,8 +1,9 @@
-"""Compare all lines that a failure has run before its last fault with those that the runs of a recheck reach.
+"""Compare all lines that a failure has run with those that the runs of a recheck reach.
 
 A true fix can leave correct code unused too, such as the handler of a conflict that no longer arises. So
 the comparison is made only if the change may be a threshold or a delay: either it brings a line with a
-large number, or it has changed nothing but numbers in the files that ran and in the servers' commands.
+large number, or it has changed nothing but numbers in the files that ran and in the servers' commands. The
+lines after the last fault include the consequences of the bug, so they are owed only if both hold.
 
 The text of a line may hold a secret, so a trace has only checksums.
 """
@@ -14,21 +15,22 @@ import re
 import struct
 import zlib
 from collections import Counter, defaultdict
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 from demi.core.locations import WORKLOAD_CLIENT, CodePoint
 from demi.engine.clusters.source_files import SourceFiles
 from demi.interpose.processes.world import processes
+from demi.scheduler.clusters.new_lines import RanCode
 from demi.scheduler.execute import Subject
 from demi.trace.model import RAN_LINES, Trace, stored_in_footer, with_footer_key
 
 _NUMBER = re.compile(rb"\b\d[\w.]*")
 _LARGE_NUMBER = re.compile(rb"(?<![\w.])\d[\d_e]+")
 """One digit mostly belongs to an algorithm, as in `index + 1`."""
-_PAIR = struct.Struct("<IH")
+_LINE = struct.Struct("<IHH")
 _CHECKSUM = struct.Struct("<I")
-_MAX_COPIES = 0xFFFF
+_MAX_COUNT = 0xFFFF
 
 Place = tuple[str, int]
 """The name of a source file, and the number of a line."""
@@ -38,7 +40,8 @@ class _RanFunction(NamedTuple):
     name: str
     file: str
     lines: bytes
-    """For each line that ran: its checksum, and how many lines of the file had that text."""
+    """For each line that ran: its checksum, how many lines of the file had it, and its rank in time."""
+    is_after_fault: bool = False
 
 
 class _RanLines(NamedTuple):
@@ -56,62 +59,71 @@ class _RanLines(NamedTuple):
     large_numbers: bytes
 
 
-class IdleFunction(NamedTuple):
-    """The unedited lines of a function that a failure has run. Equal lines of a file count as one."""
+class OwedLine(NamedTuple):
+    """An unedited line that a failure has run. `numbers` are those of all lines with its text."""
 
-    name: str
+    rank: int
+    function: str
     file: str
-    lines: list[list[int]]
+    numbers: list[int]
 
-    def without(self, reached: Collection[Place]) -> IdleFunction:
-        lines = [
-            copies
-            for copies in self.lines
-            if not any((self.file, number) in reached for number in copies)
-        ]
-        return self._replace(lines=lines)
+    def is_in(self, reached: Collection[Place]) -> bool:
+        return any((self.file, number) in reached for number in self.numbers)
 
     def __str__(self) -> str:
-        first = min(self.lines, key=lambda copies: (len(copies), copies))
-        return f"{self.name} ({self.file}:{first[0]})"
+        return f"{self.function} ({self.file}:{self.numbers[0]})"
 
 
-def with_ran_lines(
-    subject: Subject, sources: SourceFiles, trace: Trace, ran: Iterable[CodePoint]
-) -> Trace:
-    """Return a finding with what `list_owed_functions` needs to know about today's source."""
-    numbers = defaultdict[tuple[str, str], set[int]](set)
-    for line in ran:
-        numbers[os.path.basename(line.path), line.function].add(line.line)
-    copies = {file: Counter(sources.list_checksums(file)) for file, _ in numbers}
-    functions = []
-    for (file, name), own in sorted(numbers.items()):
-        checksums = sources.list_checksums(file)
-        pairs = (
-            _PAIR.pack(checksum, min(copies[file][checksum], _MAX_COPIES))
-            for checksum in sorted({checksums[at - 1] for at in own if 0 < at <= len(checksums)})
-        )
-        if lines := b"".join(pairs):
-            functions.append(_RanFunction(name, file, lines))
+def with_ran_lines(subject: Subject, sources: SourceFiles, trace: Trace, ran: RanCode) -> Trace:
+    """Return a finding with what `list_owed_lines` needs to know about today's source."""
+    functions = _pack_functions(sources, ran.lines)
+    later = _pack_functions(sources, ran.later_lines, len(ran.lines))
+    functions += (function._replace(is_after_fault=True) for function in later)
     if not functions:
         return trace
     return with_footer_key(trace, RAN_LINES, _describe_program(subject, sources, functions))
+
+
+def _pack_functions(
+    sources: SourceFiles, ran: Sequence[CodePoint], first_rank: int = 0
+) -> list[_RanFunction]:
+    files = {os.path.basename(line.path) for line in ran}
+    checksums = {file: sources.list_checksums(file) for file in files}
+    copies = {file: Counter(own) for file, own in checksums.items()}
+    packed = defaultdict[tuple[str, str], bytes](bytes)
+    for rank, line in enumerate(ran, first_rank):
+        file = os.path.basename(line.path)
+        if 0 < line.line <= len(checksums[file]):
+            text = checksums[file][line.line - 1]
+            counts = min(copies[file][text], _MAX_COUNT), min(rank, _MAX_COUNT)
+            packed[line.function, file] += _LINE.pack(text, *counts)
+    return [_RanFunction(name, file, lines) for (name, file), lines in packed.items()]
 
 
 def has_ran_lines(trace: Trace) -> bool:
     return stored_in_footer(trace.footer, RAN_LINES, _RanLines) is not None
 
 
-def list_owed_functions(subject: Subject, sources: SourceFiles, trace: Trace) -> list[IdleFunction]:
-    """Return the code that a recheck must reach, which is none after an edit that is no threshold."""
+def list_owed_lines(subject: Subject, sources: SourceFiles, trace: Trace) -> list[OwedLine]:
+    """Return the lines that a recheck must reach, the earliest first, since that is nearest to the cause."""
     recorded = stored_in_footer(trace.footer, RAN_LINES, _RanLines)
     if recorded is None:
         return []
-    if not _may_be_threshold(recorded, _describe_program(subject, sources, recorded.functions)):
+    today = _describe_program(subject, sources, recorded.functions)
+    has_new_number = _has_more(today.large_numbers, recorded.large_numbers)
+    is_same_code = today.shape == recorded.shape and not _has_more(
+        recorded.arguments, today.arguments
+    )
+    if not (has_new_number or is_same_code):
         return []
-    files = {function.file for function in recorded.functions}
+    owed = recorded.functions
+    if not (has_new_number and is_same_code):
+        owed = [function for function in owed if not function.is_after_fault]
+    files = {function.file for function in owed}
     numbers = {file: _number_lines(sources.list_checksums(file)) for file in files}
-    return [_find_unedited(function, numbers[function.file]) for function in recorded.functions]
+    return sorted(
+        line for function in owed for line in _list_unedited(function, numbers[function.file])
+    )
 
 
 def _number_lines(checksums: Iterable[int]) -> dict[int, list[int]]:
@@ -121,21 +133,17 @@ def _number_lines(checksums: Iterable[int]) -> dict[int, list[int]]:
     return numbers
 
 
-def _find_unedited(function: _RanFunction, numbers: Mapping[int, list[int]]) -> IdleFunction:
-    lines = [
-        numbers[checksum]
-        for checksum, copies in _unpack(_PAIR, function.lines)
+def _list_unedited(function: _RanFunction, numbers: Mapping[int, list[int]]) -> list[OwedLine]:
+    return [
+        OwedLine(rank, function.name, function.file, numbers[checksum])
+        for checksum, copies, rank in _unpack(_LINE, function.lines)
         # With fewer copies, the one that ran may be the one that was edited.
         if len(numbers.get(checksum, ())) >= max(1, copies)
     ]
-    return IdleFunction(function.name, function.file, lines)
 
 
-def _may_be_threshold(recorded: _RanLines, today: _RanLines) -> bool:
-    if _unpack(_CHECKSUM, today.large_numbers) - _unpack(_CHECKSUM, recorded.large_numbers):
-        return True
-    lost_arguments = _unpack(_CHECKSUM, recorded.arguments) - _unpack(_CHECKSUM, today.arguments)
-    return today.shape == recorded.shape and not lost_arguments
+def _has_more(checksums: bytes, others: bytes) -> bool:
+    return bool(_unpack(_CHECKSUM, checksums) - _unpack(_CHECKSUM, others))
 
 
 def _describe_program(
