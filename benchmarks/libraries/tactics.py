@@ -43,7 +43,7 @@ from demi.engine.prepare import ViolationFilter, prepare_hunt
 from demi.fuzzer.clusters.plain_scripts import choose_plain_script, find_plain_faults
 from demi.fuzzer.instrumentation import drawn
 from demi.fuzzer.plan import matches
-from demi.fuzzer.run import execute_recipe
+from demi.fuzzer.recipe_run import execute_recipe
 from demi.fuzzer.survey import prepare_run
 from demi.fuzzer.tactics import TACTICS
 

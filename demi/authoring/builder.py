@@ -136,6 +136,7 @@ class TargetBuilder:
         self._choices: list[Choice] = []
         self._scenarios: dict[str, Scenario] = {}
         self._invariants: list[Callable[[Config], Invariant]] = []
+        self._checks_under_settings: list[tuple[str, Invariant]] = []
         self._states: Callable[[Config], Iterable[State]] | None = None
         self._conjectures: list[Conjecture] = []
         self._undecorated: list[Premise] = []  # of `leads_to`
@@ -645,7 +646,7 @@ class TargetBuilder:
             name=self.name,
             doc=self._doc,
             make=self._make,
-            invariants=lambda config: [under(config) for under in self._invariants],
+            invariants=self._list_invariants,
             profile=self._profile,
             defaults=self._settings,
             vary=self._options.get("vary", NOTHING),
@@ -664,6 +665,10 @@ class TargetBuilder:
     def __demi_target__(self) -> Target:
         """Return the finished target; this is how demi recognizes a builder."""
         return self.target
+
+    def _list_invariants(self, config: Config) -> list[Invariant]:
+        further = [check for setting, check in self._checks_under_settings if config.get(setting)]
+        return [*(make(config) for make in self._invariants), *further]
 
     def _make(self, config: Config) -> World:
         """Build the world for a configuration."""
@@ -708,6 +713,11 @@ class TargetBuilder:
 def offer_history(target: TargetBuilder, read_ledger: Callable[[View], Ledger]) -> None:
     """Give the operations of a workload to the functions under `@target.history`."""
     target._read_ledger = read_ledger
+
+
+def check_under_setting(target: TargetBuilder, setting: str, invariant: Invariant) -> None:
+    """Add an invariant that only the runs with some setting have."""
+    target._checks_under_settings.append((setting, invariant))
 
 
 def declare_obligation(

@@ -31,6 +31,7 @@ from demi.console.violation import (
 from demi.console.writer import Line, Message
 from demi.core.errors import ContractError, DivergenceError, TargetError
 from demi.core.formatting import plural
+from demi.core.invariant import describe_briefly
 from demi.engine.drivers import driver_for
 from demi.engine.events import (
     AdvisoryReported,
@@ -54,7 +55,7 @@ if TYPE_CHECKING:
     from demi.engine.prepare import HuntJob
     from demi.fuzzer.plan import FuzzPlan
 
-MAX_DETAIL_WIDTH = 120
+MAX_DETAIL_WIDTH = 240
 MAX_ERROR_KINDS_SHOWN = 3
 """Of the kinds of errors in which runs ended; the first few are enough to start fixing."""
 
@@ -204,6 +205,8 @@ class HuntReporter:
         for found in progress.found:
             if found.trace is None:
                 self._announce(found)
+        for run in progress.seen:
+            self._announce_early(run.found)
         line.update(describe_search(name, seed, stats, progress.phase))
 
     def _is_slow(self) -> bool:
@@ -218,15 +221,20 @@ class HuntReporter:
     def _announce(self, found: FoundRun) -> None:
         """Name a violation as soon as a run has shown it, since confirming it may take minutes."""
         fingerprint = found.violation.fingerprint
-        # One that came in the first moments gets its line once the search has turned out to be slow.
-        if fingerprint not in self._printed and self._is_slow():
-            self._printed.add(fingerprint)
-            self._remark(unconfirmed_message(found).lines[0])
+        self._announce_early(found)
         if fingerprint in self._announced:
             return
         self._announced.add(fingerprint)
         # The objects of `--json` must not depend on the speed of the machine.
         self._session.writer.detail(replace(unconfirmed_message(found), lines=()))
+
+    def _announce_early(self, found: FoundRun) -> None:
+        """Print the line for people, which may come while the run is still being followed."""
+        fingerprint = found.violation.fingerprint
+        # One that came in the first moments gets its line once the search has turned out to be slow.
+        if fingerprint not in self._printed and self._is_slow():
+            self._printed.add(fingerprint)
+            self._remark(unconfirmed_message(found).lines[0])
 
     def _show_confirmation(self, event: ConfirmProgress) -> None:
         """Show how far the replay from a cold start has come."""
@@ -286,7 +294,7 @@ class HuntReporter:
 def unconfirmed_message(found: FoundRun) -> Message:
     """Announce a violation that one run has shown, and that has not been repeated yet."""
     violation = found.violation
-    detail = shorten(violation.detail.text, MAX_DETAIL_WIDTH, placeholder=" …")
+    detail = shorten(describe_briefly(violation), MAX_DETAIL_WIDTH, placeholder=" …")
     text = f"{violation.fingerprint} with seed {found.seed}, unconfirmed: {detail}"
     return notice("seen", text, "warn", seed=found.seed, unconfirmed=violation.fingerprint)
 

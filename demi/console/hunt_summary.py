@@ -18,6 +18,7 @@ from demi.console.activity import (
     unused_weight_lines,
     was_cut_off,
 )
+from demi.console.guarantees import guarantee_data, guarantee_lines
 from demi.console.messages import command, list_seeds, summary
 from demi.console.reach import reach_data, reach_lines
 from demi.console.violation import MAY_DIFFER, finding_message, next_commands
@@ -115,7 +116,7 @@ def summarize(prepared: PreparedHunt, finished: HuntFinished) -> Message:
     return summary(
         verdict.value,
         verdict.exit_code,
-        lines,
+        [*guarantee_lines(finished.guarantees), *lines],
         _next_commands(prepared, finished, verdict),
         target=prepared.loaded.target.name,
         runs=result.runs,
@@ -144,6 +145,7 @@ def summarize(prepared: PreparedHunt, finished: HuntFinished) -> Message:
             for advisory in result.advisories
         ],
         notes=notes,
+        guarantees=guarantee_data(finished.guarantees),
         reach=reach and reach_data(reach),
         unmeasured=sorted(result.reach.limits),
         uncompared=[found.seed for found in finished.uncompared],
@@ -286,7 +288,7 @@ def _known_lines(finished: HuntFinished) -> list[Line]:
         number = match.finding.id
         text = f"finding {number} may be new; {command('minimize', number)} shows what it needs"
         lines.append(Line("unsorted", text, "warn"))
-    if seeds := [found.seed for found in finished.uncompared]:
+    if seeds := [*dict.fromkeys(found.seed for found in finished.uncompared)]:
         text = (
             f"{plural(len(seeds), 'run')} with a known symptom, which may hide another bug:"
             f" {list_seeds(seeds, len(seeds))}"
@@ -367,7 +369,10 @@ def _next_commands(
     loaded = prepared.loaded
     subject = prepared.subject
     if finished.result.found:
-        return next_commands(loaded, subject, finished.findings[0])
+        commands = next_commands(loaded, subject, finished.findings[0])
+        if finished.guarantees and not finished.job.plan.each:
+            commands.append(command("fuzz", loaded.spec, *prepared.options, "--each"))
+        return commands
     if finished.returned:
         return [command("debug", finished.returned[0])]
     settings = prepared.settings

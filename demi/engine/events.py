@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, TypeAlias
 
 from demi.core.errors import DemiError
-from demi.core.invariant import Violation, worst_first
+from demi.core.invariant import Violation, same_bug, worst_first
 
 if TYPE_CHECKING:
     from demi.engine.prepare import HuntJob, PreparedHunt
@@ -99,6 +99,9 @@ class MinimizedViolation:
         if minimized is None or worst_first(minimized)[0] > worst_first(original)[0]:
             return original
         grade = minimized.detail
+        if same_bug(original.fingerprint, minimized.fingerprint) and grade.former_key is not None:
+            # A minimized wrong read has been followed anew, and may have got another name.
+            original = replace(original, detail=replace(original.detail, key=grade.key))
         detail = replace(original.detail, severity=grade.severity, condition=grade.condition)
         return replace(original, detail=detail)
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import json
 import os
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import cached_property
@@ -21,6 +21,7 @@ from demi.engine.ledger import Ledger, current_commit, store_finding, timestamp
 from demi.engine.loading.references import rebase_target_path
 
 if TYPE_CHECKING:
+    from demi.core.clusters.guarantees import GuaranteeRow
     from demi.core.clusters.run_code import FindingCode
     from demi.core.invariant import Violation
     from demi.engine.prepare import PreparedHunt
@@ -87,6 +88,8 @@ class HuntStore:
         self._programs = tuple(prepared.loaded.target.programs)
         self._entered: dict[int, int] = {}
         """The provisional sighting of each seed."""
+        self._own_seeds: set[int] = set()
+        """Those of the runs that this process has filed. A run may have several violations."""
         self._is_certain: dict[Path, bool] = {}
 
     @cached_property
@@ -138,11 +141,12 @@ class HuntStore:
             self._entered[trace.header.seed] = sighting
 
         if self.find_recorded(trace.header.seed) is None:
+            self._own_seeds.add(trace.header.seed)
             self._use(add)
 
     def find_recorded(self, seed: int) -> FindingMatch | None:
         """Return the finding under which a resumed search had filed a run before it was killed."""
-        if not self._is_resumed:
+        if not self._is_resumed or seed in self._own_seeds:
             return None
         from demi.store.findings import find_recorded
 
@@ -197,6 +201,8 @@ class HuntStore:
     def add_sighting(self, known: Finding, seed: int, violation: Violation) -> FindingMatch | None:
         """Count a run for a finding."""
         from demi.store.findings import add_sighting
+
+        self._own_seeds.add(seed)
 
         def add(store: Store) -> FindingMatch:
             retried = seed if violation.severity.fails() else None
@@ -312,6 +318,13 @@ class HuntStore:
         self._hunt_id = found.campaign
         self._is_resumed = True
         return found.seed, from_data(data)
+
+    def save_guarantees(self, rows: Sequence[GuaranteeRow]) -> None:
+        from demi.store.guarantees import save_table
+
+        if rows:
+            with suppress(OSError):  # The screen has the table all the same.
+                self._use(lambda store: save_table(store.folder, self._purpose.target, rows))
 
     def finish(self, result: HuntResult, verdict: str) -> bool:
         """Store the verdict of the search, and return whether the search can be resumed."""

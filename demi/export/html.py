@@ -16,6 +16,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from demi import __version__
+from demi.core.clusters.guarantees import SHARED_CAUSES
 from demi.core.events import Kind
 from demi.core.formatting import plural
 from demi.core.quoting import markup
@@ -78,7 +79,8 @@ def write(source: Source) -> str:
             else _head(source),
             "PICTURE": markup(picture(source), lines=True) if len(trace) <= PICTURE_MAX else "",
             "LEGEND": _legend(_LEGEND if trace is source.trace else _THREADS_LEGEND),
-            "MORE": _evidence(source)
+            "MORE": _guarantees(source)
+            + _evidence(source)
             + _deciding_races_section(trace)
             + ("" if trace is not source.trace else _certificate(source, shown)),
         },
@@ -169,6 +171,20 @@ def _head(source: Source) -> str:
     if not settings:
         return f'{verdict}<p class="facts">{whole}</p>'
     return f'{verdict}<details class="facts"><summary>{whole}</summary>{settings}</details>'
+
+
+def _guarantees(source: Source) -> str:
+    """Return the HTML section with the table of the search that has shown this finding, or ""."""
+    if not source.guarantees:
+        return ""
+    rows = "".join(
+        f"<dt>{markup(safe(row.title))}</dt><dd>{markup(safe(row.describe()))}</dd>"
+        for row in source.guarantees
+    )
+    return (
+        f'<section><h2>Guarantees</h2><dl class="summary">{rows}</dl>'
+        f'<p class="facts">This is finding {source.finding}. {SHARED_CAUSES}</p></section>'
+    )
 
 
 def _evidence(source: Source) -> str:

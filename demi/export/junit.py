@@ -3,16 +3,26 @@
 from __future__ import annotations
 
 import shlex
+from collections.abc import Mapping, Sequence, Set
 
+from demi.core.clusters.guarantees import GuaranteeRow, RowState
 from demi.core.quoting import markup
 from demi.export.steps import KNOWN_TEXT, Source, picture, violation_line
 from demi.render.cause import project_lines
 from demi.render.cells import safe
 
 
-def write_junit(*sources: Source) -> str:
-    """Return a JUnit report with a test suite for each trace."""
+def write_junit(
+    *sources: Source, tables: Mapping[str, Sequence[GuaranteeRow]] | None = None
+) -> str:
+    """Return a JUnit report with a test suite for each trace, and for each target's table of guarantees."""
     suites = "".join(map(_suite, sources))
+    # A finding that is known or gone must not fail the report through its row.
+    excused = {
+        source.finding for source in sources if source.is_known or source.state in ("known", "gone")
+    }
+    for target, rows in (tables or {}).items():
+        suites += _guarantee_suite(target, rows, excused)
     return f'<?xml version="1.0" encoding="utf-8"?>\n<testsuites>\n{suites}</testsuites>\n'
 
 
@@ -53,6 +63,28 @@ def _suite(source: Source) -> str:
         f'skipped="{skipped}">\n'
         f"  <testcase classname={suite} name={_xml(name)}{place}>\n"
         f"{body}  </testcase>\n</testsuite>\n"
+    )
+
+
+def _guarantee_suite(target: str, rows: Sequence[GuaranteeRow], excused: Set[int]) -> str:
+    """Return a suite with a case for each guarantee. Only one that has held passes."""
+    suite = _xml(f"demi {safe(target)} guarantees")
+    cases = ""
+    failed = skipped = 0
+    for row in rows:
+        message = _xml(safe(row.describe()))
+        if row.state is RowState.HELD:
+            body = f"<system-out>{markup(row.describe())}</system-out>"
+        elif row.state is RowState.BROKEN and not (row.findings and excused >= {*row.findings}):
+            failed += 1
+            body = f"<failure type={_xml(safe(row.name))} message={message}/>"
+        else:
+            skipped += 1
+            body = f"<skipped message={message}/>"
+        cases += f"  <testcase classname={suite} name={_xml(safe(row.title))}>\n    {body}\n  </testcase>\n"
+    return (
+        f'<testsuite name={suite} tests="{len(rows)}" failures="{failed}" errors="0" '
+        f'skipped="{skipped}">\n{cases}</testsuite>\n'
     )
 
 

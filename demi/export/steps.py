@@ -8,10 +8,12 @@ ignoring anything that does not have the shape given in docs/reference/trace-for
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from demi.core.clusters.guarantees import GuaranteeRow
 from demi.core.errors import TraceError
 from demi.core.events import EventName, Kind
 from demi.core.secrets import Masker
@@ -76,6 +78,8 @@ class Source:
     """The number of its finding, if the store knows it."""
     state: str = ""
     """That finding's state: open, known or gone."""
+    guarantees: Sequence[GuaranteeRow] = ()
+    """The table of the latest search of its target, if that search has shown this finding."""
     masker: Masker = field(init=False, repr=False, compare=False)
     """Knows the trace's secrets, for masking the source that a page quotes."""
 

@@ -81,6 +81,23 @@ def find_sole_victim(faults: Sequence[Fault], servers: Sequence[str]) -> str:
     return victims[0] if len(victims) == 1 else ""
 
 
+def find_absent_server(faults: Sequence[Fault], members: Sequence[str]) -> str:
+    """Return the server that all faults in force hit, if it is stopped or reaches no other member."""
+    for server in members:
+        if not faults or any(server not in fault.nodes for fault in faults):
+            continue
+        unreachable = {server}
+        for fault in faults:
+            kind = kind_in_force(fault)
+            if kind.stops_node or kind.family is kinds.PAUSE:
+                return server
+            if kind is kinds.CUT or (kind is kinds.CUT_ONE_WAY and fault.nodes[0] == server):
+                unreachable.update(fault.nodes)
+        if unreachable.issuperset(members):
+            return server
+    return ""
+
+
 def group_long_stops(items: Sequence[Item]) -> tuple[Item, ...]:
     """Put each stop into a group with the restart that follows after a wait.
 

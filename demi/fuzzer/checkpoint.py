@@ -124,6 +124,7 @@ def _found_to_data(found: FoundRun) -> dict[str, object]:
         "number": found.number,
         "seed": found.seed,
         "steps": found.steps,
+        **({"checks": {**found.checks}} if found.checks else {}),
         "violation": violation_to_json(found.violation),
     }
 
@@ -135,7 +136,10 @@ def _read_found_run(data: Mapping[str, Any]) -> FoundRun:
     number = int(data["number"])
     seed = int(data["seed"])
     steps = int(data["steps"])
-    return FoundRun(number, seed, violation, steps, trace, is_of_turn=trace is not None)
+    checks = {str(name): str(value) for name, value in dict(data.get("checks", {})).items()}
+    return FoundRun(
+        number, seed, violation, steps, trace, is_of_turn=trace is not None, checks=checks
+    )
 
 
 def _read_refused_runs(data: Mapping[str, Any]) -> RefusedRuns:

@@ -19,17 +19,20 @@ from itertools import count
 from multiprocessing.connection import Connection
 
 from demi.core.branching import SupportsBranching
+from demi.core.clusters.going_past import list_passed
 from demi.core.errors import DivergenceError
 from demi.core.events import Event, External, Kind, Program, parse_id
 from demi.core.invariant import CRASH, Detail, Verdict, Violation
-from demi.core.target import EPISODES, HANG_LIMIT
+from demi.core.target import CHECK_SETTINGS, EPISODES, HANG_LIMIT
 from demi.core.world import Step, SupportsDerivedSettings, World, supports
 from demi.faults.recognize import changes_disk
+from demi.fuzzer.clusters.wrong_reads import is_named, with_violation, without_name
 from demi.fuzzer.hangs import DEFAULT_HANG_SECONDS, needs_hang_limit
 from demi.fuzzer.instrumentation import drawn
 from demi.fuzzer.plan import FuzzPlan
+from demi.fuzzer.recipe_run import execute_recipe
 from demi.fuzzer.results import FoundRun
-from demi.fuzzer.run import KEY, ends_process, execute_recipe
+from demi.fuzzer.run import KEY, ends_process
 from demi.fuzzer.survey import prepare_run
 from demi.interpose.python.process_setup import begin_worker
 from demi.scheduler.execute import Recording, Scripted, Subject, execute, usual_causes, with_config
@@ -52,6 +55,7 @@ def record_run(
     *,
     confirms: bool = True,
     locate: bool = True,
+    goes_past: int = 0,
 ) -> Trace:
     """Execute run `number` of a search again under the recorder, and return its trace.
 
@@ -60,17 +64,18 @@ def record_run(
             settings of its own.
         confirms: Also replay the trace from a cold start, and raise DivergenceError if that differs.
         locate: Read source locations.
+        goes_past: How many violations the run has before the one that is to end it.
     """
     with drawn(subject, plan, number) as (own, its):
         recording = Recording(own, locate)
         recipe, terrain = prepare_run(own, its, number)
-        outcome = execute_recipe(own, recipe, terrain, recording)
+        outcome = execute_recipe(own, recipe, terrain, recording, goes_past=goes_past)
         if needs_hang_limit(own, outcome.violation):
             # The trace must state the limit, so that a replay and the minimizer apply it, too.
             limit = {HANG_LIMIT: f"{DEFAULT_HANG_SECONDS:g}"}
             with with_config(subject, dict(sorted((subject.config | limit).items()))) as limited:
                 return record_run(limited, plan, number, look, confirms=confirms, locate=locate)
-        trace = recording.trace(outcome, plan.seed + number, plan.strategy)
+        trace = recording.trace(outcome, recipe.seed, plan.strategy)
         classes = _classes(trace, recipe.program)
         weights = weights_in(its.profile, own.world, its.strategy, plan.seed + number, classes)
         if weights:
@@ -78,7 +83,8 @@ def record_run(
             extra = {**header.extra, WEIGHTS: weights}
             trace = replace(trace, header=replace(header, extra=extra))
         if confirms:
-            _confirm(own, trace)
+            with with_config(own, {**own.config, **outcome.checks}) as checked:
+                _confirm(checked, trace)
         if look is not None:
             look(own.world)
     return trace
@@ -121,8 +127,12 @@ def confirm_draft(
     # Beside the settings of the run, a trace has those that the world has derived.
     world = subject.world
     derived = world.derived_settings() if supports(world, SupportsDerivedSettings) else {}
-    is_same = draft.header.config == {**subject.config, **derived}
-    with with_config(subject, subject.config if is_same else draft.header.config) as own:
+    recorded = draft.header.config
+    config = {
+        **subject.config,
+        **{name: recorded[name] for name in CHECK_SETTINGS if name in recorded},
+    }
+    with with_config(subject, config if recorded == {**config, **derived} else recorded) as own:
         _confirm(own, draft, after, is_minimized)
 
 
@@ -209,10 +219,17 @@ def record_schedule(
     world.expect_power_loss(any(map(changes_disk, externals)))
     world.expect_repeats(found.seed)
     world.shared_start = schedule.start
-    recording = _ReportingRecording(subject, after)
-    outcome = execute(subject, Scripted(schedule.choices), found.seed, observer=recording)
-    is_same = outcome.violation == found.violation
-    return recording.trace(outcome, found.seed, plan.strategy) if is_same else None
+    with with_config(subject, {**subject.config, **found.checks}) as own:
+        recording = _ReportingRecording(own, after)
+        outcome = execute(own, Scripted(schedule.choices), found.seed, observer=recording)
+        if outcome.violation != without_name(found.violation):
+            return None
+        return _with_name(recording.trace(outcome, found.seed, plan.strategy), found)
+
+
+def _with_name(trace: Trace, found: FoundRun) -> Trace:
+    """Give a recording what the search has found out after its end."""
+    return with_violation(trace, found.violation) if is_named(found.violation) else trace
 
 
 def _record_again(
@@ -220,13 +237,18 @@ def _record_again(
 ) -> Trace:
     """Repeat a found run with recording, and raise DivergenceError unless it fails in the same way."""
     exact = subject.world.capabilities.exact
+    goes_past = len({*list_passed(found.checks)} - {*list_passed(subject.config)})
     for _ in range(1 if exact else TRIES):
-        trace = record_run(subject, plan, found.number, confirms=confirms, locate=locate)
+        trace = record_run(
+            subject, plan, found.number, confirms=confirms, locate=locate, goes_past=goes_past
+        )
         seen = trace.violation
-        if seen == found.violation or (
+        if seen == without_name(found.violation):
+            return _with_name(trace, found)
+        if (
             seen is not None
             and (not exact or needs_hang_limit(subject, found.violation))
-            and seen.fingerprint == found.violation.fingerprint
+            and seen.fingerprint == without_name(found.violation).fingerprint
         ):
             return trace
     shown = seen.fingerprint if seen else "no violation"

@@ -5,8 +5,10 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from typing import NamedTuple
 
 from demi.core.branching import SharedStart
+from demi.core.clusters.going_past import list_passed
 from demi.core.errors import DemiError
 from demi.core.events import Event, External
 from demi.core.exercise import FIRST_LOOK_RUNS, LOOK_RUNS, Exercise, Inconclusive, merge_exercises
@@ -47,11 +49,25 @@ class FoundRun:
     """The recording of a worker, which has yet to be confirmed from a cold start."""
     schedule: FoundSchedule | None = field(default=None, compare=False, repr=False)
     is_of_turn: bool = False
+    checks: Mapping[str, str] = field(default_factory=dict, compare=False)
+    """The settings with which a replay ends in this violation, if the run has had others before it."""
+
+    @property
+    def id(self) -> tuple[int, int]:
+        """The run, and how many of its violations have come before this one."""
+        return self.number, len(list_passed(self.checks))
 
     @property
     def kind(self) -> tuple[str, Severity]:
         """The violation's (group, severity), under which non-failing violations are merged in the report."""
         return self.violation.group, self.violation.severity
+
+
+class SeenRun(NamedTuple):
+    """A failure of a run that is still under way. Unless it `stands`, the servers may yet recover."""
+
+    found: FoundRun
+    stands: bool
 
 
 def runs_needed(found: Sequence[FoundRun], keep: int, further_runs: int = 0) -> int | None:
@@ -127,7 +143,7 @@ class Block:
         classes: The hashes of schedule classes that are new to this process, if coverage is counted.
         states: The same for node states.
         seconds: The time that the block took.
-        whole: The number of runs after which everything has been tried; 0 if there is none.
+        whole: The number of runs after which everything has been tried, or the plan changes; or else 0.
         unfinished: The statistics of run `done`, if it was abandoned for lack of time.
         advisories: By fingerprint and severity, the first run that showed it and the numbers of all.
         tactics: The number of a run with the name of a tactic, for each tactic of each run.
@@ -193,6 +209,8 @@ class HuntProgress:
     """What the search is doing, or "" if it is making its runs."""
     settled: tuple[FoundRun, ...] = ()
     """The violating runs below which all runs have now been made. Each is reported once."""
+    seen: tuple[SeenRun, ...] = ()
+    """The failures of runs that have not ended yet."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -295,8 +313,8 @@ class BlockTally:
         self._hopeless_after: list[int] = []
         self._step_limit = step_limit
         self._first_run: Exercise | None = None
-        self.drafts: dict[int, Trace | None] = {}
-        """The recordings of violating runs, by run number."""
+        self.drafts: dict[tuple[int, int], Trace | None] = {}
+        """The recordings of violating runs, by `FoundRun.id`."""
         self.keep = keep
         self.further_runs = further_runs
         self.late = False
@@ -309,7 +327,7 @@ class BlockTally:
         self._classes: set[int] = set()
         self._start_notices: tuple[str, ...] = ()
         self._states: set[int] = set()
-        self._limit = runs
+        self._limit = self._last_of_plan = runs
         self._made = before.runs
         self._beyond_gap: dict[int, int] = {}
         self._blocks_with_found: list[Block] = []
@@ -329,6 +347,7 @@ class BlockTally:
         if block.done == block.first and not self._start_notices:
             self._start_notices = tuple(text for _, text in block.notices)
         if block.whole:
+            self._last_of_plan = min(self._last_of_plan, block.whole)
             self._limit = min(self._limit, block.whole)
         self._classes.update(block.classes)
         self._states.update(block.states)
@@ -350,7 +369,7 @@ class BlockTally:
             failed = [b.done for b in self.blocks if b.error]
             self._row = row_end([number for number, _ in self._refused()])
             row = [self._row] if self._row else []
-            self._limit = min([self.runs, *self._hopeless_after, *enough, *failed, *row])
+            self._limit = min([self._last_of_plan, *self._hopeless_after, *enough, *failed, *row])
 
     def _take_contents(self, block: Block) -> None:
         """Index a block, and take from it what is too large to keep for each."""
@@ -506,7 +525,7 @@ class BlockTally:
         found = sorted(
             (f for b in self._blocks_with_found for f in b.found), key=lambda f: f.number
         )
-        found = [replace(run, draft=self.drafts.get(run.number)) for run in found]
+        found = [replace(run, draft=self.drafts.get(run.id)) for run in found]
         found = [*self._before.found, *found]
         if self.further_runs and found:
             soon = [run for run in found if run.number <= found[0].number + self.further_runs]

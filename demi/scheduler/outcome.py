@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from dataclasses import dataclass
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
 from enum import Enum
 from typing import TYPE_CHECKING, Protocol
 
@@ -38,6 +38,10 @@ class Outcome:
     """In a search: the invariants that gave up during the run, each with its reason."""
     record: Exercise | None = None
     """In a search: what only the run's strategy knows of what it has exercised."""
+    checks: Mapping[str, str] = field(default_factory=dict)
+    """In a search: the settings of `CHECK_SETTINGS` with which a replay ends in `violation`."""
+    others: tuple[Outcome, ...] = ()
+    """In a search that has gone on after a violation: the later ones, each as if it had ended the run."""
 
 
 class Observer(Protocol):
@@ -73,3 +77,10 @@ class Observers:
         """Pass the effects of a finished step to each observer."""
         for observer in self._observers:
             observer.after(step)
+
+
+def combine_observers(observer: Observer | None, other: Observer | None) -> Observer | None:
+    """Combine two optional observers into one."""
+    if observer is None or other is None:
+        return observer or other
+    return Observers(observer, other)

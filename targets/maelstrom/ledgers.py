@@ -18,6 +18,7 @@ from demi.core.clusters.evidence import (
     WRONG_RESULT,
     cite,
 )
+from demi.core.clusters.guarantees import Guarantee
 from demi.core.clusters.operations import Call
 from demi.core.invariant import Detail
 from demi.history import operations as history
@@ -102,6 +103,10 @@ class _Reusing(_Nodes):
         self.checker.last_fault = self.last_fault
         anomaly: Detail | None = self.checker.end(call)
         return anomaly
+
+    def list_promises(self) -> list[Guarantee]:
+        # The user of this target has no arguments with which to promise more.
+        return [row for row in self.checker.list_promises() if not row.obstacle]
 
     def forget_reads(self, call: Call) -> None:
         self.checker.forget_reads(call)

@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 import demi
+from demi.core.clusters.guarantees import BrokenRun
 from demi.core.errors import TargetError
 from demi.core.exercise import ANY_FAULT, Exercise, Gap, PassedRun, UnjudgedRun, merge_exercises
 from demi.core.target import TRY_SWITCHES
@@ -34,6 +35,7 @@ def full_record() -> Exercise:
         "attempts": {ANY_FAULT: 1},
         "effects": {ANY_FAULT: 1},
         "pairs": {("a", "b")},
+        "guarantees_broken": {BrokenRun("durability", 7, "nothing_lost", True)},
     }
     by_type = {"int": 1, "float": 1.5, "bool": True, "str": "a", "set[str]": {"a"}}
     by_type |= {"dict[str, int]": {"a": 1}, "dict[str, str]": {"a": "b"}}

@@ -15,7 +15,7 @@ from demi.authoring.workloads.client.generators import (
 )
 from demi.authoring.workloads.client.stale_keys import generate_stale_keys
 from demi.authoring.workloads.workload import BuiltInWorkload, OperationKind, Traits, Workload
-from demi.core.clusters.client_lines import is_read_only
+from demi.core.clusters.client_lines import VERSIONS, is_read_only
 from demi.core.clusters.effects import (
     ACQUIRES,
     CONSUMES,
@@ -41,7 +41,7 @@ _INSERTS_VALUE = OperationKind(("value",), effect=INSERTS)
 _RETURNS_VALUES = OperationKind(result="values")
 _ON_KEYS = {
     "write": OperationKind(("key", "value"), effect=WRITES_KEY),
-    "read": OperationKind(("key",), "value"),
+    "read": OperationKind(("key",), VERSIONS),
 }
 KINDS = {
     "set": BuiltInWorkload(

@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 from demi.authoring.liveness import Obligation
 from demi.authoring.progress import Stall, is_disturbed
+from demi.core.clusters.guarantees import LOST_WRITES
 from demi.core.invariant import Detail, Memory, View
 from demi.history.workloads.deadlines import (
     Clock,
@@ -50,3 +51,13 @@ class RecoveryObligation(Obligation):
         seconds, oldest = find_oldest(clocks, debts)
         is_overdue = 0 < self.limit_seconds <= seconds
         return _InDebt(clocks, seconds), self.describe_hang(oldest.detail) if is_overdue else None
+
+
+@dataclass(frozen=True, slots=True)
+class LostRegisterWrites(RecoveryObligation):
+    """Reports under the name of the registers' invariant, as releases did that ended at the wrong read."""
+
+    label = LOST_WRITES
+
+    def name_former_key(self, owed: Detail) -> str | None:
+        return owed.former_key

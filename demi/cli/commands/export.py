@@ -20,6 +20,7 @@ from demi.core.formatting import plural
 from demi.core.identity import TESTS_PREFIX, Identity, identify, is_covered
 from demi.core.quoting import visible_lines
 from demi.store.baseline import Baseline
+from demi.store.guarantees import load_tables
 
 if TYPE_CHECKING:
     from demi.export.steps import Source
@@ -108,7 +109,8 @@ def export(
         sources = _read_findings(session, _traces_in(trace, True), trace)
         if to != "junit":  # Only a test can pass.
             sources = [source for source in sources if source.state != "gone"]
-        text = visible_lines(JOINING[to](*sources))
+        tables = {"tables": load_tables(trace)} if to == "junit" else {}
+        text = visible_lines(JOINING[to](*sources, **tables))
     else:
         run = session.read(trace)
         beside = original or original_of(trace, run.header.parent)
@@ -116,8 +118,21 @@ def export(
         if original and first is not None:
             check_parent(run, first, original)
         is_known = _is_known(Baseline.load(Path.cwd()), run)
-        text = form.write(Source(run, trace.name, first, os.path.relpath(trace), is_known))
+        source = Source(run, trace.name, first, os.path.relpath(trace), is_known)
+        text = form.write(_with_guarantees(session, source) if to == "html" else source)
     return _write(session, to, text, out, trace)
+
+
+def _with_guarantees(session: CommandSession, source: Source) -> Source:
+    """Add the table of the target's latest search, if this trace is one of that search's findings."""
+    from demi.engine.loading.references import find_finding_of
+
+    store = session.project.store_folder()
+    rows = load_tables(store).get(source.trace.header.target, [])
+    found = find_finding_of(store, source.trace) if rows else None
+    if found is None or all(found.id not in row.findings for row in rows):
+        return source
+    return replace(source, finding=found.id, guarantees=rows)
 
 
 def _write_scenario(session: CommandSession, path: Path | None, target: str) -> str:

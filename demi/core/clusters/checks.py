@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Protocol, runtime_checkable
 
+from demi.core.clusters.guarantees import Guarantees
 from demi.core.exercise import Exercise
 from demi.core.invariant import Invariant, View
 
@@ -19,6 +20,23 @@ class HasGoals(Protocol):
 @runtime_checkable
 class WorkloadCheck(HasGoals, Protocol):
     """The invariant that judges the operations of a workload's clients."""
+
+    @property
+    def name(self) -> str: ...
+
+    @property
+    def is_silent(self) -> bool:
+        """Whether the run goes past wrong results."""
+
+    @property
+    def guarantees(self) -> Guarantees:
+        """The rows of the table of guarantees."""
+
+    def can_go_on(self, view: View) -> bool:
+        """Return whether the operations after a wrong result are checked too."""
+
+    def follow_wrong_read(self, view: View) -> str:
+        """Return what the later reads have shown about the first wrong one, or "" if none can."""
 
     def is_starting(self, view: View) -> bool:
         """Return whether the servers have not yet been ready."""

@@ -17,7 +17,8 @@ The client has a copy of this file, so it imports only the standard library.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
+from typing import Any
 
 BEGINS, OK, FAILS, UNKNOWN, MALFORMED = "begins", "ok", "fails", "unknown", "malformed"
 SECOND, OPERATOR, IN_BACKGROUND = "+", "!", "~"
@@ -42,6 +43,10 @@ FRESH = "+0"
 RENEW, RENEWAL = "renew", "renewal"
 RENEWAL_END = f"{RENEWAL} {ENDS}"
 """This line answers the order `RENEW`, once every steady client has dropped its library object."""
+VERSIONS = "versions"
+"""The shape of a result that is a value, None, or a list of the concurrent versions of a key."""
+STEADY_KEYS = "k1", "k2"
+"""The keys on which the clients contend."""
 TRIAL_KEYS = "k5001", "k5002"
 """With these the clients try whether a target has room for new keys, so a wrong result is no anomaly."""
 NO_NEW_KEYS = "clients use only the keys k1 and k2, since new keys did not keep values of their own"
@@ -122,3 +127,14 @@ def parse_ranges(text: str) -> list[range]:
 def from_ranges(text: str) -> list[int]:
     """Return the values of a result of `format_ranges`."""
     return [value for run in parse_ranges(text) for value in run]
+
+
+def choose_version(result: Any, find_order: Callable[[int], int | None]) -> Any:
+    """Return the value of a read that counts, also if it has returned a list of concurrent versions.
+
+    That is the one whose write began last, unless one has no write at all and so must be reported.
+    """
+    if not isinstance(result, list):
+        return result
+    orders = {value: find_order(value) for value in result}
+    return max(result, key=lambda value: (orders[value] is None, orders[value] or 0))

@@ -20,6 +20,8 @@ DISAGREEMENT = "disagreement"
 """The servers keep returning different values for one key."""
 OUTAGE = "outage"
 """An operation keeps failing."""
+MAY_BE_LOST = "may be lost"
+"""The state of a wrong read while the value that it has missed has neither returned nor been replaced."""
 
 
 class CitedCall(NamedTuple):

@@ -33,6 +33,7 @@ from statistics import fmean
 from zlib import crc32
 
 from demi.core.branching import share_start
+from demi.core.clusters.guarantees import REPLICAS_AGREE
 from demi.core.errors import DemiError
 from demi.core.events import Event
 from demi.core.exercise import SCENARIO
@@ -66,7 +67,6 @@ from demi.fuzzer.clusters.trials import (
 from demi.fuzzer.driver import is_same_violation
 from demi.fuzzer.hangs import KNOWN_LOSS_SECONDS
 from demi.fuzzer.record import expect_replays
-from demi.history.workloads.replicas import REPLICAS_AGREE
 from demi.scheduler.candidate import trace_to_candidate
 from demi.scheduler.clusters.variations import find_marked_fault, with_other_faults
 from demi.scheduler.execute import Subject, execute, with_config

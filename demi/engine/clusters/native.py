@@ -11,8 +11,11 @@ from typing import NamedTuple, cast
 from demi.authoring.agreement import Agreement
 from demi.authoring.workloads.invariants import Consistency
 from demi.core.clusters.checks import limit_of
+from demi.core.clusters.going_past import list_passed
+from demi.core.clusters.guarantees import REPLICAS_AGREE
 from demi.core.errors import DivergenceError, UsageError
-from demi.core.invariant import CRASH, FAILOVER, Violation
+from demi.core.invariant import CRASH, FAILOVER, HANG, Violation
+from demi.core.target import ASSUMES_FAILOVER
 from demi.core.world import now_of
 from demi.export.native.events import OF_CLIENTS, WAITS
 from demi.export.native.faults import (
@@ -26,8 +29,8 @@ from demi.export.native.faults import (
 from demi.export.native.folder import SHARED_DISK, write_nodes, write_plan
 from demi.export.native.likeness import describe_crash
 from demi.faults.clusters.point_remarks import ENDLESS_LOOP, NEVER_READY
+from demi.fuzzer.clusters.wrong_reads import without_name
 from demi.history.workloads.checker import Checker
-from demi.history.workloads.replicas import REPLICAS_AGREE
 from demi.interpose.processes.programs.program import STARTED
 from demi.interpose.processes.world import ProcessWorld
 from demi.scheduler.execute import Subject
@@ -89,6 +92,8 @@ def export_native(
         "text": violation.detail.text,
         "seconds": round(max(times, default=0.0), 3),
         "recovery": limit_of(subject.invariants, *_RECOVERIES),
+        "assumes_failover": bool(subject.config.get(ASSUMES_FAILOVER)),
+        "goes_past": list_passed(subject.config),
         "folders": folders,
         "claim": find_claim(mask_trace(trace)),
         "point": describe_point(trace),
@@ -136,9 +141,10 @@ def _require_own_disks(world: ProcessWorld) -> list[str]:
 
 
 def _key_in_ledger(violation: Violation) -> str:
-    """Return the key of a violation, without the word by which an obligation says how it stayed open."""
-    key = violation.detail.key
-    return key.rpartition("/")[0] if violation.invariant in _RECOVERIES else key
+    """Return the key of a violation, without what an obligation or a search has added to it."""
+    key = without_name(violation).detail.key
+    is_hang = violation.invariant in _RECOVERIES or key.endswith(f"/{HANG}")
+    return key.rpartition("/")[0] if is_hang else key
 
 
 def _require_workload(subject: Subject, trace: Trace) -> Consistency:

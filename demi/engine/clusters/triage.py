@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from demi.core.clusters.run_code import FindingCode, RunCode, has_new_lines
 from demi.core.errors import DemiError
-from demi.core.invariant import Violation
+from demi.core.invariant import Violation, same_bug
 from demi.engine.events import FindingMatch
 from demi.engine.hunt_store import HuntStore
 from demi.engine.prepare import PreparedHunt
@@ -169,7 +169,10 @@ def separate_from_known(
         if time.monotonic() > end:
             break
         seen = run_trial(subject, variation, follows=False).violation
-        if not seen or (seen.fingerprint, seen.severity) != (wanted.fingerprint, wanted.severity):
+        if (
+            not (seen and same_bug(wanted.fingerprint, seen.fingerprint))
+            or seen.severity is not wanted.severity
+        ):
             continue
         with suppress(DemiError):
             varied = record_trial(subject, variation)

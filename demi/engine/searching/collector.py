@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from demi.core.errors import ContractError, DemiError, DivergenceError, TargetError
-from demi.core.invariant import Severity, worst_first
-from demi.core.target import EPISODES
+from demi.core.invariant import Severity, describe_briefly, worst_first
+from demi.core.target import EPISODES, OUTAGE_LIMIT
 from demi.engine.drivers import driver_for
 from demi.engine.events import (
     AdvisoryReported,
@@ -102,7 +102,7 @@ class FindingCollector:
         self.unsorted: list[FindingMatch] = []
         self.new_seconds = 0.0
         self._triage = triage
-        self._saved_early: dict[int, tuple[Path, Trace]] = {}
+        self._saved_early: dict[tuple[int, int], tuple[Path, Trace]] = {}
         self._odd_runs: list[RefusedRuns] = []
 
     def receive(self, runs: Sequence[FoundRun]) -> Generator[HuntEvent]:
@@ -112,7 +112,7 @@ class FindingCollector:
                 yield from self._handle([found], [])
             elif self.job.plan.fails(found.violation) and not self._already_minimal:
                 with suppress(DemiError):  # `collect` meets it again, and reports it.
-                    self._saved_early[found.number] = self._record(found)
+                    self._saved_early[found.id] = self._record(found)
 
     def restore_postponed(self, runs: Sequence[FoundRun]) -> Generator[HuntEvent]:
         """Handle the possible violations that a killed search had saved, but not yet processed.
@@ -123,17 +123,22 @@ class FindingCollector:
 
     def keep_followed(self, runs: Sequence[FoundRun], save: Callable[[Trace], Path]) -> None:
         """Name and save the runs of which it is not known whether they recover."""
-        from demi.fuzzer.record import draft_found
+        from demi.fuzzer.record import draft_found, record_schedule
 
+        subject = self.job.subject
         for found in runs:
             text = (
                 f"seed {found.seed} showed {found.violation.fingerprint}, and the search ended before"
-                " it was known whether that run recovers later"
+                f" it was known whether that run recovers later: {describe_briefly(found.violation)}"
             )
             self._listener(Notice(text, "unconfirmed", is_warning=True, data={"seed": found.seed}))
         with suppress(KeyboardInterrupt, DemiError):
             for found in runs:
-                path = str(save(draft_found(self.job.subject, self.job.plan, found)))
+                # Recording takes as long as the run, which a time limit does not grant a mere suspicion.
+                if OUTAGE_LIMIT in found.checks and not self.interrupted:
+                    continue
+                trace = record_schedule(subject, self.job.plan, found, lambda step: None)
+                path = str(save(trace or draft_found(subject, self.job.plan, found)))
                 self._listener(Notice(path, "saved", is_warning=True, data={"saved": path}))
 
     def collect(self, result: HuntResult) -> Generator[HuntEvent, None, HuntResult]:
@@ -170,10 +175,8 @@ class FindingCollector:
                 self.skipped += 1
                 continue
             try:
-                is_saved = found.number in self._saved_early
-                path, trace = (
-                    self._saved_early.pop(found.number) if is_saved else self._record(found)
-                )
+                is_saved = found.id in self._saved_early
+                path, trace = self._saved_early.pop(found.id) if is_saved else self._record(found)
                 saved.append((_as_recorded(found, trace), path, trace))
             except DemiError as error:
                 if self._is_odd(error):
@@ -204,7 +207,7 @@ class FindingCollector:
             yield from self._emit(event)
 
     def _is_passed_over(self, found: FoundRun) -> bool:
-        if self._triage is None or found.number in self._saved_early:
+        if self._triage is None or found.id in self._saved_early:
             return False
         return self._triage.skip_if_known(found)
 

@@ -35,6 +35,7 @@ from demi.engine.loading.project import load_entry_point
 from demi.engine.loading.settings import RANDOM
 from demi.engine.prepare import HuntJob, PreparedHunt, worker_count
 from demi.engine.searching.findings import process_violation, save_and_enter, save_violation
+from demi.engine.searching.guarantee_table import tabulate_guarantees
 from demi.engine.searching.search import HuntFinished, hunt
 from demi.engine.verdict import Decision, HuntVerdict, decide
 from demi.fuzzer.completion import lacks_invariant
@@ -142,6 +143,10 @@ def _run_hunt(prepared: PreparedHunt, listener: Listener, may_change_seeds: bool
     finished = drain_events(events, handle)
     for text in store.ledger.baseline_advice():
         listener(Notice(text, is_warning=True))
+    if finished.job.plan.profile.steady_clients is not None:
+        rows = tabulate_guarantees(finished, decide_result(finished.result).gap)
+        finished = replace(finished, guarantees=rows)
+        store.save_guarantees(rows)
     if finished.errors:
         return finished
     return replace(finished, is_resumable=store.finish(finished.result, verdict_of(finished)))
@@ -260,4 +265,6 @@ def limit_of(finished: HuntFinished) -> Limit:
 
 def eligible_runs(result: HuntResult) -> int:
     """Count the runs that did not end early in an error or in a violation that was not wanted."""
-    return result.runs - sum(result.others.values()) - result.lost
+    unended = result.runs - sum(result.others.values()) - result.lost
+    # The run of a workload may show several violations, and so be subtracted several times.
+    return max(unended, result.activity.passed_runs, *result.activity.guarantees_held.values())

@@ -30,11 +30,13 @@ from demi.core.target import HANG_LIMIT
 from demi.engine.drivers import is_cluster
 from demi.engine.events import Listener, MinimizeProgress, Notice, StoryConfirmed, ignore_event
 from demi.engine.loading.loader import LoadedTarget
+from demi.fuzzer.clusters.wrong_reads import is_named
 from demi.trace.codec import load, save, sibling_path, stem
 
 if TYPE_CHECKING:
     from demi.core.clusters.run_code import RunCode
     from demi.engine.clusters.calibration import Calibrator
+    from demi.engine.clusters.wrong_reads import WrongReadNames
     from demi.minimizer.driver import Report
     from demi.minimizer.model import Budget, OracleLevel
     from demi.minimizer.oracles import Around, Rate
@@ -299,13 +301,16 @@ def minimize_trace(
         if trace is not original:
             subject = subject.switch_to(trace.header.config)
 
-    def link(result: Trace) -> Trace:
+    names = _open_names(subject, original)
+
+    def link(result: Trace, *, may_run: bool = True) -> Trace:
         """Name the given trace as the original, since the run with default settings is not saved."""
+        result = names.name(result, may_run=may_run) if names else result
         return result if trace is original else link_to_original(result, original)
 
     def keep(result: Trace) -> None:
         if file is not None:
-            file.save_improvement(link(result))
+            file.save_improvement(link(result, may_run=False))
 
     def tell_story(story: Report) -> None:
         listener(StoryConfirmed(link(story.trace)))
@@ -354,12 +359,20 @@ def minimize_trace(
         if limit.has_passed and report.interrupted:  # by the timer, not by the user
             report = replace(report, interrupted=False, exhausted=True)
         if file is None:
-            return Minimization(report, Path(), rate)
+            return Minimization(replace(report, trace=link(report.trace)), Path(), rate)
         if subject.world.capabilities.exact and not report.interrupted:
             report = replace(report, trace=link(report.trace))
             report = _complete(subject, trace, report, calibrator, listener)
-    report = replace(report, trace=link(with_deciding_step(report.trace)))
+    report = replace(report, trace=link(with_deciding_step(report.trace), may_run=False))
     return Minimization(report, _write_result(file, report, listener), rate)
+
+
+def _open_names(subject: Subject, original: Trace) -> WrongReadNames | None:
+    if original.violation is None or not is_named(original.violation):
+        return None
+    from demi.engine.clusters.wrong_reads import WrongReadNames
+
+    return WrongReadNames(subject)
 
 
 def _open_calibrator(subject: Subject, end: float, resources: ExitStack) -> Calibrator | None:

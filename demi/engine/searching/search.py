@@ -17,7 +17,9 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Protocol
 
+from demi.core.clusters.guarantees import GuaranteeRow
 from demi.core.errors import DemiError
+from demi.core.exercise import ANY_PASS
 from demi.core.invariant import worst_first
 from demi.engine.drivers import driver_for
 from demi.engine.events import (
@@ -25,6 +27,7 @@ from demi.engine.events import (
     HuntEvent,
     Listener,
     MinimizedViolation,
+    Notice,
     OldFailuresRetried,
     SearchStarted,
     ignore_event,
@@ -32,6 +35,7 @@ from demi.engine.events import (
 from demi.engine.prepare import HuntJob
 from demi.engine.searching.assumptions import AssumptionWatch
 from demi.engine.searching.collector import FindingCollector, Minimize
+from demi.engine.searching.settling import SETTLING_NOTICE, let_settle, watch_for_faultless_failure
 from demi.fuzzer.completion import complete_record
 from demi.fuzzer.plan import counts
 from demi.fuzzer.results import (
@@ -103,6 +107,8 @@ class HuntFinished:
     """The time spent on recording and minimizing the other violations."""
     returned: tuple[int, ...] = ()
     """The findings that seemed fixed, and have failed their recheck before a nightly search."""
+    guarantees: tuple[GuaranteeRow, ...] = ()
+    """The table of a workload's guarantees."""
 
     def raise_error(self) -> None:
         """Raise the first error, if there was one. Everything else has been saved by now."""
@@ -139,7 +145,7 @@ def hunt(
     """
     started = time.monotonic() if job.began is None else job.began
     old_failure = (yield from _retry_old_failures(job, memory)) if retry and memory else None
-    job = old_failure[0] if old_failure else job
+    job = old_failure[0] if old_failure else watch_for_faultless_failure(job)
     collector = FindingCollector(job, minimize, save, listener, triage)
     share = _make_share(job)
     assumptions = AssumptionWatch(listener)
@@ -160,6 +166,10 @@ def hunt(
         was_paused = collector.skipped > skipped_before and len(result.found) < job.keep
         was_paused &= not is_streamed
         must_end = collector.errors or result.interrupted or result.timed_out or too_many_known
+        if not must_end and result.runs < job.runs and (settled := let_settle(job, result)):
+            listener(Notice(SETTLING_NOTICE))
+            job = settled
+            was_paused = True
         job = collector.job = job if must_end else assumptions.revise(job, result)
         if must_end or not (was_paused or assumptions.has_paused) or result.runs >= job.runs:
             break
@@ -182,11 +192,14 @@ def hunt(
             raise
     result = yield from collector.process_postponed(result, minimize=not collector.findings)
     yield from collector.report_advisories(result)
-    if not (result.found or collector.errors or collector.interrupted):
+    # A search that goes on after its failures also says which guarantees have held, and that needs evidence.
+    claims_held = job.plan.each and bool(result.activity.guarantees_held)
+    if not (collector.errors or collector.interrupted) and (claims_held or not result.found):
+        record = result.activity
+        if result.found:
+            record = replace(record, reached={*record.reached, ANY_PASS})
         try:
-            result = replace(
-                result, activity=complete_record(job.subject, job.plan, result.activity)
-            )
+            result = replace(result, activity=complete_record(job.subject, job.plan, record))
         except KeyboardInterrupt:
             collector.interrupted = True
     return HuntFinished(

@@ -1,19 +1,25 @@
-"""Find out in one trial run whether the servers of a cluster take over from each other, and how quickly.
+"""Find out in a trial run whether the servers of a cluster take over from each other, and how quickly.
 
-The trial has a fixed seed and checks nothing, so its result depends only on the target and its settings. Each
-worker makes it before its first chain. A cluster without a failover gets no chains.
+The trial has fixed seeds, so its result depends only on the target and its settings. Each worker makes it
+before its first chain. It decides what the turns of the chains are used for:
+
+- A cluster with a failover gets chains.
+- A cluster that needs no leader gets some long partitions.
+- If the trial itself has met a failure, the first turn of a search repeats it as an ordinary run.
 """
 
 from __future__ import annotations
 
 from dataclasses import replace
+from typing import NamedTuple
 from weakref import WeakKeyDictionary
 
 from demi.core.clusters.cues import StepKind
 from demi.core.errors import DemiError
-from demi.core.events import Program, Wait
+from demi.core.events import Program
+from demi.core.invariant import FAILOVER
 from demi.core.phase import in_phase
-from demi.core.target import Profile, Target
+from demi.core.target import ASSUMES_FAILOVER, Profile, Target
 from demi.core.world import World
 from demi.faults.clusters.load import WRITE
 from demi.fuzzer.clusters.chain_faults import ChainFaults, DeclaredFaults
@@ -26,15 +32,18 @@ from demi.fuzzer.clusters.chains import (
     request,
 )
 from demi.fuzzer.clusters.episodes import Episodes
-from demi.fuzzer.clusters.plain_scripts import waits_until_ready
+from demi.fuzzer.clusters.going_on import ContinuingSession
+from demi.fuzzer.clusters.plain_scripts import has_turn_of_actions, waits_until_ready
 from demi.fuzzer.clusters.scenario_turns import find_turn
+from demi.fuzzer.hangs import session_with_hang_limit
 from demi.fuzzer.plan import FuzzPlan
-from demi.fuzzer.recipe import is_allowed
+from demi.fuzzer.recipe import RunRecipe, is_allowed
 from demi.fuzzer.share import count_system_calls
 from demi.fuzzer.tactics import CHAIN
 from demi.fuzzer.warm_up import execute_from_start, keeping_start_rule, start_of
 from demi.history.workloads.legacy import NEWEST_VERSION, VERSION, legacy_of
 from demi.scheduler.clusters.orders import ONE_STEP, Orders
+from demi.scheduler.clusters.roles import find_replicas
 from demi.scheduler.execute import Subject
 from demi.scheduler.outcome import Observer
 from demi.scheduler.session import Session
@@ -46,63 +55,137 @@ MAX_SECONDS = 60.0
 """A cluster that serves sooner has not needed its leader. A later failover leaves no time for a chain."""
 LEADER_SECONDS = 5.0
 """For so long, the trial waits for a sign of who leads."""
-TRIAL_SEED = 0
+TRIAL_SEEDS = 0, 32
+"""The second is for a trial that may have met a bug. They are far enough apart to have different starts."""
+NO_TAKEOVER = f"no server took over within {MAX_SECONDS:g} s after the leader was cut off"
+NO_LEADER = "the servers take writes without a leader"
 
-_failovers = WeakKeyDictionary[World, Failover | None]()
+
+class TrialResult(NamedTuple):
+    """What the trials have shown.
+
+    Attributes:
+        obstacle: Why a cluster that could have had chains gets none.
+        failing_seed: That of a trial which has shown a violation.
+    """
+
+    failover: Failover | None = None
+    obstacle: str = ""
+    failing_seed: int | None = None
 
 
-def find_chain_turn(
+_results = WeakKeyDictionary[World, TrialResult]()
+
+
+def choose_cluster_run(
     subject: Subject, plan: FuzzPlan, seed: int, observer: Observer | None
-) -> ChainTurn | None:
-    """Return what the run of a seed needs if it is a chain. `observer` sees the trial, if there is one."""
-    scenario, turn = find_turn(plan.profile, seed)
-    number = turn if CHAIN.name in plan.tactics else count_earlier_chains(turn)
+) -> RunRecipe:
+    """Return the recipe of a run in episodes. `observer` sees the trial, if there is one."""
+    recipe = RunRecipe(seed, Program(), is_episode=True)
     legacy = legacy_of(subject.config.get(VERSION, NEWEST_VERSION))
-    if scenario or number is None or legacy.overwrites_evidence or not is_allowed(plan, CHAIN):
+    number = _count_chains_before(plan, seed, keeps_actions=not legacy.judges_only_steady_failover)
+    if number is None or legacy.overwrites_evidence or not is_allowed(plan, CHAIN):
+        return recipe
+    if subject.world not in _results:
+        _results[subject.world] = _make_trials(subject, plan.profile, observer)
+    result = _results[subject.world]
+    if legacy.judges_only_steady_failover:  # Its seeds must lead to the runs that they once had.
+        failover = result.failover and result.failover._replace(is_legacy=True)
+        return replace(recipe, chain=failover and ChainTurn(failover, number))
+    recipe = replace(recipe, why_no_chains=result.obstacle)
+    earlier = (_count_chains_before(plan, other, True) for other in range(plan.seed, seed))
+    if result.failing_seed is not None and all(count is None for count in earlier):
+        return replace(recipe, seed=result.failing_seed, is_trial=True)
+    if result.failover is not None:
+        return replace(recipe, chain=ChainTurn(result.failover, number))
+    return replace(recipe, has_long_partition=result.obstacle == NO_LEADER and number % 2 == 0)
+
+
+def _count_chains_before(plan: FuzzPlan, seed: int, keeps_actions: bool) -> int | None:
+    """Return how many lower seeds have the turn of a chain, or None if this one has none."""
+    scenario, turn = find_turn(plan.profile, seed)
+    if scenario:
         return None
-    if subject.world not in _failovers:
-        _failovers[subject.world] = _measure(subject, plan.profile, observer)
-    failover = _failovers[subject.world]
-    return failover and ChainTurn(failover, number)
+    if CHAIN.name in plan.tactics:
+        return turn
+    clients = plan.profile.steady_clients
+    # A search has to perform each action, and only these scripts are sure to.
+    if keeps_actions and clients and clients.actions and has_turn_of_actions(turn):
+        return None
+    return count_earlier_chains(turn)
 
 
-def _measure(subject: Subject, profile: Profile, observer: Observer | None) -> Failover | None:
-    world = subject.world
+def _make_trials(subject: Subject, profile: Profile, observer: Observer | None) -> TrialResult:
     clients = profile.steady_clients
-    servers = clients.servers if clients else world.names
-    has_processes = world.capabilities.how == "processes"
+    servers = clients.servers if clients else subject.world.names
+    has_processes = subject.world.capabilities.how == "processes"
     if not (has_processes and waits_until_ready(profile) and len(servers) >= LEAST_SERVERS):
-        return None
-    awaited = {item.condition for item in profile.prefix if isinstance(item, Wait)}
-    checks = [check for check in subject.invariants if check.name in awaited]
-    session = Session(world, checks, TRIAL_SEED)
+        return TrialResult()
+    failing_seed = assumed_seed = None
+    for seed in TRIAL_SEEDS:
+        try:
+            trial, failures = _make_trial(subject, profile, seed, observer)
+        except DemiError:  # The search will meet the same error, and report it with its seed.
+            return TrialResult()
+        is_assumed = clients is not None and clients.failover_seconds is None
+        if is_assumed and failures == [FAILOVER]:
+            assumed_seed = seed
+        elif failures and failing_seed is None:
+            failing_seed = seed
+        if trial.failover is not None:
+            # A standstill counts without a promise only if a takeover has been seen too.
+            seed_to_repeat = assumed_seed if failing_seed is None else failing_seed
+            return TrialResult(trial.failover, failing_seed=seed_to_repeat)
+        if trial.obstacle == NO_LEADER or not (trial.has_campaign or trial.session.violation):
+            break
+    return TrialResult(None, trial.obstacle, failing_seed)
+
+
+def _make_trial(
+    subject: Subject, profile: Profile, seed: int, observer: Observer | None
+) -> tuple[FailoverTrial, list[str]]:
+    """Return a trial that has ended, and the invariants that it has violated."""
+    with subject.with_checks({**subject.config, ASSUMES_FAILOVER: "true"}) as checked:
+        session = session_with_hang_limit(checked, seed)
+    if clients := profile.steady_clients:
+        session = ContinuingSession(session, clients, subject.config, goes_past_all=True)
     start = start_of(subject, observer)
-    trial = _Trial(session, subject.target, profile, start.prefix_items)
-    try:
-        with keeping_start_rule(world), in_phase("measuring the failover"):
-            execute_from_start(
-                subject,
-                start,
-                trial,
-                session,
-                program=Program(),
-                steps=profile.steps,
-                observer=observer,
-            )
-    except DemiError:  # The search will meet the same error, and report it with its seed.
-        return None
-    return trial.failover
+    trial = FailoverTrial(session, subject.target, profile, start.prefix_items)
+    with keeping_start_rule(subject.world), in_phase("measuring the failover"):
+        last = execute_from_start(
+            subject,
+            start,
+            trial,
+            session,
+            program=Program(),
+            steps=profile.steps,
+            observer=observer,
+        ).violation
+    passed = session.passed if isinstance(session, ContinuingSession) else []
+    violations = *(failure.violation for failure in passed), last
+    return trial, [violation.invariant for violation in violations if violation]
 
 
-class _Trial(Episodes):
-    """Cuts the leader off, and waits until another server has taken over."""
+class FailoverTrial(Episodes):
+    """Cuts the leader off, and waits until another server has taken over.
+
+    Attributes:
+        has_campaign: Whether another server has seemed to try that.
+    """
 
     def __init__(
         self, session: Session, target: Target, profile: Profile, warm_up_items: int
     ) -> None:
         plain = replace(profile, postfix=(), scenarios=(), only_scenario="")
         super().__init__(session, target, plain, warm_up_items)
+        self.session = session
         self.failover: Failover | None = None
+        self.obstacle = ""
+        self.has_campaign = False
+
+    @property
+    def has_script_left(self) -> bool:
+        return False
 
     def _disturb(self) -> Orders[None]:
         run = self._run
@@ -116,16 +199,21 @@ class _Trial(Episodes):
         if not tracker.leader_name:
             yield from run.work(LEADER_SECONDS, lambda: bool(tracker.leader_name))
         leader = (run.rank(servers) or servers)[0]
-        ways = declared.list_isolations([leader], [one for one in servers if one != leader])
+        ways = declared.list_isolations(
+            [leader], [server for server in servers if server != leader]
+        )
         if not ways:
             return
+        self.obstacle = NO_TAKEOVER
         yield from ChainFaults(run, declared, loses_power=False).begin(next(iter(ways.values())))
-        if seconds := (yield from self._await_takeover(leader, servers)):
+        if (seconds := (yield from self._await_takeover(leader, servers))) is not None:
             calls_per_step = (count_system_calls(run.world) - calls) / (run.session.steps - steps)
-            self.failover = Failover(seconds, max(1.0, calls_per_step), declared)
+            replicas = find_replicas(run.profile, run.world.names)
+            peers = next((group for group in replicas if leader in group), (leader,))
+            self.failover = Failover(seconds, max(1.0, calls_per_step), declared, peers)
 
-    def _await_takeover(self, leader: str, servers: list[str]) -> Orders[float]:
-        """Return the seconds until another server leads, or 0 if none does or none has to.
+    def _await_takeover(self, leader: str, servers: list[str]) -> Orders[float | None]:
+        """Return the seconds until another server leads, or None if none does or none has to.
 
         Routine work can look like a takeover. So one counts only once its server says that it leads, or the
         others serve a write. If no step looks like one, the time of that write counts.
@@ -133,27 +221,31 @@ class _Trial(Episodes):
         run = self._run
         tracker = self.executor.recorder.tracker
         began = self.executor.seconds
-        has_leader = bool(tracker.leader_name)
-        took_over = 0.0
-        served = 0.0
-        patience = MAX_SECONDS
-        yield from request(run, next(one for one in servers if one != leader), WRITE)
-        while self.executor.seconds < began + patience and (yield ONE_STEP):
+        shows_its_leader = bool(tracker.leader_name)
+        seconds_to_takeover = 0.0
+        seconds_to_first_write: float | None = None
+        patience_seconds = MAX_SECONDS
+        yield from request(run, next(server for server in servers if server != leader), WRITE)
+        while self.executor.seconds < began + patience_seconds and (yield ONE_STEP):
             seconds = self.executor.seconds - began
             step = self.executor.triggers.server_step
-            has_taken_over = step and step.kind is StepKind.TAKES_OVER and step.actor != leader
-            if has_taken_over:
-                took_over = seconds
-            if has_leader and tracker.leader_name not in ("", leader):
-                return max(LEAST_SECONDS, took_over or seconds)
+            kind = step.kind if step and step.actor != leader else None
+            self.has_campaign |= kind is StepKind.CAMPAIGNS
+            if kind is StepKind.TAKES_OVER:
+                seconds_to_takeover = seconds
+            if shows_its_leader and tracker.leader_name not in ("", leader):
+                return max(LEAST_SECONDS, seconds_to_takeover or seconds)
             if {*list_served_writes(run)} - {leader}:
-                if took_over >= LEAST_SECONDS:
-                    return took_over
-                if not has_leader:
-                    return 0.0 if seconds < LEAST_SECONDS else seconds
-                if seconds >= LEAST_SECONDS and not served:
-                    served = seconds
-                    patience = min(patience, 2 * seconds)
-            if step and has_taken_over:
+                if seconds_to_takeover >= LEAST_SECONDS:
+                    return seconds_to_takeover
+                if seconds < LEAST_SECONDS and not shows_its_leader:
+                    self.obstacle = NO_LEADER
+                    return None
+                if not shows_its_leader:
+                    return seconds
+                if seconds >= LEAST_SECONDS and seconds_to_first_write is None:
+                    seconds_to_first_write = seconds
+                    patience_seconds = min(patience_seconds, 2 * seconds)
+            if step and kind is StepKind.TAKES_OVER:
                 yield from request(run, step.actor, WRITE)
-        return served
+        return seconds_to_first_write

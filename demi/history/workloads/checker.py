@@ -7,14 +7,16 @@ minimizer from drifting to another one.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
+from typing import Any
 
-from demi.core.clusters.client_lines import FAILS, OK
+from demi.core.clusters.client_lines import FAILS, OK, choose_version
 from demi.core.clusters.evidence import (
     WRONG_RESULT,
     cite,
 )
+from demi.core.clusters.guarantees import KEEPS_WRITES, RIGHT_RESULTS, Guarantee, make_guarantee
 from demi.core.clusters.operations import Call
 from demi.core.invariant import Detail
 from demi.history.workloads.ledger import Ledger
@@ -31,6 +33,11 @@ class Promises:
     stale_reads: bool = False
 
 
+def choose_newest(result: Any, writes: Mapping[int, Call]) -> Any:
+    """Return the value of a read that counts, given the write of each value; see `choose_version`."""
+    return choose_version(result, lambda value: writes[value].began if value in writes else None)
+
+
 class Checker(Ledger):
     invariant = "consistent"
     """The name under which its anomalies are reported."""
@@ -43,6 +50,8 @@ class Checker(Ledger):
 class ValueChecker(Checker):
     """The base of the workloads that write unique values and expect to get them back."""
 
+    goes_on_after_anomaly = True
+
     def __init__(self, servers: Sequence[str], promises: Promises) -> None:
         super().__init__(servers, promises)
         self.writes: dict[int, Call] = {}
@@ -51,6 +60,12 @@ class ValueChecker(Checker):
     def begin(self, call: Call) -> None:
         if call.name == self.operations[0]:
             self.writes[call.arguments[0]] = call
+
+    def list_promises(self) -> list[Guarantee]:
+        results = make_guarantee(RIGHT_RESULTS)
+        if self.promises.exactly_once:
+            results = results._replace(title="each value appears once")
+        return [results, *KEEPS_WRITES]
 
     def note_read(self, read: Call, values: Iterable[int]) -> Detail | None:
         """Remember who has read these values, and return one that cannot have been there."""

@@ -10,9 +10,10 @@ from demi.core.clusters.evidence import (
     DISAGREEMENT,
     MISSING,
 )
+from demi.core.clusters.guarantees import FRESH_READS, SERVERS_DISAGREE, Guarantee, make_guarantee
 from demi.core.clusters.operations import Call
 from demi.core.invariant import MISSING_ON_A_SERVER, NEVER_READ, READ_THEN_LOST, Detail
-from demi.history.workloads.checker import Promises, ValueChecker
+from demi.history.workloads.checker import Promises, ValueChecker, choose_newest
 
 
 class KeysChecker(ValueChecker):
@@ -35,6 +36,10 @@ class KeysChecker(ValueChecker):
         self._overwrites: dict[int, list[Call]] = {}
         """For a value, the later writes of its key on a server that had returned it."""
 
+    def list_promises(self) -> list[Guarantee]:
+        fresh = make_guarantee(FRESH_READS, "stale_reads=True allows stale ones")
+        return [fresh, *super().list_promises()]
+
     def begin(self, call: Call) -> None:
         if call.name == "write":
             self.writes[call.arguments[1]] = self._last_writes[call.key] = call
@@ -49,7 +54,7 @@ class KeysChecker(ValueChecker):
 
     def end(self, call: Call) -> Detail | None:
         key = call.arguments[0]
-        value = call.result
+        value = call.result = choose_newest(call.result, self.writes)
         if call.status == OK and call.name == "write":
             self._acknowledged.setdefault(key, call)
         if call.status != OK or call.name != "read":
@@ -108,7 +113,7 @@ class KeysChecker(ValueChecker):
         if read.result is not None:
             text = f"the servers disagree on {key}, which concurrent clients have written"
             return self.describe(
-                read.result, read, text, "servers disagree", f"returns {read.result}", DISAGREEMENT
+                read.result, read, text, SERVERS_DISAGREE, f"returns {read.result}", DISAGREEMENT
             )
         if any(other.result is not None for other in self._reads[key].values()):
             kind = MISSING_ON_A_SERVER

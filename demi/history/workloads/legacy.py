@@ -56,6 +56,10 @@ class WorkloadLegacy(NamedTuple):
     """A program's answer `"ok": false` is a success, unless it has the key `error`."""
     judges_by_names: bool
     """In any workload, a requested `dequeue` or `poll` adds no load."""
+    ends_at_wrong_read: bool
+    """Nothing is checked after a wrong result, its key is overwritten as usual, and no key may expire."""
+    judges_only_steady_failover: bool
+    """Calls have times only under `failover`, which applies only to a healthy cluster with a steady load."""
 
 
 def legacy_of(version: int) -> WorkloadLegacy:
@@ -82,4 +86,6 @@ def legacy_of(version: int) -> WorkloadLegacy:
         trusts_clients=version < 6,
         believes_ok_false=version < 7,
         judges_by_names=version < 7,
+        ends_at_wrong_read=version < 7,
+        judges_only_steady_failover=version < 7,
     )

@@ -10,6 +10,7 @@ from demi.core.clusters.evidence import (
     WRONG_RESULT,
     cite,
 )
+from demi.core.clusters.guarantees import RIGHT_RESULTS, Guarantee
 from demi.core.clusters.operations import Call
 from demi.core.invariant import Detail
 from demi.history.workloads.checker import Checker, Promises
@@ -32,6 +33,9 @@ class LockChecker(Checker):
         """Whether it has ever gone to another client without a fault, as a leader's lease does not."""
         self._needless_refusal: Call | None = None
         """The latest refusal of the free lock since it has last changed hands."""
+
+    def list_promises(self) -> list[Guarantee]:
+        return [Guarantee(RIGHT_RESULTS, "a lock has one holder")]
 
     def begin(self, call: Call) -> None:
         if call.name == "release" and self._holder and self._holder.client == call.client:

@@ -72,6 +72,12 @@ class OwedWrites:
         for reader in server, ANY_SERVER:
             self.unread[reader].update(dict.fromkeys(self._written_at))
 
+    def owe_again(self, keys: Iterable[object]) -> None:
+        """Owe some registers anew, since the reads that have lacked them were excused wrongly."""
+        for key in keys:
+            self._read_at.pop((ANY_SERVER, key), None)
+            self.unread[ANY_SERVER][key] = None
+
     def note_success(self, call: Call, read: Iterable[object], written: Sequence[object]) -> None:
         self._written_at.update(dict.fromkeys(written, call.ended))
         if self.has_registers:

@@ -8,10 +8,10 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 
 from demi.core.clusters.client_lines import BEGINS, COMPARISON, ENDS, OK, OMITS, RESTED
+from demi.core.clusters.guarantees import REPLICAS_AGREE
 from demi.core.invariant import Detail, Violation
 from demi.history.workloads.deadlines import Debt
 
-REPLICAS_AGREE = "replicas_agree"
 """The name of the obligation that they agree."""
 
 

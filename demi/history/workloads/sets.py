@@ -14,8 +14,16 @@ from demi.core.clusters.evidence import (
     WRONG_RESULT,
     cite,
 )
+from demi.core.clusters.guarantees import FRESH_READS, SERVERS_DISAGREE, Guarantee, make_guarantee
 from demi.core.clusters.operations import Call
-from demi.core.invariant import DUPLICATE, MISSING_ON_A_SERVER, NEVER_READ, READ_THEN_LOST, Detail
+from demi.core.invariant import (
+    DUPLICATE,
+    MISSING_ON_A_SERVER,
+    NEVER_READ,
+    READ_THEN_LOST,
+    STALE_READ,
+    Detail,
+)
 from demi.history.workloads.checker import Promises, ValueChecker
 from demi.history.workloads.relapses import RelapseWatch
 
@@ -44,6 +52,10 @@ class SetChecker(ValueChecker):
         """The removals that have begun and were not refused. Their values are no longer owed."""
         self._relapses = defaultdict[str, RelapseWatch](RelapseWatch)
         self._wrong_reads: dict[str, Call] = {}
+
+    def list_promises(self) -> list[Guarantee]:
+        obstacle = "" if self.promises.fresh_reads else "give fresh_reads=True"
+        return [make_guarantee(FRESH_READS, obstacle), *super().list_promises()]
 
     def forget_service(self) -> None:
         super().forget_service()
@@ -161,7 +173,7 @@ class SetChecker(ValueChecker):
     def _check_freshness(self, read: Call, values: list[int]) -> Detail | None:
         for value in self.find_missing(values, read.began) if self.promises.fresh_reads else ():
             text = f"a read of {read.server} lacks {value}, which was acknowledged before it began"
-            return self.describe(value, read, text, "stale read", f"lacks {value}")
+            return self.describe(value, read, text, STALE_READ, f"lacks {value}")
         return (
             self._find_removed(read, values, read.began, WRONG_RESULT)
             if self.promises.fresh_reads
@@ -193,7 +205,7 @@ class SetChecker(ValueChecker):
                     value,
                     self._reads[having[0]].call,
                     text,
-                    "servers disagree",
+                    SERVERS_DISAGREE,
                     f"has {value}",
                     REVIVED,
                 )
@@ -241,7 +253,7 @@ class SetChecker(ValueChecker):
         key = READ_THEN_LOST
         text = "was read back, but now no server has it"
         if value in present:
-            key = "servers disagree"
+            key = SERVERS_DISAGREE
             text = f"is on other servers, but {server} lacks it"
         text = f"{value}, whose write had an unknown outcome, {text}"
         return self.describe(value, self._reads[server].call, text, key, f"lacks {value}", MISSING)
@@ -255,6 +267,10 @@ class LogChecker(SetChecker):
     def __init__(self, servers: Sequence[str], promises: Promises) -> None:
         super().__init__(servers, promises)
         self._orders: dict[str, list[int]] = {}
+
+    def list_promises(self) -> list[Guarantee]:
+        fresh, results, *others = super().list_promises()
+        return [fresh, results._replace(title="all reads have one order"), *others]
 
     def check_sequence(self, read: Call, values: list[int]) -> Detail | None:
         order = [*dict.fromkeys(values)]

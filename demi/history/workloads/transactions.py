@@ -12,6 +12,7 @@ from demi.core.clusters.evidence import (
     ISOLATION,
     cite,
 )
+from demi.core.clusters.guarantees import KEEPS_WRITES, RIGHT_RESULTS, Guarantee
 from demi.core.clusters.operations import Call
 from demi.core.invariant import Detail
 from demi.history import operations as history
@@ -67,6 +68,9 @@ class TransactionChecker(Checker):
         self._transactions: dict[int, Call] = {}
         """The call of each event that the monitor has got, by its position there."""
         self._lists = defaultdict[str, SetChecker](lambda: SetChecker(servers, Promises()))
+
+    def list_promises(self) -> list[Guarantee]:
+        return [Guarantee(RIGHT_RESULTS, f"isolation is {self.promises.level}"), *KEEPS_WRITES]
 
     def begin(self, call: Call) -> None:
         if call.name in self.operations:

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from demi.core.clusters.cues import After
 from demi.core.events import External, Kind, parse_id
+from demi.core.invariant import FAILOVER
 from demi.core.target import EPISODES, Profile
 from demi.faults.clusters.load import follows_list
 from demi.faults.recognize import is_disturbance, is_interrupt
@@ -42,7 +45,13 @@ def make_candidate_settings(problem: Problem) -> CandidateSettings:
     cluster = describe_cluster(profile, problem.subject.world.names)
     clients = profile.steady_clients
     least_seconds = clients.least_fault_seconds if clients else 0.0
-    return CandidateSettings(cluster, 2 * len(problem.first.plan) + EXTRA_STEPS, least_seconds)
+    settings = CandidateSettings(cluster, 2 * len(problem.first.plan) + EXTRA_STEPS, least_seconds)
+    violation = problem.first.violation
+    evidence = violation.detail.evidence
+    if clients and violation.invariant == FAILOVER and evidence and evidence.seconds:
+        # The clients may first have to end a break, which lasts about as long as the limit.
+        return replace(settings, standstill_seconds=2 * evidence.seconds)
+    return settings
 
 
 def profile_of(problem: Problem) -> Profile:

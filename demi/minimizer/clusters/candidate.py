@@ -8,7 +8,9 @@ from math import inf
 from typing import Any, NamedTuple
 
 from demi.core.clusters.checks import list_workload_checks
+from demi.core.clusters.client_lines import OK
 from demi.core.clusters.cues import After
+from demi.core.clusters.operations import parse_events
 from demi.core.events import FIRST_EXTERNAL, Event
 from demi.core.invariant import Violation
 from demi.core.locations import CodePoint, CodeWatch, LineQuery, SupportsCodeWatch, Suspension
@@ -91,6 +93,8 @@ class CandidateSettings:
     """A run also ends once any other hang has lasted so long. The known one might still have followed."""
     hold_seconds: float | None = None
     """For how long a fault goes on whose repair the candidate lacks, if a chain has shown what suffices."""
+    standstill_seconds: float = 0.0
+    """Such a fault then goes on for up to so long while no write succeeds, if the failure is a standstill."""
     needs_cues: bool = False
     """A run ends once the event of a cue has not come, since its later moves have lost their meaning."""
 
@@ -257,6 +261,11 @@ class CandidateRun(Lenient):
                 self._code_watch = self._world.watch_code(self._query)
         self.has_recovered = True
 
+    def _has_served_write(self) -> bool:
+        is_write = self._settings.cluster.effects.is_write
+        events = parse_events(self._executor.last_step.log)
+        return any(event.status == OK and is_write(event.name) for event in events)
+
     def _end_faults(self, seconds: float) -> Orders[None]:
         """End the faults, other than crashes, whose repair the candidate lacks, and await timed ones."""
         executor = self._executor
@@ -264,6 +273,8 @@ class CandidateRun(Lenient):
             # The best run may have failed before its last repair, and must be able to do so again.
             usual = max(seconds, 2 * WATCH_SECONDS, self._settings.least_fault_seconds)
             yield Proceed(min(usual, self._settings.hold_seconds or inf))
+            if self._settings.standstill_seconds:
+                yield Proceed(self._settings.standstill_seconds, self._has_served_write)
             for fault in self.session.log.entry.faults:
                 kind = kind_in_force(fault).family
                 if kind.repair is not None and not kind.stops_node:

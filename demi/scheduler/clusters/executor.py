@@ -7,6 +7,7 @@ from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
+from itertools import chain
 
 from demi.core.branching import leave_shared_path, mark_branch_point
 from demi.core.clusters.cues import After, AtStep
@@ -137,6 +138,10 @@ class PlanExecutor:
     def follow(self, orders: Orders[None]) -> None:
         """Make these the orders of the run."""
         self._events = self._execute_all(orders)
+
+    def interrupt(self, orders: Orders[None]) -> None:
+        """Carry out these orders next, and then go on with the present ones."""
+        self._events = chain(self._execute_each(orders), self._events)
 
     def cancel(self) -> None:
         """Drop the remaining orders."""

@@ -2,8 +2,7 @@
 
 `generators` choose operations, `schedule` decides when and logs them, and `threads` performs them through the
 user's `functions`. `bundle.py` in the parent package joins these modules into one program, so they import
-only each other, `core/clusters/client_lines.py`, `core/clusters/membership.py`, `history/workloads/legacy.py`
-and the standard library.
+only each other, the standard library, and modules of demi that say so in their docstrings.
 
 Stored traces contain the client's timers and lines. A change to either needs a new version of the workloads.
 """

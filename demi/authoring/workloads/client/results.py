@@ -7,6 +7,7 @@ from collections.abc import Callable
 from typing import Any
 
 from demi.core.clusters.client_lines import (
+    VERSIONS,
     format_ranges,
 )
 
@@ -24,6 +25,14 @@ def to_value(result: Any) -> int | None:
     if isinstance(result, bool | float):
         raise TypeError
     return int(result)
+
+
+def to_versions(result: Any) -> int | list[int] | None:
+    """Return the value of a key, or its concurrent versions if there are several."""
+    if not isinstance(result, list | tuple | set | frozenset):
+        return to_value(result)
+    versions = sorted({value for value in map(to_value, result) if value is not None})
+    return versions if len(versions) > 1 else next(iter(versions), None)
 
 
 def to_values(result: Any) -> list[int]:
@@ -70,6 +79,10 @@ def to_json(result: Any) -> Any:
 SHAPES: dict[str, tuple[Callable[[Any, Any], Any], str]] = {
     "nothing": (lambda result, arguments: None, ""),
     "value": (lambda result, arguments: to_value(result), "the value, or None"),
+    VERSIONS: (
+        lambda result, arguments: to_versions(result),
+        "the value, None, or a list of concurrent values",
+    ),
     "values": (
         lambda result, arguments: format_ranges(to_values(result)),
         "the values, as a list or a set",

@@ -72,7 +72,9 @@ class Clients:
         return self.run(0)
 
     def list_debts(self):
-        return [debt for debts in list_debts(self.ledger) for debt in debts]
+        """A run ends at a wrong read, so the losses after that are left out."""
+        owed = list_debts(self.ledger)._replace(lost_writes=())
+        return [debt for debts in owed for debt in debts]
 
 
 class Registers:
@@ -125,7 +127,7 @@ def test_no_run_passes_before_every_server_has_returned_every_key(start, loser):
     assert (clients.ledger.anomaly is None) == (loser is None)
     reads = Counter((client, key) for client, name, key, *_ in calls if key in keys)
     assert len(reads) == 300 and reads.total() < 375
-    assert len(clients.run(10)) < 300
+    assert len(clients.run(10)) < (330 if loser else 300)  # Each round rereads a missing key.
 
 
 def test_a_steady_run_writes_keys_once_and_reads_them_soon_on_every_server(start):

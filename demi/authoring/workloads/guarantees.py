@@ -1,0 +1,28 @@
+"""List the guarantees of a workload, with what keeps a search from testing one."""
+
+from __future__ import annotations
+
+from demi.core.clusters.guarantees import (
+    MAJORITY,
+    RECOVERY,
+    REPLICAS_AGREE,
+    RESTART,
+    Guarantees,
+    make_guarantee,
+)
+from demi.history.transactions import LOST_APPEND
+from demi.history.workloads.ledger import Ledger
+
+
+def list_guarantees(
+    ledger: Ledger, result_check: str, loss_check: str, *, server_count: int, has_state: bool
+) -> Guarantees:
+    """Return the rows of a workload. Which faults its target declares is left to the search."""
+    rows = [*ledger.list_promises()]
+    if server_count > 1:
+        rows.append(make_guarantee(REPLICAS_AGREE, "" if has_state else "give state="))
+    rows.append(make_guarantee(RESTART))
+    if server_count > 1:
+        rows.append(make_guarantee(MAJORITY))
+    rows.append(make_guarantee(RECOVERY))
+    return Guarantees(tuple(rows), result_check, loss_check, (LOST_APPEND,))

@@ -1,0 +1,29 @@
+"""Show the table of a workload's guarantees."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from demi.console.writer import Line
+from demi.core.clusters.guarantees import SHARED_CAUSES, GuaranteeRow, RowState
+
+_STYLES = {
+    RowState.BROKEN: "bad",
+    RowState.POSSIBLY_BROKEN: "warn",
+    RowState.HELD: "good",
+    RowState.NOT_TESTED: "head",
+}
+
+
+def guarantee_lines(rows: Sequence[GuaranteeRow]) -> list[Line]:
+    room = 2 + max((len(row.title) for row in rows), default=0)
+    lines = [Line(row.title, row.describe(), _STYLES[row.state], room) for row in rows]
+    if sum(row.state in (RowState.BROKEN, RowState.POSSIBLY_BROKEN) for row in rows) > 1:
+        lines.append(Line("", SHARED_CAUSES, room=0))
+    return lines
+
+
+def guarantee_data(rows: Sequence[GuaranteeRow]) -> list[dict[str, object]]:
+    return [
+        {**row._asdict(), "state": row.state.value, "findings": [*row.findings]} for row in rows
+    ]

@@ -1,0 +1,157 @@
+"""The guarantees that a search of a workload tests, and which of them a violation breaks."""
+
+from __future__ import annotations
+
+from enum import StrEnum
+from typing import NamedTuple
+
+from demi.core.clusters.evidence import DISAGREEMENT
+from demi.core.formatting import plural
+from demi.core.invariant import (
+    AVAILABLE,
+    CRASH,
+    FAILOVER,
+    HANG,
+    MISSING_ON_A_SERVER,
+    STALE_READ,
+    Violation,
+)
+from demi.core.locations import WORKLOAD_CLIENT
+
+FRESH_READS = "fresh_reads"
+RIGHT_RESULTS = "right_results"
+DURABILITY = "durability"
+POWER_LOSS = "power_loss"
+REPLICAS_AGREE = "replicas_agree"
+RESTART = "restart"
+MAJORITY = "majority"
+RECOVERY = "recovery"
+CLIENTS = "clients"
+"""The names of the rows in the JSON output. An invariant of the user's has a row under its own name."""
+
+TITLES = {
+    FRESH_READS: "reads are fresh",
+    RIGHT_RESULTS: "only written values are read",
+    DURABILITY: "acknowledged writes survive",
+    POWER_LOSS: "they survive a power loss",
+    REPLICAS_AGREE: "replicas agree",
+    RESTART: "servers restart and stay up",
+    MAJORITY: "a majority serves",
+    RECOVERY: "all serve after the repair",
+    CLIENTS: "clients recover",
+}
+WRONG_RESULTS = "wrong_results"
+LOST_WRITES = "lost_writes"
+"""In the setting `goes_past`: a workload's check of each result, and the obligation of registers."""
+SHARED_CAUSES = "Broken rows can share a cause, and one row can hide several."
+CRASH_LOOP = "keeps exiting"
+SERVERS_DISAGREE = "servers disagree"
+"""These begin the keys of violations that belong to another row than the others of their invariant."""
+
+
+class Guarantee(NamedTuple):
+    """A row of a workload. `obstacle` says why no search of the target tests it, and what to declare."""
+
+    name: str
+    title: str
+    obstacle: str = ""
+
+
+def make_guarantee(name: str, obstacle: str = "") -> Guarantee:
+    return Guarantee(name, TITLES[name], obstacle)
+
+
+KEEPS_WRITES = make_guarantee(DURABILITY), make_guarantee(POWER_LOSS)
+"""The rows of every workload that reads its writes back."""
+
+
+class Guarantees(NamedTuple):
+    """The rows of one workload.
+
+    Attributes:
+        result_check: The name of the invariant that judges each result at once.
+        loss_check: The name of the obligation that acknowledged writes are read back.
+        loss_keys: The keys with which the first of these reports a lost write.
+    """
+
+    rows: tuple[Guarantee, ...]
+    result_check: str
+    loss_check: str
+    loss_keys: tuple[str, ...] = ()
+
+    def find_broken(self, violation: Violation, *, has_power_loss: bool) -> str:
+        """Return the name of the row that a violation breaks, in a run with or without a power loss."""
+        detail = violation.detail
+        invariant = violation.invariant
+        if detail.nodes[:1] == (WORKLOAD_CLIENT,):
+            return CLIENTS
+        if invariant == CRASH or detail.key.startswith(CRASH_LOOP):
+            return RESTART
+        if invariant in (AVAILABLE, FAILOVER):
+            return RECOVERY if invariant == AVAILABLE else MAJORITY
+        if invariant not in (self.result_check, self.loss_check):
+            return invariant
+        if invariant == self.result_check and not (
+            detail.key.endswith(HANG) or detail.key in self.loss_keys
+        ):
+            return FRESH_READS if self._is_old_value(violation) else RIGHT_RESULTS
+        symptom = detail.evidence.symptom if detail.evidence else ""
+        if symptom == DISAGREEMENT or detail.key.startswith(
+            (MISSING_ON_A_SERVER, SERVERS_DISAGREE)
+        ):
+            return REPLICAS_AGREE
+        has_row = any(row.name == POWER_LOSS for row in self.rows)
+        return POWER_LOSS if has_power_loss and has_row else DURABILITY
+
+    def _is_old_value(self, violation: Violation) -> bool:
+        evidence = violation.detail.evidence
+        return violation.detail.key.endswith(STALE_READ) or bool(evidence and evidence.expected)
+
+
+class BrokenRun(NamedTuple):
+    """A run that has broken a guarantee."""
+
+    guarantee: str
+    seed: int
+    fingerprint: str
+    is_certain: bool
+
+
+class RowState(StrEnum):
+    """The values appear in the JSON output."""
+
+    BROKEN = "broken"
+    POSSIBLY_BROKEN = "possibly broken"
+    """Only under an assumption that the user has not chosen."""
+    HELD = "held"
+    NOT_TESTED = "not tested"
+
+
+class GuaranteeRow(NamedTuple):
+    """What one search has shown about one guarantee.
+
+    Attributes:
+        runs: How many runs have broken it, or else have held it and could have broken it.
+        findings: The numbers of the findings that break it.
+        seed: That of the first run that has broken it.
+        reason: Why it was not tested, and what to do about that.
+    """
+
+    name: str
+    title: str
+    state: RowState
+    runs: int = 0
+    findings: tuple[int, ...] = ()
+    seed: int | None = None
+    reason: str = ""
+
+    def describe(self) -> str:
+        """Return the state with its evidence, as in `broken: finding 2` or `held in 12 runs`."""
+        if self.state is RowState.HELD:
+            return f"held in {plural(self.runs, 'run')}"
+        if self.state is RowState.NOT_TESTED:
+            return f"{self.state}: {self.reason}"
+        if not self.findings:
+            return f"{self.state} in the run with seed {self.seed}"
+        numbers = ", ".join(map(str, self.findings))
+        return f"{self.state}: {'findings' if self.findings[1:] else 'finding'} {numbers}"

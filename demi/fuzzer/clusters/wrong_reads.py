@@ -1,0 +1,43 @@
+"""Name a register's wrong read by what the run has shown afterwards."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from demi.core.invariant import STALE_READ, WRONG_READ, Violation
+from demi.trace.model import Trace
+
+_STALE_ADVICE = "The newer value came back later. If reads may be stale, give stale_reads=True."
+_ENDINGS = f"/{STALE_READ}", f"/{WRONG_READ}"
+
+
+def name_wrong_read(violation: Violation, state: str) -> Violation:
+    """Return a violation as a stale read if `state` says so, and else as a wrong read."""
+    detail = without_name(violation).detail
+    is_stale = state == STALE_READ
+    named = replace(
+        detail,
+        key=f"{detail.key}/{STALE_READ if is_stale else WRONG_READ}",
+        former_key=detail.key,
+        advice="\n".join(filter(None, [detail.advice, _STALE_ADVICE if is_stale else ""])),
+    )
+    return replace(violation, detail=named)
+
+
+def is_named(violation: Violation) -> bool:
+    return violation.detail.key.endswith(_ENDINGS) and violation.detail.former_key is not None
+
+
+def without_name(violation: Violation) -> Violation:
+    """Return a violation as a replay shows it."""
+    detail = violation.detail
+    if not is_named(violation) or detail.former_key is None:
+        return violation
+    advice = detail.advice.removesuffix(_STALE_ADVICE).rstrip("\n")
+    plain = replace(detail, key=detail.former_key, former_key=None, advice=advice)
+    return replace(violation, detail=plain)
+
+
+def with_violation(trace: Trace, violation: Violation) -> Trace:
+    assert trace.footer is not None
+    return replace(trace, footer=replace(trace.footer, violation=violation))

@@ -1,0 +1,248 @@
+"""Execute one run of a search, from its recipe to its verdict and its record."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+from functools import partial
+from math import inf
+from typing import TYPE_CHECKING
+
+from demi.core.clusters.checks import has_goals, list_workload_checks
+from demi.core.errors import DemiError
+from demi.core.events import External
+from demi.core.exercise import FAULTLESS_FAILURE, NO_CHAINS, Exercise
+from demi.core.invariant import Violation
+from demi.core.target import ASSUMES_FAILOVER, Profile
+from demi.fuzzer.clusters.going_on import ContinuingSession, Report
+from demi.fuzzer.clusters.run_guarantees import note_guarantees
+from demi.fuzzer.clusters.run_verdict import StepLimit, conclude_run, judge_run, read_again
+from demi.fuzzer.clusters.slow_recovery import follow_recovery, take_over
+from demi.fuzzer.hangs import has_open_obligation, look_for_hang, session_with_hang_limit
+from demi.fuzzer.lost_errors import look_for_lost_errors
+from demi.fuzzer.overtime import overtime_for
+from demi.fuzzer.patience import draw_patience, ends_repetitive_runs
+from demi.fuzzer.plan import FuzzPlan, has_loop_tactics
+from demi.fuzzer.recipe import RunRecipe, strategy_of
+from demi.fuzzer.script_faults import follow_faults
+from demi.fuzzer.scripts import ScriptAwaiter, ends_with_scripts
+from demi.fuzzer.survey import INPUT_SPREAD_STEPS
+from demi.fuzzer.tactics import CONNECTION, RECOVERY, Terrain
+from demi.fuzzer.warm_up import Start, execute_from_start, start_of
+from demi.interpose.notices import add_notice
+from demi.scheduler.execute import Subject, with_config
+from demi.scheduler.outcome import ExitReason, Observer, Outcome, combine_observers
+from demi.scheduler.session import Session
+from demi.scheduler.strategies.base import Strategy
+from demi.scheduler.strategies.deviate import Deviate
+from demi.scheduler.strategies.novelty import RepetitionLimiter
+
+if TYPE_CHECKING:
+    from demi.fuzzer.clusters.episodes import Episodes
+
+
+def execute_recipe(
+    subject: Subject,
+    recipe: RunRecipe,
+    terrain: Terrain,
+    observer: Observer | None = None,
+    *,
+    follows: bool = False,
+    goes_past: int = 0,
+    report: Report | None = None,
+) -> Outcome:
+    """Execute the run that `prepare_run` has described.
+
+    Args:
+        follows: Go on after a violation, to see more or to see whether it lasts. A recording must not.
+        goes_past: Without `follows`, the number of violations after which the run still goes on.
+        report: Gets the failures of a workload while the run is under way.
+    """
+    session = _open_session(subject, recipe, terrain.plan, inf if follows else goes_past, report)
+    start = start_of(subject)
+    episodes = _make_episodes(subject, recipe, terrain.plan, session, start)
+    profile = terrain.plan.profile
+    try:
+        outcome = _execute(subject, recipe, terrain, observer, session, episodes)
+        if follows:
+            on_following = _make_reporter(session, report)
+            outcome = follow_recovery(subject, profile, session, outcome, on_following)
+    except DemiError:
+        # The error may be a consequence of the violation, and must not take its place.
+        if not (isinstance(session, ContinuingSession) and session.passed):
+            raise
+        outcome = session.passed[0]
+    if has_loop_tactics(subject.world, terrain.plan):
+        outcome = look_for_lost_errors(subject, session, outcome, observer)
+    if not isinstance(session, ContinuingSession):
+        return _with_record(outcome, session, profile, episodes)
+    if not follows:
+        checks = session.as_outcome(outcome.violation).checks if outcome.violation else {}
+        return _with_record(replace(outcome, checks=checks), session, profile, episodes)
+    return _with_failures(outcome, session, recipe, profile, episodes)
+
+
+def _open_session(
+    subject: Subject, recipe: RunRecipe, plan: FuzzPlan, limit: float, report: Report | None
+) -> Session:
+    clients = plan.profile.steady_clients
+    if clients is None:
+        return session_with_hang_limit(subject, recipe.seed)
+    # Only these runs know that the cluster has a failover.
+    is_assumed = recipe.is_trial or (recipe.chain and not recipe.chain.failover.is_legacy)
+    config = {**subject.config, ASSUMES_FAILOVER: "true"} if is_assumed else subject.config
+    with with_config(subject, config) as checked:
+        plain = session_with_hang_limit(checked, recipe.seed)
+    return ContinuingSession(
+        plain, clients, subject.config, goes_past_all=plan.each, limit=limit, report=report
+    )
+
+
+def _make_reporter(session: Session, report: Report | None) -> Callable[[Violation], None]:
+    def report_unconfirmed(violation: Violation) -> None:
+        if report is not None and isinstance(session, ContinuingSession):
+            report(session.as_outcome(violation), False)
+
+    return report_unconfirmed
+
+
+def _make_episodes(
+    subject: Subject, recipe: RunRecipe, plan: FuzzPlan, session: Session, start: Start
+) -> Episodes | None:
+    if not recipe.is_episode:
+        return None
+    # Only clusters need these.
+    from demi.fuzzer.clusters.episodes import Episodes
+    from demi.fuzzer.clusters.failover import FailoverTrial
+
+    profile = replace(plan.profile, steps=plan.steps + start.found_steps)
+    if recipe.is_trial:
+        return FailoverTrial(session, subject.target, profile, start.prefix_items)
+    return Episodes(
+        session,
+        subject.target,
+        profile,
+        start.prefix_items,
+        recipe.chain,
+        has_long_partition=recipe.has_long_partition,
+    )
+
+
+def _execute(
+    subject: Subject,
+    recipe: RunRecipe,
+    terrain: Terrain,
+    observer: Observer | None,
+    session: Session,
+    episodes: Episodes | None,
+) -> Outcome:
+    """Execute a run up to its verdict."""
+    plan = terrain.plan
+    seed = recipe.seed
+    program = recipe.program
+    start = start_of(subject)
+    whole_profile = plan.profile
+    if episodes is not None:
+        strategy: Strategy = episodes
+    elif recipe.disturbance.tactic in (CONNECTION, RECOVERY):
+        strategy = Deviate(0, INPUT_SPREAD_STEPS)
+    else:
+        if start.prefix_items:
+            plan = replace(plan, profile=start.after_warm_up(plan.profile))
+            terrain = replace(terrain, plan=plan)
+        strategy = strategy_of(recipe, terrain)
+    if faults := recipe.client_faults:
+        strategy = follow_faults(strategy, subject.target, whole_profile, session, faults)
+    if ends_repetitive_runs(subject.world, plan):
+        strategy = RepetitionLimiter(
+            strategy, draw_patience(seed), lambda: has_open_obligation(session)
+        )
+    awaits_scripts = ends_with_scripts(subject, plan.profile)
+    if awaits_scripts:
+        strategy = ScriptAwaiter(strategy, plan.profile.scripts)
+
+    def is_unfinished() -> bool:
+        # Only episodes repair all faults in the end.
+        return episodes is not None and (episodes.has_script_left or has_open_obligation(session))
+
+    overtime = overtime_for(subject.world, plan, program, is_unfinished)
+    watching = combine_observers(observer, overtime)
+    limit = StepLimit(
+        episodes if whole_profile.steady_clients else None, overtime.grant if overtime else int
+    )
+    if isinstance(session, ContinuingSession):
+        session.on_wrong_read = partial(_read_again, session, limit)
+    outcome = execute_from_start(
+        subject,
+        start,
+        strategy,
+        session,
+        program=program,
+        steps=plan.steps,
+        observer=watching,
+        overtime=limit.grant,
+    )
+    if isinstance(strategy, RepetitionLimiter) and strategy.has_ended_run:
+        outcome = replace(outcome, reason=ExitReason.REPETITION)
+    elif awaits_scripts and outcome.reason is ExitReason.STRATEGY:
+        outcome = replace(outcome, reason=ExitReason.QUIESCENCE)
+    if whole_profile.steady_clients and outcome.violation is None:
+        outcome = replace(outcome, reason=ExitReason.STEPS) if limit.is_reached else outcome
+        used = (item.id for item in program.items if isinstance(item, External))
+        last = limit.strategy or take_over(session, (), used)
+        outcome = conclude_run(subject, whole_profile, last, outcome, observer)
+    return look_for_hang(subject, session, outcome, observer)
+
+
+def _read_again(session: ContinuingSession, limit: StepLimit) -> None:
+    checks = list_workload_checks(session.invariants)
+    # Before the servers are ready there is no fault to repair.
+    if limit.strategy is not None and not any(check.is_starting(session.view) for check in checks):
+        executor = limit.strategy.executor
+        executor.interrupt(read_again(executor, session.is_wrong_read_explained))
+
+
+def _with_failures(
+    outcome: Outcome,
+    session: ContinuingSession,
+    recipe: RunRecipe,
+    profile: Profile,
+    episodes: Episodes | None,
+) -> Outcome:
+    """Return the outcome of a workload's run with all its violations, and with its guarantees."""
+    is_complete = outcome.violation is None
+    failures = session.list_failures(outcome.violation)
+    if failures:
+        outcome = replace(failures[0], steps=session.steps, others=tuple(failures[1:]))
+    outcome = _with_record(outcome, session, profile, episodes)
+    record = outcome.record
+    assert record is not None
+    violations = [failure.violation for failure in failures if failure.violation]
+    note_guarantees(record, session, session.injected, violations, is_complete=is_complete)
+    if failures and session.fails_without_fault:
+        record.reached.add(FAULTLESS_FAILURE)
+    if recipe.why_no_chains:
+        record.left_out[NO_CHAINS] = recipe.why_no_chains
+    return outcome
+
+
+def _with_record(
+    outcome: Outcome, session: Session, profile: Profile, episodes: Episodes | None
+) -> Outcome:
+    stopped = session.stopped_checks() if outcome.violation is None else ()
+    record = episodes.record_scenarios() if episodes and outcome.violation is None else None
+    if episodes is not None and (elections := episodes.record_elections()).elections:
+        record = record or Exercise()
+        record.add(elections)
+    if profile.steady_clients or has_goals(session.invariants):
+        _note_remarks(session)
+        record = record or Exercise()
+        record.add(judge_run(session, profile, outcome.violation))
+    return replace(outcome, stopped_checks=stopped, record=record) if stopped or record else outcome
+
+
+def _note_remarks(session: Session) -> None:
+    """Pass on to the summary what the checks of a workload have taken for granted in a run."""
+    for check in list_workload_checks(session.invariants):
+        for remark in check.remarks(session.view):
+            add_notice(session.world, remark)
