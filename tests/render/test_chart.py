@@ -203,7 +203,7 @@ def test_a_leader_is_not_drawn_while_no_write_succeeds():
     steps += ["n1 add(3) unknown", "n1 add(4) fails", "ext:pause(n1)", "n2 add(5) ok", "n3> tick"]
     chart = chart_of(run(steps))
     assert [(span.start, span.end) for span in chart.list_spans()[:2]] == [(1, 5), (8, 9)]
-    assert "n1 (last leader) is paused" in [event.text for event in tell_story(chart)]
+    assert "n1 (last known leader) is paused" in [event.text for event in tell_story(chart)]
 
 
 @pytest.mark.parametrize(
@@ -304,3 +304,15 @@ def test_a_rare_line_is_told_and_stays_text():
 def test_a_lead_must_earn_its_place(basis, file, is_shown):
     lead = DecidingStep(1, "", basis, "", "n1", (SourceLine(file, 1),), is_exact=True)
     assert has_earned_place(lead) == is_shown
+
+
+@pytest.mark.parametrize(
+    ("between", "name"),
+    [
+        ([], "n1 (leader)"),
+        (["ext:pause(n1)", "ext:resume(n1)", "n1> stepping down"], "n1 (last known leader)"),
+    ],
+)
+def test_a_leader_is_only_the_last_known_one_after_a_fault(between, name):
+    trace = run(["n1> became leader", *between, "ext:crash(n1)", "n2> idle"])
+    assert f"{name} crashes" in [event.text for event in tell_story(chart_of(trace))]

@@ -1,5 +1,6 @@
 """A story tells what was observed, also for the traces in `stories/`, which 0.9.0 has recorded."""
 
+import re
 from dataclasses import replace
 from pathlib import Path
 
@@ -10,6 +11,7 @@ from demi.cli.line_watching import list_story, select_story_steps
 from demi.debugger.line_watch.question import Place, Question
 from demi.render.clusters.chart.model import chart_of
 from demi.render.clusters.chart.story import format_story, tell_story
+from demi.render.clusters.messages.observed_steps import ObservedSteps, find_call_steps
 from demi.render.clusters.watch_hint import suggest_watch_options
 from demi.render.outline import outline
 from demi.trace.codec import load
@@ -60,6 +62,32 @@ def test_the_wrong_operation_is_told_where_it_began_and_where_it_ended():
         "2. the link between n1 and n2 is cut",
         "3. the link between n1 and n2 heals",
         "4. n2 read(k1): - 700011  expected",
+    ]
+
+
+def test_an_operation_that_a_repair_overtakes_by_a_moment_says_so():
+    trace = read("deposed-leader")
+    assert re.fullmatch(r"3\. read\(k1\) on n2: 700011 after \d+ ms", list_steps(trace)[2])
+    calls = chart_of(trace).operations
+    (call,) = (call for call in calls if call.step > 690 and call.server == "n2")
+    entries = [*trace.entries]
+    entries.insert(701, entries.pop(call.step - 1))
+    assert list_steps(replace(trace, entries=tuple(entries)))[2] == "3. read(k1) on n2: 700011"
+
+
+def test_requests_that_cannot_be_told_apart_are_all_kept_as_possible_ones():
+    trace = read("read-through-cut")
+    chart = chart_of(trace)
+    call = chart.wrong.operation
+    (request,) = find_call_steps(chart, call).requests
+    entries = [*trace.entries]
+    entries[request] = structs.replace(entries[request - 1], id="client>n2:read#999")
+    other = replace(call, client="n2+1")
+    crowded = replace(
+        chart, trace=replace(trace, entries=tuple(entries)), operations=[*chart.operations, other]
+    )
+    assert [*ObservedSteps(crowded).describe_wrong_call()][:2] == [
+        (step, "n2 gets a request that may belong to read(k1)") for step in (request, request + 1)
     ]
 
 

@@ -46,7 +46,10 @@ class Truth:
         for leader in re.findall(rf"({SERVER}) \(leader\)", text):
             if not self.leads(leader, step):
                 return False
-        text = re.sub(r" \((last )?leader\)", "", text)
+        for leader in re.findall(rf"({SERVER}) \(last known leader\)", text):
+            if not any(self.leads(leader, earlier) for earlier in range(step, 0, -1)):
+                return False
+        text = re.sub(r" \((last known )?leader\)", "", text)
         for name in dir(self):
             check = getattr(self, name)
             if name.startswith("check_") and (match := re.fullmatch(check.__doc__, text)):
@@ -144,7 +147,7 @@ class Truth:
         )
 
     def check_call(self, step, name, arguments, server, outcome):
-        r"""(\w+)\((.*?)\) on (n\d): (.*?)(?: after [\d.]+ s)?"""
+        r"""(\w+)\((.*?)\) on (n\d): (.*?)(?: after [\d.]+ m?s)?"""
         own = [line for line in self.list_calls(step, name, arguments) if line.startswith(server)]
         end = "".join(own[1:2]).partition(") ")[2]
         is_failure = outcome in ("no response", "refused", "unknown")

@@ -123,7 +123,12 @@ class ListedSteps:
         text = text if len(text) <= RESULT_CELLS else f"{text[:RESULT_CELLS]}..."
         overlaps = any(call.first_step < one.position < call.step for one in self._reproducer.steps)
         seconds = self._chart.times[call.step] - self._chart.times[call.first_step]
-        return f"{text} after {seconds:.2f} s" if overlaps and seconds > INSTANT_SECONDS else text
+        if overlaps and seconds > INSTANT_SECONDS:
+            return f"{text} after {seconds:.2f} s"
+        injections = self._reproducer.injections
+        if any(call.first_step < injection.position < call.step for injection in injections):
+            return f"{text} after {seconds * 1000:.0f} ms"  # A fault has come before the response.
+        return text
 
     def describe_waits(self) -> Iterator[Sentence]:
         """Yield the waits, except those for a server's step, and those told as the duration of a fault."""

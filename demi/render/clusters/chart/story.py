@@ -22,6 +22,7 @@ from demi.core.log_lines import classify_line
 from demi.faults.clusters.leader_terms import Term
 from demi.faults.clusters.plan_recorder import RARE_COUNT
 from demi.faults.clusters.point_remarks import REMARK
+from demi.faults.clusters.roles import SHOWS_ROLE
 from demi.faults.kinds import Role
 from demi.faults.recognize import kind_of_entry
 from demi.faults.sentences import describe
@@ -257,14 +258,29 @@ def _describe_used_servers(chart: Chart) -> Iterator[StoryEvent]:
 
 
 def _name_with_role(chart: Chart, node: str, step: int) -> str:
-    leaders = chart.list_leaders(step)
     if any(term.node == node and term.first < step - 1 <= term.end for term in chart.used):
         return f"{node} (used by the clients)"
-    if node in leaders:
+    if node in chart.list_leaders(step) and not _may_be_deposed(chart, node, step):
         return f"{node} (leader)"
     if node in chart.list_leaders(step, with_doubtful=True):
-        return f"{node} (last leader)"
+        return f"{node} (last known leader)"
     return node  # It may follow, campaign, or still believe that it leads.
+
+
+def _may_be_deposed(chart: Chart, leader: str, step: int) -> bool:
+    """Return whether a fault or a repair has come since a leader's term began.
+
+    Few servers say in known words that they step down.
+    """
+    term = next(
+        term for term in chart.terms if term.node == leader and term.first < step - 1 <= term.end
+    )
+    if term.evidence == SHOWS_ROLE:
+        return False
+    entries = chart.trace.entries
+    last_event = next((at for at in range(step - 1, 0, -1) if not entries[at - 1].is_external), 0)
+    changes = (at for fault in chart.faults for at in (fault.step, fault.repair_step))
+    return any(term.first + 1 < at < last_event for at in changes)
 
 
 def _duration_of(chart: Chart, fault: FaultPeriod) -> str:

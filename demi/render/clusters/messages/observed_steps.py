@@ -18,19 +18,23 @@ from demi.render.clusters.chart.faults import join_words
 from demi.render.clusters.chart.model import Chart
 from demi.render.clusters.log_messages import message_of
 from demi.render.clusters.messages.lines import LABELS_OF_ANY_DATA, LineWriter
-from demi.render.clusters.messages.peers import find_messages
+from demi.render.clusters.messages.peers import CALL_ID, find_messages
 from demi.render.clusters.messages.selection import list_values_at_issue
 from demi.trace.message_details import CUT_OFF, content_of, list_undelivered
 from demi.trace.model import Entry
 
+MAX_POSSIBLE_REQUESTS = 3
 _WITHOUT_DATA = frozenset({ACCEPTED, CONNECT, FIN, REFUSED, RESET, ROOM})
 _ROUNDING_SECONDS = 1e-4
 
 
 class CallSteps(NamedTuple):
-    """The steps in which a server has got a call's request, and has answered it. 0 stands for none."""
+    """The steps in which a server has got a call's request, and has answered it, or else 0.
 
-    request: int
+    There are several `requests` if those of concurrent calls look alike.
+    """
+
+    requests: list[int]
     answer: int
 
 
@@ -52,7 +56,7 @@ def find_awaited_step(chart: Chart, cue: Cue, injection_step: int) -> int:
 
 
 def find_call_steps(chart: Chart, call: Call) -> CallSteps:
-    """Return where a server has handled a call. Its request is 0 if several messages could be it."""
+    """Return where a server has handled a call."""
     entries = chart.trace.entries
     server = chart.find_responder(call)
     steps = {entry.id: step for step, entry in enumerate(entries[: call.step], 1)}
@@ -71,7 +75,7 @@ def find_call_steps(chart: Chart, call: Call) -> CallSteps:
         if other.first_step <= call.step and call.first_step <= (other.step or call.step)
     ]
     if not others:
-        return CallSteps(requests[0] if requests else 0, answer)
+        return CallSteps(requests[:1], answer)
     words = [str(word) for word in list_scalars(call.arguments)]
     fitting = [
         step
@@ -79,8 +83,14 @@ def find_call_steps(chart: Chart, call: Call) -> CallSteps:
         if all(word in str(content_of(entries[step - 1])) for word in words)
     ]
     direct = [step for step in fitting if steps[entries[step - 1].cause] == call.first_step]
-    candidates = next(filter(None, [direct, fitting, requests]), [])
-    return CallSteps(candidates[0] if len(candidates) == 1 else 0, answer)
+    paired = [step for step in requests if _are_paired(entries[step - 1], last)]
+    return CallSteps((paired or direct or fitting or requests)[-MAX_POSSIBLE_REQUESTS:], answer)
+
+
+def _are_paired(request: Entry, response: Entry) -> bool:
+    """Return whether demi has given both one id, as it does for the protocols that it knows."""
+    ids = [entry.msg.get(CALL_ID) for entry in (request, response) if isinstance(entry.msg, dict)]
+    return len(ids) == 2 and ids[0] is not None and ids[0] == ids[1]
 
 
 def _is_data(entry: Entry, sender: str, receiver: str) -> bool:
@@ -135,12 +145,12 @@ class ObservedSteps:
             return
         call = self._chart.wrong.operation
         server = self._chart.find_responder(call)
-        request, answer = find_call_steps(self._chart, call)
-        if request and request == answer:
-            yield request, f"{server} gets {call.text}, and answers it"
+        requests, answer = find_call_steps(self._chart, call)
+        if requests == [answer]:
+            yield answer, f"{server} gets {call.text}, and answers it"
             return
-        if request:
-            yield request, f"{server} gets {call.text}"
+        what = call.text if len(requests) == 1 else f"a request that may belong to {call.text}"
+        yield from ((step, f"{server} gets {what}") for step in requests if step != answer)
         if answer:
             occasion = self._describe_occasion(self._chart.trace.entries[answer - 1])
             yield answer, f"{server} answers {call.text}{occasion}"
