@@ -109,6 +109,7 @@ def _export_loop(options: argparse.Namespace, folder: Path, mistake: str, export
         nodes = write_nodes(exported, world.servers, world.beside, world.addresses(0))
         finding = {"invariant": "", "key": "", "crash": None, "text": "", "recovery": 40.0}
         finding |= {"seconds": options.seconds, "agreements": list_agreements(subject)}
+        finding |= {"goes_past": [], "assumes_failover": False}
         faults = [*_draw_faults(servers, options.seconds, random.Random(options.seed))]
         write_plan(exported, nodes, faults, check.make_ledger().promises, finding)
 

@@ -68,7 +68,9 @@ class Moves:
                 self.moves[-1].append(one)
             else:
                 self.moves.append([one])
-        resumed = [one.seconds for one in self._quiet if not _quiet_seconds(one)]
+        # A chain also wakes its clients in between, to see whether a standstill lasts.
+        later = (quiet for quiet in self._quiet if quiet.moment >= self.injections[-1].moment)
+        resumed = [quiet.seconds for quiet in later if not _quiet_seconds(quiet)]
         self.was_cut_short = not resumed
         self._closing_seconds = max(0.0, min([*resumed, end]) - self.injections[-1].seconds)
 
