@@ -32,6 +32,7 @@ from demi.console.writer import Line, Message
 from demi.core.errors import ContractError, DivergenceError, TargetError
 from demi.core.formatting import plural
 from demi.core.invariant import describe_briefly
+from demi.core.phase import take_urgent_notices
 from demi.engine.drivers import driver_for
 from demi.engine.events import (
     AdvisoryReported,
@@ -69,6 +70,7 @@ class HuntReporter:
         """Report the search `prepared` through `session`. With `full_screen`, request a full-screen
         progress display instead of one line.
         """
+        take_urgent_notices()  # An earlier command of this process may have left one.
         self._session = session
         self._prepared = prepared
         self._full_screen = full_screen
@@ -191,7 +193,7 @@ class HuntReporter:
         if not self._is_showing_search:
             self._open_progress(job)
         line = self._progress
-        self._session.show_notices(progress.start_notices)
+        self._session.show_notices([*progress.start_notices, *take_urgent_notices()])
         stats = progress_stats(
             progress, job, time.monotonic() - self._search_began, self._earlier_runs
         )
