@@ -34,6 +34,9 @@ if TYPE_CHECKING:
 
 KNOWN_SHARE = 0.2
 """Of a search's time limit, for rechecking findings and for runs that turn out to show them."""
+RUNS_PER_COMPARISON = 20
+"""A search without a time limit examines a run with a reported symptom once in so many runs, and the others
+at its end. Minimizing one costs about as much as five runs, in which another guarantee could break."""
 SEPARATING_VARIATIONS = 12
 """So many variations try to fail without a known bug that the run also has. The number is a guess."""
 
@@ -57,6 +60,7 @@ class Triage:
         limit = prepared.settings.max_time
         self._allowance = KNOWN_SHARE * (limit + self.seconds) if limit else math.inf
         self._comparison_seconds = 0.0
+        self._last_examined = 0
 
     @property
     def minimizing_seconds(self) -> float:
@@ -97,10 +101,22 @@ class Triage:
             if self._prepared.mode.new_only or finding.id in self._reported
         ]
 
-    def skip_if_known(self, found: FoundRun) -> bool:
+    def can_wait(self, found: FoundRun) -> bool:
+        """Return whether a run has a reported symptom, and is to be examined after further runs."""
+        prepared = self._prepared
+        has_workload = prepared.plan.profile.steady_clients is not None
+        if prepared.settings.max_time or prepared.mode.new_only or not has_workload:
+            return False
+        is_early = found.number < self._last_examined + RUNS_PER_COMPARISON
+        if is_early and self.list_known(found.violation):
+            return True
+        self._last_examined = found.number
+        return False
+
+    def skip_if_known(self, found: FoundRun, *, may_compare: bool = True) -> bool:
         """Return True, and only count the run, if its symptom is known and it cannot be compared."""
         can_compare = self._prepared.settings.minimize and self.minimizing_seconds > 0
-        if can_compare and self._prepared.plan.fails(found.violation):
+        if may_compare and can_compare and self._prepared.plan.fails(found.violation):
             return False
         if self._store.find_recorded(found.seed):
             return False

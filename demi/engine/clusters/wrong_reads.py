@@ -17,10 +17,10 @@ from demi.fuzzer.clusters.going_on import ContinuingSession
 from demi.fuzzer.clusters.run_verdict import read_again
 from demi.fuzzer.clusters.slow_recovery import MAX_STEPS, take_over
 from demi.fuzzer.clusters.wrong_reads import name_wrong_read, with_violation
-from demi.scheduler.candidate import trace_to_candidate
 from demi.scheduler.clusters.executor import PlanExecutor
 from demi.scheduler.clusters.orders import Inject, Orders
-from demi.scheduler.execute import Scripted, Subject, execute
+from demi.scheduler.execute import Subject, execute
+from demi.scheduler.replay import StrictReplay
 from demi.trace.model import Trace
 
 
@@ -50,10 +50,10 @@ class WrongReadNames:
         session = ContinuingSession(
             plain, profile.steady_clients, subject.config, goes_past_all=False
         )
-        choices = [want.choice for want in trace_to_candidate(trace, subject.world.names)]
+        follower = StrictReplay(trace, subject.world, len(trace))
         share_start(subject.world, trace.header.shared_start)
-        outcome = execute(subject, Scripted(choices), session.seed, session=session)
-        used = (choice.id for choice in choices if isinstance(choice, External))
+        outcome = execute(subject, follower, session.seed, observer=follower, session=session)
+        used = (choice.id for choice in follower.choices.taken if isinstance(choice, External))
         if outcome.violation is None:
             strategy = take_over(session, (), used)
             # A run with listed operations has no clients that would read again by themselves.

@@ -51,6 +51,9 @@ POSTPONED_EVENTS = 2000
 """A possible violation in so long a run of a cluster is minimized only after the search. That can take
 minutes, in which the runs could have found a certain one. The number is a guess."""
 
+MAX_WAITING_RUNS = 100
+"""So many runs with a reported symptom are kept for the end of a search. Further ones are only counted."""
+
 STILL_RECORDING = "the violation is still being recorded; press Ctrl-C again to give it up"
 NOT_CONFIRMED = (
     "the following violation is saved, but Ctrl-C came before a cold start had confirmed it;"
@@ -104,12 +107,13 @@ class FindingCollector:
         self._triage = triage
         self._saved_early: dict[tuple[int, int], tuple[Path, Trace]] = {}
         self._odd_runs: list[RefusedRuns] = []
+        self._waiting: list[FoundRun] = []
 
     def receive(self, runs: Sequence[FoundRun]) -> Generator[HuntEvent]:
         """Deal with violating runs while the search goes on."""
         for found in runs:
             if self.job.plan.streams_failures:
-                yield from self._handle([found], [])
+                yield from self._handle([] if self._lets_wait(found) else [found], [])
             elif self.job.plan.fails(found.violation) and not self._already_minimal:
                 with suppress(DemiError):  # `collect` meets it again, and reports it.
                     self._saved_early[found.id] = self._record(found)
@@ -157,12 +161,20 @@ class FindingCollector:
         yield from self._handle(new, advisories)
         return self._update(result, advisories)
 
+    def process_waiting(self, result: HuntResult) -> Generator[HuntEvent, None, HuntResult]:
+        """Examine the runs that have waited because their symptom was reported. Ctrl-C only counts them."""
+        if not self._waiting:
+            return result
+        while self._waiting:
+            yield from self._handle([self._waiting.pop(0)], [])
+        return self._update(result, result.advisories)
+
     def _handle(self, new: Sequence[FoundRun], advisories: list[Advisory]) -> Generator[HuntEvent]:
         """Save some violating runs, and then process them. Those that do not fail go to `advisories`."""
         saved = []
         began = time.monotonic()
         for found in sorted(new, key=lambda found: worst_first(found.violation)):
-            is_passed_over = self._is_passed_over(found)
+            is_passed_over = self._is_passed_over(found, may_compare=not self.interrupted)
             if not self.job.plan.fails(found.violation):
                 is_repeat = found.violation.fingerprint in self.reported
                 self.reported.add(found.violation.fingerprint)
@@ -206,10 +218,24 @@ class FindingCollector:
             advisories += [event.advisory] if isinstance(event, AdvisoryReported) else []
             yield from self._emit(event)
 
-    def _is_passed_over(self, found: FoundRun) -> bool:
+    def _lets_wait(self, found: FoundRun) -> bool:
+        """Put a run with a reported symptom aside, and return whether this is one."""
+        is_costly = self.job.minimize and self.job.plan.fails(found.violation)
+        if not (is_costly and self._triage is not None and self._triage.can_wait(found)):
+            return False
+        if len(self._waiting) < MAX_WAITING_RUNS:
+            self._waiting.append(found)
+        elif self._is_passed_over(found, may_compare=False):
+            self.uncompared.append(replace(found, schedule=None, draft=None))
+        else:
+            return False
+        self.skipped += 1
+        return True
+
+    def _is_passed_over(self, found: FoundRun, *, may_compare: bool) -> bool:
         if self._triage is None or found.id in self._saved_early:
             return False
-        return self._triage.skip_if_known(found)
+        return self._triage.skip_if_known(found, may_compare=may_compare)
 
     def _is_odd(self, error: DemiError) -> bool:
         """Return whether a search for new findings goes on after a failure that it cannot repeat."""

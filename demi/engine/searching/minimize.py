@@ -363,6 +363,8 @@ def minimize_trace(
         if subject.world.capabilities.exact and not report.interrupted:
             report = replace(report, trace=link(report.trace))
             report = _complete(subject, trace, report, calibrator, listener)
+            # That may have chosen another run.
+            report = replace(report, trace=link(report.trace, may_run=not report.interrupted))
     report = replace(report, trace=link(with_deciding_step(report.trace), may_run=False))
     return Minimization(report, _write_result(file, report, listener), rate)
 

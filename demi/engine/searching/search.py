@@ -190,6 +190,7 @@ def hunt(
         except DemiError:
             yield from collector.process_postponed(result, minimize=False)
             raise
+    result = yield from collector.process_waiting(result)
     result = yield from collector.process_postponed(result, minimize=not collector.findings)
     yield from collector.report_advisories(result)
     # A search that goes on after its failures also says which guarantees have held, and that needs evidence.

@@ -86,7 +86,7 @@ class ContinuingSession(Session):
         if step is not None and step.event[0] >= FIRST_EXTERNAL:
             self.injected.append((self.steps - 1, self.world.external(step.event)))
         violation = super().judge(step)
-        if violation is not None and not self.log.entry.last_fault_step:
+        if violation is not None and self.log.entry.last_fault_step <= 0:
             self.fails_without_fault = True
         while violation is not None and (position := self._find_passable(violation)) is not None:
             violation = self._go_past(violation, position)

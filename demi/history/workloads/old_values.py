@@ -38,10 +38,11 @@ class MissingValues:
     def __init__(self) -> None:
         self.open: dict[str, MissingValue] = {}
         self._began: dict[int, int] = {}
+        """Where the latest operation began that wrote each value or rightly returned it."""
         self._took_effect: dict[int | None, int] = {None: 0}
         """Where each value was first acknowledged or read."""
         self._newest = defaultdict[str, list[tuple[int, int]]](list)
-        """For each key and position, the value with the latest write among those that had taken effect."""
+        """For each key and position, the newest of the values that had taken effect."""
 
     def begin_write(self, value: int, position: int) -> None:
         self._began[value] = position
@@ -51,6 +52,9 @@ class MissingValues:
         if value in self._took_effect or value not in self._began:
             return
         self._took_effect[value] = position
+        self._offer_as_newest(key, value, position)
+
+    def _offer_as_newest(self, key: str, value: int, position: int) -> None:
         newest = self._newest[key]
         if not newest or self._began[newest[-1][1]] < self._began[value]:
             newest.append((position, value))
@@ -64,6 +68,10 @@ class MissingValues:
             earlier = bisect_left(newest, (began,))
             if earlier and self._is_older(value, expected := newest[earlier - 1][1]):
                 self.open[key] = MissingValue(key, expected, server, ended, {server: None})
+            elif value is not None and value in self._began:
+                # Of two concurrent writes, only a later read shows which came last.
+                self._began[value] = max(self._began[value], began)
+                self._offer_as_newest(key, value, ended)
         elif began < missing.since:
             return  # It overlaps the wrong read, and so says nothing about the time after that.
         elif self._is_older(value, missing.value):
@@ -79,8 +87,9 @@ class MissingValues:
                 self._note_return(missing)
 
     def _is_older(self, value: int | None, other: int) -> bool:
-        """Return whether a value had taken effect before the write of another one began."""
-        return value in self._took_effect and self._took_effect[value] < self._began[other]
+        """Return whether a value had taken effect before another one was written or read."""
+        is_known = value != other and value in self._took_effect
+        return is_known and self._took_effect[value] < self._began[other]
 
     def forget_reads(self, server: str) -> None:
         """Note that what a server has returned so far is out of date."""

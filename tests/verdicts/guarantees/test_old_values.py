@@ -1,0 +1,129 @@
+"""Stale reads, lost writes and expired keys, on histories whose truth is known."""
+
+import random
+
+import pytest
+
+from demi.core.clusters.operations import Call
+from demi.history.workloads.expiry import Expiry
+from demi.history.workloads.old_values import MissingValues
+
+
+def follow_correct_register(seed):
+    """Let three clients use an atomic register, and yield the follower's state after each event."""
+    draws = random.Random(seed)
+    values = MissingValues()
+    register = None
+    pending = {}
+    for position in range(1, 300):
+        client = draws.choice("abc")
+        call = pending.get(client)
+        if call is None:
+            pending[client] = {"began": position, "is_write": draws.random() < 0.4}
+            if pending[client]["is_write"]:
+                values.begin_write(position, position)
+        elif "value" not in call:
+            register = call["value"] = call["began"] if call["is_write"] else register
+        elif pending.pop(client)["is_write"]:
+            values.note_effect("k", call["value"], position)
+        else:
+            values.note_read(client, "k", call["value"], call["began"], position)
+        yield values
+
+
+def test_a_correct_register_never_misses_a_value():
+    for seed in range(60):
+        assert not any(values.open for values in follow_correct_register(seed)), seed
+
+
+def miss_second_value():
+    """Return the state after n1 has returned 1, although 2 was written later."""
+    values = MissingValues()
+    for value, position in (1, 1), (2, 3):
+        values.begin_write(value, position)
+        values.note_effect("k", value, position + 1)
+    values.note_read("n1", "k", 1, 5, 6)
+    return values, values.open["k"]
+
+
+def test_a_read_was_stale_if_its_server_returns_the_value_later():
+    values, missing = miss_second_value()
+    values.note_read("n1", "k", 2, 7, 8)
+    assert (missing.value, missing.has_returned, values.open) == (2, True, {})
+
+
+def test_another_server_shows_a_stale_read_only_after_the_recovery():
+    values, missing = miss_second_value()
+    values.note_read("n2", "k", 2, 7, 8)
+    values.note_recovery()
+    assert not missing.has_returned
+    values.forget_reads("n1")
+    values.note_recovery()
+    assert missing.has_returned
+
+
+def test_a_later_write_leaves_it_open_whether_the_value_was_lost():
+    values, missing = miss_second_value()
+    values.begin_write(3, 7)
+    values.note_read("n1", "k", 3, 8, 9)
+    assert (missing.has_returned, values.open) == (False, {})
+
+
+def test_a_read_orders_two_concurrent_writes():
+    values = MissingValues()
+    values.begin_write(1, 1)
+    values.begin_write(2, 2)
+    values.note_effect("k", 1, 3)
+    values.note_effect("k", 2, 4)
+    values.note_read("n1", "k", 1, 5, 6)
+    assert not values.open
+    values.note_read("n1", "k", 2, 7, 8)
+    assert values.open["k"].value == 1
+
+
+class AgingKeys:
+    def __init__(self):
+        self.expiry = Expiry()
+
+    def call(self, name, key, seconds, result=None):
+        call = Call("n1", name, (key,), 0)
+        call.seconds = seconds
+        call.result = result
+        self.expiry.note_time(call)
+        return call
+
+    def write(self, key, seconds):
+        self.expiry.begin_write(write := self.call("write", key, seconds), may_expire=True)
+        self.expiry.note_acknowledgement(write)
+
+    def is_excused(self, key, seconds):
+        return self.expiry.excuses(self.call("read", key, seconds))
+
+    def read(self, key, seconds):
+        return self.expiry.note_read(self.call("read", key, seconds, 1))
+
+
+@pytest.mark.parametrize(
+    ("key", "age", "is_excused"), [("k5003", 30, True), ("k5003", 5, False), ("k1", 30, False)]
+)
+def test_only_an_old_key_that_is_written_once_may_have_expired(key, age, is_excused):
+    keys = AgingKeys()
+    keys.write(key, 1)
+    assert keys.is_excused(key, 1 + age) is is_excused
+
+
+def test_a_key_that_was_missing_when_young_does_not_expire_by_waiting():
+    keys = AgingKeys()
+    keys.write("k5003", 1)
+    assert not keys.is_excused("k5003", 5)
+    assert not keys.is_excused("k5003", 50)
+
+
+def test_a_key_is_lost_after_all_once_an_older_one_is_returned():
+    keys = AgingKeys()
+    keys.write("k5003", 1)
+    keys.write("k5004", 2)
+    assert keys.is_excused("k5003", 21)
+    assert keys.read("k5004", 21) == []
+    assert keys.read("k5004", 30) == ["k5003"]
+    assert not keys.is_excused("k5003", 31)

@@ -1,0 +1,73 @@
+"""The guarantees of clusters: a Raft store with three mistakes, gossip, and a primary with its backups."""
+
+import shutil
+import subprocess
+
+import pytest
+from prepared import build_once
+from small_cluster import ENVIRONMENT
+
+from tests.verdicts.guarantees.projects import CASES, Project
+
+pytestmark = [pytest.mark.slow, pytest.mark.needs("ptrace")]
+ONE_RUN = "-n 1 --no-minimize --no-coverage"
+
+
+def build(folder):
+    shutil.copytree(CASES / "raft", folder, dirs_exist_ok=True)
+    subprocess.run(["go", "build", "-o", "store", "store.go"], cwd=folder, check=True)
+
+
+@pytest.fixture
+def raft(tmp_path_factory, tmp_path, monkeypatch):
+    """Each of its runs is a chain."""
+    monkeypatch.setitem(ENVIRONMENT, "DEMI_TACTICS", "chain")
+    shutil.copytree(build_once(tmp_path_factory, "three", build), tmp_path, dirs_exist_ok=True)
+    return Project(tmp_path)
+
+
+@pytest.mark.needs("go")
+@pytest.mark.parametrize(
+    ("mistake", "rows"),
+    [
+        ("none", []),
+        ("local_reads", ["fresh_reads"]),
+        ("by_index", ["durability"]),
+        ("longest_log", ["majority"]),
+        ("local_reads,by_index,longest_log", ["fresh_reads", "durability", "majority"]),
+    ],
+)
+def test_each_mistake_breaks_its_own_row(raft, mistake, rows):
+    assert raft.fuzz(f"{ONE_RUN} --each --set mistake={mistake}") == bool(rows)
+    assert raft.list_rows("broken") == rows
+    assert {"replicas_agree", "recovery"} <= {*raft.list_rows("held")}
+
+
+@pytest.mark.needs("go")
+def test_a_standstill_is_only_possible_without_a_promise(raft):
+    target = raft.folder / "target.py"
+    target.write_text(target.read_text().replace("failover=20,", ""))
+    assert raft.fuzz(f"{ONE_RUN} --set mistake=longest_log") != 1
+    assert raft.list_rows("possibly broken") == ["majority"]
+    assert raft.demi("replay 1") != 2 and "failover=SECONDS" in raft.text
+
+
+def test_a_primary_that_nobody_replaces_is_not_blamed(tmp_path):
+    project = Project(tmp_path)
+    project.write_target(faults=["isolate"])
+    assert project.fuzz("-n 2 --each --no-coverage") == 0
+    assert project.table()["majority"]["reason"] == "no takeover seen; give failover="
+    assert "no server took over" in project.text
+
+
+@pytest.mark.parametrize(("mode", "code"), [("gives_up", 1), ("keeps_calling", 0)])
+def test_a_partition_lasts_until_gossip_has_given_up(tmp_path, mode, code):
+    project = Project(tmp_path)
+    shutil.copy(CASES / "gossip.py", tmp_path)
+    command = f"python3 -S gossip.py {mode} {{%s}} {{n1}} {{n2}} {{n3}}"
+    servers = {name: command % name for name in ("n1", "n2", "n3")}
+    (tmp_path / "target.py").write_text(
+        "import demi\nfrom operations import add, read\n"
+        f"target = demi.replicated('gossip', {servers}, add=add, read=read, faults=['isolate'], period=2)"
+    )
+    assert project.demi(f"fuzz target.py --seed 1 -j 1 {ONE_RUN}") == code
