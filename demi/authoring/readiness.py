@@ -22,6 +22,8 @@ QUOTED_LINES = 2
 LINE_CHARACTERS = 200
 _DISTURBED = "a fault point has hit the start"
 _ERROR = re.compile(r"error|exception|panic|fatal", re.I)
+USUAL_START_SECONDS = 15.0
+"""Operations fail during any start, so the progress line names them only after so many virtual seconds."""
 
 
 def quote_last_output(view: View) -> str:
@@ -106,7 +108,8 @@ class Readiness(PropertyInvariant):
             memory = _DISTURBED
         is_in_time = view.run_facts().now() < self.seconds and not view.quiescent()
         if is_in_time or not self.has_begun(view):
-            set_phase(f"{STARTING}; {missing.text}")
+            is_usual = view.run_facts().now() < min(USUAL_START_SECONDS, self.seconds / 2)
+            set_phase(STARTING if is_usual else f"{STARTING}; {missing.text}")
             return memory, None
         set_phase("")
         if memory:

@@ -111,12 +111,14 @@ def summarize(prepared: PreparedHunt, finished: HuntFinished) -> Message:
     lines += advisory_lines(result.advisories, plan.known)
     notes = list(driver_for(prepared.loaded.target).closing_notes(prepared.config, result))
     lines += [Line("note", text) for text in notes]
-    if plan.profile.steady_clients is not None and not result.found:
-        lines = arrange(lines, result.activity, has_passed=verdict is HuntVerdict.NOT_FOUND)
+    if plan.profile.steady_clients is not None:
+        table = guarantee_lines(finished.guarantees)
+        is_conclusive = verdict in (HuntVerdict.NOT_FOUND, HuntVerdict.VIOLATED)
+        lines = arrange(lines, table, result.activity, reach, is_conclusive=is_conclusive)
     return summary(
         verdict.value,
         verdict.exit_code,
-        [*guarantee_lines(finished.guarantees), *lines],
+        lines,
         _next_commands(prepared, finished, verdict),
         target=prepared.loaded.target.name,
         runs=result.runs,

@@ -16,8 +16,7 @@ MAX_FILES_NAMED = 3
 def reach_lines(found: ReachSummary, runs: int) -> list[Line]:
     """Return the rows of a search's summary about its coverage."""
     text = (
-        f"{_percent(found.reached, found.lines)} of the servers' {plural(found.lines, 'line')};"
-        f" 99 % of those by run {count(found.settled_run)} of {count(runs)}"
+        f"{describe_share(found)}; 99 % of those by run {count(found.settled_run)} of {count(runs)}"
     )
     lines = [Line("reached", text)]
     if found.fault_files and found.fault_file_lines < found.lines:
@@ -34,6 +33,10 @@ def reach_lines(found: ReachSummary, runs: int) -> list[Line]:
     return [*lines, Line("advice", _advise(found))]
 
 
+def describe_share(found: ReachSummary) -> str:
+    return f"{_percent(found.reached, found.lines)} of the servers' {plural(found.lines, 'line')}"
+
+
 def reach_data(found: ReachSummary) -> dict[str, object]:
     """Return the same for the JSON output."""
     return asdict(found) | {
@@ -46,9 +49,13 @@ def _percent(part: int, whole: int) -> str:
     return f"{100 * part // whole} %"
 
 
-def _describe(found: UnreachedFunction) -> str:
+def name_function(found: UnreachedFunction) -> str:
     name = re.sub(r"^[^(\[]*/|[(*)]", "", found.function)
-    name = ".".join(name.split(".")[-2:])
+    return ".".join(name.split(".")[-2:])
+
+
+def _describe(found: UnreachedFunction) -> str:
+    name = name_function(found)
     size = plural(found.lines, "line")
     if found.reached:
         size = f"{count(found.lines - found.reached)} of {size}"

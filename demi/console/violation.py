@@ -246,8 +246,11 @@ class MinimizeReporter:
             if not self._is_showing:
                 self._progress = self._session.progress().__enter__()
                 self._is_showing = True
+            # A cluster's run with fewer faults may have more events, which would look like a setback.
+            size = plural(min(event.size, event.original_size), "event")
+            before = f"{count(event.original_size)} -> " if event.size < event.original_size else ""
             self._progress.update(
-                f"minimize {event.stage}  {count(event.original_size)} -> {plural(event.size, 'event')}"
+                f"minimize {event.stage}  {before}{size}"
                 f"  {plural(event.replays, 'replay')}  {self._progress.elapsed:.0f} s"
             )
             return

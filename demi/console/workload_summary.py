@@ -1,36 +1,54 @@
-"""Fit the summary of a workload's search on one screen: first its evidence, and last its verdict."""
+"""Fit the summary of a workload's search on one screen: its verdict, its guarantees, and their evidence."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
-from itertools import groupby
 
-from demi.console.writer import Line
-from demi.core.exercise import Exercise
+from demi.console.reach import describe_share, name_function
+from demi.console.writer import HEAD, WIDTH, Line
+from demi.core.exercise import FAULT, NO_CLIENT_FAULTS, NO_COMPARISON, Exercise
 from demi.core.formatting import count, plural
+from demi.engine.searching.unreached import ReachSummary
 from demi.fuzzer.tactics import CHAIN
 
-_EVIDENCE = "judged", "unjudged", "faults", "elections", "actions", "points", "control"
-_VERDICT = "result", "remedy"
-_MAX_ROWS = {
-    **dict.fromkeys(("runs", "states", "logged", "tried", "tactics", "bounds"), 0),
-    **{"reached": 1, "never ran": 2, "threshold": 1},
+_VERDICT = "result", "remedy", "stopped", "nothing"
+_DETAILS = {
+    *("judged", "faults", "elections", "actions", "points", "control", "left out", "untested"),
+    *("runs", "states", "logged", "tried", "tactics", "bounds", "given", "in all"),
+    *("reached", "never ran", "advice"),
 }
-"""A search that passes shows any further rows under these heads only with `--verbose`."""
+"""The rows `tested` and `untested` sum these up. They need `--verbose`, unless the search is inconclusive."""
+_USUAL_OMISSIONS = NO_CLIENT_FAULTS, NO_COMPARISON
+"""Every workload has the first, and the table of guarantees has the second."""
+_UNSEEN_EVENTS = "happened"
+ROW_WIDTH = WIDTH - HEAD
 MAX_SEEDS_NAMED = 8
 
 
-def arrange(lines: Sequence[Line], record: Exercise, *, has_passed: bool) -> list[Line]:
-    """Return the lines of a summary in their order, with those about the judged runs."""
-    lines = [*_describe_judged(record), *_describe_elections(record), *lines]
-    arranged: list[Line] = []
-    rows = sorted(_with_heads(lines), key=lambda row: _rank(row[0]))
-    for head, group in groupby(rows, key=lambda row: row[0]):
-        most = _MAX_ROWS.get(head, len(lines)) if has_passed else len(lines)
-        for index, (_, line) in enumerate(group):
-            arranged.append(replace(line, is_detail=True) if index >= most else line)
-    return arranged
+def arrange(
+    lines: Sequence[Line],
+    table: Sequence[Line],
+    record: Exercise,
+    reach: ReachSummary | None,
+    *,
+    is_conclusive: bool,
+) -> list[Line]:
+    """Return the lines of a summary in their order, with the table and those about the judged runs."""
+    rows = [*_with_heads([*_describe_judged(record), *_describe_elections(record), *lines])]
+    verdict = [line for head, line in rows if head in _VERDICT]
+    rest = [(head, line) for head, line in rows if head not in _VERDICT]
+    if not is_conclusive:
+        return [*verdict, *table, *(line for _, line in rest)]
+    evidence = [*_describe_tested(record, reach), *_describe_untested(record, reach)]
+    shown = [
+        replace(line, is_detail=True) if _is_detail(head, line) else line for head, line in rest
+    ]
+    return [*verdict, *table, *(evidence if verdict else ()), *shown]
+
+
+def _is_detail(head: str, line: Line) -> bool:
+    return head in _DETAILS or (head == "never" and line.text.startswith(_UNSEEN_EVENTS))
 
 
 def _with_heads(lines: Sequence[Line]) -> Iterator[tuple[str, Line]]:
@@ -40,15 +58,41 @@ def _with_heads(lines: Sequence[Line]) -> Iterator[tuple[str, Line]]:
         yield head, line
 
 
-def _rank(head: str) -> int:
-    if head in _EVIDENCE:
-        return _EVIDENCE.index(head) - len(_EVIDENCE)
-    return int(head in _VERDICT)
+def _describe_tested(record: Exercise, reach: ReachSummary | None) -> Iterator[Line]:
+    if not record.passed:
+        return
+    parts = [plural(record.count_judged()["successful_operations"], "operation")]
+    parts.append(plural(sum(record.count_effects(FAULT).values()), "fault"))
+    if _has_elections(record):
+        parts.append(plural(record.elections["seen"], "election"))
+    if reach is not None:
+        parts.append(describe_share(reach))
+    yield Line("tested", ", ".join(parts))
+
+
+def _describe_untested(record: Exercise, reach: ReachSummary | None) -> Iterator[Line]:
+    names = [name for name in sorted(record.left_out) if name not in _USUAL_OMISSIONS]
+    names += record.missed_faults
+    names += [f"{name_function(function)}()" for function in (reach.unreached if reach else ())]
+    if not names:
+        return
+    texts = (_list_some(names, number) for number in range(len(names), 1, -1))
+    fitting = (text for text in texts if len(text) <= ROW_WIDTH)
+    yield Line("untested", next(fitting, _list_some(names, 1)), "warn")
+
+
+def _list_some(names: Sequence[str], number: int) -> str:
+    rest = f" and {len(names) - number} more" if names[number:] else ""
+    return f"{', '.join(names[:number])}{rest}; --verbose says why"
+
+
+def _has_elections(record: Exercise) -> bool:
+    """Only a cluster that has had chains is known to elect. In any other, routine work may look like that."""
+    return bool(record.elections) and CHAIN.name in record.tactics
 
 
 def _describe_elections(record: Exercise) -> Iterator[Line]:
-    """Only a cluster that has had chains is known to elect. In any other, routine work may look like that."""
-    if record.elections and CHAIN.name in record.tactics:
+    if _has_elections(record):
         seen = record.elections["seen"]
         interrupted = record.elections["interrupted"]
         yield Line("elections", f"{count(seen)}, of which a fault interrupted {count(interrupted)}")

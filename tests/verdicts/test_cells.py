@@ -1,6 +1,7 @@
 """Fixed cells of the matrix under each command, and fresh ones for the soak."""
 
 import random
+import re
 from itertools import islice
 
 import pytest
@@ -134,13 +135,18 @@ def test_an_exploration_needs_the_control(tmp_path):
     assert (code, lines["summary"]["inconclusive"]["gap"]) == (5, "nothing checked")
 
 
-def test_a_passing_summary_fits_a_screen_and_begins_with_its_evidence(tmp_path):
+def test_a_passing_summary_fits_a_screen_and_begins_with_its_verdict(tmp_path):
     Project(tmp_path, "set restart endpoints background")
     line = "-m demi -q fuzz target.py --scenario trigger --seed 1 -n 2 -j 1"
     done = run_python(line.split(), tmp_path)
     rows = done.stdout.splitlines()
-    assert done.returncode == 0 and len(rows) < 24
-    assert rows[0].startswith("judged    2 runs passed, 2 with faults") and "crash 4" in done.stdout
+    table = [row for row in rows if "  held in 2 runs" in row or "  not tested: " in row]
+    assert done.returncode == 0 and rows[1 : 1 + len(table)] == table
+    assert rows[0].startswith("result    not found in 2 runs") and len(rows) - len(table) <= 6
+    assert re.search(r"tested    \d+ operations, \d+ faults", done.stdout)
+    assert "untested  the data of n2" in done.stdout
+    done = run_python(line.replace("-q", "-v").split(), tmp_path)
+    assert "judged    2 runs passed, 2 with faults" in done.stdout and "crash 4" in done.stdout
     assert "the data of n2: nobody has read it" in done.stdout
 
 

@@ -128,7 +128,7 @@ def _find_obstacle(
             if result.found
             else "the search is inconclusive"
         )
-    return "" if runs else "no run could have broken it; make more"
+    return "" if runs else "no run could have broken it"
 
 
 def _find_missing_declaration(finished: HuntFinished, declared: Guarantees, row: Guarantee) -> str:
