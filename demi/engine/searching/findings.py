@@ -91,7 +91,12 @@ class EnteredViolation(NamedTuple):
         """Minimize it if the settings ask for that, within their budget, and store the result."""
         prepared = replace(self.prepared, settings=settings)
         minimize = settings.minimize and not driver_for(prepared.loaded.target).minimizes_findings
-        return process_violation(prepared, self.store, listener, self.path, self.trace, minimize)
+        finding = process_violation(prepared, self.store, listener, self.path, self.trace, minimize)
+        try:
+            note_ran_code(prepared, self.store, finding)
+        except KeyboardInterrupt:
+            return replace(finding, interrupted=True)
+        return finding
 
 
 def enter_violation(
@@ -196,7 +201,6 @@ def process_violation(
     if in_memory or is_deadly or finding.error is not None or finding.interrupted:
         return finding
     try:
-        _note_ran_code(prepared.subject, store, finding)
         return replace(
             finding,
             timer_assumption=_timer_assumption(prepared.subject, finding.trace),
@@ -344,13 +348,19 @@ def _keep_original(store: HuntStore, finding: MinimizedViolation) -> None:
         store.ledger.use_store(lambda _: add_original(match.finding, original))
 
 
-def _note_ran_code(subject: Subject, store: HuntStore, finding: MinimizedViolation) -> None:
-    """Give a cluster's finding that is not minimized the lines which a recheck has to reach."""
-    match = finding.match
-    trace = finding.trace
-    if match is None or not match.holds_trace or finding.report is not None:
+def note_ran_code(prepared: PreparedHunt, store: HuntStore, finding: MinimizedViolation) -> None:
+    """Give a cluster's run that is stored unminimized the lines which a recheck has to reach.
+
+    That takes a replay, so a search calls this after its report.
+    """
+    subject = prepared.subject
+    trace = finding.original
+    match = finding.match if finding.report is None else finding.original_match
+    if match is None or not match.holds_trace or finding.interrupted or prepared.mode.in_memory:
         return
-    if not (is_cluster(subject) and subject.world.capabilities.exact) or find_point(trace.entries):
+    if not (is_cluster(subject) and subject.world.capabilities.exact):
+        return
+    if find_point(trace.entries) or ends_process(trace.violation):
         return
     from demi.engine.clusters.idle_code import with_ran_code  # It needs Linux.
     from demi.store.findings import replace_trace

@@ -22,6 +22,8 @@ from demi.core.target import EPISODES
 from demi.engine.clusters.triage import Triage
 from demi.engine.drivers import driver_for
 from demi.engine.events import (
+    AdvisoryReported,
+    FindingReported,
     HuntEvent,
     HuntStarted,
     KnownFindingSkipped,
@@ -34,7 +36,12 @@ from demi.engine.loading.budget import Budget, Limit
 from demi.engine.loading.project import load_entry_point
 from demi.engine.loading.settings import RANDOM
 from demi.engine.prepare import HuntJob, PreparedHunt, worker_count
-from demi.engine.searching.findings import process_violation, save_and_enter, save_violation
+from demi.engine.searching.findings import (
+    note_ran_code,
+    process_violation,
+    save_and_enter,
+    save_violation,
+)
 from demi.engine.searching.guarantee_table import tabulate_guarantees
 from demi.engine.searching.search import HuntFinished, hunt
 from demi.engine.verdict import Decision, HuntVerdict, decide
@@ -121,6 +128,8 @@ def _run_hunt(prepared: PreparedHunt, listener: Listener, may_change_seeds: bool
     def handle(event: HuntEvent) -> None:
         """Pass an event to the listener, and delete the new trace files of an already known finding."""
         listener(event)
+        if isinstance(event, FindingReported | AdvisoryReported) and event.finding is not None:
+            note_ran_code(prepared, store, event.finding)
         if isinstance(event, KnownFindingSkipped) and not event.finding.may_be_another_bug:
             for file in {event.finding.original_path, event.finding.path} - existing_files:
                 if file != event.match.finding.trace:

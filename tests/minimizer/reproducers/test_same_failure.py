@@ -3,9 +3,11 @@
 import pytest
 from small_cluster import SmallCluster
 
+from demi.engine.clusters.ran_lines import has_ran_lines
 from demi.history.clusters.reproducer import operations_result_of, reproducer_of
 from demi.render.clusters.chart.model import chart_of
 from demi.render.clusters.chart.story import tell_story
+from demi.trace.codec import load
 from tests.minimizer.reproducers.journal_cluster import PAUSE, RESTART, WORK, load_result, search
 
 pytestmark = [pytest.mark.needs("ptrace"), pytest.mark.slow]
@@ -94,6 +96,7 @@ def test_other_code_is_a_caution_and_leaves_the_original_as_a_finding(tmp_path):
     assert len(list_steps(load_result(cluster))) <= 3
     (caution,) = list_notes(cluster, "caution")
     assert (cluster.last("violation")["finding"]["id"], caution["id"]) == (1, 2)
+    assert all(has_ran_lines(load(path)) for path in tmp_path.glob(".demi/traces/*.jsonl"))
     assert cluster.demi("minimize 2 -j 1") == 0
     assert list_notes(cluster, "caution") and not list_notes(cluster, "stored")
 
