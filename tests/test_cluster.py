@@ -215,6 +215,7 @@ def test_a_worker_that_is_killed_changes_nothing(tmp_path: Path, address: str) -
     there = json.loads(out.splitlines()[-1])
     assert (there["runs"], there["steps"]) == (here["runs"], here["steps"]) == (300, here["steps"])
     assert all(f" --on {address} " in command for command in there["next"])
+    assert "lost the Dask worker" in out
 
 
 @pytest.mark.parametrize(

@@ -224,7 +224,9 @@ def make_app(words: Sequence[str] = ()) -> typer.Typer:
             _load_command(name, location) if called in COMMANDS or not words else _placeholder
         )
         settings = OPEN if name in WITH_OWN_OPTIONS else {}
-        app.command(name, short_help=summary, context_settings=settings)(function)
+        # A command's module may have text that belongs below its options.
+        epilog = getattr(import_module(function.__module__), "COMMAND_EPILOG", None)
+        app.command(name, short_help=summary, epilog=epilog, context_settings=settings)(function)
     return app
 
 

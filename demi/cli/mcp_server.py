@@ -219,7 +219,21 @@ async def view(
         lines, _ = await _execute(context, "--color=never", *arguments, "--width=100")
         text = b"\n".join(lines[:MAX_MESSAGES]).decode("utf-8", "replace")
         result.content = [TextContent(type="text", text=text)]
+        if first is None:
+            result.structured_content = _without_long_run(result.structured_content)
     return result
+
+
+def _without_long_run(content: dict[str, Messages]) -> dict[str, Messages]:
+    """Leave out the events of a long run, which would be thirty times as long as its picture."""
+    others = [message for message in content["result"] if message["type"] != "event"]
+    if len(content["result"]) - len(others) <= VIEWED_STEPS:
+        return content
+    note = {
+        "type": "note",
+        "text": "the events are left out here; ask for them with first and last",
+    }
+    return {"result": [*others[:-1], note, *others[-1:]]}
 
 
 async def what_if(

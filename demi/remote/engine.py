@@ -39,6 +39,7 @@ from distributed.security import Security
 from demi import __version__
 from demi.confinement.child import allow_endpoint
 from demi.core.errors import DemiError, EngineGone, UsageError
+from demi.core.phase import post_urgent_notice
 from demi.interpose.python.process_setup import VARIABLE
 from demi.remote.files import Project
 from demi.scheduler.workers import (
@@ -123,6 +124,7 @@ class Cluster(Generic[Task, Answer]):
         self._name = f"demi-{os.urandom(8).hex()}"  # of this search, among others on the cluster
         self._done: queue.SimpleQueue[Any] = queue.SimpleQueue()
         self._pending: dict[Any, tuple[Task, int]] = {}
+        self._workers: set[str] = set()
         if not self.slots:
             self._client.close()
             remedy = f"demi cluster worker {address}"
@@ -145,7 +147,11 @@ class Cluster(Generic[Task, Answer]):
     def slots(self) -> int:
         """How many tasks the cluster should have in progress at once."""
         with self._dask_errors():
-            return TASKS_PER_THREAD * int(sum(self._client.nthreads().values()))
+            threads = self._client.nthreads()
+        if lost := sorted(self._workers - {*threads}):
+            post_urgent_notice(f"lost the Dask worker at {', '.join(lost)}; others repeat its runs")
+        self._workers = {*threads}
+        return TASKS_PER_THREAD * int(sum(threads.values()))
 
     @property
     def task_seconds(self) -> float:

@@ -11,10 +11,10 @@ from typing import Annotated, Any
 
 import typer
 
-from demi.console.messages import command, notice, summary
+from demi.console.messages import command, notice, story_message, summary
 from demi.console.session import CommandSession
 from demi.console.writer import Line, Message, columns
-from demi.core.errors import ExitCode, UsageError, nearest
+from demi.core.errors import DemiError, ExitCode, UsageError, nearest
 from demi.core.formatting import plural
 from demi.core.invariant import Severity
 from demi.engine.hunt_store import pending_traces
@@ -169,11 +169,23 @@ def _show(session: CommandSession, store: Store, action: str, shown: Sequence[Fi
     """Print the details and notes of findings, followed by the commands to run next."""
     for finding in shown:
         notes = table.notes(store, finding.id)
-        lines = (*_describe(finding), *(Line("note", note.text) for note in notes))
+        story = _tell_story(finding) if action == "show" else ()
+        lines = (*story, *_describe(finding), *(Line("note", note.text) for note in notes))
         data = _as_data(finding) | {"notes": [note._asdict() for note in notes]}
         session.writer.emit(Message("finding", data, lines))
     commands = _next_commands(store, shown[0]) if shown else ["demi findings"]
     session.writer.emit(summary(action, ExitCode.OK, (), commands, findings=len(shown)))
+
+
+def _tell_story(finding: Finding) -> Sequence[Line]:
+    """Return the headline, the story and the chart of a cluster's finding."""
+    from demi.trace.codec import load
+
+    try:
+        story = story_message(load(finding.trace))
+    except DemiError:  # The other rows need no trace, and say if it is lost.
+        return ()
+    return story[0].lines if story else ()
 
 
 def _describe(finding: Finding) -> list[Line]:

@@ -34,6 +34,18 @@ from demi.engine.loading.project import format_set, parse_sets, setting_options
 from demi.engine.loading.settings import DEFAULTS, RANDOM
 from demi.engine.prepare import HuntMode, PreparedHunt, ViolationFilter, prepare_hunt
 
+COMMAND_EPILOG = """\b
+Options for a web application:
+  --login NAME:PASSWORD  Log in as this user instead of registering one.
+  --header 'NAME: TEXT'  Send this header with every request; repeatable.
+  --skip PATTERN         Do not send requests that match this expression.
+  --setup FILE|COMMAND   Create initial data with this; repeatable.
+  --api FILE             Read the routes from this OpenAPI or HAR file.
+  --host NAME            Use only this host's requests of a HAR file.
+  --worker COMMAND       Run this background worker too; repeatable.
+  --with SERVER          Start this database for it, such as postgres.
+  --env NAME             Pass this variable of your shell on; repeatable."""
+
 
 def fuzz(
     context: typer.Context,
@@ -51,8 +63,10 @@ def fuzz(
         str | None,
         typer.Option(help="Stop after 30s, 2m or 1h; the minimizer has the same limit [none]."),
     ] = None,
-    strategy: Strategy = None,
-    depth: Depth = None,
+    each: Annotated[
+        bool,
+        typer.Option("--each", help="Go on after a violation, and keep each kind of them."),
+    ] = False,
     seed: Annotated[
         str | None,
         typer.Option(help="The seed of the first run; each further run adds 1 [random, printed]."),
@@ -65,17 +79,19 @@ def fuzz(
             help="The number of processes; it does not change the result [auto: cores].",
         ),
     ] = None,
-    bug: Annotated[
-        str, typer.Option(help='Enable a known bug and look for it; "none" disables all.')
-    ] = "",
     set_: Sets = None,
     scenario: Annotated[
         str, typer.Option(help="Give all runs to this scenario of a cluster.", metavar="NAME")
     ] = "",
+    minimize: Minimize = None,
+    bug: Annotated[
+        str, typer.Option(help='Enable a known bug and look for it; "none" disables all.')
+    ] = "",
+    strategy: Strategy = None,
+    depth: Depth = None,
     max_violations: Annotated[
         int | None, typer.Option(help="Stop after this many violations [1].")
     ] = None,
-    minimize: Minimize = None,
     steps: Annotated[
         int | None, typer.Option(help="The most events in one run [the target's].")
     ] = None,
@@ -91,10 +107,6 @@ def fuzz(
     ] = "",
     invariant: Only = None,
     ignore: Ignored = None,
-    each: Annotated[
-        bool,
-        typer.Option("--each", help="Make all runs, and keep each kind of violation."),
-    ] = False,
     on: On = None,
     new_only: Annotated[
         bool, typer.Option("--new-only", help="Skip what earlier searches have found.")
@@ -126,26 +138,14 @@ def fuzz(
 
     \b
     Examples:
-      demi fuzz app.main:app
-      demi fuzz app.main:app --login ann:secret --skip 'DELETE|/admin'
-      demi fuzz 'node server.js' --with postgres --api openapi.json
-      demi fuzz my_target.py -n unlimited --max-time 10m --strategy pct
+      demi fuzz my_cluster.py
+      demi fuzz my_cluster.py --each --max-time 10m
       demi fuzz my_cluster.py --nightly --max-time 6h
       demi fuzz raft --bug 45 --seed 1
+      demi fuzz app.main:app --login ann:secret --skip 'DELETE|/admin'
+      demi fuzz 'node server.js' --with postgres --api openapi.json
 
     A target's settings, which `demi targets TARGET` lists, can follow it as options.
-
-    \b
-    Options for a web application:
-      --login NAME:PASSWORD  Log in as this user instead of registering one.
-      --header 'NAME: TEXT'  Send this header with every request; repeatable.
-      --skip PATTERN         Do not send requests that match this expression.
-      --setup FILE|COMMAND   Create initial data with this; repeatable.
-      --api FILE             Read the routes from this OpenAPI or HAR file.
-      --host NAME            Use only this host's requests of a HAR file.
-      --worker COMMAND       Run this background worker too; repeatable.
-      --with SERVER          Start this database for it, such as postgres.
-      --env NAME             Pass this variable of your shell on; repeatable.
     """
     from demi.console.hunt import HuntReporter
     from demi.console.hunt_summary import summarize
