@@ -122,6 +122,19 @@ class Truth:
             if content.startswith(text.removesuffix("..."))
         )
 
+    def check_lateness(self, step, sender, receiver, text):
+        r"""late from (\w+) to (\w+): (.*)"""
+        return any(self.has_sent(earlier, sender, receiver, text) for earlier in range(1, step))
+
+    def check_late_arrival(self, step, sender, receiver):
+        r"""the late message from (\w+) to (\w+) arrives"""
+        return self.entries[step].id.startswith(f"{sender}>{receiver}:")
+
+    def check_awaited_line(self, step, kind):
+        r"""wait for the log line '(.*)'"""
+        lines = (line for entry in self.entries[1 : step + 2] for line in entry.log)
+        return any(all(word in line for word in re.findall("[a-z]+", kind)) for line in lines)
+
     def check_log(self, step, server, text):
         r"""(n\d) logs(?::| \d+ times:)? "?((?!that it leads).*?)"?"""
         return self.entries[step].name.node == server and self.has_logged(step, text)
