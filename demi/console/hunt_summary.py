@@ -71,6 +71,7 @@ KNOWN_BY_LINES = (
     "a different bug is also treated as known if its runs have the same symptom and"
     " execute nearly the same code"
 )
+EACH_SECONDS = 600
 _SHARED_CLOCK = ("processes", "black box")
 """The runtimes whose timers cannot be free."""
 
@@ -373,7 +374,9 @@ def _next_commands(
     if finished.result.found:
         commands = next_commands(loaded, subject, finished.findings[0])
         if finished.guarantees and not finished.job.plan.each:
-            commands.append(command("fuzz", loaded.spec, *prepared.options, "--each"))
+            # Only a search that comes to its end can say that a guarantee has held.
+            limit = "--max-time", f"{prepared.settings.max_time or EACH_SECONDS:g}s"
+            commands.append(command("fuzz", loaded.spec, *prepared.options, "--each", *limit))
         return commands
     if finished.returned:
         return [command("debug", finished.returned[0])]

@@ -65,7 +65,7 @@ def fuzz(
     ] = None,
     each: Annotated[
         bool,
-        typer.Option("--each", help="Go on after a violation, and keep each kind of them."),
+        typer.Option("--each", help="Go on after violations, and keep each kind."),
     ] = False,
     seed: Annotated[
         str | None,

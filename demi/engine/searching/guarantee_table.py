@@ -15,6 +15,7 @@ from demi.core.clusters.checks import list_workload_checks
 from demi.core.clusters.guarantees import TITLES, Guarantee, GuaranteeRow, Guarantees, RowState
 from demi.core.errors import DemiError
 from demi.core.exercise import NO_CHAINS, Inconclusive
+from demi.core.formatting import plural
 from demi.core.invariant import AVAILABLE, FAILOVER, Severity
 from demi.core.target import offer
 from demi.engine.events import FindingMatch
@@ -117,7 +118,8 @@ def _find_obstacle(
     ):
         return reason
     if result.interrupted or finished.errors:
-        return "the search was cut short"
+        passed = f"{plural(runs, 'run')} passed, but " if runs else ""
+        return f"{passed}the search was cut short"
     if result.found and not finished.job.plan.each:
         return STOPPED_AT_FINDING
     if not result.activity.guarantees_held and result.activity.guarantees_broken:
