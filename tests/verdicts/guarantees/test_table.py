@@ -81,7 +81,7 @@ def test_a_read_may_return_siblings_if_the_newest_is_among_them(tmp_path, switch
     assert Registers(tmp_path, switches).restart("--no-minimize") == code
 
 
-@pytest.mark.parametrize(("switches", "code"), [("expires", 0), ("expires loses", 1)])
+@pytest.mark.parametrize(("switches", "code"), [("expires", 0), ("expires loses_three", 1)])
 def test_keys_may_expire_but_not_be_lost(tmp_path, switches, code):
     assert Registers(tmp_path, switches, seconds=40).restart("--no-minimize") == code
 

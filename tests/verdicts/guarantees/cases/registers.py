@@ -8,8 +8,8 @@ from base import load, serve, store
 ON = set(load("switches"))
 has_restarted = os.path.exists("log")
 started = time.monotonic()
-if "loses" in ON:
-    store("log", load("log")[:-3], "w")
+if ON & {"loses", "loses_three"}:
+    store("log", load("log")[: -1 if "loses" in ON else -3], "w")
 store("log", [])
 
 
