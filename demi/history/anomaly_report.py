@@ -13,6 +13,7 @@ from demi.history.operations import FAIL, INFO, Operation, brief
 from demi.history.report_rows import Row
 from demi.history.transactions import (
     APPEND,
+    FRACTURED_READ,
     LOST_APPEND,
     READ,
     Anomaly,
@@ -33,6 +34,7 @@ _TITLES = {
     "G-single": ("Read skew", "a transaction misses one that it depends on"),
     "lost-update": _LOST_UPDATE,
     LOST_APPEND: ("Lost append", "a list has grown without an acknowledged value"),
+    FRACTURED_READ: ("Fractured read", "a transaction sees only some writes of another"),
     "phantom": ("Unwritten value", "a read has a value that nobody has written"),
     "future-read": ("Future read", "a transaction reads what it writes only later"),
     "internal": ("Internal inconsistency", "a read contradicts its own transaction"),
@@ -78,7 +80,7 @@ def report_anomaly(anomaly: Anomaly, history: Sequence[Operation]) -> AnomalyRep
         first = min(range(len(cycle)), key=lambda at: transactions.index(cycle[at].source))
         cycle = cycle[first:] + cycle[:first]
         edges = [link.edge for link in cycle if link.edge.kind != RT]
-        keys = [edge.key for edge in edges]
+        keys = [edge.key for edge in edges] + [edge.witness[1] for edge in edges if edge.witness]
         values = [one for edge in edges for one in (edge.value, edge.earlier) if one is not None]
         reasons = [
             (f"{names[link.source]} < {names[link.target]}", _explain_edge(link, names), "")
@@ -119,7 +121,7 @@ def _list_dependencies(anomaly: Anomaly, history: Sequence[Operation]) -> Iterat
     kept = [at for at, edge in enumerate(edges) if not edges[at - 1].kind == edge.kind == RT]
     for at, following in zip(kept, kept[1:] + kept[:1], strict=True):
         edge = edges[at]
-        reader = None
+        reader = edge.witness[0] if edge.witness else None
         if edge.earlier is not None:
             reads = list_reads([*anomaly.transactions, *history], edge.key)
             reader = next(one for one, values in reads if _shows_edge(values, edge))
@@ -138,6 +140,8 @@ def _choose_title(name: str, cycle: Sequence[_Dependency]) -> tuple[str, str]:
     """Return the usual name of an anomaly and its meaning. One of Adya's classes has several such names."""
     kinds = [link.edge.kind for link in cycle]
     neighbours = {(kinds[at - 1], kind) for at, kind in enumerate(kinds)}
+    if name == FRACTURED_READ:
+        return _TITLES[name]
     if name.endswith("-realtime"):
         if kinds.count(RW) == 1 and (RT, RW) in neighbours:
             return "Stale read", "a transaction misses what was committed before it began"
@@ -165,6 +169,10 @@ def _explain_edge(link: _Dependency, names: dict[Operation, str]) -> str:
         return f"{source} read {key} without {target}'s {value}."
     if edge.kind == WR:
         return f"{target} read {source}'s {value} in {key}."
+    if edge.witness is not None:
+        reader, seen_key = edge.witness
+        seen = f"{names[reader]} read {source}'s value of {_format_key(seen_key)}"
+        return f"{seen}, but {target}'s {value} in {key}, which both wrote."
     if link.reader is not None:
         read = f"{names[link.reader]} read {source}'s {brief(edge.earlier)} in {key}"
         if edge.is_unread:

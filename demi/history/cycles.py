@@ -101,7 +101,10 @@ LEVELS: dict[str, tuple[str, ...]] = {
     ),
 }
 """The cycles that each level forbids, most severe first. All levels forbid single-read anomalies."""
+UNCOMMITTED = "read-uncommitted"
+"""The same as `COMMITTED`, except that it allows G1a, G1b and G1c."""
 COMMITTED = "read-committed"
+SERIALIZABLE = "serializable"
 SNAPSHOT = "snapshot-isolation"
 STRICT = "strict-serializable"
 STRONG_SNAPSHOT = "strong-snapshot-isolation"

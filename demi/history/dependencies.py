@@ -328,6 +328,20 @@ class RwRegister:
             add_real_time(self._operations, graph)
         return graph
 
+    def add_atomic_reads(self, graph: Graph[Edge]) -> None:
+        """Put each writer that was read before the writers of what its reader saw in its other keys."""
+        writer = self._writers.writer
+        for reader, reads in zip(self._operations, self.reads, strict=True):
+            sources = {
+                writer[key, value]: key for key, value in reads.items() if (key, value) in writer
+            }
+            for source, seen_key in sources.items():
+                for key in self.writes[source]:
+                    later = writer.get((key, reads.get(key, _ABSENT)), source)
+                    if later != source:
+                        edge = Edge(WW, key, reads[key], witness=(reader, seen_key))
+                        graph.add(source, later, edge)
+
     def _version_orders(self, level: str) -> dict[Hashable, tuple[list[object], Graph[bool]]]:
         """Return, for each key, its values (None first) and a graph of which is known to precede which.
 

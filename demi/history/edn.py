@@ -43,6 +43,18 @@ def read_forms(text: str, limit: int = 0) -> list[tuple[int, Any]]:
     return _Reader(text).forms(limit)
 
 
+def read_elements(text: str) -> list[tuple[int, Any]]:
+    """Like `read_forms`, but a top-level vector or list stands for its elements, each with its line."""
+    reader = _Reader(text)
+    elements: list[tuple[int, Any]] = []
+    for line, form in reader.forms(0):
+        if isinstance(form, tuple) and form:
+            elements += zip(reader.element_lines[id(form)], form, strict=True)
+        elif form != ():
+            elements.append((line, form))
+    return elements
+
+
 class _Reader:
     """A parser for one EDN text, which tracks line numbers for error messages."""
 
@@ -51,13 +63,17 @@ class _Reader:
         self._line = 1
         self._counted = 0
         self._atoms: dict[str, object] = dict(_WORDS)  # histories repeat the same few atoms
+        self.element_lines: dict[int, list[int]] = {}
+        """The lines of the elements of each top-level vector or list, by its identity."""
 
     def forms(self, limit: int) -> list[tuple[int, object]]:
         """Parse with an explicit stack, so that deep nesting cannot overflow Python's."""
         top: list[object] = []
         line_numbers: list[int] = []
         stack: list[tuple[str, list[object], int]] = []
+        offsets: list[int] = []  # of the elements of the current top-level form
         parts = top
+        elements = top
         atoms = self._atoms
         for match in _TOKEN.finditer(self._text):
             kind = match.lastgroup or ""
@@ -80,13 +96,23 @@ class _Reader:
             else:
                 value = self._parse_rare_token(kind, match[kind], offset)
             parts.append(value)
-            if not stack:
+            if len(stack) == 1:
+                offsets.append(offset)
+                elements = parts
+            elif not stack:
                 line_numbers.append(self._line_at(offset))
+                self._note_lines(value, elements, offsets)
+                offsets = []
                 if len(top) == limit:
                     break
         if stack:
             raise self.syntax_error(f"{stack[-1][0]!r} is not closed", stack[-1][2])
         return [(line_numbers[index], top[index]) for index in _kept_indices(top)]
+
+    def _note_lines(self, form: object, elements: list[object], offsets: list[int]) -> None:
+        if isinstance(form, tuple) and form:
+            lines = [self._line_at(offsets[index]) for index in _kept_indices(elements)]
+            self.element_lines[id(form)] = lines
 
     def _close_collection(
         self,

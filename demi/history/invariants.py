@@ -7,9 +7,9 @@ that it had in progress may take effect at any time. Once a key needs more than 
 configurations, it is no longer checked.
 
 Transactions either append to lists or write registers, as in Jepsen's tests. Anomalies are found as
-dependency cycles (`dependencies.py`, `cycles.py`). For strict serializability, a search for a valid
-order then settles what the cycles leave open, by treating the whole database as one linearizable
-object. Predicate reads and values that are written twice are not supported.
+dependency cycles (`dependencies.py`, `cycles.py`). At the serializable levels, a search for a valid
+order then settles what the cycles leave open. Predicate reads and values that are written twice
+are not supported.
 """
 
 from __future__ import annotations
@@ -21,10 +21,19 @@ from typing import Any, NamedTuple
 from demi.core.errors import TargetError, UsageError
 from demi.core.invariant import Detail, View
 from demi.history.anomaly_report import report_anomaly
-from demi.history.cycles import LEVELS, STRICT, find_cycles, topological_order
+from demi.history.cycles import (
+    COMMITTED,
+    LEVELS,
+    SERIALIZABLE,
+    STRICT,
+    UNCOMMITTED,
+    find_cycles,
+    topological_order,
+)
 from demi.history.dependencies import LISTS, REGISTERS, ListAppend, RwRegister
 from demi.history.just_in_time import PendingOperation, Sweep, initial_sweep
 from demi.history.linearizability import (
+    STEPS_PER_SECOND,
     Judgement,
     PartFinding,
     check_linearizable,
@@ -33,8 +42,17 @@ from demi.history.linearizability import (
 )
 from demi.history.models import Model
 from demi.history.operations import FAIL, INVOKE, OK, ClientEvent, Journal, Operation, pair
+from demi.history.register_order import RegisterOrderSearch
 from demi.history.report_rows import ANOMALY
-from demi.history.transactions import APPEND, READ, WRITE, Anomaly, has_result, steps_of
+from demi.history.transactions import (
+    APPEND,
+    FRACTURED_READ,
+    READ,
+    WRITE,
+    Anomaly,
+    has_result,
+    steps_of,
+)
 
 LIST_APPEND = "list-append"
 RW_REGISTER = "rw-register"
@@ -67,8 +85,12 @@ def find_anomalies(
     `workload` is one of `WORKLOADS`, or empty to detect it. Raises UsageError for an unknown level
     or malformed transactions.
     """
+    if level == UNCOMMITTED:
+        anomalies = find_anomalies(operations, COMMITTED, workload)
+        return [anomaly for anomaly in anomalies if not anomaly.name.startswith("G1")]
     if level not in LEVELS:
-        raise UsageError(f"unknown level {level!r}", remedy="known: " + ", ".join(LEVELS))
+        known = ", ".join((UNCOMMITTED, *LEVELS))
+        raise UsageError(f"unknown level {level!r}", remedy=f"known: {known}")
     if (workload or workload_of(operations)) == LIST_APPEND:
         lists = ListAppend(operations)
         found = find_cycles(operations, lists.graph(level), level, LISTS)
@@ -76,6 +98,22 @@ def find_anomalies(
     registers = RwRegister(operations)
     found = find_cycles(operations, registers.graph(level), level, REGISTERS)
     return [*registers.faults(level), *found]
+
+
+def find_fractured_reads(operations: Sequence[Operation], level: str) -> list[Anomaly]:
+    """Return the cycles that follow if each transaction sees all writes of another or none.
+
+    The history must be one in which `find_anomalies` has found nothing. That covers lists already.
+    """
+    if level in (UNCOMMITTED, COMMITTED) or workload_of(operations) == LIST_APPEND:
+        return []
+    registers = RwRegister(operations)
+    graph = registers.graph(level)
+    registers.add_atomic_reads(graph)
+    return [
+        replace(cycle, name=FRACTURED_READ, text=cycle.text.replace(cycle.name, FRACTURED_READ, 1))
+        for cycle in find_cycles(operations, graph, level, REGISTERS)
+    ]
 
 
 @dataclass(frozen=True, slots=True)
@@ -133,7 +171,7 @@ def find_order(operations: Sequence[Operation], seconds: float) -> PartFinding:
     separately.
     """
     happened = [entry for entry in operations if entry.status != FAIL]
-    if _dependency_order_is_valid(happened):
+    if _dependency_order_is_valid(happened, STRICT):
         return PartFinding(Judgement.YES, operations=len(happened))
     parts = _group_by_shared_keys(happened)
     whole = [
@@ -145,13 +183,33 @@ def find_order(operations: Sequence[Operation], seconds: float) -> PartFinding:
     return replace(next(entry for entry in found if entry.answer is answer), key=None)
 
 
-def _dependency_order_is_valid(operations: Sequence[Operation]) -> bool:
+def find_serial_order(operations: Sequence[Operation], seconds: float) -> Judgement:
+    """Decide whether any order explains every read, in a history without anomalies at that level."""
+    happened = [entry for entry in operations if entry.status != FAIL]
+    if _dependency_order_is_valid(happened, SERIALIZABLE):
+        return Judgement.YES
+    if workload_of(happened) == LIST_APPEND:
+        shift = max(entry.call for entry in happened) + 1
+        concurrent = [
+            entry if entry.back is None else replace(entry, back=entry.back + shift)
+            for entry in happened
+        ]
+        return find_order(concurrent, seconds).answer
+    exists = RegisterOrderSearch(happened).run(int(seconds / 2 * STEPS_PER_SECOND))
+    if exists is not None:
+        return Judgement.YES if exists else Judgement.NO
+    # Real time leaves far fewer orders to try, and most databases respect it.
+    is_strict = find_order(happened, seconds / 2).answer is Judgement.YES
+    return Judgement.YES if is_strict else Judgement.UNKNOWN
+
+
+def _dependency_order_is_valid(operations: Sequence[Operation], level: str) -> bool:
     """Return whether running the transactions in dependency order reproduces every read."""
     lists = workload_of(operations) == LIST_APPEND
     workload = ListAppend(operations) if lists else RwRegister(operations)
     state: dict[Hashable, Any] = {}
     missing = {index for index, operation in enumerate(operations) if operation.status == OK}
-    for index in topological_order(operations, workload.graph(STRICT)):
+    for index in topological_order(operations, workload.graph(level)):
         operation = operations[index]
         if operation.status != OK and not workload.took_effect(index):
             continue

@@ -310,8 +310,33 @@ def infer_initial_value(
     if len(wanted) != 1 or None in wanted:
         return None
     value = wanted.pop()
+    # Zero is a usual initial value. Any other is far more likely to come from the failed write.
+    if value != 0 and any(find_failed_write(read, operations) for read in broken):
+        return None
     other = check_linearizable(replace(model, initial=value), operations, seconds=seconds)
     return value if combine_verdicts(other) is Judgement.YES else None
+
+
+def find_failed_write(read: Operation, operations: Sequence[Operation]) -> Operation | None:
+    """Return a failed write of the value that an operation saw, if no other write can be its source."""
+    if read.f not in ("read", "get", "cas"):
+        return None
+    value = read.argument[0] if read.f == "cas" else read.result
+    writes = [
+        write
+        for write in operations
+        if write.key == read.key
+        and write.call < (read.back or read.call)
+        and write is not read
+        and _writes_value(write, value)
+    ]
+    return writes[-1] if writes and all(write.status == FAIL for write in writes) else None
+
+
+def _writes_value(operation: Operation, value: object) -> bool:
+    if operation.f == "cas":
+        return isinstance(operation.argument, tuple) and operation.argument[1:] == (value,)
+    return operation.f in ("write", "put", "append") and operation.argument == value
 
 
 def _check_key(

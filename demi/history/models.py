@@ -210,8 +210,30 @@ class Counter:
         return frozenset()  # every addition affects the sum
 
 
+@dataclass(frozen=True, slots=True)
+class Lock:
+    """A lock with `acquire` and `release`. As in Knossos, any process may release it."""
+
+    name: str = "lock"
+    functions: frozenset[str] = frozenset({"acquire", "release"})
+    pure: frozenset[str] = frozenset()
+    initial: Any = "free"
+
+    def apply(self, state: Any, f: str, argument: Any) -> tuple[Any, Any]:
+        after = "held" if f == "acquire" else "free"
+        if after == state:
+            raise Refused
+        return after, None
+
+    def agrees(self, f: str, answer: Any, told: Any) -> bool:
+        return True
+
+    def spare(self, operations: Iterable[Operation]) -> frozenset[tuple[str, Any]]:
+        return frozenset()
+
+
 MODELS: dict[str, Model] = {
-    model.name: model for model in (Register(), KeyValue(), Queue(), Set(), Counter())
+    model.name: model for model in (Register(), KeyValue(), Queue(), Set(), Counter(), Lock())
 }
 
 

@@ -17,6 +17,7 @@ APPEND = "append"
 WRITE = "w"
 READ = "r"
 LOST_APPEND = "lost-append"
+FRACTURED_READ = "fractured-read"
 Step = tuple[str, Any, Any]
 
 
@@ -32,6 +33,8 @@ class Edge:
         real_time: Whether the edge holds only at levels that respect real time.
         earlier: For a ww edge between appends, the value that precedes `value`.
         is_unread: Whether that order holds only because the longest read of the list lacks `value`.
+        witness: For a ww edge between registers, a transaction that read `value` although it saw
+            another write of the edge's source, and the key of that write.
     """
 
     kind: str
@@ -40,6 +43,7 @@ class Edge:
     real_time: bool = False
     earlier: Any = None
     is_unread: bool = False
+    witness: tuple[Operation, object] | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -29,6 +29,7 @@ CALLS = {
     "queue": ["enqueue", "dequeue"],
     "set": ["add", "remove", "read"],
     "counter": ["add", "read"],
+    "lock": ["acquire", "release"],
 }
 
 
@@ -61,7 +62,9 @@ def random_history(model: Model, draw: random.Random) -> list[ClientEvent]:
                 state, answer = model.apply(state, f, value)
             except Refused:
                 del under_way[client]
-                events.append(ClientEvent(client, FAIL, f))
+                # A lock has no result to make up, so it is wrong by succeeding.
+                is_wrong = model.name == "lock" and draw.random() < 0.2
+                events.append(ClientEvent(client, OK if is_wrong else FAIL, f))
                 continue
             under_way[client] = (f, value, answer, True)
             continue
@@ -123,7 +126,7 @@ def live(model: Model, events: list[ClientEvent]) -> bool:
 def test_all_checkers_agree_with_brute_force(name: str) -> None:
     model, draw = MODELS[name], random.Random(name)
     verdicts = {True: 0, False: 0}
-    for _ in range(250):  # 1 250 histories over the five models
+    for _ in range(250):
         events = distinct(random_history(model, draw))
         operations = pair(events)
         expected = brute(model, operations)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 import re
+from collections import Counter
 from dataclasses import replace
 from itertools import permutations
 from typing import Any
@@ -11,10 +12,17 @@ from typing import Any
 import pytest
 
 from demi.history.anomaly_report import report_anomaly
-from demi.history.cycles import COMMITTED, SNAPSHOT, STRICT, STRONG_SNAPSHOT
-from demi.history.invariants import Database, find_anomalies, find_order
+from demi.history.cycles import COMMITTED, SERIALIZABLE, SNAPSHOT, STRICT, STRONG_SNAPSHOT
+from demi.history.invariants import (
+    Database,
+    find_anomalies,
+    find_fractured_reads,
+    find_order,
+    find_serial_order,
+)
 from demi.history.linearizability import Judgement
 from demi.history.operations import FAIL, INFO, OK, Operation
+from demi.history.register_order import RegisterOrderSearch
 from demi.history.transactions import APPEND, READ, WRITE
 
 MODEL = Database()
@@ -164,10 +172,63 @@ def test_each_level_forbids_only_what_no_order_of_commits_gives(verb: str, level
     for number in range(800):
         make = random_transactions if number % 2 else forgetful_transactions
         operations = make(draw, verb)
-        holds, anomalies = allowed(operations, level), find_anomalies(operations, level)
+        holds = allowed(operations, level)
+        anomalies = find_anomalies(operations, level) or find_fractured_reads(operations, level)
         assert not (anomalies and holds), (anomalies, operations)
         seen["holds" if holds else "found" if anomalies else "missed"] += 1
     assert seen["found"] > 30 and seen["missed"] < seen["found"] / 4, seen
+
+
+def make_blind_writes(draw: random.Random) -> list[Operation]:
+    """Return writers of two keys and readers of any two values, which leave the order of writes open."""
+    keys = "xyz"[: draw.randrange(2, 4)]
+    transactions = [
+        tuple((WRITE, key, value) for key in draw.sample(keys, 2)) for value in range(1, 4)
+    ]
+    versions = [(READ, key, value) for steps in transactions for _, key, value in steps]
+    for value in range(4, draw.randrange(5, 7)):
+        first = draw.choice(versions)
+        second = draw.choice([read for read in versions if read[1] != first[1]])
+        write = [(WRITE, draw.choice(keys), value)] * draw.randrange(2)
+        transactions.append((first, second, *write))
+        versions += [(READ, key, value) for _, key, _ in write]
+    return [
+        Operation(str(number), "txn", steps, steps, OK, number, 100 + number)
+        for number, steps in enumerate(transactions)
+    ]
+
+
+@pytest.mark.slow
+def test_each_verdict_on_serializability_is_that_of_all_serial_orders() -> None:
+    draw = random.Random(1)
+    deciders = Counter[str]()
+    for number in range(2000):
+        if number % 3:
+            make = random_transactions if number % 3 == 1 else forgetful_transactions
+            operations = make(draw, draw.choice([APPEND, WRITE]))
+        else:
+            operations = make_blind_writes(draw)
+        holds = allowed(operations, SERIALIZABLE)
+        if find_anomalies(operations, SERIALIZABLE):
+            decider = "anomaly"
+        else:
+            # The search must be right by itself, also where a fractured read would spare it.
+            answer = find_serial_order(operations, 10)
+            assert answer is (Judgement.YES if holds else Judgement.NO), operations
+            is_fractured = find_fractured_reads(operations, SERIALIZABLE)
+            decider = "fracture" if is_fractured else answer.value
+        assert holds == (decider == "holds"), operations
+        deciders[decider] += 1
+    assert len(deciders) == 4 and min(deciders.values()) >= 5, deciders
+
+
+def test_a_search_without_a_budget_gives_no_verdict() -> None:
+    steps = [((WRITE, "x", 1),), ((WRITE, "x", 2),), ((READ, "x", 1),)]
+    operations = [
+        Operation("c", "txn", txn, txn, OK, 2 * n, 2 * n + 1) for n, txn in enumerate(steps)
+    ]
+    assert RegisterOrderSearch(operations).run(0) is None
+    assert RegisterOrderSearch(operations).run(100) is True
 
 
 @pytest.mark.parametrize("verb", [APPEND, WRITE])

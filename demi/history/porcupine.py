@@ -1,0 +1,78 @@
+"""Convert Porcupine's operations, as Go encodes them in JSON, to events.
+
+Porcupine leaves the meaning of `Input` and `Output` to a model in Go. Only fields whose meaning is plain
+are read, and any other one is refused, since it could change the verdict.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import Any
+
+from demi.core.errors import TraceError
+from demi.history.event_order import EventRecord, parse_time, sort_by_time
+from demi.history.operations import INFO, INVOKE, OK, READS, ClientEvent, hashable
+
+_REMEDY = (
+    'write operations such as {"ClientId": 0, "Input": {"Op": "put", "Key": "x", "Value": "1"},'
+    ' "Call": 10, "Output": {}, "Return": 20}; an Output can have "Value" and "Unknown"'
+)
+
+
+def is_porcupine_operation(data: Mapping[str, object]) -> bool:
+    names = {name.lower() for name in data}
+    return "type" not in names and names >= {"input", "call"}
+
+
+def convert_operations(operations: Iterable[tuple[int, Mapping[str, Any]]]) -> list[EventRecord]:
+    """Return the events of some operations, each given with its line, in the order of their times."""
+    pairs = [_convert_operation(data, line) for line, data in operations]
+    pairs.sort(key=lambda pair: pair[0].time or 0)
+    records: list[EventRecord] = []
+    busy_until: dict[str, float] = {}
+    for number, (call, response) in enumerate(pairs, 1):
+        process = call.event.process
+        # Porcupine uses ClientId only for drawing, so the operations of one client may overlap.
+        if process in busy_until and busy_until[process] >= (call.time or 0):
+            process = f"{process}.{number}"
+        busy_until[process] = response.time or 0
+        for record in (call, response):
+            records.append(record._replace(event=record.event._replace(process=process)))
+    return sort_by_time(records)
+
+
+def _convert_operation(data: Mapping[str, Any], line: int) -> tuple[EventRecord, EventRecord]:
+    fields = {name.lower(): value for name, value in data.items()}
+    request = _read_fields(fields.get("input"), "Input", {"op", "key", "value"}, line)
+    output = _read_fields(fields.get("output"), "Output", {"value", "unknown"}, line)
+    name = request.get("op")
+    if not isinstance(name, str):
+        raise _make_error("Input needs an Op that is a name, such as get or put", line)
+    began = parse_time(fields.get("call"))
+    ended = parse_time(fields.get("return"))
+    if began is None or ended is None or ended < began:
+        raise _make_error("Call and Return must be times, and Return cannot precede Call", line)
+    name = name.lower()
+    argument = None if name in READS else hashable(request.get("value"))
+    key = hashable(request.get("key"))
+    call = ClientEvent(str(fields.get("clientid", 0)), INVOKE, name, argument, key, line)
+    response = call._replace(
+        type=INFO if output.get("unknown") else OK,
+        value=hashable(output.get("value")) if name in READS else None,
+    )
+    return EventRecord(call, began), EventRecord(response, ended)
+
+
+def _read_fields(value: object, part: str, known: set[str], line: int) -> dict[str, object]:
+    if not isinstance(value, dict):
+        return {"value": value}
+    for name in value:
+        if name.lower() not in known:
+            raise _make_error(f"demi does not know what {name!r} means in {part}", line)
+    return {name.lower(): field for name, field in value.items()}
+
+
+def _make_error(what: str, line: int) -> TraceError:
+    return TraceError(
+        f"this is one of Porcupine's operations, but {what}", where=f"line {line}", remedy=_REMEDY
+    )
