@@ -19,9 +19,7 @@ def build(folder):
 
 
 @pytest.fixture
-def raft(tmp_path_factory, tmp_path, monkeypatch):
-    """Each of its runs is a chain."""
-    monkeypatch.setitem(ENVIRONMENT, "DEMI_TACTICS", "chain")
+def raft(tmp_path_factory, tmp_path):
     shutil.copytree(build_once(tmp_path_factory, "three", build), tmp_path, dirs_exist_ok=True)
     return Project(tmp_path)
 
@@ -38,13 +36,16 @@ def raft(tmp_path_factory, tmp_path, monkeypatch):
     ],
 )
 def test_each_mistake_breaks_its_own_row(raft, mistake, rows):
-    assert raft.fuzz(f"{ONE_RUN} --each --set mistake={mistake}") == bool(rows)
+    """The run of this seed is a chain."""
+    options = f"--seed 5201 -j 1 {ONE_RUN} --each --set mistake={mistake}"
+    assert raft.demi(f"fuzz target.py {options}") == bool(rows)
     assert raft.list_rows("broken") == rows
     assert {"replicas_agree", "recovery"} <= {*raft.list_rows("held")}
 
 
 @pytest.mark.needs("go")
-def test_a_standstill_is_only_possible_without_a_promise(raft):
+def test_a_standstill_is_only_possible_without_a_promise(raft, monkeypatch):
+    monkeypatch.setitem(ENVIRONMENT, "DEMI_TACTICS", "chain")
     target = raft.folder / "target.py"
     target.write_text(target.read_text().replace("failover=20,", ""))
     assert raft.fuzz(f"{ONE_RUN} --set mistake=longest_log") != 1
