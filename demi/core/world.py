@@ -218,6 +218,8 @@ class Traffic(NamedTuple):
     """For each pair of hosts with a final ping: whether any of its pings was answered."""
     protocols: Mapping[str, tuple[int, int]] = {}
     """For each protocol that must arrive: how many of its packets were sent, and how many delivered."""
+    lacks_buffers: bool = False
+    """The controller has relied on packet buffers, which the switches do not have."""
 
 
 class RefusedCall(NamedTuple):

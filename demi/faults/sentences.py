@@ -36,6 +36,8 @@ def describe(kind: FaultKind, external: External) -> str:
         return f"{kind.sentence.format(node=node, action=action_of(external))} while it is down"
     if kind is kinds.SLOW_DISK and given.get(kinds.AFTER):
         return f"after {given[kinds.AFTER]} more, {kind.sentence.format(node=node)}"
+    if kind in (kinds.CUT, kinds.HEAL) and "port" in given:  # one of a switch's parallel links
+        node = f"port {given['port']} of {node}"
     return kind.sentence.format(
         node=node,
         peer=peer,

@@ -45,6 +45,7 @@ from demi.core.exercise import (
     FUNCTION,
     INPUT,
     MESSAGE,
+    MISSING_BUFFER,
     OPERATION,
     OUTCOME,
     PATTERN,
@@ -365,6 +366,8 @@ def _note_traffic(seen: Exercise, traffic: Traffic) -> None:
         seen.reached.add(ANY_SWITCH)
     if traffic.sent:
         seen.packets = {"sent": traffic.sent, "delivered": traffic.delivered}
+    if traffic.lacks_buffers:
+        seen.reached.add(MISSING_BUFFER)
     if traffic.sent and traffic.should_arrive:
         seen.goals.add(ANY_DELIVERY)
     if traffic.delivered and traffic.should_arrive:

@@ -60,6 +60,7 @@ DEFAULTS = {
     "probes": 0.0,
     "believes": False,
     "headers": False,
+    "echoes": False,
     "maps": 0.0,
     "memory": 0,
     "failures": 0,
@@ -102,6 +103,7 @@ def _make(config: Config) -> World:
     """Build the simulated network and the controllers that the configuration selects."""
     # A controller takes what is imported after it for its own, so the invariants come first.
     import demi.targets.sdn.check.controllers
+    import demi.targets.sdn.check.echoes
     import demi.targets.sdn.check.invariants
     import demi.targets.sdn.world  # noqa: F401
     from demi.targets.sdn.controllers.chosen import chosen
@@ -143,7 +145,10 @@ def network(config: Config, controllers: Sequence[Controller], store: Store) -> 
 def _invariants(config: Config) -> Sequence[Invariant]:
     """Return the network and controller invariants that the configuration enables."""
     from demi.targets.sdn.check.controllers import controller_invariants
+    from demi.targets.sdn.check.echoes import BroadcastEcho
+    from demi.targets.sdn.check.fates import JUDGES_EVERY_PACKET
     from demi.targets.sdn.check.invariants import PingsAnswered, Storm, pair_invariants
+    from demi.targets.sdn.profile import pinged_pairs
 
     inside = [name for name in ("believes", "maps", "memory") if config[name]]
     if inside and (config["command"] or config["controller"] == "black-box"):
@@ -151,7 +156,8 @@ def _invariants(config: Config) -> Sequence[Invariant]:
             f"{inside[0]}: demi cannot inspect a controller that runs as a separate process",
             remedy="remove this option, or run an os-ken application in process",
         )
-    policy = policy_of(config, find_topology(config["topology"]))
+    topology = find_topology(config["topology"])
+    policy = policy_of(config, topology)
     every: list[Invariant] = [PingsAnswered(policy)] if has_real_hosts(config) else []
     if config["headers"]:
         from demi.targets.sdn.check.all_headers import every_packet
@@ -177,6 +183,8 @@ def _invariants(config: Config) -> Sequence[Invariant]:
 
         every += eventual_invariants()
     pairs = pair_invariants(policy, config["transient"], config["after"])
+    if config["echoes"] or (has_real_hosts(config) and config["model"] >= JUDGES_EVERY_PACKET):
+        watched = [*watched, BroadcastEcho(config["echoes"], len(pinged_pairs(topology.hosts)))]
     return [*pairs, Storm(config["storm"]), *every, *watched]
 
 

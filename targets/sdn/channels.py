@@ -28,6 +28,7 @@ from demi.targets.sdn.reading import Reading
 HALF_OPEN_MAX = 3  # old connections of one switch at one controller: more of them show nothing new
 BACKOFF_SECONDS = 1.0, 2.0, 4.0, 8.0
 """How long Open vSwitch waits before it connects again. The last one repeats."""
+_BAD_PACKET = 1, 12  # The error of a packet-out that has no packet.
 FATAL = frozenset(("exception", "died", "escape", "stuck", "start"))
 
 
@@ -296,6 +297,10 @@ class Channels(Reading):
             )
         self.current.log = (*self.current.log, f"{self.names[switch]} refuses {what}: {problem}")
         self.notices.add(f"a switch has refused {what}: {problem}")
+        speaks_1_0 = any(link[1] == switch for link in self.translators)
+        if problem.code == _BAD_PACKET and speaks_1_0 and not self.has_buffers:
+            self.traffic.lacks_buffers = True
+            self.notices.add("the controller seems to rely on packet buffers: pass --buffers")
 
     def _failure(self, node: int, trouble: Trouble) -> Failure:
         """Convert a controller's error report into a `Failure` of its node."""

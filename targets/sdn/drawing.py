@@ -12,9 +12,10 @@ from demi.core.invariant import Violation
 from demi.core.target import Config
 from demi.core.world import World
 from demi.targets.sdn.check.fates import Fates, Pair
+from demi.targets.sdn.check.routes import find_route
 from demi.targets.sdn.check.walk import Fate, Walker
-from demi.targets.sdn.network.wiring import Wiring, pair
-from demi.targets.sdn.ways import current_fates, failing_pair, find_route
+from demi.targets.sdn.network.wiring import Port, Wiring
+from demi.targets.sdn.ways import current_fates, failing_pair
 from demi.targets.sdn.world import NetworkWorld
 
 WIDTH = 76
@@ -67,20 +68,21 @@ def _wrap(words: Sequence[str], between: str = "  ") -> list[str]:
 
 def _cables(wiring: Wiring) -> list[str]:
     """Draw each link once, in chains like `s1 ─ s2 ╳ s3`. A switch that is down appears as `(s2)`."""
-    left: dict[str, list[str]] = {name: [] for name in wiring.switches}
-    for a, _, b, _ in wiring.topology.links:
-        left[a].append(b)
-        left[b].append(a)
+    left: dict[str, list[Port]] = {name: [] for name in wiring.switches}
+    for a, p, b, q in wiring.topology.links:
+        left[a].append((a, p))
+        left[b].append((b, q))
     trails = []
     while any(left.values()):
         odd = [name for name, ends in left.items() if len(ends) % 2]
         here = odd[0] if odd else next(name for name, ends in left.items() if ends)
         trail = [_switch_label(wiring, here)]
         while left[here]:
-            there = left[here].pop(0)
-            left[there].remove(here)
-            trail += [_link_symbol(wiring, here, there), _switch_label(wiring, there)]
-            here = there
+            near = left[here].pop(0)
+            far = wiring.cables[near]
+            here = far[0]
+            left[here].remove(far)
+            trail += [_link_symbol(wiring, near), _switch_label(wiring, here)]
         trails.append(" ".join(trail))
     alone = [name for name in wiring.switches if name not in " ".join(trails).split()]
     alone = [
@@ -94,13 +96,10 @@ def _switch_label(wiring: Wiring, name: str) -> str:
     return name if wiring.switches[name] is not None else f"({name})"
 
 
-def _link_symbol(wiring: Wiring, a: str, b: str) -> str:
-    """Return the symbol for the link between two switches: working or broken."""
-    whole = pair(a, b) not in wiring.cut and any(
-        near[0] == a and far[0] == b and near not in wiring.out and far not in wiring.out
-        for near, far in wiring.cables.items()
-    )
-    return "─" if whole else "╳"
+def _link_symbol(wiring: Wiring, near: Port) -> str:
+    """Return the symbol for the link at a port: working or broken."""
+    is_broken = wiring.is_cut(near) or near in wiring.out or wiring.cables[near] in wiring.out
+    return "╳" if is_broken else "─"
 
 
 # ---- the way of what goes wrong
@@ -143,6 +142,7 @@ def _table(fates: Fates, wrong: Pair | None) -> list[str]:
     marks = {
         (host_pair.src.name, host_pair.dst.name): _mark(host_pair, cast(Fate, fate))
         for host_pair, fate in zip(fates.pairs, fates.fates, strict=True)
+        if host_pair.is_datagram or host_pair is wrong
     }
     lines = [
         f"{'reaches':{HEAD}}" + "".join(f"{_truncate(name):<{cell}}" for name in hosts).rstrip()

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 from demi.core.events import remove_sorted
 from demi.targets.sdn.flight import control_link
-from demi.targets.sdn.network.wiring import pair
+from demi.targets.sdn.network.wiring import Host, Port, pair
 from demi.targets.sdn.packets import ARP_REQUEST, ICMP, TCP, UDP, arp_frame
 from demi.targets.sdn.scl.agent import Agent
 from demi.targets.sdn.traffic import TCP_PORT, UDP_PORT
@@ -71,12 +71,21 @@ def _wait(world: NetworkWorld, nodes: Nodes, args: Args) -> None:
     world.clock.grant(float(args["seconds"]))
 
 
+def _lose_on_cable(world: NetworkWorld, near: Port) -> None:
+    """Drop the frames on the cable between two switches, but not those on a parallel one."""
+    far = world.wiring.cables[near]
+    world.lose_frames(world.index[near[0]], world.index[far[0]], far[1])
+    world.lose_frames(world.index[far[0]], world.index[near[0]], near[1])
+
+
 def _set_port(world: NetworkWorld, nodes: Nodes, args: Args, there: bool) -> None:
     """Add a port to a switch if `there` is true, or else remove it."""
     location = (nodes[0], int(args["port"]))
     far = world.wiring.far_end(location)
-    if not there and far is not None:
-        other = world.index[far[0] if isinstance(far, tuple) else far.name]
+    if not there and isinstance(far, tuple):
+        _lose_on_cable(world, location)
+    elif not there and isinstance(far, Host):
+        other = world.index[far.name]
         world.lose(world.index[nodes[0]], other)
         world.lose(other, world.index[nodes[0]])
     world.spread(world.wiring.put_in(location) if there else world.wiring.take_out(location))
@@ -121,18 +130,23 @@ def _restart(world: NetworkWorld, nodes: Nodes, args: Args) -> None:
 
 
 def _cut(world: NetworkWorld, nodes: Nodes, args: Args) -> None:
-    """Cut the link between two switches, dropping the frames on it."""
-    a = world.index[nodes[0]]
-    b = world.index[nodes[1]]
-    world.lose(a, b)
-    world.lose(b, a)
-    world.wiring.cut.add(pair(*nodes))
+    """Cut the links between two switches, or the one at a port of the first, dropping their frames."""
+    if "port" in args:
+        _lose_on_cable(world, (nodes[0], args["port"]))
+        world.wiring.cut_ports.add((nodes[0], args["port"]))
+    else:
+        world.lose(world.index[nodes[0]], world.index[nodes[1]])
+        world.lose(world.index[nodes[1]], world.index[nodes[0]])
+        world.wiring.cut.add(pair(*nodes))
     world.spread(world.wiring.update())
 
 
 def _heal(world: NetworkWorld, nodes: Nodes, args: Args) -> None:
     """Restore a link between two switches."""
-    world.wiring.cut.discard(pair(*nodes))
+    if "port" in args:
+        world.wiring.cut_ports.discard((nodes[0], args["port"]))
+    else:
+        world.wiring.cut.discard(pair(*nodes))
     world.spread(world.wiring.update())
 
 

@@ -73,6 +73,15 @@ class Flight:
             remove_sorted(self.events, event)
             self.current.lost = [*self.current.lost, event]
 
+    def lose_frames(self, src: int, dst: int, port: int) -> None:
+        """Drop the frames in flight from `src` to one port of `dst`."""
+        for event in self.network.channel(dst, src):
+            item = self.network.peek(event)
+            if isinstance(item, Frame) and item.port == port:
+                self.network.drop(event)
+                remove_sorted(self.events, event)
+                self.current.lost = [*self.current.lost, event]
+
     def hold(self, node: int, switch: int) -> None:
         """Block delivery in both directions between a controller and a switch."""
         for src, dst in ((node, switch), (switch, node)):

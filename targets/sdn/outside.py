@@ -12,6 +12,7 @@ repairs a link that was never cut.
     migrate(h1) {"to": "s3"}                  move a host to a free port of a switch
     wait(c1) {"seconds": 5}                   let time pass
     portdel(s1) portadd(s1) {"port": 2}       remove or add a port
+    cut(s1,s2) heal(s1,s2) {"port": 2}        of parallel links, only the one at that port of s1
     part(c1,s1) join(c1,s1)                   cut or heal a control link
     block(s1) unblock(s1)                     hold back or release control messages
     disconnect(s1) reconnect(s1)              close or open control connections; tables stay
@@ -165,6 +166,8 @@ def _check_args(world: NetworkWorld, external: External, word: str) -> None:
         "migrate": lambda: args.get("to") in world.wiring.switches,
         "portdel": lambda: isinstance(args.get("port"), int),
         "portadd": lambda: isinstance(args.get("port"), int),
+        "cut": lambda: isinstance(args.get("port", 0), int),
+        "heal": lambda: isinstance(args.get("port", 0), int),
         "wait": lambda: (
             isinstance(args.get("seconds"), (int, float)) and 0 < args["seconds"] <= WAIT_MAX
         ),
@@ -175,7 +178,7 @@ def _check_args(world: NetworkWorld, external: External, word: str) -> None:
             "send": '{"to": a host or an IPv4 address}, and may have "port": 0 to 65535',
             "wait": f'{{"seconds": above 0, at most {WAIT_MAX:g}}}',
         }
-        usual = '{"port": a number}' if word.startswith("port") else '{"to": a host}'
+        usual = '{"port": a number}' if shape != "arp" else '{"to": a host}'
         raise TargetError(
             f"{word} cannot be done with {external.args!r}",
             where=external.id,
@@ -265,8 +268,19 @@ def _may_migrate(world: NetworkWorld, nodes: Nodes, args: Args) -> bool:
 
 def _may_cut(world: NetworkWorld, nodes: Nodes, args: Args) -> bool:
     """Return whether two switches have a link that is not yet cut."""
+    if "port" in args:
+        port = nodes[0], args["port"]
+        far = world.wiring.cables.get(port)
+        return far is not None and far[0] == nodes[1] and not world.wiring.is_cut(port)
     wired = any((a[0], b[0]) == nodes for a, b in world.wiring.cables.items())
     return wired and pair(*nodes) not in world.wiring.cut
+
+
+def _may_heal(world: NetworkWorld, nodes: Nodes, args: Args) -> bool:
+    """Return whether a cut with the same nodes and port is in force."""
+    if "port" in args:
+        return (nodes[0], args["port"]) in world.wiring.cut_ports
+    return pair(*nodes) in world.wiring.cut
 
 
 def _has_port(world: NetworkWorld, nodes: Nodes, args: Args) -> bool:
@@ -300,7 +314,7 @@ _IF: dict[str, Callable[[NetworkWorld, Nodes, Args], bool]] = {
     "crash": lambda w, n, a: _is_up(w, n[0]),
     "restart": lambda w, n, a: not _is_up(w, n[0]),
     "cut": _may_cut,
-    "heal": lambda w, n, a: pair(*n) in w.wiring.cut,
+    "heal": _may_heal,
     "drop": lambda w, n, a: bool(w.in_flight(w.index[n[1]], w.index[n[0]])),
 }
 _WANTS: Mapping[str, tuple[str, ...]] = (

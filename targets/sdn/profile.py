@@ -22,6 +22,8 @@ USUAL = "usual"
 _OURS = "send:6 migrate:1"
 _YOURS = f"{_OURS} twice:1"  # what applications keep of a switch must survive its next connection
 _REAL = "send:2 ping:2 stream:2 connect:2 flow:2 migrate:1 cut:1"
+LOSES_CONNECTIONS = 5
+"""The first version of the model whose usual inputs close control connections."""
 _LASTING = ("cut", "port", "twice")
 STEPS = 6000
 STEPS_PER_PING = 300
@@ -75,7 +77,7 @@ def with_real_hosts(plain: Profile, topology: Topology, has_final_pings: bool) -
     share = sum(c.weight for c in choices if c.may_last) / (sum(c.weight for c in choices) or 1)
     waits = 1 + round(share * plain.items[1])
     postfix: list[Item] = []
-    for src, dst in _pinged_pairs(topology.hosts) if has_final_pings else ():
+    for src, dst in pinged_pairs(topology.hosts) if has_final_pings else ():
         postfix += [Wait(), External(Kind.INJECT, (src,), "verify", {"to": dst})]
     discovery = STEPS_PER_LINK * len(topology.links) * waits
     size = max(1, (len(topology.links) + len(topology.hosts)) // CABLES)
@@ -101,7 +103,7 @@ def _leaves_a_way(topology: Topology, fault: External) -> bool:
         return True
     import networkx as nx
 
-    graph = nx.Graph((a, b) for a, _, b, _ in topology.links)
+    graph = nx.MultiGraph([(a, b) for a, _, b, _ in topology.links])
     graph.remove_edge(*ends)
     return bool(nx.has_path(graph, *ends))
 
@@ -111,7 +113,7 @@ def _beginning(seed: int) -> Sequence[Item]:
     return (Wait(),) if (seed + 1) % HASTY_RUNS else ()
 
 
-def _pinged_pairs(hosts: Sequence[str]) -> list[tuple[str, str]]:
+def pinged_pairs(hosts: Sequence[str]) -> list[tuple[str, str]]:
     """Return all pairs of hosts or, if they are too many, each host with a few at various distances."""
     pairs = list(combinations(hosts, 2))
     if len(pairs) <= PAIRS_MAX:
@@ -130,6 +132,8 @@ def drawn_inputs(config: Config, known: Sequence[str]) -> str:
     usual = _YOURS if config["app"].endswith(".py") and not config["command"] else _OURS
     if has_real_hosts(config):
         usual = _REAL if config["command"] else f"{_REAL} twice:1"
+        if config["model"] >= LOSES_CONNECTIONS:
+            usual += " channel:1"
     return " ".join(word for word in usual.split() if word.partition(":")[0] in known)
 
 
@@ -183,7 +187,8 @@ def _makers(topology: Topology, service: str, datagrams: bool) -> dict[str, Make
     """Return the random generator of each kind of input that this network supports, by name."""
     hosts = topology.hosts
     switches = topology.switches
-    links = [(a, b) for a, _, b, _ in topology.links]
+    cables = [link for link in topology.links if link[0] != link[2]]
+    links = [(a, b) for a, _, b, _ in cables]
     ports = [(a, p) for a, p, _, _ in topology.links] + [(b, q) for _, _, b, q in topology.links]
 
     def make_input(word: str, node: str, **args: object) -> External:
@@ -207,12 +212,13 @@ def _makers(topology: Topology, service: str, datagrams: bool) -> dict[str, Make
 
     def cut(draw: Draw, names: Sequence[str], i: int) -> list[External]:
         """Generate the failure of a random link, and its repair."""
-        link = links[draw(len(links))]
-        return [External(Kind.CUT, link), External(Kind.HEAL, link)]
+        a, port, b, _ = cables[draw(len(cables))]
+        args = {"port": port} if topology.has_parallel_links(a, b) else None
+        return [External(Kind.CUT, (a, b), args=args), External(Kind.HEAL, (a, b), args=args)]
 
     def cut_for_good(draw: Draw, names: Sequence[str], i: int) -> list[External]:
         """Generate the permanent failure of a random link."""
-        return [External(Kind.CUT, links[draw(len(links))])]
+        return cut(draw, names, i)[:1]
 
     def crash(draw: Draw, names: Sequence[str], i: int) -> list[External]:
         """Generate the crash of a random switch, and its restart."""
@@ -305,7 +311,9 @@ def _makers(topology: Topology, service: str, datagrams: bool) -> dict[str, Make
     if switches and hosts:
         makers["migrate"] = migrate
     if links:
-        makers |= {"cut": cut, "sever": cut_for_good, "port": port, "unplug": unplug, "drop": drop}
+        makers |= {"cut": cut, "sever": cut_for_good, "drop": drop}
+    if ports:
+        makers |= {"port": port, "unplug": unplug}
     return makers
 
 

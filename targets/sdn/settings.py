@@ -8,10 +8,11 @@ from demi.core.target import Config
 from demi.targets.sdn.check.policy import Policy, find_policy
 from demi.targets.sdn.network.topology import Topology, find_topology
 
-MODEL = 4
+MODEL = 5
 """The version of the simulated network. Version 1 knows neither OpenFlow 1.0 nor port-mods. Version 2
 follows the specifications, and version 3 Open vSwitch. Version 4 also sees a storm of many packets, and a
-copy of a packet that bypasses its waypoint."""
+copy of a packet that bypasses its waypoint. Version 5 judges every class of IPv4 packets and each packet that
+arrives, where earlier ones followed one datagram through the tables."""
 SETTLE_SECONDS = 12.0
 """Enough for two rounds of the link discovery of Ryu and POX, and for POX to notice a lost link."""
 FAUCET = "faucet"

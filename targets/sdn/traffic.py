@@ -14,10 +14,11 @@ from ipaddress import IPv4Address
 from typing import TYPE_CHECKING, NamedTuple
 
 from demi.targets.sdn import packets
+from demi.targets.sdn.arrivals import Arrivals
 from demi.targets.sdn.clock import PING, STREAM
 from demi.targets.sdn.network.switch import Switch
 from demi.targets.sdn.network.table import Entry
-from demi.targets.sdn.network.wiring import Host
+from demi.targets.sdn.network.wiring import Host, Port
 from demi.targets.sdn.openflow import oxm
 from demi.targets.sdn.packets import ARP, ARP_REPLY, ARP_REQUEST, ICMP, TCP, UDP, Packet
 
@@ -72,6 +73,8 @@ class HostTraffic:
     Attributes:
         sent: The datagrams, pings and TCP connections that inputs have started.
         delivered: Those of them that have reached their host.
+        lacks_buffers: A packet was lost because the controller expected its switch to have kept it.
+        echoed: The first host that has received its own broadcast, or "".
         tried, answered: The (source, destination) pairs that have had a final ping, and any answered one.
         failed: The final ping that has just been given up, or None.
     """
@@ -81,6 +84,10 @@ class HostTraffic:
         self.is_real = is_real
         self.sent = 0
         self.delivered = 0
+        self.arrivals = Arrivals()
+        self.lacks_buffers = False
+        self.echoed = ""
+        self._sent_from: dict[str, set[Port]] = {}  # by host, since the network was last empty
         # by protocol
         self._sent = Counter[int]()
         self._delivered = Counter[int]()
@@ -117,6 +124,8 @@ class HostTraffic:
         self.sent += 1
         self._sent[protocol] += 1
         self._under_way[protocol, src.ip] += 1
+        if dst is not None:
+            self.arrivals.note_start(src, dst, protocol, self._world.is_empty())
         if self.is_real:
             self._route(src, ip, builders[protocol])
         else:
@@ -146,6 +155,12 @@ class HostTraffic:
             host.waiting[hop] = [*host.waiting.get(hop, ()), (ip, build)][-WAITING_MAX:]
             self._world.host_sends(host, packets.arp_frame(ARP_REQUEST, host.ends, (0, hop)))
 
+    def note_frame(self, host: Host) -> None:
+        """Record where a host is when it sends a frame."""
+        if self._world.is_empty():
+            self._sent_from.clear()
+        self._sent_from.setdefault(host.name, set()).add(host.at)
+
     # ---- receiving
 
     def hear(self, host: Host, packet: Packet) -> None:
@@ -154,6 +169,10 @@ class HostTraffic:
         if headers[oxm.ETH_TYPE] == packets.LLDP:
             return
         host.heard += 1
+        is_own = (headers[oxm.ETH_SRC], headers[oxm.ETH_DST]) == (host.mac, packets.BROADCAST)
+        # A host that moves while its broadcast spreads rightly gets it at its new port.
+        if is_own and self._sent_from.get(host.name) == {host.at}:
+            self.echoed = self.echoed or host.name
         is_addressed = headers[oxm.ETH_DST] in (host.mac, packets.BROADCAST)
         if self.is_real and (not is_addressed or headers[oxm.VLAN_VID] > 0):
             return
@@ -183,6 +202,7 @@ class HostTraffic:
         is_ping = headers[oxm.ICMPV4_TYPE] == packets.ECHO_REQUEST
         if protocol == UDP or is_ping or flags == packets.SYN:
             self._count_arrival(protocol, source)
+            self.arrivals.note_arrival(host, headers)
         if not self.is_real:
             return
         if is_ping:

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
 
 from demi.core.invariant import Violation
 from demi.core.target import Config
 from demi.core.topology import Hop, Link, NetworkReport, Way
-from demi.targets.sdn.check.fates import Fates, Pair
+from demi.targets.sdn.check.fates import JUDGES_EVERY_PACKET, Fates, Pair
 from demi.targets.sdn.check.invariants import QUESTIONS
-from demi.targets.sdn.check.walk import End, Node, Walker
+from demi.targets.sdn.check.routes import Route, find_route, matched_entries
 from demi.targets.sdn.controllers.call_sites import Stack
 from demi.targets.sdn.network.table import Entry
 from demi.targets.sdn.openflow.messages import decode_flow_mod
@@ -34,18 +34,10 @@ _ENDINGS = {
 """For each invariant, the endings of a packet that show its violation, the most telling first."""
 
 
-class Route(NamedTuple):
-    """The switches that some packets pass, each with their headers there, and how they end."""
-
-    pair: Pair
-    nodes: Sequence[Node]
-    end: End
-
-
 def current_fates(config: Config, world: NetworkWorld) -> Fates:
     """Return where the packets of each pair of hosts end now."""
     fates = Fates(policy_of(config, world.topology), QUESTIONS)
-    fates.update(world.wiring)
+    fates.update(world.wiring, world.model >= JUDGES_EVERY_PACKET)
     return fates
 
 
@@ -53,31 +45,6 @@ def failing_pair(fates: Fates, invariant: str) -> Pair | None:
     """Return the first pair of hosts that violates an invariant about forwarding, or None."""
     index = fates.position(invariant) if invariant in QUESTIONS else None
     return None if index is None else fates.pairs[index]
-
-
-def find_route(walker: Walker, pair: Pair, kind: str) -> Route | None:
-    """Search depth-first for an ending of a kind. A loop ends with the first node that it repeats."""
-    above: list[Node] = []
-    done: set[Node] = set()
-
-    def visit(node: Node) -> Route | None:
-        if node in above:
-            return Route(pair, [*above, node], End("loop", node[0])) if kind == "loop" else None
-        if node in done:
-            return None
-        done.add(node)
-        above.append(node)
-        hop = walker.hop(node)
-        for end in sorted(hop.ends):
-            if end.kind == kind:
-                return Route(pair, above, end)
-        for onward in hop.onward:
-            if (found := visit(onward)) is not None:
-                return found
-        above.pop()
-        return None
-
-    return visit(pair.start)
 
 
 def describe_topology(
@@ -122,7 +89,8 @@ def _failing_route(config: Config, world: NetworkWorld, violation: Violation) ->
         pairs = [
             pair
             for pair, fate in fates.known()
-            if {pair.src.name, pair.dst.name} == {*violation.detail.nodes}
+            if pair.is_datagram
+            and {pair.src.name, pair.dst.name} == {*violation.detail.nodes}
             and not (fate.reaches(pair.dst.name) or fate.undecided())
         ]
     else:
@@ -137,11 +105,9 @@ def _failing_route(config: Config, world: NetworkWorld, violation: Violation) ->
 
 
 def _describe_way(world: NetworkWorld, route: Route) -> Way:
-    hops = []
-    for name, headers in route.nodes:
-        switch = world.wiring.switches[name]
-        entries = switch.forwarding.process(headers).entries if switch else ()
-        hops.append(Hop(name, _names_of(world, entries)))
+    hops = [
+        Hop(node[0], _names_of(world, matched_entries(world.wiring, node))) for node in route.nodes
+    ]
     end = route.end
     why = end.at if end.kind == "delivered" else end.why
     return Way(route.pair.src.name, route.pair.dst.name, tuple(hops), end.kind, why)

@@ -279,6 +279,11 @@ class NetworkWorld(Channels):
         """Return the events that can happen next, sorted."""
         return self.events
 
+    def is_empty(self) -> bool:
+        """Return whether nothing is in flight, and nothing is held back."""
+        has_deliveries = bool(self.events) and self.events[0][0] == DELIVER
+        return not (has_deliveries or self.held or self.paused)
+
     def step(self, event: Event) -> Step:
         """Execute an event if it is enabled, and return the resulting step."""
         return self.take(event) if self.allowed(event) else Step(event, False)
@@ -345,6 +350,7 @@ class NetworkWorld(Channels):
                 self._forwards,
                 pings,
                 traffic.by_protocol() if self._demands_delivery else {},
+                traffic.lacks_buffers,
             )
         )
 
@@ -443,6 +449,7 @@ class NetworkWorld(Channels):
         """Put a host's frame in flight to its switch, or drop it if the host is disconnected."""
         where, port = host.at
         if self.wiring.switches[where] is not None and host.at not in self.wiring.out:
+            self.traffic.note_frame(host)
             self.push(self.index[host.name], self.index[where], Frame(parse(data), port))
 
     def _fire(self, node: int, event: Event) -> None:
@@ -500,6 +507,7 @@ class NetworkWorld(Channels):
         end = self.wiring.far_end((name, effect.port))
         if effect.packet.headers[oxm.ETH_TYPE] == LLDP:
             self.probed[name, effect.port] = self.clock.now
+        self.traffic.arrivals.note_departure(name, effect.packet.headers)
         if isinstance(end, Host):
             self.push(node, self.index[end.name], Frame(effect.packet, 0))
         elif end is not None:

@@ -129,6 +129,7 @@ ELSEWHERE = {
         "interpose/test_service_model.py::test_a_model_that_lacks_an_outcome_is_too_small",
     ),
     "Resilience": ("targets/sdn/test_resilience.py::test_the_groups_work_under_a_controller",),
+    "BroadcastEcho": ("targets/sdn/test_like_real_networks.py::test_a_broadcast_must_not_return",),
     "Agreement": ("targets/sdn/test_scl.py::test_the_three_designs",),
     "Installed": ("targets/sdn/test_scl.py::test_the_three_designs",),
     "Responsive": ("targets/sdn/test_scl.py::test_the_three_designs",),

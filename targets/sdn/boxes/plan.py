@@ -143,6 +143,7 @@ def read_plan(text: str, found: object) -> Plan:
         if not isinstance(value, dict):
             raise TargetError(f"{word!r} is an object, not {value!r}"[:200], where=text)
     topology = from_data(text, whole if isinstance(found, dict) else found)
+    topology.require_simple("the target `boxes`")
     reader = _Reader(text, topology, own)
     boxes: dict[str, Box] = {}
     enters: dict[Port | str, tuple[str, int]] = {}

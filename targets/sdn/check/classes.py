@@ -6,13 +6,14 @@ those fields reduces all traffic between hosts to a few classes (Yang and Lam, I
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 
+from demi.targets.sdn.check.transport import DATAGRAM, FIELDS, PacketClass
 from demi.targets.sdn.network.pipeline import SELECT_FIELDS, Forwarding
 from demi.targets.sdn.network.wiring import Host
 from demi.targets.sdn.openflow import oxm
 from demi.targets.sdn.openflow.actions import Action
-from demi.targets.sdn.openflow.oxm import ABSENT, Headers
+from demi.targets.sdn.openflow.oxm import ABSENT, Headers, Match
 from demi.targets.sdn.packets import parse, udp_frame
 
 _VLAN = (oxm.VLAN_VID, oxm.VLAN_PCP)
@@ -22,19 +23,34 @@ def deciding(forwarding: Forwarding) -> frozenset[int]:
     """Return the header fields that a switch reads in matches, rewrites and bucket selection."""
     found: set[int] = set()
     for table in forwarding.tables:
-        if not table.entries:
-            continue
         for shape in table.shapes():
             found.update(index for index, _ in shape)
+    if any(group.kind == 1 for group in forwarding.groups.values()):
+        found.update(SELECT_FIELDS)
+    return rewritten(forwarding) | found
+
+
+def rewritten(forwarding: Forwarding) -> frozenset[int]:
+    """Return the header fields that a switch's actions modify."""
+    found: set[int] = set()
+    for table in forwarding.tables:
+        if not table.entries:
+            continue
         for todo in {entry.instructions for entry in table}:
             _read(found, todo.apply)
             _read(found, todo.write)
     for group in forwarding.groups.values():
-        if group.kind == 1:
-            found.update(SELECT_FIELDS)
         for bucket in group.buckets:
             _read(found, bucket.actions)
     return frozenset(found)
+
+
+def transport_matches(forwarding: Forwarding) -> Iterator[Match]:
+    """Yield the matches of a switch that tell IPv4 packets with the same addresses apart."""
+    for table in forwarding.tables:
+        for _, match in table.entries:
+            if any(term[0] in FIELDS for term in match):
+                yield match
 
 
 def _read(found: set[int], actions: Iterable[Action]) -> None:
@@ -56,7 +72,7 @@ def project(headers: Headers, fields: frozenset[int]) -> Headers:
 
 
 class Traffic:
-    """Builds the header class of datagrams between two hosts, without parsing a frame for each pair."""
+    """Builds the header class of packets between two hosts, without parsing a frame for each pair."""
 
     def __init__(self, fields: frozenset[int]) -> None:
         """Precompute a UDP header template that keeps only `fields`, into which `between` fills the
@@ -70,10 +86,15 @@ class Traffic:
             (oxm.IPV4_DST, 1, 1),
         )
         self._ends = [end for end in ends if end[0] in fields]
+        self._transport = sorted(fields & FIELDS)
 
-    def between(self, src: Host, dst: Host) -> Headers:
-        """Return the header class of a datagram from `src` to `dst` as it enters the network."""
+    def between(self, src: Host, dst: Host, kind: PacketClass = DATAGRAM) -> Headers:
+        """Return the header class of a packet from `src` to `dst` as it enters the network."""
         headers = self._model.copy()
+        if kind is not DATAGRAM:
+            values = {oxm.IP_PROTO: kind.protocol, **dict(kind.values)}
+            for index in self._transport:
+                headers[index] = values.get(index, ABSENT)
         hosts = ((src.mac, src.ip), (dst.mac, dst.ip))
         headers[oxm.IN_PORT] = src.at[1]
         for index, who, which in self._ends:

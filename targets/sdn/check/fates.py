@@ -8,10 +8,16 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 from typing import NamedTuple
 
-from demi.targets.sdn.check.classes import Traffic
+from demi.targets.sdn.check.classes import Traffic, rewritten, transport_matches
 from demi.targets.sdn.check.policy import Policy
+from demi.targets.sdn.check.transport import DATAGRAM, FIELDS, Conditions, PacketClass
 from demi.targets.sdn.check.walk import Fate, Node, Walker
+from demi.targets.sdn.network.pipeline import Forwarding
 from demi.targets.sdn.network.wiring import Host, Wiring
+from demi.targets.sdn.openflow.oxm import Match
+
+JUDGES_EVERY_PACKET = 5
+"""The first version of the model that checks every class of IPv4 packets, and each packet that arrives."""
 
 
 class Broken(NamedTuple):
@@ -30,6 +36,7 @@ class Pair(NamedTuple):
         start: The switch at which their packets enter, with the packets' header class.
         connected: Whether working links connect the two hosts.
         walker: Follows single copies of their packets.
+        kind: The class of packets that this is about, or None if the checks tell no classes apart.
     """
 
     src: Host
@@ -37,13 +44,24 @@ class Pair(NamedTuple):
     start: Node
     connected: bool
     walker: Walker
+    kind: PacketClass | None = None
+
+    @property
+    def is_datagram(self) -> bool:
+        """Whether these are the packets by which reachability is judged."""
+        return self.kind is None or self.kind is DATAGRAM
 
 
 Question = Callable[[Policy, Pair, Fate], Broken | None]
 
 
 class Fates:
-    """A cache of the forwarding outcome and the check results for every pair of hosts."""
+    """A cache of the forwarding outcome and the check results for every pair of hosts.
+
+    Attributes:
+        pairs: The datagram of each pair of hosts, and then their further classes of packets.
+        is_complete: Whether no class was left out.
+    """
 
     def __init__(self, policy: Policy, questions: Mapping[str, Question]) -> None:
         """Create an empty cache. `questions` maps names to the checks that each pair of hosts must pass
@@ -53,19 +71,30 @@ class Fates:
         self._questions = questions
         self._wiring: Wiring | None = None
         self._stamp: tuple[int, int] = (-1, -1)
+        self._versions: list[tuple[Forwarding, int]] = []
+        self._matches: frozenset[Match] = frozenset()
+        self._rewritten: frozenset[int] = frozenset()
+        self.is_complete = True
         self.pairs: list[Pair] = []
         self.fates: list[Fate | None] = []
         self._broken: dict[str, dict[int, Broken]] = {}
 
-    def update(self, wiring: Wiring) -> None:
-        """Recompute the outcomes, and recheck each pair whose outcome has changed."""
+    def update(self, wiring: Wiring, by_class: bool = False) -> None:
+        """Recompute the outcomes, and recheck each pair whose outcome has changed.
+
+        With `by_class`, every class of IPv4 packets is followed, and not only a datagram.
+        """
         if self._wiring is not wiring:
             self._wiring, self.walker, self._stamp = wiring, Walker(wiring), (-1, -1)
         walker = self.walker
         walker.refresh()
-        if self._stamp != (wiring.version, walker.epoch):
+        has_classes = by_class and not FIELDS.isdisjoint(walker.fields)
+        has_new_classes = has_classes and self._read_matches(wiring)
+        if has_new_classes or self._stamp != (wiring.version, walker.epoch):
             self._stamp = (wiring.version, walker.epoch)
             self.pairs = _pairs(wiring, walker)
+            if has_classes:
+                self._add_classes()
             self.fates = [None] * len(self.pairs)
             self._broken = {name: {} for name in self._questions}
         for index, pair in enumerate(self.pairs):
@@ -73,6 +102,35 @@ class Fates:
             if fate is not self.fates[index]:
                 self.fates[index] = fate
                 self._check_pair(index, pair, fate)
+
+    def _read_matches(self, wiring: Wiring) -> bool:
+        """Collect what divides packets into classes, and return whether it has changed."""
+        running = [switch.forwarding for switch in wiring.switches.values() if switch is not None]
+        versions = [(forwarding, forwarding.version) for forwarding in running]
+        if versions == self._versions:
+            return False
+        self._versions = versions
+        before = (self._matches, self._rewritten)
+        self._matches = frozenset().union(*map(transport_matches, running))
+        self._rewritten = frozenset().union(*map(rewritten, running))
+        return before != (self._matches, self._rewritten)
+
+    def _add_classes(self) -> None:
+        """Add each further class of packets of each pair of hosts to `pairs`."""
+        conditions = Conditions(self._matches, self._rewritten)
+        traffic = Traffic(self.walker.fields)
+        datagrams = [pair._replace(kind=DATAGRAM) for pair in self.pairs]
+        self.pairs = list(datagrams)
+        self.is_complete = True
+        for pair in datagrams:
+            division = conditions.divide(pair.src, pair.dst)
+            self.is_complete = self.is_complete and division.is_complete
+            seen = {pair.start}
+            for kind in division.classes:
+                start = (pair.start[0], traffic.between(pair.src, pair.dst, kind))
+                if start not in seen:
+                    seen.add(start)
+                    self.pairs.append(pair._replace(start=start, kind=kind))
 
     def _check_pair(self, index: int, pair: Pair, fate: Fate) -> None:
         """Run every check on one pair of hosts, and store the results."""

@@ -1,18 +1,23 @@
 """The forwarding invariants: no loops or black holes, and reachability, isolation and waypoints.
 
 Each is checked for every pair of hosts when the network is quiescent, so a violation is persistent.
-With `transient`, they are checked after every table change, and the report says so.
+With `transient`, they are checked after every table change, and the report says so. Reachability is judged
+by a datagram, and the others by every class of IPv4 packets. Isolation and waypoints also apply to each
+packet that arrives.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from demi.core.invariant import Detail, Invariant, Memory, View
+from demi.targets.sdn.arrivals import Arrival
 from demi.targets.sdn.causes import COUNTS_REPEATED_HOPS
-from demi.targets.sdn.check.fates import Broken, Fates, Pair, Question
+from demi.targets.sdn.check.fates import JUDGES_EVERY_PACKET, Broken, Fates, Pair, Question
 from demi.targets.sdn.check.policy import Policy
+from demi.targets.sdn.check.routes import describe_duration, find_route
+from demi.targets.sdn.check.transport import COMBINATIONS_MAX, class_of
 from demi.targets.sdn.check.walk import End, Fate
 from demi.targets.sdn.network.switch import AS_OPEN_VSWITCH
 from demi.targets.sdn.view import NetworkView
@@ -35,28 +40,57 @@ class PairInvariant:
     name: str
     doc: str
     fates: Fates
+    policy: Policy
     transient: bool = False
     after: int = 0
 
     def start(self) -> Memory:
-        """Return the initial memory: no flow tables or links have been checked yet."""
-        return ()
+        """Return the initial memory: no flow tables, links or arrivals have been checked yet."""
+        return (), 0
 
     def check(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:
+        """Check the tables, and the packets that have arrived since the last check."""
+        assert isinstance(view, NetworkView) and isinstance(memory, tuple)
+        stamp, judged = memory
+        arrivals = view.world.traffic.arrivals.log
+        stamp, detail = self._check_tables(view, stamp)
+        if detail is None and judged < len(arrivals):
+            detail = self._check_arrivals(view, arrivals[judged:])
+        return (stamp, len(arrivals)), detail
+
+    def _check_arrivals(self, view: NetworkView, arrivals: Sequence[Arrival]) -> Detail | None:
+        """Report the first packet that has arrived against the policy."""
+        world = view.world
+        question = _OF_ARRIVALS.get(self.name)
+        if not question or world.model < JUDGES_EVERY_PACKET or world.outside.taken < self.after:
+            return None
+        return next(filter(None, (question(self.policy, arrival) for arrival in arrivals)), None)
+
+    def _check_tables(self, view: NetworkView, memory: Memory) -> tuple[Memory, Detail | None]:
         """Check all pairs of hosts, if the tables or links have changed since the last check."""
-        assert isinstance(view, NetworkView)
         if not (view.settled or self.transient) or view.world.outside.taken < self.after:
             return memory, None
         wiring = view.world.wiring
         stamp = (wiring.version, view.world.tables_version())
         if stamp == memory:
             return memory, None
-        self.fates.update(wiring)
+        by_class = view.world.model >= JUDGES_EVERY_PACKET
+        self.fates.update(wiring, by_class)
+        if not self.fates.is_complete:
+            view.world.notices.add(
+                "entries for source and destination ports overlap in too many ways: each entry"
+                f" was checked, but only {COMBINATIONS_MAX} of their combinations"
+            )
         found = self.fates.first(self.name)
         if found is None:
             return stamp, None
-        how = "persistent" if view.settled else "transient"
-        return stamp, Detail(found.nodes, f"{found.text} ({how})", found.role)
+        text = f"{found.text} ({'persistent' if view.settled else 'transient'})"
+        if by_class and view.settled and self.name == "BlackHole":
+            pair = self.fates.pairs[self.fates.position(self.name) or 0]
+            route = find_route(pair.walker, pair, "lost", found.nodes[0])
+            if route and (duration := describe_duration(wiring, route)):
+                text += f", {duration}"
+        return stamp, Detail(found.nodes, text, found.role)
 
 
 def _loop(policy: Policy, pair: Pair, fate: Fate) -> Broken | None:
@@ -88,7 +122,8 @@ def _is_acceptable(policy: Policy, pair: Pair, fate: Fate) -> bool:
         fate.reaches(pair.dst.name)
         or fate.undecided()
         or not policy.must_reach(pair.src.name, pair.dst.name)
-        or (policy.allows_drops and _is_filtered(pair, fate))
+        # A policy names hosts, so it does not forbid filtering some of their ports or protocols.
+        or ((policy.allows_drops or not pair.is_datagram) and _is_filtered(pair, fate))
     )
 
 
@@ -100,8 +135,9 @@ def _is_filtered(pair: Pair, fate: Fate) -> bool:
 
 
 def _pair_label(pair: Pair) -> str:
-    """Format a pair of hosts as `h1 > h2`."""
-    return f"{pair.src.name} > {pair.dst.name}"
+    """Format a pair of hosts as `h1 > h2`, or `h1 > h2 (TCP port 80)` if entries tell protocols apart."""
+    label = f"{pair.src.name} > {pair.dst.name}"
+    return f"{label} ({pair.kind.describe()})" if pair.kind else label
 
 
 def _dead_port(end: End) -> str:
@@ -116,6 +152,7 @@ def _check_reachability(policy: Policy, pair: Pair, fate: Fate) -> Broken | None
     """Report a connected pair whose packets are dropped or misdelivered against the policy."""
     if (
         not pair.connected
+        or not pair.is_datagram
         or _is_acceptable(policy, pair, fate)
         or fate.of("lost")
         or fate.of("loop")
@@ -135,7 +172,10 @@ def _check_isolation(policy: Policy, pair: Pair, fate: Fate) -> Broken | None:
     dst = pair.dst.name
     if (src, dst) not in policy.isolate or not fate.reaches(dst):
         return None
-    return Broken("", (dst,), f"{src} must not reach {dst}, and does ({' '.join(fate.path)})")
+    if pair.kind and pair.kind.may_be_reply and (dst, src) not in policy.isolate:
+        return None  # The other host may begin a conversation, which needs replies.
+    how = f" with {pair.kind.describe()}" if pair.kind else ""
+    return Broken("", (dst,), f"{src} must not reach {dst}, and does{how} ({' '.join(fate.path)})")
 
 
 def _check_waypoint(policy: Policy, pair: Pair, fate: Fate) -> Broken | None:
@@ -150,6 +190,28 @@ def _check_waypoint(policy: Policy, pair: Pair, fate: Fate) -> Broken | None:
     )
 
 
+def _check_isolation_of_arrival(policy: Policy, arrival: Arrival) -> Detail | None:
+    """Report a packet that has arrived although the policy isolates the two hosts."""
+    if (arrival.src, arrival.dst) not in policy.isolate:
+        return None
+    kind = class_of(arrival.headers).describe()
+    text = f"{arrival.src} must not reach {arrival.dst}, and a packet has arrived ({kind})"
+    return Detail((arrival.dst,), text)
+
+
+def _check_waypoint_of_arrival(policy: Policy, arrival: Arrival) -> Detail | None:
+    """Report a packet that has arrived without passing the switch that the policy requires."""
+    point = (policy.waypoint or {}).get((arrival.src, arrival.dst))
+    if point is None or point in arrival.switches:
+        return None
+    label = f"{arrival.src} > {arrival.dst} ({class_of(arrival.headers).describe()})"
+    return Detail((point,), f"a packet {label} has arrived without passing {point}")
+
+
+_OF_ARRIVALS: dict[str, Callable[[Policy, Arrival], Detail | None]] = {
+    "Isolation": _check_isolation_of_arrival,
+    "Waypoint": _check_waypoint_of_arrival,
+}
 QUESTIONS: dict[str, Question] = {
     "ForwardingLoop": _loop,
     "BlackHole": _check_black_hole,
@@ -248,4 +310,6 @@ class PingsAnswered:
 def pair_invariants(policy: Policy, transient: bool, after: int = 0) -> Sequence[Invariant]:
     """Return the invariants about pairs of hosts, which share one forwarding analysis."""
     shared = Fates(policy, QUESTIONS)
-    return [PairInvariant(name, doc, shared, transient, after) for name, doc in _DOCS.items()]
+    return [
+        PairInvariant(name, doc, shared, policy, transient, after) for name, doc in _DOCS.items()
+    ]

@@ -77,8 +77,24 @@ class Topology:
     remarks: tuple[str, ...] = ()
 
     def parts(self) -> list[str]:
-        """Return the names of all hosts, switches and links (`s1-s2`)."""
-        return [*self.hosts, *self.switches, *(f"{a}-{b}" for a, _, b, _ in self.links)]
+        """Return the names of all hosts, switches and links (`s1-s2`). Parallel links have one name."""
+        links = dict.fromkeys(f"{a}-{b}" for a, _, b, _ in self.links)
+        return [*self.hosts, *self.switches, *links]
+
+    def has_parallel_links(self, a: str, b: str) -> bool:
+        """Return whether several links join two switches."""
+        return sum({a, b} == {link[0], link[2]} for link in self.links) > 1
+
+    def require_simple(self, user: str) -> None:
+        """Raise TargetError for parallel links or a looped cable, which `user` cannot handle."""
+        seen: set[frozenset[str]] = set()
+        for a, _, b, _ in self.links:
+            if a == b or frozenset((a, b)) in seen:
+                link = f"a link from {a} to itself" if a == b else f"a second link from {a} to {b}"
+                raise TargetError(
+                    f"{user} does not support {link}", where=self.name, remedy="remove that link"
+                )
+            seen.add(frozenset((a, b)))
 
     def switch(self, dpid: int) -> str:
         """Return the name of the switch with this datapath id, or a text such as `dpid 9` if there

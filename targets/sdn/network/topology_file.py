@@ -107,9 +107,9 @@ def _check_structure(path: Path, found: object) -> tuple[dict[str, int], Hosts, 
         _check_name(path, f"host {host}", host)
         _check_name(path, f"host {host}", switch)
     for index, link in enumerate(links):
-        if not isinstance(link, list) or len(link) != 2 or link[0] == link[1]:
+        if not isinstance(link, list) or len(link) != 2:
             raise TargetError(
-                f"link {index + 1} must join two different switches, not {link!r}",
+                f"link {index + 1} must join two switches, not {link!r}",
                 where=str(path),
                 remedy=_SHAPE,
             )
@@ -137,7 +137,6 @@ def _check_structure(path: Path, found: object) -> tuple[dict[str, int], Hosts, 
                 where=str(path),
                 remedy=nearest(str(switch), list(switches)),
             )
-    _check_pairs(path, links)
     return switches, list(hosts.items()), [(link[0], link[1]) for link in links]
 
 
@@ -180,19 +179,6 @@ def _check_connected(path: Path, names: list[str], links: Links) -> None:
             where=str(path),
             remedy="add the missing link, or correct a misspelt switch name",
         )
-
-
-def _check_pairs(path: Path, links: list[list[str]]) -> None:
-    """Raise TargetError if two links join the same pair of switches."""
-    seen: set[frozenset[str]] = set()
-    for index, link in enumerate(links):
-        if frozenset(link) in seen:
-            raise TargetError(
-                f"link {index + 1} is a second link between {link[0]} and {link[1]}",
-                where=str(path),
-                remedy="keep at most one link between two switches",
-            )
-        seen.add(frozenset(link))
 
 
 def _check_name(path: Path, what: str, name: object) -> None:

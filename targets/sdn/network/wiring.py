@@ -54,7 +54,8 @@ class Wiring:
     Attributes:
         switches: Each switch by name, or None while it is down.
         cables: The far end of each cabled port.
-        cut: The pairs of switches whose link is cut.
+        cut: The pairs of switches between which all links are cut.
+        cut_ports: One end of each single link that is cut, of several between two switches.
         out: The ports that were removed.
     """
 
@@ -77,6 +78,7 @@ class Wiring:
         }
         self.plugged: dict[Port, Host] = {host.at: host for host in self.hosts.values()}
         self.cut: set[tuple[str, str]] = set()
+        self.cut_ports: set[Port] = set()
         self.out: set[Port] = set()
         self.version = 0
         self.switches: dict[str, Switch | None] = {
@@ -104,7 +106,13 @@ class Wiring:
             or self._is_shut(other)
         ):
             return False
-        return pair(port[0], other[0]) not in self.cut
+        return not self.is_cut(port)
+
+    def is_cut(self, port: Port) -> bool:
+        """Return whether the cable at a port is cut."""
+        other = self.cables[port]
+        is_cut_alone = port in self.cut_ports or other in self.cut_ports
+        return is_cut_alone or pair(port[0], other[0]) in self.cut
 
     def far_end(self, port: Port) -> Port | Host | None:
         """Return the host or port that a packet leaving by this port reaches, or None."""

@@ -100,6 +100,7 @@ def question(topology: Topology, host: str, failures: int | None) -> tuple[Graph
 
     `failures=None` means all links. Raises TargetError for an unknown host or too many failure cases.
     """
+    topology.require_simple("the search for failover tables")
     if host not in topology.at:
         known = nearest(host, list(topology.hosts)) if topology.hosts else "the network has no host"
         raise TargetError(f"{topology.name} has no host {host!r}", remedy=known)

@@ -210,7 +210,7 @@ def test_a_policy_that_cannot_be(policy: str, said: str) -> None:
         ('{"switches": {"s1": 1}, "hosts": {"h1": "x1"}}', "host h1 names an unknown switch 'x1'"),
         ('{"hosts": {"c7": "s1"}, "links": []}', "c7 contains 'c7', which is not a valid host"),
         ('{"hosts": {"h1": "s2"}, "links": [["s1", "s7"]]}', "no links lead from s2 to s1, s7"),
-        ('{"hosts": {"h1": "s1"}, "links": [["s1", "s1"]]}', "must join two different switches"),
+        ('{"hosts": {"h1": "s1"}, "links": [["s1"]]}', "must join two switches"),
         ("[]", "not describe a topology"),
         ("{", "not JSON"),
     ],

@@ -144,6 +144,7 @@ def test_earlier_traces_count_all_packets_together(app):
 def test_a_controller_that_omits_the_data_needs_buffers(settings, arrives, app):
     with scripted(app=app(asked="data = None"), topology="single:2", **settings) as (world, do):
         assert (do("h1", "ping", to="h2"), world.traffic.delivered) == (None, arrives)
+        assert world.traffic.lacks_buffers == (not arrives)
 
 
 def test_the_discovery_of_ryu_goes_on(app):
@@ -280,3 +281,61 @@ def test_importing_an_api_starts_its_service(imports, call, app):
     file = app(asked=f"assert {call}", source=f"{imports}{APP}")
     hunt = fuzz(2, app=file, topology="line:2", count=1)
     assert not hunt.violations and hunt.activity.packets["delivered"]
+
+
+def test_a_broadcast_must_not_return(app):
+    back = "[*FLOOD, make.OFPActionOutput(of.OFPP_IN_PORT)]"
+    echoes = APP.replace("got.in_port, FLOOD", f"got.in_port, {back}")
+    settings = {"topology": "single:3", "inputs": "ping", "count": 3}
+    for is_chosen, severity in (False, "possible"), (True, "failure"):
+        hunt = fuzz(app=app(source=echoes), echoes=is_chosen, **settings)
+        (found,) = (*hunt.violations, *hunt.advisories)
+        violation = found.violation
+        assert (violation.fingerprint, violation.severity) == ("BroadcastEcho", severity)
+    # Hosts move here while their broadcasts spread.
+    assert not fuzz(5, app=app(), echoes=True, inputs="arp migrate", spacing=3).violations
+
+
+def test_a_possible_echo_hides_no_failed_ping(app):
+    back = "[*FLOOD, make.OFPActionOutput(of.OFPP_IN_PORT)]"
+    echoes = APP.replace("got.in_port, FLOOD", f"got.in_port, {back}")
+    file = app(asked="if got.data[5] == 3 and got.data[11] == 2: return", source=echoes)
+    hunt = fuzz(app=file, topology="single:3", inputs="ping", count=3, policy="{}")
+    assert fingerprints(hunt) == ["Ping/never"]
+
+
+def test_a_cable_from_a_switch_to_itself_is_a_loop(app, tmp_path):
+    hosts = {"h1": "s1", "h2": "s1"}
+    (tmp_path / "net.json").write_text(json.dumps({"hosts": hosts, "links": [["s1", "s1"]]}))
+    settings = {"topology": str(tmp_path / "net.json"), "count": 5}
+    assert fingerprints(fuzz(app=app(FLOODS), **settings)) == ["ForwardingLoop"]
+    assert fingerprints(fuzz(app=app(), **settings)) == ["BroadcastStorm"]
+    blocks = "if got.in_port in (3, 4): return"
+    hunt = fuzz(app=app(asked=blocks), **settings)
+    assert not (hunt.violations or hunt.advisories)
+
+
+@pytest.mark.parametrize(
+    ("port", "found"), [("2", ["Ping/never"]), ("min(self.up[switch.id])", [])]
+)
+def test_parallel_links_fail_one_by_one(port, found, app, tmp_path):
+    links = [["s1", "s2"], ["s2", "s1"]]
+    (tmp_path / "net.json").write_text(
+        json.dumps({"hosts": {"h1": "s1", "h2": "s2"}, "links": links})
+    )
+    source = (
+        APP
+        + """
+    up = {}
+
+    @set_ev_cls(events.EventOFPPortStatus, MAIN_DISPATCHER)
+    def changed(self, event):
+        ports, port = self.up[event.msg.datapath.id], event.msg.desc
+        (ports.discard if port.state & 1 else ports.add)(port.port_no)
+"""
+    )
+    asked = f"FLOOD = [make.OFPActionOutput({port} if got.in_port == 1 else 1)]"
+    file = app("self.up[switch.id] = {2, 3, 9}", asked, source)
+    topology = str(tmp_path / "net.json")
+    hunt = fuzz(6, app=file, topology=topology, inputs="sever", count=1, policy="{}")
+    assert fingerprints(hunt) == found

@@ -12,6 +12,8 @@ from toy_controller import Toy
 from demi.core.errors import TargetError
 from demi.core.events import Event, External, Kind
 from demi.core.target import Target
+from demi.faults.kinds import CUT
+from demi.faults.sentences import describe
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.record import record_run
 from demi.fuzzer.run import one_run
@@ -274,7 +276,6 @@ def test_topologies(name: str, switches: int, hosts: int, links: int) -> None:
         ('{"switches": {"s1": 0}, "hosts": {"h1": "s2"}}', "host h1 names an unknown switch 's2'"),
         ('{"switches": {"a": 3, "b": 3}}', "a and b have the same datapath id 3"),
         ('{"switches": {"a": -1}}', "switch a has an invalid datapath id -1"),
-        ('{"switches": {"a": 1, "b": 2}, "links": [["a", "b"], ["b", "a"]]}', "a second link"),
         (
             '{"hosts": {"h1": "s1"}, "links": [["s1", "h1"]]}',
             "link 1 must join switches, but 'h1' is a host",
@@ -543,3 +544,18 @@ def test_one_event_touches_what_it_names() -> None:
     assert [world.names[e[1]] for e in step.sent] == ["s1"]
     assert world.label(step.sent[0]) == "udp"
     assert world.fingerprint(step.sent[0]) is not None
+
+
+def test_a_cut_of_one_parallel_link_loses_only_its_own_frames(tmp_path: Path) -> None:
+    path = tmp_path / "net.json"
+    path.write_text('{"hosts": {"h1": "s1", "h2": "s2"}, "links": [["s1", "s2"], ["s1", "s2"]]}')
+    world = make_world(str(path))
+    world.emit("s1", [ToWire(port, FRAME) for port in (2, 3, 2)])
+    cut = External(Kind.CUT, ("s1", "s2"), args={"port": 2})
+    assert describe(CUT, cut) == "the link between port 2 of s1 and s2 is cut"
+    world.take(*world.offer([cut]))
+    (left,) = world.in_flight(world.index["s2"], world.index["s1"])
+    assert world.allowed(left) and world.network.peek(left).port == 3
+    assert [world.wiring.linked(("s2", port)) for port in (2, 3)] == [False, True]
+    with pytest.raises(TargetError, match="a second link from s1 to s2"):
+        world.topology.require_simple("a search")

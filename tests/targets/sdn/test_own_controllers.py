@@ -141,6 +141,7 @@ def test_an_exception_does_not_hide_a_ping_that_fails_later(fuzz):
         ("HABIT", "print 'hello'", 2, "Python 2"),
         ("HABIT", "xrange(2)", 2, "Python 2"),
         ("from ryu.base", "import Queue\nfrom ryu.base", 2, "Python 2"),
+        ("HABIT", "got.data = None", 5, "rely on packet buffers: pass --buffers"),
         ("HABIT", "port = of.OFPP_NORMAL", 2, "NORMAL"),
         ("HABIT", "port = 0xFF01", 5, "refused a message: output to port 0xff01"),
     ],

@@ -1,0 +1,235 @@
+"""Divide the IPv4 packets between two hosts into the classes that flow entries can tell apart.
+
+Such packets differ in their protocol, ports, ICMP type and code, and DSCP. A class is the set of packets that
+meet the same conditions of entries on those fields, and one example stands for it.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from functools import lru_cache
+from itertools import chain, islice, product
+from typing import NamedTuple
+
+from demi.targets.sdn.network.table import Shape
+from demi.targets.sdn.network.wiring import Host
+from demi.targets.sdn.openflow import oxm
+from demi.targets.sdn.openflow.oxm import Match
+from demi.targets.sdn.packets import ECHO_REPLY, ECHO_REQUEST, ICMP, TCP, UDP
+from demi.targets.sdn.traffic import CLIENT_PORT, TCP_PORT, UDP_PORT
+
+Values = tuple[tuple[int, int], ...]
+"""The (field, value) pairs of some header fields, in the order of the fields."""
+Terms = frozenset[tuple[int, int]]
+"""The (value, mask) pairs with which entries match one field."""
+
+USUAL: Mapping[int, Mapping[int, int]] = {
+    UDP: {oxm.IP_DSCP: 0, oxm.UDP_SRC: 1000, oxm.UDP_DST: UDP_PORT},
+    ICMP: {oxm.IP_DSCP: 0, oxm.ICMPV4_TYPE: ECHO_REQUEST, oxm.ICMPV4_CODE: 0},
+    TCP: {oxm.IP_DSCP: 0, oxm.TCP_SRC: CLIENT_PORT, oxm.TCP_DST: TCP_PORT},
+}
+"""The fields of each protocol, with the values that simulated hosts send."""
+FIELDS = frozenset((oxm.IP_PROTO, *chain.from_iterable(USUAL.values())))
+COMBINATIONS_MAX = 1000
+"""Entries for source ports and entries for destination ports multiply. So many of their combinations are
+followed for a pair of hosts and a protocol."""
+_ADDRESSES = (oxm.ETH_SRC, oxm.IPV4_SRC, oxm.ETH_DST, oxm.IPV4_DST)
+_PORTS = {UDP: (oxm.UDP_SRC, oxm.UDP_DST), TCP: (oxm.TCP_SRC, oxm.TCP_DST)}
+_ICMP_NAMES = {ECHO_REQUEST: "ICMP echo request", ECHO_REPLY: "ICMP echo reply"}
+_EPHEMERAL_PORTS = 32768  # From here on, Linux chooses the ports of clients.
+_OTHER_PROTOCOL = 47  # GRE
+
+
+class PacketClass(NamedTuple):
+    """An example of a class of IPv4 packets.
+
+    Attributes:
+        may_be_reply: The entries single it out as a firewall would single out replies.
+    """
+
+    protocol: int
+    values: Values
+    may_be_reply: bool = False
+
+    def describe(self) -> str:
+        """Return a name such as `TCP port 80`, with the other fields only where they are unusual."""
+        values = dict(self.values)
+        words = f"IP protocol {self.protocol}"
+        if self.protocol in _PORTS:
+            source, destination = _PORTS[self.protocol]
+            words = f"{'TCP' if self.protocol == TCP else 'UDP'} port {values[destination]}"
+            if values[source] != USUAL[self.protocol][source]:
+                words += f" from port {values[source]}"
+        elif self.protocol == ICMP:
+            kind = values[oxm.ICMPV4_TYPE]
+            words = _ICMP_NAMES.get(kind, f"ICMP type {kind}")
+            if values[oxm.ICMPV4_CODE]:
+                words += f" code {values[oxm.ICMPV4_CODE]}"
+        return f"{words}, DSCP {values[oxm.IP_DSCP]}" if values[oxm.IP_DSCP] else words
+
+
+def class_of(headers: oxm.Headers) -> PacketClass:
+    """Return the class of which a UDP, ICMP or TCP packet is the example."""
+    protocol = headers[oxm.IP_PROTO]
+    return PacketClass(protocol, tuple((field, headers[field]) for field in USUAL[protocol]))
+
+
+def usual_class(protocol: int) -> PacketClass:
+    """Return the datagram, ping or TCP segment that simulated hosts send."""
+    return PacketClass(protocol, tuple(USUAL[protocol].items()))
+
+
+DATAGRAM = usual_class(UDP)
+
+
+class Division(NamedTuple):
+    """The classes of a pair of hosts, and whether `COMBINATIONS_MAX` has left none out."""
+
+    classes: Sequence[PacketClass]
+    is_complete: bool
+
+
+class Conditions:
+    """What the entries of a network demand of `FIELDS`, indexed by the addresses to which they apply."""
+
+    def __init__(self, matches: Iterable[Match], rewritten: frozenset[int]) -> None:
+        """Index the matches. An address in `rewritten` may change on the way, so it excludes no host."""
+        self._index: dict[Shape, dict[tuple[int, ...], set[Match]]] = {}
+        self._divisions: dict[frozenset[Match], Division] = {}
+        for match in matches:
+            ends = [term for term in match if term[0] in _ADDRESSES and term[0] not in rewritten]
+            alike = self._index.setdefault(tuple((field, mask) for field, _, mask in ends), {})
+            conditions = alike.setdefault(tuple(value for _, value, _ in ends), set())
+            conditions.add(tuple(term for term in match if term[0] in FIELDS))
+
+    def divide(self, src: Host, dst: Host) -> Division:
+        """Return the classes of the packets from one host to another. Some may come twice."""
+        addresses = dict(zip(_ADDRESSES, (*src.ends, *dst.ends), strict=True))
+        found: set[Match] = set()
+        for shape, alike in self._index.items():
+            found.update(alike.get(tuple(addresses[field] & mask for field, mask in shape), ()))
+        conditions = frozenset(found)
+        if conditions not in self._divisions:
+            self._divisions[conditions] = _divide(sorted(conditions))
+        return self._divisions[conditions]
+
+
+def _divide(conditions: Sequence[Match]) -> Division:
+    """Return the usual packets, and an example of each class that the conditions make."""
+    classes = [usual_class(protocol) for protocol in USUAL]
+    is_complete = True
+    protocols = _split_field(oxm.IP_PROTO, _terms_of(conditions, oxm.IP_PROTO), _OTHER_PROTOCOL)
+    for protocol in dict.fromkeys((*USUAL, *protocols.examples)):
+        usual = USUAL.get(protocol, {oxm.IP_DSCP: 0})
+        applying = [
+            tuple(term for term in condition if term[0] != oxm.IP_PROTO)
+            for condition in conditions
+            if _applies(condition, protocol, usual)
+        ]
+        splits = {
+            field: _split_field(field, _terms_of(applying, field), value)
+            for field, value in usual.items()
+        }
+        single = dict.fromkeys(_list_examples(applying, splits))
+        combined = list(islice(_combine(single), COMBINATIONS_MAX + 1))
+        is_complete = is_complete and len(combined) <= COMBINATIONS_MAX
+        others = {field: split.examples[0] for field, split in splits.items()}
+        for named in ((), *single, *combined):
+            values = others | dict(named)
+            is_reply = _may_be_reply(protocol, values, dict(named))
+            classes.append(PacketClass(protocol, tuple(values.items()), is_reply))
+    return Division(classes, is_complete)
+
+
+def _applies(condition: Match, protocol: int, fields: Mapping[int, int]) -> bool:
+    """Return whether some packet of a protocol, which has these fields, meets a condition."""
+    return all(
+        protocol & mask == value if field == oxm.IP_PROTO else field in fields
+        for field, value, mask in condition
+    )
+
+
+def _terms_of(conditions: Iterable[Match], field: int) -> Terms:
+    return frozenset(term[1:] for term in chain.from_iterable(conditions) if term[0] == field)
+
+
+class _Split(NamedTuple):
+    """The values of one field that stand for all. The first meets no term, if there is such a value."""
+
+    examples: Sequence[int]
+    meeting: Mapping[tuple[int, int], Sequence[int]]
+    """For each term, the examples that meet it."""
+
+
+@lru_cache(maxsize=256)
+def _split_field(field: int, terms: Terms, usual: int) -> _Split:
+    """Choose one value for each set of terms that a value of the field can meet, `usual` if possible."""
+    full = oxm.full_mask(field)
+    masks = sorted({mask for _, mask in terms})
+    exact = sorted(value for value, mask in terms if mask == full)
+    candidates: Iterable[int] = chain(range(usual, full + 1), range(usual))
+    if masks in ([], [full]):  # Without masks, all values that no entry names are alike.
+        candidates = chain(islice(candidates, len(exact) + 1), exact)
+    examples: dict[tuple[tuple[int, int], ...], int] = {}
+    for value in candidates:
+        met = tuple((value & mask, mask) for mask in masks if (value & mask, mask) in terms)
+        examples.setdefault(met, value)
+    meeting = defaultdict(list)
+    for met, value in examples.items():
+        for term in met:
+            meeting[term].append(value)
+    return _Split([examples[met] for met in sorted(examples)], dict(meeting))
+
+
+def _list_examples(conditions: Iterable[Match], splits: Mapping[int, _Split]) -> Iterator[Values]:
+    """Yield the ways to meet each condition, as values of the fields that it names."""
+    for condition in filter(None, conditions):
+        fields = [term[0] for term in condition]
+        for values in product(*(splits[term[0]].meeting.get(term[1:], ()) for term in condition)):
+            yield tuple(zip(fields, values, strict=True))
+    for field, split in splits.items():
+        # If every value meets some term, none of them can stand for the field being left alone.
+        if any(split.examples[0] in values for values in split.meeting.values()):
+            yield from (((field, value),) for value in split.examples)
+
+
+def _combine(single: Iterable[Values]) -> Iterator[Values]:
+    """Yield the further values with which a packet meets several conditions at once."""
+    queue = list(single)
+    known = set(queue)
+    by_fields: dict[frozenset[int], list[Values]] = defaultdict(list)
+    for values in queue:
+        by_fields[frozenset(dict(values))].append(values)
+    indexes: dict[tuple[frozenset[int], frozenset[int]], dict[Values, list[Values]]] = {}
+    for values in queue:
+        own = frozenset(dict(values))
+        for fields, group in by_fields.items():
+            if fields <= own or own <= fields:  # One of the two already is their combination.
+                continue
+            shared = fields & own
+            if (fields, shared) not in indexes:
+                indexes[fields, shared] = defaultdict(list)
+                for other in group:
+                    indexes[fields, shared][_select(other, shared)].append(other)
+            for other in indexes[fields, shared].get(_select(values, shared), ()):
+                merged = tuple(sorted({*values, *other}))
+                if merged not in known:
+                    known.add(merged)
+                    queue.append(merged)
+                    yield merged
+
+
+def _select(values: Values, fields: frozenset[int]) -> Values:
+    return tuple(item for item in values if item[0] in fields)
+
+
+def _may_be_reply(protocol: int, values: Mapping[int, int], named: Mapping[int, int]) -> bool:
+    """Return whether a packet is ICMP but no ping, or is named by a server's source or a client's port."""
+    if protocol == ICMP:
+        return values[oxm.ICMPV4_TYPE] != ECHO_REQUEST
+    if protocol not in _PORTS:
+        return False
+    source, destination = _PORTS[protocol]
+    is_from_server = source in named and named[source] != USUAL[protocol][source]
+    return is_from_server or values[destination] >= _EPHEMERAL_PORTS
