@@ -122,7 +122,7 @@ COLUMNS = {
         "fuzz my_cluster.py --seed 1 -j 1",
         "fuzz ./my_cluster.py --seed 1 -j 1 --no-minimize",
         "my_cluster_program.py",
-        ('"resend=true" in sys.argv', "True"),
+        ('sys.argv[-1] in ("resend", "resend=true")', "True"),
         retime=(
             "        try:\n",
             "        time.sleep(0.3)\n        print(len(batch), flush=True)\n        try:\n",
