@@ -16,12 +16,11 @@ from demi.core.invariant import Detail
 from demi.history.linearizability import Judgement
 from demi.history.operations import FAIL, INFO, OK, Operation, brief
 from demi.history.workloads.checker import Promises
-from demi.history.workloads.legacy import legacy_of
+from demi.history.workloads.legacy import NEWEST_VERSION, legacy_of
 from demi.history.workloads.sets import SetChecker
 
 _STATUSES = {FAIL: client_lines.FAILS, INFO: client_lines.UNKNOWN, OK: client_lines.OK}
 """If a value is added several times, the addition whose status comes last here counts."""
-_WORKLOAD_VERSION = 7
 
 
 class SetFinding(NamedTuple):
@@ -75,7 +74,7 @@ class GrowingSet:
     def _check_reads(self, final_reads: Sequence[Operation]) -> SetFinding:
         """Give each read a server of its own, since a history does not say which processes share one."""
         checker = SetChecker([str(read.call) for read in final_reads], Promises(fresh_reads=True))
-        checker.legacy = legacy_of(_WORKLOAD_VERSION)
+        checker.legacy = legacy_of(NEWEST_VERSION)
         for value, addition in self._additions.items():
             checker.begin(_make_call(addition, "add", [self._number(value)]))
         for read in self._reads:

@@ -19,7 +19,7 @@ from demi.authoring.workloads.client.rounds import (
     Steps,
     schedule_of,
 )
-from demi.core.clusters.client_lines import FAILS, READ, WRITE, server_of
+from demi.core.clusters.client_lines import FAILS, FIRST_VALUE, READ, WRITE, server_of
 
 BATCH_WRITES_PER_NODE = 3
 LOGS = "0", "1"
@@ -107,6 +107,17 @@ class AnyRegisters(RegisterKeys):
         self.do_work = True
 
 
+def has_zeros(turn: Round) -> bool:
+    """Maelstrom's values include 0, which a node can mistake for a missing field."""
+    return bool(schedule_of(turn).plan.get("model", 0) >= 6)
+
+
+def draw_value(turn: Round) -> int:
+    """Return a new value, with 0 in place of the run's first one."""
+    value = turn.new_value()
+    return 0 if value == FIRST_VALUE and has_zeros(turn) else value
+
+
 def generate_echoes(turn: Round) -> Steps:
     yield turn.call("echo", f"echo {turn.new_value()}")
 
@@ -121,7 +132,7 @@ def generate_broadcasts(turn: Round, write: str = "broadcast") -> Steps:
     if turn.request != WRITE:
         yield turn.call("read")
     if schedule_of(turn).recall(Elements).may_write(turn):
-        yield turn.call(write, turn.new_value())
+        yield turn.call(write, draw_value(turn))
 
 
 def generate_elements(turn: Round) -> Steps:
@@ -132,7 +143,7 @@ def generate_increments(turn: Round, deltas: Sequence[int] = (1, 2, 3, 4)) -> St
     if turn.request != WRITE:
         yield turn.call("read")
     if schedule_of(turn).recall(Sums).may_write(turn):
-        yield turn.call("add", turn.choice(deltas))
+        yield turn.call("add", turn.choice((*deltas, 0) if has_zeros(turn) else deltas))
 
 
 def generate_deltas(turn: Round) -> Steps:
@@ -164,7 +175,7 @@ def generate_key_values(turn: Round) -> Steps:
         old = turn.new_value() if turn.random() < 0.3 else read.value
         yield turn.call("cas", key, old, turn.new_value())
     else:
-        yield turn.call("write", keys.choose_written(turn, key), turn.new_value())
+        yield turn.call("write", keys.choose_written(turn, key), draw_value(turn))
     if read.is_ok:
         yield from keys.reread(turn)
 

@@ -22,14 +22,12 @@ from demi.core.clusters.guarantees import Guarantee
 from demi.core.clusters.operations import Call
 from demi.core.invariant import Detail
 from demi.history import operations as history
-from demi.history.invariants import LIST_APPEND, RW_REGISTER, find_anomalies
+from demi.history.invariants import LIST_APPEND, RW_REGISTER, find_anomalies, find_fractured_reads
 from demi.history.workloads.checker import Promises
 from demi.history.workloads.ledger import EVENT_TYPES, Ledger
 from demi.history.workloads.registers import RegisterChecker
 from demi.history.workloads.sets import SetChecker
 from demi.history.workloads.transactions import TransactionChecker, describe_anomaly
-
-READ_UNCOMMITTED = "read-uncommitted"
 
 
 class _Nodes(Ledger):
@@ -370,13 +368,13 @@ class RegisterTransactions(_Nodes):
 
     def judge(self, call: Call) -> Detail | None:
         self._record(call, EVENT_TYPES[call.status], call.result)
-        is_uncommitted = self.promises.level == READ_UNCOMMITTED
-        level = "read-committed" if is_uncommitted else self.promises.level
         transactions = history.pair(self._events)
-        for anomaly in find_anomalies(transactions, level, self.workload):
-            if not (is_uncommitted and anomaly.name.startswith("G1")):
-                return describe_anomaly(anomaly, transactions, self._transactions, self.legacy)
-        return None
+        anomalies = find_anomalies(transactions, self.promises.level, self.workload)
+        if not anomalies and self.model >= 6 and self.workload == RW_REGISTER:
+            anomalies = find_fractured_reads(transactions, self.promises.level)
+        if not anomalies:
+            return None
+        return describe_anomaly(anomalies[0], transactions, self._transactions, self.legacy)
 
     def _record(self, call: Call, kind: str, steps: object) -> None:
         self._transactions[len(self._events)] = call

@@ -1,6 +1,7 @@
 """A Maelstrom node for every workload, which keeps its state in `lin-kv`: `maelstrom_node.py [local]`.
 
 With `local`, each node keeps the state to itself, which breaks every workload that has any.
+With `drops-zero`, it acknowledges a write of 0 without storing it.
 """
 
 import itertools
@@ -33,6 +34,8 @@ def transact(state, steps):
 
 def apply(state, body):
     kind, key = body["type"], str(body.get("key"))
+    if "drops-zero" in sys.argv and 0 in (body.get("value"), body.get("message")):
+        return {}
     if kind == "cas" and state.get(key) != body["from"]:
         return {"type": "error", "code": 22}
     if kind in ("write", "cas"):
