@@ -40,6 +40,7 @@ from demi.core.errors import TargetError, nearest, user_frame, user_line
 from demi.core.events import External, Item
 from demi.core.flags import parses_flags
 from demi.core.invariant import Invariant, View
+from demi.core.quoting import visible
 from demi.core.target import (
     EPISODES,
     HANG_LIMIT,
@@ -114,11 +115,9 @@ class TargetBuilder:
         `adapter` builds the target's kind of world, and `models` are the models that may replace its
         services.
         """
-        if not isinstance(name, str) or not name.isprintable() or not name:
+        if problem := describe_wrong_name(name):
             raise TargetError(
-                f"the name of a target must be a non-empty string, not {name!r}"[:200],
-                where=user_line(),
-                remedy=f'as in demi.{adapter.what}("bank", ...)',
+                problem, where=user_line(), remedy=f'as in demi.{adapter.what}("bank", ...)'
             )
         self.name = name
         self._place = user_line()
@@ -708,6 +707,16 @@ class TargetBuilder:
                     remedy=nearest(str(name), self._adapter.names),
                 )
         return tuple(nodes) or tuple(self._adapter.names)
+
+
+def describe_wrong_name(name: object) -> str:
+    """Return why a target cannot have this name, or "" if it can."""
+    if not isinstance(name, str) or not name:
+        return f"the name of a target must be a non-empty string, not {name!r}"[:200]
+    # The joiners inside an emoji are not printable by themselves, but are part of what is seen.
+    if not name.isprintable() and visible(name) != name:
+        return f"the name of a target cannot have invisible characters, as {name!r} has"[:200]
+    return ""
 
 
 def offer_history(target: TargetBuilder, read_ledger: Callable[[View], Ledger]) -> None:

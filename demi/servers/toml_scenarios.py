@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any
 
 from demi.authoring import faults
+from demi.core.clusters.wait_lengths import check_wait_length
 from demi.core.errors import TargetError, nearest
 from demi.core.events import External
 from demi.faults.arguments import declared_name
@@ -26,10 +27,10 @@ _TEXT = re.compile(r""""(?:\\.|[^"\\])*"|'[^']*'|#.*""")
 """A string or a comment."""
 _WITHOUT_VALUE = "recovery", "actions_end", "rest_clients"
 _LIMITS = "within", "required"
+_WAITS = "seconds", "age", "steps"
+_NODE_OPTIONS = "on", "node", "sender", "receiver"
 _OPTIONS: Mapping[str, Sequence[str]] = {
-    **dict.fromkeys(
-        (*_FAULTS, *_REPAIRS, "isolate", "seconds", "age", "steps", *_WITHOUT_VALUE), ()
-    ),
+    **dict.fromkeys((*_FAULTS, *_REPAIRS, "isolate", *_WAITS, *_WITHOUT_VALUE), ()),
     "cut": ("one_way", "silent"),
     "send_signal": ("signal",),
     "action": ("on",),
@@ -52,15 +53,21 @@ def find_step_lines(lines: Sequence[str], first: int) -> list[int]:
 
 
 def read_scenario(
-    steps: object, place: str, step_places: Sequence[str] = ()
+    steps: object, place: str, step_places: Sequence[str] = (), nodes: Sequence[str] = ()
 ) -> Callable[[Any], Iterator[object]]:
-    """Return the generator function of some steps. Raise TargetError if one has the wrong shape."""
+    """Return the generator function of some steps. Raise TargetError if one is wrong for these nodes."""
     if not (isinstance(steps, list) and steps and all(isinstance(step, dict) for step in steps)):
         remedy = 'as in incident = [{crash = "leader"}, {seconds = [5, 20]}, {restart = "leader"}]'
         raise TargetError("a scenario is a list of steps", where=place, remedy=remedy)
     places = [*step_places, *[place] * len(steps)][: len(steps)]
     places = [f"{own}, step {number}" for number, own in enumerate(places, 1)]
     verbs = [*map(_find_verb, steps, places)]
+    for verb, step, step_place in zip(verbs, steps, places, strict=True):
+        try:
+            _check_nodes(verb, step, nodes)
+            _check_durations(verb, step)
+        except TargetError as error:
+            raise TargetError(error.what, where=step_place, remedy=error.remedy) from None
 
     def scenario(run: Any) -> Iterator[object]:
         reader = _StepReader(run)
@@ -83,6 +90,35 @@ def _find_verb(step: Mapping[str, object], place: str) -> str:
     return verb
 
 
+def _list_values(value: Any) -> list[Any]:
+    return value if isinstance(value, list) else [value]
+
+
+def _check_nodes(verb: str, step: Mapping[str, Any], nodes: Sequence[str]) -> None:
+    # An empty option leaves the choice of the node to the step.
+    names = [step[key] for key in _NODE_OPTIONS if step.get(key, "") != ""]
+    if verb == "election":
+        names.append(step[verb])
+    elif verb in (*_FAULTS, *_REPAIRS, "isolate", "cut") and _list_values(step[verb]) != ["all"]:
+        names += _list_values(step[verb])
+    known = *nodes, *ROLES
+    for name in names:
+        if name not in known:
+            what = f"the target has no node called {name!r}"[:200]
+            raise TargetError(what, remedy=nearest(str(name), known))
+
+
+def _check_durations(verb: str, step: Mapping[str, Any]) -> None:
+    if "within" in step:
+        check_wait_length(step["within"], step["within"], "seconds = [10, 60] or within = 30")
+    if verb in _WAITS:
+        bounds = _list_values(step[verb])
+        if len(bounds) not in (1, 2):
+            remedy = "give a number, or the least and the most"
+            raise TargetError(f"{verb} = {step[verb]!r}"[:200], remedy=remedy)
+        check_wait_length(bounds[0], bounds[-1], f"{verb} = [10, 60]")
+
+
 class _StepReader:
     """Resolves the roles of one run. A repair of a role goes to the servers that got a fault in that role."""
 
@@ -93,7 +129,7 @@ class _StepReader:
 
     def read(self, verb: str, value: Any, options: dict[str, Any]) -> object:
         run = self._run
-        values = value if isinstance(value, list) else [value]
+        values = _list_values(value)
         if verb in _REPAIRS:
             return self._list_repairs(verb, values)
         if verb in (*_FAULTS, "isolate", "cut"):
@@ -109,10 +145,6 @@ class _StepReader:
                 key: one if key in _LIMITS else self._resolve(one) for key, one in options.items()
             }
             return getattr(run, verb)(value, **named)
-        if len(values) not in (1, 2):
-            raise TargetError(
-                f"{verb} = {value!r}", remedy="give a number, or the least and the most"
-            )
         return getattr(run, verb)() if verb in _WITHOUT_VALUE else getattr(run, verb)(*values)
 
     def _read_client_step(self, verb: str, value: Any, options: dict[str, Any]) -> object:
@@ -121,7 +153,7 @@ class _StepReader:
             return self._run.election(old[-1], **options)
         given = options.pop("arguments", [])
         on = self._resolve(options.pop("on", ""))
-        arguments = self._fill_values(given if isinstance(given, list) else [given])
+        arguments = self._fill_values(_list_values(given))
         return self._run.operation(value, *arguments, on=on, **options)
 
     def _fill_values(self, argument: Any) -> Any:
@@ -165,11 +197,9 @@ class _StepReader:
     def _list_victims(self, name: Any) -> list[Any]:
         return [name] if name in self._run.servers else self._victims.get(str(name), [name])
 
-    def _resolve(self, name: object) -> str:
+    def _resolve(self, name: str) -> str:
         """Return the server with a name or a role. A role prefers one that has not had a fault."""
         run = self._run
-        if not isinstance(name, str):
-            raise TargetError(f"{name!r} is not a server", remedy=f"give a name, or one of {ROLES}")
         if name in run.servers or name not in ROLES:
             return name
         if name in ("leader", "actor", "source"):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import sys
 import time
 from collections.abc import Sequence
 from contextlib import suppress
@@ -52,6 +53,9 @@ FREE_TIMERS = "free"
 
 def trace_path(settings: Settings, name: str) -> Path:
     """Return the path of a trace in the output directory. Unsafe characters become `_`."""
+    # Under an ASCII locale, a file name cannot have accents.
+    encoding = sys.getfilesystemencoding()
+    name = name.encode(encoding, "replace").decode(encoding)
     return Path(settings.out) / (re.sub(r"[^\w.-]", "_", name) + ".jsonl")
 
 
