@@ -441,9 +441,11 @@ class OutcomeExploration:
         return hashlib.blake2b(repr(facts).encode(), digest_size=8).hexdigest()
 
     def _resume(self, saved: _Saved) -> None:
+        if saved.version != VERSION:  # Its runs were judged by other rules, and are made again.
+            return
         if saved.seed != self._seed or saved.program != self._digest_program():
             raise _make_changed_error()
-        self._saved = saved.groups if saved.version == VERSION else {}
+        self._saved = saved.groups
 
     def save(self, path: Path) -> None:
         write(path, self.encode())
