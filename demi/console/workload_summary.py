@@ -88,7 +88,7 @@ def _list_some(names: Sequence[str], number: int) -> str:
 
 def _has_elections(record: Exercise) -> bool:
     """Only a cluster that has had chains is known to elect. In any other, routine work may look like that."""
-    return bool(record.elections) and CHAIN.name in record.tactics
+    return bool(record.elections.get("seen")) and CHAIN.name in record.tactics
 
 
 def _describe_elections(record: Exercise) -> Iterator[Line]:

@@ -183,4 +183,5 @@ def test_a_cluster_without_a_failover_gets_no_chain(tmp_path):
     cluster = SmallCluster(tmp_path)
     cluster.write_target(faults=["crash", "cut"], endpoints=["n1"])
     assert cluster.fuzz("-n 3") == 0
-    assert "chain" not in cluster.text and "elections" not in cluster.text
+    activity = cluster.last("summary")["activity"]
+    assert "chain" not in cluster.text and "faults during elections" in str(activity["left_out"])
