@@ -5,6 +5,7 @@ import random
 import pytest
 
 from demi.core.clusters.operations import Call
+from demi.core.invariant import list_names_of_read, same_bug
 from demi.history.workloads.expiry import Expiry
 from demi.history.workloads.old_values import MissingValues
 
@@ -127,3 +128,11 @@ def test_a_key_is_lost_after_all_once_an_older_one_is_returned():
     assert keys.read("k5004", 21) == []
     assert keys.read("k5004", 30) == ["k5003"]
     assert not keys.is_excused("k5003", 31)
+
+
+def test_the_names_of_a_wrong_read_match_each_other_and_no_loss():
+    names = list_names_of_read("Linearizability/register/stale read")
+    assert {*names} == {*list_names_of_read("Linearizability/register")} and len(names) == 3
+    assert all(same_bug(first, second) for first in names for second in names)
+    assert not any(same_bug(name, "Linearizability/never read/hang") for name in names)
+    assert list_names_of_read("Linearizability/never read/hang") == ()
