@@ -138,7 +138,7 @@ ELSEWHERE = {
         "targets/sdn/test_cases.py::test_without_the_defect_nothing_breaks",
     ),
 }
-NO_CHECKS = {"services_ready", "database", "register", "kv", "queue", "set", "counter"}
+NO_CHECKS = {"services_ready", "database", "register", "kv", "queue", "set", "counter", "lock"}
 """These are named like invariants: the wait for a start, and the models of histories."""
 
 
