@@ -137,11 +137,10 @@ def test_a_chain_is_minimized_to_a_few_moves_and_told_in_roles(store):
 
 @pytest.mark.slow
 @pytest.mark.needs("ptrace", "go")
-def test_one_long_fault_replaces_a_chain_whose_failure_needs_no_more(store, monkeypatch):
+def test_one_long_fault_replaces_a_chain_whose_failure_needs_no_more(store):
     """The chains of version 7 begin with that very fault, which leaves nothing to replace."""
-    monkeypatch.delitem(ENVIRONMENT, "DEMI_TACTICS")
     options = (
-        "--seed 8003 -n 1 -j 1 --no-coverage --set mistake=local_reads --set workload_version=6"
+        "--seed 8101 -n 1 -j 1 --no-coverage --set mistake=local_reads --set workload_version=6"
     )
     assert store.demi(f"fuzz target.py:checked {options}") == 1
     (original,) = store.folder.glob("traces/kv-*[0-9a-f].jsonl")

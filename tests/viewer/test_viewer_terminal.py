@@ -160,7 +160,8 @@ def test_a_cluster_opens_with_its_chart_whose_cursor_follows_the_step(
     terminal = Terminal("view", ROOT / "tests/viewer/findings/jetstream.jsonl.gz", size=size)
     terminal.wait_for("An acknowledged write is lost: 700009")
     terminal.send("g")
-    terminal.wait_for("5.2 s  ")
+    # The small pane has no room for the first election beside the failing request.
+    terminal.wait_for("8.2 s  " if size == (80, 24) else "5.2 s  ")
     terminal.send("q")
     assert terminal.end() == 0
     for part in "▼", "█ leads", "n2 (leader) is paused", "n1 read(): - 700009":
