@@ -17,6 +17,7 @@ import traceback
 from dataclasses import dataclass
 
 from demi import __version__
+from demi.cli.interrupts import handle_interrupts
 from demi.confinement.channel import call_outside
 from demi.confinement.scope import own_process
 from demi.console.messages import command, failure
@@ -250,13 +251,8 @@ YOUNG_OBJECTS = 20_000
 
 
 def run() -> None:
-    """Run the `demi` command or `python -m demi`.
-
-    SIGTERM and SIGHUP are treated like Ctrl-C, so that what was found is kept.
-    """
-    for number in (signal.SIGTERM, signal.SIGHUP):
-        if signal.getsignal(number) is signal.SIG_DFL:  # nohup ignores it on purpose
-            signal.signal(number, signal.default_int_handler)
+    """Run the `demi` command or `python -m demi`."""
+    handle_interrupts()
     gc.set_threshold(YOUNG_OBJECTS)
     own_process()
     orphans.allow_adoption()

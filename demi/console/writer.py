@@ -252,7 +252,8 @@ def layout(line: Line, colored: bool = False) -> list[str]:
         ) or [""]
     if colored and line.head:
         head = paint(line.head, line.style) + " " * (len(head) - len(line.head))
-    return [(head + rows[0]).rstrip(), *(" " * HEAD * bool(line.room) + row for row in rows[1:])]
+    indent = " " * max(HEAD, line.room) if line.room else ""
+    return [(head + rows[0]).rstrip(), *(indent + row for row in rows[1:])]
 
 
 def format_lines(lines: Sequence[Line]) -> str:

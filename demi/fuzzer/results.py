@@ -211,6 +211,8 @@ class HuntProgress:
     """The violating runs below which all runs have now been made. Each is reported once."""
     seen: tuple[SeenRun, ...] = ()
     """The failures of runs that have not ended yet."""
+    settled_runs: int = 0
+    """How many runs have been made without a gap."""
 
 
 @dataclass(frozen=True, slots=True)

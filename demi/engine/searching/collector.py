@@ -7,6 +7,7 @@ from collections.abc import Callable, Generator, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
+from math import inf
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -29,6 +30,7 @@ from demi.engine.events import (
     ViolationSeen,
 )
 from demi.engine.prepare import HuntJob
+from demi.engine.searching.deferred import DeferredFailures, SavedRun
 from demi.fuzzer.results import (
     Advisory,
     FoundRun,
@@ -49,7 +51,8 @@ MAX_MINIMIZED_ADVISORIES = 3
 
 POSTPONED_EVENTS = 2000
 """A possible violation in so long a run of a cluster is minimized only after the search. That can take
-minutes, in which the runs could have found a certain one. The number is a guess."""
+minutes, in which the runs could have found a certain one. With `--each`, a certain one waits too, for some
+runs. The number is a guess."""
 
 MAX_WAITING_RUNS = 100
 """So many runs with a reported symptom are kept for the end of a search. Further ones are only counted."""
@@ -93,7 +96,7 @@ class FindingCollector:
         self._listener = listener
         self._already_minimal = driver_for(job.subject.target).minimizes_findings
         self.counted: list[FoundRun] = []
-        self._postponed: list[tuple[FoundRun, Path, Trace]] = []
+        self._postponed: list[SavedRun] = []
         self.findings: list[MinimizedViolation] = []
         self.advisories: list[MinimizedViolation] = []
         self.known: list[FindingMatch] = []
@@ -108,11 +111,18 @@ class FindingCollector:
         self._saved_early: dict[tuple[int, int], tuple[Path, Trace]] = {}
         self._odd_runs: list[RefusedRuns] = []
         self._waiting: list[FoundRun] = []
+        self._deferred = DeferredFailures(job)
+
+    @property
+    def failures(self) -> tuple[FoundRun, ...]:
+        """The runs that fail the search, including those that wait for the minimizer."""
+        return *self.counted, *(saved.found for saved in self._deferred.saved)
 
     def receive(self, runs: Sequence[FoundRun]) -> Generator[HuntEvent]:
         """Deal with violating runs while the search goes on."""
         for found in runs:
             if self.job.plan.streams_failures:
+                yield from self.process_due(found.number)
                 yield from self._handle([] if self._lets_wait(found) else [found], [])
             elif self.job.plan.fails(found.violation) and not self._already_minimal:
                 with suppress(DemiError):  # `collect` meets it again, and reports it.
@@ -162,12 +172,21 @@ class FindingCollector:
         return self._update(result, advisories)
 
     def process_waiting(self, result: HuntResult) -> Generator[HuntEvent, None, HuntResult]:
-        """Examine the runs that have waited because their symptom was reported. Ctrl-C only counts them."""
-        if not self._waiting:
+        """Minimize the deferred failures, and examine the runs that have waited because their symptom was
+        reported. After Ctrl-C, the first are reported as they are, and the second only counted.
+        """
+        self._deferred.close()
+        if not (self._waiting or self._deferred.saved):
             return result
+        yield from self.process_due(inf)
         while self._waiting:
             yield from self._handle([self._waiting.pop(0)], [])
         return self._update(result, result.advisories)
+
+    def process_due(self, runs_made: float) -> Generator[HuntEvent]:
+        """Minimize and report the deferred failures whose turn has come after so many runs."""
+        while (saved := self._deferred.take_due(runs_made)) is not None:
+            yield from self._report(saved, [], time.monotonic())
 
     def _handle(self, new: Sequence[FoundRun], advisories: list[Advisory]) -> Generator[HuntEvent]:
         """Save some violating runs, and then process them. Those that do not fail go to `advisories`."""
@@ -189,7 +208,7 @@ class FindingCollector:
             try:
                 is_saved = found.id in self._saved_early
                 path, trace = self._saved_early.pop(found.id) if is_saved else self._record(found)
-                saved.append((_as_recorded(found, trace), path, trace))
+                saved.append(SavedRun(_as_recorded(found, trace), path, trace))
             except DemiError as error:
                 if self._is_odd(error):
                     self._odd_runs.append(RefusedRuns(error, 1, found.number))
@@ -203,25 +222,50 @@ class FindingCollector:
                     advisories.append(Advisory(found))
                     self.skipped += 1
                     yield from self._emit(AdvisoryReported(self.job, Advisory(found), None))
-        for found, path, trace in saved:
-            if self._postpone(found, path, trace):
-                advisories.append(Advisory(found))
-                continue
-            finding = self._process(path, trace, minimize=True)
-            event = self._classify(found, finding)
-            seconds = time.monotonic() - began
-            began = time.monotonic()
-            if self._triage and (isinstance(event, KnownFindingSkipped) or finding.is_unsorted):
-                self._triage.charge(seconds, was_minimized=finding.report is not None)
-            else:
-                self.new_seconds += seconds
-            advisories += [event.advisory] if isinstance(event, AdvisoryReported) else []
-            yield from self._emit(event)
+        for run in saved:
+            if self._postpone(run):
+                advisories.append(Advisory(run.found))
+            elif not self._defer(run):
+                yield from self._report(run, advisories, began)
+                began = time.monotonic()
+
+    def _report(
+        self, saved: SavedRun, advisories: list[Advisory], began: float
+    ) -> Generator[HuntEvent]:
+        """Minimize and report a saved run, and account for the time since `began`."""
+        finding = self._process(saved.path, saved.trace, minimize=True)
+        event = self._classify(saved.found, finding)
+        seconds = time.monotonic() - began
+        if self._triage and (isinstance(event, KnownFindingSkipped) or finding.is_unsorted):
+            self._triage.charge(seconds, was_minimized=finding.report is not None)
+        else:
+            self.new_seconds += seconds
+        advisories += [event.advisory] if isinstance(event, AdvisoryReported) else []
+        yield from self._emit(event)
+
+    def _defer(self, saved: SavedRun) -> bool:
+        """Let further runs precede the minimizer if a failure is long, and return whether they will."""
+        is_costly = len(saved.trace) >= POSTPONED_EVENTS and not self.interrupted
+        is_last = saved.found.number + 1 >= self.job.runs
+        if is_last or not (is_costly and self.job.plan.fails(saved.found.violation)):
+            return False
+        if not (due := self._deferred.add(saved)):
+            return False
+        text = (
+            f"{saved.found.violation.fingerprint} repeats, and is saved as {saved.path};"
+            f" it is minimized and reported after run {due}"
+        )
+        self._listener(Notice(text, "confirmed", data={"saved": str(saved.path)}))
+        return True
 
     def _lets_wait(self, found: FoundRun) -> bool:
         """Put a run with a reported symptom aside, and return whether this is one."""
         is_costly = self.job.minimize and self.job.plan.fails(found.violation)
-        if not (is_costly and self._triage is not None and self._triage.can_wait(found)):
+        if self._deferred.has_symptom(found.violation):
+            if len(self._waiting) >= MAX_WAITING_RUNS:
+                self.uncompared.append(replace(found, schedule=None, draft=None))
+                return True
+        elif not (is_costly and self._triage is not None and self._triage.can_wait(found)):
             return False
         if len(self._waiting) < MAX_WAITING_RUNS:
             self._waiting.append(found)
@@ -242,8 +286,9 @@ class FindingCollector:
         is_of_run = isinstance(error, DivergenceError | TargetError | ContractError)
         return is_of_run and self._triage is not None and self.job.new_only
 
-    def _postpone(self, found: FoundRun, path: Path, trace: Trace) -> bool:
+    def _postpone(self, saved: SavedRun) -> bool:
         """Postpone a possible violation that is costly to minimize, and return whether this is one."""
+        found, path, trace = saved
         job = self.job
         violation = found.violation
         is_costly = (
@@ -255,7 +300,7 @@ class FindingCollector:
             or job.plan.fails(violation)
         ):
             return False
-        self._postponed.append((found, path, trace))
+        self._postponed.append(saved)
         self.skipped += 1
         text = (
             f"{path}; it is only possible, so the search goes on, and minimizes it if no run fails"

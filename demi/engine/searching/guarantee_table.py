@@ -117,7 +117,7 @@ def _find_obstacle(
         "" if runs else _find_missing_declaration(finished, declared, row)
     ):
         return reason
-    if result.interrupted or finished.errors:
+    if finished.errors or (result.interrupted and not finished.has_complete_evidence):
         passed = f"{plural(runs, 'run')} passed, but " if runs else ""
         return f"{passed}the search was cut short"
     if result.found and not finished.job.plan.each:

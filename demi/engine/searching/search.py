@@ -14,6 +14,7 @@ from collections.abc import Callable, Generator, Mapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass, replace
 from functools import partial
+from math import inf
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Protocol
 
@@ -57,6 +58,11 @@ if TYPE_CHECKING:
 
 MAX_KNOWN_FINDINGS = 20
 """Without a time limit, a search skips at most this many known findings: each must be minimized."""
+
+CONTROL_AFTER_INTERRUPT = (
+    "one more run tests whether the checks would notice a loss, which the table of guarantees needs;"
+    " press Ctrl-C again to skip it"
+)
 
 MIN_SECONDS = 0.001
 """Stands for a time limit that has run out, since 0 means that there is none."""
@@ -109,6 +115,8 @@ class HuntFinished:
     """The findings that seemed fixed, and have failed their recheck before a nightly search."""
     guarantees: tuple[GuaranteeRow, ...] = ()
     """The table of a workload's guarantees."""
+    has_complete_evidence: bool = False
+    """Whether the record of the runs was completed, which for a workload includes its control."""
 
     def raise_error(self) -> None:
         """Raise the first error, if there was one. Everything else has been saved by now."""
@@ -188,21 +196,13 @@ def hunt(
                 assumptions.limit(rest, result), memory, earlier, collector, share
             )
         except DemiError:
+            yield from collector.process_due(inf)
             yield from collector.process_postponed(result, minimize=False)
             raise
     result = yield from collector.process_waiting(result)
     result = yield from collector.process_postponed(result, minimize=not collector.findings)
     yield from collector.report_advisories(result)
-    # A search that goes on after its failures also says which guarantees have held, and that needs evidence.
-    claims_held = job.plan.each and bool(result.activity.guarantees_held)
-    if not (collector.errors or collector.interrupted) and (claims_held or not result.found):
-        record = result.activity
-        if result.found:
-            record = replace(record, reached={*record.reached, ANY_PASS})
-        try:
-            result = replace(result, activity=complete_record(job.subject, job.plan, record))
-        except KeyboardInterrupt:
-            collector.interrupted = True
+    result, is_complete = _complete_evidence(job, result, collector, listener)
     return HuntFinished(
         job,
         replace(
@@ -220,7 +220,31 @@ def hunt(
         unsorted=tuple(collector.unsorted),
         known_seconds=triage.seconds if triage else 0.0,
         new_seconds=collector.new_seconds,
+        has_complete_evidence=is_complete,
     )
+
+
+def _complete_evidence(
+    job: HuntJob, result: HuntResult, collector: FindingCollector, listener: Listener
+) -> tuple[HuntResult, bool]:
+    """Add the control and what else a pass needs, and return whether that was done."""
+    # A search that goes on after its failures also says which guarantees have held, and that needs evidence.
+    claims_held = job.plan.each and bool(result.activity.guarantees_held)
+    if collector.errors or (result.found and not claims_held):
+        return result, False
+    if collector.interrupted:
+        # Few people wait for the default number of runs, so Ctrl-C is the usual end of such a search.
+        if not claims_held or job.new_only:
+            return result, False
+        listener(Notice(CONTROL_AFTER_INTERRUPT, is_warning=True))
+    record = result.activity
+    if result.found:
+        record = replace(record, reached={*record.reached, ANY_PASS})
+    try:
+        return replace(result, activity=complete_record(job.subject, job.plan, record)), True
+    except KeyboardInterrupt:
+        collector.interrupted = True
+        return result, False
 
 
 def _make_share(job: HuntJob) -> Share | None:
@@ -282,7 +306,7 @@ def _make_runs(
     def save_checkpoint(state: HuntResult) -> None:
         assert memory is not None
         if collector is not None and job.plan.streams_failures:
-            state = replace(state, found=tuple(collector.counted))
+            state = replace(state, found=collector.failures)
         memory.save_checkpoint(state)
 
     runs = search(
@@ -322,6 +346,7 @@ def _hand_over(
                 collector.interrupted = True
             try:
                 yield from collector.receive(progress.settled)
+                yield from collector.process_due(progress.settled_runs)
             except KeyboardInterrupt:  # It has come between the collector's guarded stages.
                 collector.interrupted = True
             progress = runs.throw(KeyboardInterrupt) if collector.interrupted else next(runs)

@@ -1,6 +1,7 @@
 """The table of guarantees, and runs that go on after a violation, on one server with known defects."""
 
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -94,25 +95,36 @@ def test_later_runs_let_the_servers_settle_after_a_failure_without_a_fault(tmp_p
     assert project.table()["recovery"]["runs"] == 3
 
 
-def test_ctrl_c_saves_an_outage_that_is_still_being_followed(tmp_path):
-    Registers(tmp_path, "stuck", "faults=['crash'], recovery=3000, timeout=1")
-    source = (tmp_path / "target.py").read_text()
-    # Without a stated limit, demi speaks up after ten seconds. The run must then take long enough.
-    (tmp_path / "target.py").write_text(source.replace("recovery=3000", "period=0.02"))
-    words = "fuzz target.py --scenario restart -n 1 -j 1 --seed 0 --no-minimize --no-coverage"
+def interrupt(folder, options, beginning):
+    """Press Ctrl-C at a line that begins so. Return the output up to there, the rest, and the exit code."""
+    words = f"fuzz target.py --scenario restart -j 1 --seed 0 --no-coverage {options}"
     with subprocess.Popen(
         [sys.executable, "-m", "demi", *words.split()],
-        cwd=tmp_path,
+        cwd=folder,
         env=ENVIRONMENT | {"COLUMNS": "400"},
         text=True,
         start_new_session=True,
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
     ) as process:
-        seen = next(line for line in process.stdout if line.startswith("seen"))
+        earlier = ""
+        for line in process.stdout:
+            earlier += line
+            if line.startswith(beginning):
+                break
         os.killpg(process.pid, signal.SIGINT)  # A terminal signals the whole group.
-        rest = process.communicate()[0]
-    print(seen, rest)
+        rest = process.stdout.read()
+    print(earlier, rest)
+    return earlier, rest, process.returncode
+
+
+def test_ctrl_c_saves_an_outage_that_is_still_being_followed(tmp_path):
+    Registers(tmp_path, "stuck", "faults=['crash'], recovery=3000, timeout=1")
+    source = (tmp_path / "target.py").read_text()
+    # Without a stated limit, demi speaks up after ten seconds. The run must then take long enough.
+    (tmp_path / "target.py").write_text(source.replace("recovery=3000", "period=0.02"))
+    earlier, rest, _ = interrupt(tmp_path, "-n 1 --no-minimize", "seen")
+    seen = earlier.splitlines()[-1]
     assert "unconfirmed" in seen and "n1 does not serve" in seen
     assert "the table was not reopened" in seen + rest
     (path,) = tmp_path.glob("traces/*.jsonl")
@@ -125,3 +137,38 @@ def test_the_runs_go_on_before_a_reported_symptom_is_examined_again(tmp_path):
     assert project.table()["fresh_reads"]["findings"] == [1]
     assert project.table()["fresh_reads"]["runs"] == 3
     assert project.last("summary")["uncompared"] == []
+
+
+_DEFER_EVERY_FAILURE = """
+import sys
+
+if "demi.cli.main" in sys.modules:  # The client imports this file too.
+    from demi.engine.searching import collector
+
+    collector.POSTPONED_EVENTS = 1
+"""
+
+
+def defer_every_failure(folder):
+    with (folder / "target.py").open("a") as target:
+        target.write(_DEFER_EVERY_FAILURE)
+
+
+def test_each_failure_is_confirmed_before_a_long_one_is_minimized(tmp_path):
+    Registers(tmp_path, "stale loses")
+    defer_every_failure(tmp_path)
+    earlier, rest, _ = interrupt(tmp_path, "--each -n 2", "VIOLATED")
+    assert len(re.findall(r"(?m)^confirmed ", earlier)) == 2
+    assert list(tmp_path.glob("traces/*.min.jsonl"))
+    assert re.search(r"reads are fresh +broken: finding \d\n", rest)
+    assert re.search(r"acknowledged writes survive +broken: finding \d\n", rest)
+
+
+def test_ctrl_c_reports_a_deferred_failure_and_says_what_has_held(tmp_path):
+    Registers(tmp_path, "stale")
+    defer_every_failure(tmp_path)
+    earlier, rest, code = interrupt(tmp_path, "--each", "confirmed")
+    assert "after run 21" in " ".join((earlier + rest).split()) and code == 130
+    assert "VIOLATED A stale read" in rest and "Ctrl-C again to skip" in rest
+    assert re.search(r"reads are fresh +broken: finding 1\n", rest)
+    assert re.search(r"acknowledged writes survive +held in \d+ run", rest)
