@@ -72,6 +72,12 @@ _EARLY_PLANS = 6
 _SECOND_OPINIONS = 12
 """A test that fails by default gets so many other schedules before demi doubts its own machine."""
 _CHANCE_BITS = 31
+_LONG_SECONDS = 0.1
+_LONG_CALLS = 1000
+"""A Go test is long if it exceeds either. Both are guesses at where a survey misses most of a test."""
+_OPENING_SHARE = 0.4
+_MAX_OPENING_RUNS = 300
+"""A long Go test begins with runs without holds. So many miss a failure rate of 1 % once in 20 searches."""
 _HANG_CALLS = 20_000
 """A test that polls may make this many system calls before a hang is reported."""
 _NO_MEMORY = re.compile(r"MemoryError|out of memory|allocate memory|bad_alloc|start new thread")
@@ -227,7 +233,12 @@ class HoldSearch:
         self._runner.prepare(result.test, max(self._cpu_limit, _FIXTURES_CPU_SECONDS))
         cpu_of_fixtures = self._cpu_used()
         survey = Survey()
-        first = self._run_default(survey)
+        # The survey of a Go test comes later, since it can cost as much as many runs.
+        is_go = self._world.program.harness is Harness.GO
+        first = self._run_default(None if is_go else survey)
+        cpu_of_run = self._cpu_used() - cpu_of_fixtures
+        if is_go:
+            cpu_of_run = max(cpu_of_run, self._open_go_search(first, survey, cpu_of_run))
         self._visits = survey.visits
         outcome = first.outcome
         if self._world.program.harness is Harness.RUST:
@@ -236,7 +247,7 @@ class HoldSearch:
                 *dropwhile(lambda one: one.place.function.endswith("::main"), self._visits)
             ]
         if outcome.ending is Ending.PASSED:
-            self._search(first, survey, self._cpu_used() - cpu_of_fixtures)
+            self._search(first, survey, cpu_of_run)
         elif outcome.ending is Ending.SKIPPED:
             result.status = Status.SKIPPED
             result.reason = outcome.summary
@@ -282,7 +293,7 @@ class HoldSearch:
             if survey is not None:
                 survey.visits.clear()
 
-    def _run_default(self, survey: Survey) -> Run:
+    def _run_default(self, survey: Survey | None) -> Run:
         """Run the test without holds, and learn which goroutines it always leaves behind."""
         self._result.runs = 1
         run = self._run(HoldSchedule(), survey)
@@ -307,6 +318,37 @@ class HoldSearch:
         if has_vanished and not self._run(HoldSchedule(), Survey()).outcome.is_failure:
             self._result.unconfirmed.append(run.outcome.summary)
         return recorded
+
+    def _open_go_search(self, first: Run, survey: Survey, cpu_seconds: float) -> float:
+        """Try other random numbers if a Go test is long, and then survey it if any hold is still to come.
+
+        Return the processor time of the survey.
+        """
+        limits = self._limits
+        cpu_limit = self._cpu_limit
+        has_passed = first.outcome.ending is Ending.PASSED
+        is_long = first.seconds > _LONG_SECONDS or first.calls > _LONG_CALLS
+        # Beside servers, a seed would also change the order of messages.
+        if has_passed and is_long and len(self._world.names) == 1:
+            self._make_planner(first, cpu_seconds)
+            # Waiting for the goroutines that a cluster leaves behind costs more than its test.
+            self._limits = msgspec.structs.replace(self._limits, leaks=None)
+            self._try(islice(self._reseedings(), _MAX_OPENING_RUNS), _OPENING_SHARE)
+            self._limits = msgspec.structs.replace(limits, spin_loops=self._limits.spin_loops)
+            self._cpu_limit = cpu_limit
+            self._result.is_cut_short = False  # Only a share of the limit has been reached.
+        has_holds_to_come = has_passed and not self._has(Severity.FAILURE) and self._budget.runs > 1
+        cpu_before = self._cpu_used()
+        if has_holds_to_come or first.outcome.is_failure:
+            self._run(HoldSchedule(), survey)
+        return self._cpu_used() - cpu_before
+
+    def _reseedings(self) -> Iterator[tuple[str, HoldSchedule]]:
+        """Yield schedules without holds, in which only the random numbers differ."""
+        random = Stream(self._seed + 2)
+        while True:
+            seed = random.getrandbits(_CHANCE_BITS) + 1
+            yield "", HoldSchedule(seed=seed, chance=random.getrandbits(_CHANCE_BITS) + 1)
 
     def _find_obstacle(self, outcome: Outcome) -> str:
         """Return why a test that has not passed is not to blame, or ""."""

@@ -44,6 +44,7 @@ from demi.interpose.processes.programs.launch import Command
 from demi.interpose.processes.programs.program import Server
 from demi.interpose.processes.syscalls.startup_state import StartupState
 from demi.interpose.processes.world import BOOT, DELIVER, ProcessWorld
+from demi.interpose.random_stream import Stream
 
 NODE = "test"
 RUN = "run"
@@ -337,11 +338,20 @@ class SuiteWorld(ProcessWorld):
         self.holds.spin_loops = run.spin_loops
         follow_plan(self.holds)
         self.main_traps = self._host.processes[0].hold_traps
-        if run.seed and isinstance(self.main_traps, GoroutineTraps):
-            self.main_traps.reseed(run.seed)
+        if isinstance(self.main_traps, GoroutineTraps):
+            self._prepare_go(self.main_traps, run)
         if self.holds.gate is not None:  # Otherwise it has passed the gate in the shared start.
             open_gate(self.holds)
         self.settle(node)
+
+    def _prepare_go(self, traps: GoroutineTraps, run: RunInput) -> None:
+        """Give a Go program the random numbers of its run."""
+        if not self.rules.go_keeps_random_numbers:
+            self.holds.may_skip_idle_rounds = len(self.names) == 1
+            if run.chance:
+                traps.generators.reseed_library(Stream(run.chance))
+        if run.seed:
+            traps.generators.reseed_select(Stream(run.seed))
 
     @property
     def elapsed(self) -> float:

@@ -19,6 +19,8 @@ HOLDS = "holds_keep_wait_reasons"
 SIGNALS = "hides_ignored_signals"
 SURVEYS = "surveys_less"
 """It decides which fault points a saved exploration has, and `tests/verdicts/test_guesses.py` tests it."""
+GO_NUMBERS = "go_keeps_random_numbers"
+"""The numbers depend on the release of Go, so `tests/flaky/test_go_numbers.py` tests it without a file."""
 
 
 def test_every_switch_is_off_in_a_new_run():
@@ -28,7 +30,7 @@ def test_every_switch_is_off_in_a_new_run():
 @pytest.mark.needs("ptrace", "cc")
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    "switch", [name for name in SWITCHES if name not in (HOLDS, SIGNALS, SURVEYS)]
+    "switch", [name for name in SWITCHES if name not in (HOLDS, SIGNALS, SURVEYS, GO_NUMBERS)]
 )
 def test_an_old_trace_needs_its_switch(switch, monkeypatch, tmp_path):
     monkeypatch.chdir(tmp_path)

@@ -45,6 +45,7 @@ from demi.interpose.processes.inspection import ProcessInspection
 from demi.interpose.processes.kernel.node import ProcessNode, Stall
 from demi.interpose.processes.kernel.process import Thread
 from demi.interpose.processes.languages.go_monitor import time_monitors
+from demi.interpose.processes.languages.go_random import find_generators
 from demi.interpose.processes.nodes.state import Observe, ProcessView
 from demi.interpose.processes.output.node_output import NodeOutput
 from demi.interpose.processes.output.unsupported import Refusals
@@ -73,6 +74,7 @@ from demi.interpose.processes.supervisor import Supervisor
 from demi.interpose.processes.tls_secrets import CALLS_PER_SEARCH
 from demi.interpose.processes.tracer.shared_page import NAP
 from demi.interpose.python.clock import EPOCH_SECONDS
+from demi.interpose.random_stream import Stream, stream_seed
 from demi.machine.lanes import MODEL
 from demi.machine.tcp import ENDLESS, PACKET
 
@@ -339,8 +341,19 @@ class ProcessWorld(ProcessInspection):
         self.net.whole = seed % 2 == 1
         for host in self.kernel.hosts:
             host.reseed(seed)
+            self._reseed_go(host, seed)
             if host.machine is not None:
                 host.machine.packet = ENDLESS if self.net.whole else PACKET
+
+    def _reseed_go(self, host: ProcessNode, seed: int) -> None:
+        """Reseed a node's Go programs, which ask the kernel for random bytes only at their start."""
+        if self.legacy.go_keeps_random_numbers:
+            return
+        for process in host.processes:
+            if process.ended is None and (generators := find_generators(process)):
+                stream = Stream(stream_seed(seed, f"{host.name}/{process.number}/go"))
+                generators.reseed_library(stream)
+                generators.reseed_select(stream)
 
     def has_delivered(self) -> bool:
         """Return whether any message has arrived in this run."""

@@ -20,9 +20,9 @@ from demi.interpose.processes.holds.model import TakenHold
 from demi.interpose.processes.holds.node import NodeHolds
 from demi.interpose.processes.holds.program_lines import ProgramLines
 from demi.interpose.processes.kernel.process import Process, Thread
+from demi.interpose.processes.languages.go_random import GoGenerators
 from demi.interpose.processes.languages.go_stack import FRAMES_MAX
 from demi.interpose.processes.tracer.processor import go_abi
-from demi.interpose.random_stream import Stream
 from demi.linux.constants import CLOCK_MONOTONIC
 
 DRAIN_SECONDS = 60
@@ -86,15 +86,10 @@ class GoroutineTraps(ThreadTraps):
         """Return how many processors the runtime uses. It has none until it has started."""
         return self.process.word(self._address("gomaxprocs") + self.bias)
 
-    def reseed(self, seed: int) -> None:
-        """Change the random numbers by which `select` chooses and maps are ordered."""
-        offsets = self.program.offsets
-        stream = Stream(seed)
-        field = offsets.get("m.cheaprand") or offsets.get("m.fastrand")
-        machine = self._word(self._address("allm") + self.bias)
-        while machine and field:
-            self.process.put(machine + field, stream.getrandbits(32))
-            machine = self._word(machine + offsets["m.alllink"])
+    @property
+    def generators(self) -> GoGenerators:
+        """The sources of the program's random numbers."""
+        return GoGenerators(self.process, self.bias, self.program.symbols, self.program.offsets)
 
     def _number_of(self, thread: Thread) -> int:
         return self._word(go_abi.goroutine(thread.tracee) + self.program.offsets["g.goid"])

@@ -120,6 +120,7 @@ class NodeHolds:
         is_preparing: Whether the test is to stop at the gate again, once it has those fixtures.
         lacks_plan: Whether fixtures have run, but the test has not begun. Their processes wait for it.
         chance: If it is not 0, the seed for the test's random numbers.
+        may_skip_idle_rounds: Whether the node's program needs no attention while it has no holds.
         began: The virtual time at which the test began, in nanoseconds.
         since: How many seconds after that the visits of places in machine code begin to count.
         is_early: Whether that time is still to come.
@@ -162,6 +163,7 @@ class NodeHolds:
         self.is_preparing = False
         self.lacks_plan = False
         self.chance = 0
+        self.may_skip_idle_rounds = False
         self.began = 0
         self.since = 0.0
         self.is_early = False
@@ -175,6 +177,14 @@ class NodeHolds:
 
     def __bool__(self) -> bool:
         return self.has_lines is not None
+
+    @property
+    def needs_every_stop(self) -> bool:
+        """Whether the machine-code loop must stay off, since it would pass places unnoticed."""
+        if not self.may_skip_idle_rounds:
+            return bool(self)
+        has_holds = self.armed or self.yielding or self.spin_loops
+        return bool(has_holds or self.survey or self.checks_leaks)
 
     @property
     def elapsed(self) -> float:

@@ -1,0 +1,65 @@
+"""Open the debug information of a compiled program, and read the layout of Go's runtime from it."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Any
+
+from demi.core.errors import TargetError
+
+_GO_FIELDS = {
+    "g": ("sched", "atomicstatus", "goid", "waitsince", "waitreason"),
+    "gobuf": ("pc", "bp"),
+    "m": ("alllink", "fastrand", "cheaprand", "chacha8"),
+}
+
+
+@contextmanager
+def reading_debug_information(path: str) -> Iterator[None]:
+    """Raise TargetError for a program that pyelftools cannot read, whose own errors have any type."""
+    try:
+        yield
+    except Exception as error:
+        raise TargetError(
+            f"the debug information cannot be read ({type(error).__name__}: {error})",
+            where=os.path.realpath(path),
+            remedy="build the program with uncompressed DWARF 4 or 5",
+        ) from error
+
+
+def open_dwarf(file: Any) -> Any:
+    """Return the debug information in an open ELF file, or None if it has none."""
+    from elftools.elf.elffile import ELFFile  # slow to import
+
+    elf: Any = ELFFile(file)
+    names = {section.name for section in elf.iter_sections()}
+    if names.isdisjoint((".debug_info", ".zdebug_info")):
+        return None
+    return elf.get_dwarf_info(relocate_dwarf_sections=False)
+
+
+def read_go_offsets(path: str) -> dict[str, int]:
+    """Return the offsets of `_GO_FIELDS`, or nothing for a program without debug information."""
+    with open(path, "rb") as file:
+        dwarf = open_dwarf(file)
+    if dwarf is None:
+        return {}
+    offsets = {}
+    data = dwarf.debug_info_sec.stream.getvalue()
+    for name, fields in _GO_FIELDS.items():
+        # Decoding every entry would take seconds. One of a type is a byte, followed by its name.
+        for match in re.finditer(re.escape(f"runtime.{name}\0".encode()), data):
+            if data[match.start() - 1] in b"*] ":
+                continue
+            entry = dwarf.get_DIE_from_refaddr(match.start() - 1)
+            if entry.tag == "DW_TAG_structure_type":
+                for member in entry.iter_children():
+                    field = member.attributes["DW_AT_name"].value.decode()
+                    if field in fields:
+                        location = member.attributes["DW_AT_data_member_location"]
+                        offsets[f"{name}.{field}"] = location.value
+                break
+    return offsets

@@ -1,0 +1,64 @@
+"""Go's random numbers differ between runs that share their start."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+import demi
+from demi.core.branching import AFTER_BOOT, SharedStart
+from demi.core.target import configure
+from demi.scheduler.execute import Subject
+
+from .conftest import Project
+
+pytestmark = [pytest.mark.slow, pytest.mark.needs("ptrace", "go")]
+
+SERVER = """package main
+import ("fmt"; "math/rand"; "time")
+func main() { for { time.Sleep(time.Second); fmt.Println("drew", rand.Int63()) } }
+"""
+
+
+@pytest.mark.needs("synctest")  # Early releases do not seed `math/rand`.
+@pytest.mark.parametrize(("machine", "count"), [(0, 3), (9, 1)])
+def test_a_server_draws_by_the_seed_of_its_run_unless_the_trace_is_old(
+    project: Project, monkeypatch: pytest.MonkeyPatch, machine: int, count: int
+) -> None:
+    project.add("main.go", SERVER)
+    project.environment["GO111MODULE"] = "on"
+    project.add("go.mod", "module example\n\ngo 1.25\n")
+    project.natively("go", "build", "-o", "server")
+    monkeypatch.chdir(project.folder)
+    target = demi.processes("draws", {"a": str(project.folder / "server")}).target
+    target = replace(target, machine=machine, shared_start=SharedStart(0, AFTER_BOOT))
+
+    with Subject(target, configure(target)) as subject:
+
+        def draw(seed: int) -> str:
+            world = subject.world
+            subject.session(seed).start()
+            while not (log := world.take(world.enabled()[0]).log):
+                pass
+            return log[0]
+
+        drawn = [draw(seed) for seed in (1, 3, 5, 1)]
+    assert all("drew" in line for line in drawn)
+    assert (len({*drawn}), drawn[0]) == (count, drawn[3])
+
+
+@pytest.mark.needs("synctest")
+def test_a_long_test_begins_with_other_random_numbers(project: Project) -> None:
+    project.add("placement_test.go")
+    answer = project.search("go", "test", "-run", "Drawn|Shuffled", options="-n 150 --no-delays")
+    assert answer.statuses == {"TestDrawn": "flaky", "TestShuffled": "passed"}
+    assert (answer.finding["holds"], answer.finding["other_random_numbers"]) == ([], True)
+    assert [test["tactics"] for test in answer.of("test") if test["status"] == "flaky"] == [{}]
+    project.assert_replays(answer)
+
+
+def test_the_order_of_maps_varies(project: Project) -> None:
+    project.add("placement_test.go")
+    answer = project.search("go", "test", "-run", "MapOrder", options="-n 300")
+    assert (answer.code, answer.finding["message"]) == (1, "b comes first")
