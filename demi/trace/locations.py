@@ -6,6 +6,7 @@ line, so showing it needs no source file.
 
 from __future__ import annotations
 
+import os
 import re
 import tokenize
 from collections import Counter
@@ -323,13 +324,15 @@ def _portable_name(path: Path) -> tuple[str, bool]:
             return "/".join(path.parts[index + 1 :]), True
     real = path.resolve()
     project = Path.cwd().resolve()
-    is_installed_script = (path.parent.parent / "pyvenv.cfg").exists() and path.parent.name == "bin"
+    # A program may have been built in a folder that this user cannot enter, where `Path.exists` raises.
+    is_in_environment = os.path.exists(path.parent.parent / "pyvenv.cfg")
+    is_installed_script = is_in_environment and path.parent.name == "bin"
     if real.is_relative_to(project) and not is_installed_script:
         return real.relative_to(project).as_posix(), False
     if in_gopath := re.search(r"/src/([\w-]+\.\w+/.*\.go)$", path.as_posix()):
         return in_gopath[1], True
     root = path.parent
-    while root != root.parent and (root / "__init__.py").exists():
+    while root != root.parent and os.path.exists(root / "__init__.py"):
         root = root.parent
     return path.relative_to(root).as_posix(), True
 

@@ -6,9 +6,10 @@ from pathlib import Path
 
 import pytest
 
+from demi.core.locations import CodePoint
 from demi.core.secrets import Masker
 from demi.render.source import SourceReader, find_file
-from demi.trace.locations import CHANGED, SourceLine
+from demi.trace.locations import CHANGED, SourceFiles, SourceLine
 
 
 def test_an_installed_application_has_its_source(
@@ -61,3 +62,10 @@ def test_another_version_of_a_package_is_not_shown_for_the_recorded_one(
     assert SourceReader(Masker()).listing(frame).lines
     file.write_text("def release():\n    pass\ndef connect():\n    lock.acquire()\n")
     assert SourceReader(Masker()).listing(frame)[1:4] == (2, (), CHANGED)
+
+
+def test_a_source_in_a_folder_that_cannot_be_examined_has_a_name():
+    # Root may enter any folder, but nobody can look into one with so long a name.
+    point = CodePoint(f"/{'x' * 300}/library/src/codec.rs", 7, "decode")
+    line = SourceFiles().source_line(point)
+    assert (line.file, line.external) == ("codec.rs", True)

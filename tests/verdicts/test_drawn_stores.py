@@ -12,6 +12,14 @@ pytestmark = [pytest.mark.needs("ptrace", "cc"), pytest.mark.slow]
 SEARCH = "fuzz target.py -j 1 --no-minimize --no-coverage --steps 900"
 SURE_SEED = 400
 """Its store forgets its log at each restart, which the first restart of a chain shows."""
+_OF_LOST_DATA = {"durability", "power_loss", "fresh_reads", "right_results", "replicas_agree"}
+BREAKABLE_ROWS = {
+    "skips_replay": {*_OF_LOST_DATA, "same_state"},
+    "deposed_wedges": {"majority", "recovery"},
+    "early_answer": {"durability", "power_loss", "fresh_reads", "right_results"},
+    "keeps_conflict": {*_OF_LOST_DATA, "same_state"},
+    "leader_reads_locally": {"fresh_reads"},
+}
 SCENARIO = """
 @target.scenario
 def busy(run):
@@ -32,6 +40,14 @@ def find(cluster, runs, seed):
     if code in (0, 5) and seed != SURE_SEED:
         pytest.skip("the search has missed the defect")
     assert code == 1
+
+
+def list_broken_rows(cluster):
+    rows = cluster.last("summary")["guarantees"]
+    print(
+        *(f"{row['name']}: {row['state']} {row['runs']} {row['reason']}" for row in rows), sep="\n"
+    )
+    return {row["name"] for row in rows if row["state"] not in ("held", "not tested")}
 
 
 def choose_defect(seed):
@@ -73,6 +89,18 @@ def test_a_scenario_sees_an_election_while_the_clients_work(logging, tmp_path):
 def test_a_correct_store_passes(seed, tmp_path):
     cluster = make(tmp_path, drawn_stores.draw(seed))
     assert cluster.demi(f"{SEARCH} -n 4 --seed {100 * seed}") == 0
+    assert list_broken_rows(cluster) == set()
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("seed", range(601, 611))
+def test_a_defect_breaks_only_the_rows_that_it_can(seed, tmp_path):
+    defect = choose_defect(seed)
+    cluster = make(tmp_path, drawn_stores.draw(seed, defect), defect)
+    code = cluster.demi(f"{SEARCH} --each -n 4 --seed {100 * seed}")
+    broken = list_broken_rows(cluster)
+    assert broken <= BREAKABLE_ROWS[defect]
+    assert broken or code != 1
 
 
 @pytest.mark.soak
