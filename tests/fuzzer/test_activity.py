@@ -133,6 +133,15 @@ def test_a_task_that_ends_in_an_error_unseen_is_told() -> None:
     assert found.activity.logged == {line: 3}
 
 
+def test_a_message_is_not_named_for_a_value_that_it_carries() -> None:
+    labels = ["PUB s.700001", "PUB s.700006", "DEL s.700006", "200 GET /", "503 GET /"]
+    seen = Exercise(
+        possible={("message", label): 1 for label in labels},
+        happened={("message", "PUB s.700001"): 1, ("message", "200 GET /"): 1},
+    )
+    assert seen.never == ("message 503 GET /", "message DEL s.700006")
+
+
 def test_copies_of_a_thread_are_not_named_beside_the_first() -> None:
     timers = ["work", "work.2", "work.3:resume", "lone.2"]
     seen = Exercise(possible={("timer", name): 1 for name in timers}, happened={})
