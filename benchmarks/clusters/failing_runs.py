@@ -5,6 +5,7 @@
 
 The runs are those of `demi fuzz TARGET --each`, but nothing is recorded, and a slow recovery is not followed
 beyond its limit. What is only possible is counted apart. `sentinel.py` is a further target for it.
+The manual's figures for NATS are those of `examples/jetstream.py` with the seeds 14100000 and 10100000.
 """
 
 from __future__ import annotations

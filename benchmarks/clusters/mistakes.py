@@ -8,7 +8,8 @@ It needs Go. The search was tuned on `raft`, and `paxos` was written afterwards.
 
 Each search is `demi fuzz` on one core, and ends at its first finding or after so many CPU
 seconds of all its processes. `POSSIBLE` counts only for a mistake that needs a power loss. The store without
-a mistake, `none`, must not be blamed.
+a mistake, `none`, must not be blamed. The times end at the confirmed report. Report only seeds that were not
+used for tuning. The target `checked` also declares two agreements of the servers' logs.
 
 The native loop has the same clients and checks, and lasts for so many seconds of wall time. Every second or
 two it kills, stops or cuts off a server, which is the leader half of the time.

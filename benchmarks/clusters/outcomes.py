@@ -5,7 +5,8 @@
 
 `table` explores the ten anomalies of Martin Kleppmann's Hermitage at each isolation level of PostgreSQL and
 MariaDB, and compares the 70 cells with what those servers are known to allow. Each server starts once, and
-no trace is recorded. It needs both servers, psycopg2 and pymysql.
+no trace is recorded. It needs both servers, psycopg2 and pymysql. Each cell is a pair of transactions that
+was written for this benchmark.
 
 `compare` explores a scenario with DPOR and then without any reduction, and compares their histories.
 """

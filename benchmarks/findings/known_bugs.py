@@ -13,6 +13,9 @@ that fix nothing and after a partial fix, where "gone" is wrong, and after the f
 of the fix also says whether a run that failed there has the mark.
 The projects and results stay in WORK, and only missing ones are made, so a run can be resumed.
 
+The targets for Jepsen's findings name only the kinds of faults, and have no scenario. The subjects that end
+in `-upgrade` are supported upgrades of correct servers, in which a search must find nothing.
+
 CPU time is that of demi and all programs. A step gets Ctrl-C once it has used `--cpu-seconds`, and a search
 once it has used `--search-seconds` without a finding.
 """

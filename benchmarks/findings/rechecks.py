@@ -3,6 +3,7 @@
     python benchmarks/findings/rechecks.py RELEASES WORK [SUBJECT ...] --seed 62000
 
 `subjects.py` lists the findings and their edits, and `known_bugs.py` describes the steps and the releases.
+An edit that fixes nothing changes the logging, names or timers. `--steps find edits` tries only those.
 """
 
 from __future__ import annotations
