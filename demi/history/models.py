@@ -11,7 +11,11 @@ from demi.history.operations import Operation
 
 
 class Refused(Exception):
-    """Raised by a model if an operation cannot succeed in a state, such as a failing compare-and-set."""
+    """Raised by an operation of a cluster that certainly had no effect, as on a server that does not lead.
+
+    After any other exception, the outcome of the operation is unknown. A model of a history raises this too,
+    if an operation cannot succeed in a state, such as a failing compare-and-set.
+    """
 
 
 class Model(Protocol):
