@@ -40,6 +40,7 @@ from demi.viewer.widgets import (
     exit_with_terminal,
     is_terminal_gone,
 )
+from demi.viewer.wording import name_rows
 from demi.viewer.workspace import Workspace
 
 SLICE_SECONDS = 0.008  # of background work at a time: below what a finger notices
@@ -50,7 +51,7 @@ ASKED = {
     "search": "type a text or an expression such as node:n1 term>=2; Enter goes to the next match",
     "filter": "kind:deliver node:n1 from:n2 label:Vote term>=2 -text; empty shows all",
     "save": "the file to write; an existing file is never overwritten",
-    "goto": "a step's number, or the beginning of an event's id",
+    "goto": "the number of a step, or the beginning of an event's id",
 }
 
 
@@ -310,7 +311,7 @@ class Viewer(ThemedApp[int]):
             if event:
                 self._run_action(self.desk.what_if, event, events[event])
 
-        title = f"What if, in place of step {self.model.step}:"
+        title = f"What if, in place of {self.model.unit} {self.model.step}:"
         self.push_screen(MenuChoice(title, list(events), self.colours, self.model.plain), on_chosen)
 
     def action_passing(self) -> None:
@@ -374,7 +375,7 @@ class Viewer(ThemedApp[int]):
 
     def action_help(self) -> None:
         """Open the help page."""
-        self._open_page(help_rows(self.model.plain))
+        self._open_page(help_rows(self.model.plain, self.model.unit))
 
     def action_details(self) -> None:
         """Open the page with the full details of the selected step."""
@@ -400,7 +401,7 @@ class Viewer(ThemedApp[int]):
 
     def _show_prompt(self, what: str, text: str) -> None:
         """Show the input prompt for a search, filter, file name or step, prefilled with `text`."""
-        self.query_one(Prompt).ask(what, text, ASKED[what])
+        self.query_one(Prompt).ask(what, text, name_rows(ASKED[what], self.model.unit))
 
     def on_prompt_typed(self, event: Prompt.Typed) -> None:
         """Apply the text that was entered at the prompt, or do nothing if it was cancelled."""

@@ -23,6 +23,7 @@ from demi.viewer.model import ViewerModel
 from demi.viewer.panels import sections, wrap_text
 from demi.viewer.search import HELP, SAME
 from demi.viewer.widgets import Palette, Sheet, plain_strip
+from demi.viewer.wording import name_rows
 
 KEYS_HERE = " esc back  j k up, down  space next page  g G begin, end"
 CONTENT_MAX = 4 << 20  # characters of one step's content that can be read in full
@@ -116,24 +117,24 @@ class Page(ModalScreen[None]):
         reading.scroll_to(y=reading.max_scroll_y if end else 0, animate=False)
 
 
-def help_rows(plain: bool) -> Rows:
+def help_rows(plain: bool, unit: str = "step") -> Rows:
     """Return the help page, with the marks, symbols, keys and filter syntax."""
 
     def make(cells: int) -> list[Row]:
         """Render the help for a width of `cells`."""
         marks = MARKS_ASCII if plain else MARKS
         glyphs = ASCII if plain else UNICODE
-        rows = [_head("marks before a step", cells, plain)]
+        rows = [_head(name_rows("marks before a step", unit), cells, plain)]
         told = [f"{getattr(marks, name)} {said}" for name, said in LEGEND]
         rows += _columns(told, cells)
         rows += [Row(""), _head("signs on the lanes", cells, plain)]
-        told = [f"{getattr(glyphs, name)} {said}" for name, said in SIGNS]
+        told = [f"{getattr(glyphs, name)} {name_rows(said, unit)}" for name, said in SIGNS]
         rows += _columns(told, cells)
         rows += [Row(""), _head("keys", cells, plain)]
         for word, keys in GROUPS:
             for key in keys:
                 head = f"{word if key is keys[0] else '':<5} {key.shown:<10}"
-                rows += _entry(head, key.help, cells)
+                rows += _entry(head, name_rows(key.help, unit), cells)
         rows += [Row(""), _head("marks between two traces", cells, plain)]
         for mark, said in WORDS.items():
             rows += _entry(f"{'' if mark == SAME else mark:<2}", said, cells)

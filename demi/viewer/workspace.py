@@ -31,6 +31,7 @@ from demi.viewer.panes import (
     network_content,
     source_content,
 )
+from demi.viewer.wording import name_rows
 
 _BORDERS = {
     (False, False): "╭─╮│╰╯",
@@ -222,7 +223,8 @@ class Workspace:
         """Return the bottom border of the lowest panes, or the note of the last key in its place."""
         model = self._model()
         if model.note:  # It may repeat what a target or a file says.
-            return styled_row(clip(f" {safe(model.note, model.plain)}", cells, ""), "timer")
+            note = safe(name_rows(model.note, model.unit), model.plain)
+            return styled_row(clip(f" {note}", cells, ""), "timer")
         lowest = [box for box in boxes if box.y == boxes[-1].y]
         pieces = []
         for box in lowest:

@@ -96,11 +96,12 @@ def test_only_an_erased_disk_excuses_a_second_value(tmp_path, fault, code):
     [
         (r"(\d)=(\w)", ["1=x", "2=y"], False),
         (r"(\d)=(\w)", ["1=x", "1=x"], True),
-        (r"(\d)=", ["1=x"], False),
+        (r"(\d)=", ["no match"], False),
+        (r"(\d)=", ["1=x"], True),
         (r"(\d)=", ["1=x", "2=y"], True),
     ],
 )
-def test_it_takes_two_lines_to_compare(pattern, lines, has_compared):
+def test_a_line_needs_something_to_be_compared_with(pattern, lines, has_compared):
     seen = Announcements(pattern)
     for line in lines:
         seen.note_line("a", line)

@@ -443,7 +443,7 @@ function network() {
     const row = put(table, "tr", "", step === chosen + 1 ? "changed" : "");
     put(row, "td", match);
     put(row, "td", actions);
-    if (step) link(put(row, "td"), `set in step ${step}`, step - 1); else put(row, "td", "from the start");
+    if (step) link(put(row, "td"), `set in ${data.isStory ? "event" : "step"} ${step}`, step - 1); else put(row, "td", "from the start");
   }
 }
 
