@@ -245,6 +245,9 @@ def test_the_summary_names_what_never_ran(demi):
     lcov = (demi.folder / "one.lcov").read_text()
     assert lcov == (demi.folder / "two.lcov").read_text()
     assert "DA:30,1\nDA:31,0\n" in lcov
+    page = (Path(__file__).parents[2] / "docs/clusters/nightly-search.md").read_text("utf-8")
+    shown = page.partition("test_night.py -->\n```text\n")[2].partition("```")[0]
+    assert shown and shown in demi("-v", *search[:-1], "-j", 1).out
     subprocess.run(["strip", "server"], cwd=demi.folder, check=True)
     stripped = demi(*search, "-j", 1).last("summary")
     assert stripped["reach"] is None and "-g" in stripped["unmeasured"][0]
