@@ -82,6 +82,7 @@ NEEDS: dict[str, Callable[[], str]] = {
     "kafka": lambda: "" if any(KAFKA_HOME.rglob("kafka_*.jar")) else "Kafka is not installed",
     "pox": lambda: "" if (POX_HOME / "pox.py").is_file() else "POX is not installed",
     "openvswitch": _program("ovs-vswitchd"),
+    "ovs_testcontroller": _command("ovs-testcontroller"),
     "cc": _program("cc", "gcc"),
     "cxx": _command("c++"),
     "perl": _command("perl"),
@@ -105,6 +106,8 @@ NEEDS: dict[str, Callable[[], str]] = {
 OPTIONAL = (
     # Servers that `.ci/install-servers` leaves out, because Debian lacks them or they take minutes.
     *("consul", "mongod", "mysqld", "nginx", "patroni", "POX", "rabbitmq", "Spark"),
+    # Its package starts a service.
+    "ovs-testcontroller",
     # Debian 12 has only its first version. The tests of the reader use its stored answers.
     "docker-compose",
     # Libraries that are not among the development tools.

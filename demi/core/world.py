@@ -552,6 +552,15 @@ class SupportsHiddenState(Protocol):
 
 
 @runtime_checkable
+class SupportsPrograms(Protocol):
+    """A world that is no world of processes itself, but whose first nodes run in one."""
+
+    @property
+    def programs(self) -> World:
+        """That world. Only the outer one may reset it or make it take steps."""
+
+
+@runtime_checkable
 class SupportsWorkers(Protocol):
     """A world whose servers can have several workers that compete for connections."""
 

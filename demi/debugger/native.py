@@ -31,7 +31,7 @@ from demi.debugger.program_visit import (
     StopEvent,
     VisitOver,
 )
-from demi.debugger.visits import Visit, title
+from demi.debugger.visits import Visit, require_program_node, title
 from demi.interpose.processes.kernel.node import ProcessNode
 from demi.interpose.processes.kernel.process import Thread, mapped
 from demi.interpose.processes.languages.go_stack import GoRuntime, line_table
@@ -170,6 +170,7 @@ class GdbVisit:
                 f"{subject.target.name} runs in real time, where no program can be stopped",
                 remedy="on Linux with ptrace, leave out black_box=True",
             )
+        require_program_node(world.names, node)
         self._world = world
         self._trace = trace
         self._node = node

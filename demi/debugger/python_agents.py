@@ -36,7 +36,7 @@ _WITHOUT_SITE = re.compile(r"python[\d.]*(?: -\w+)*? -[A-Za-z]*S")
 
 def may_run_python(world: ProcessWorld, node: str) -> bool:
     """Return whether a node's command is Python, or a script or shell that may start it."""
-    words = world.command_of_node(node)
+    words = world.command_of_node(node) if node in world.names else ()
     if not words:
         return False
     if _LAUNCHERS.fullmatch(os.path.basename(words[0])):

@@ -15,10 +15,11 @@ from typing import Any, Protocol, runtime_checkable
 from demi.core.errors import DivergenceError, TargetError, UsageError, nearest
 from demi.core.events import FIRST_EXTERNAL, Event, External, Kind
 from demi.core.invariant import Failure
-from demi.core.world import Step, World, due_of, now_of
+from demi.core.world import Step, SupportsPrograms, World, due_of, now_of, supports
 from demi.debugger.breakpoints import program_of
 from demi.debugger.core_file import write_core
 from demi.debugger.http_question import HttpQuestion
+from demi.debugger.visits import require_program_node
 from demi.interpose.processes.programs.program import split_command, unknown_names
 from demi.interpose.processes.world import ProcessWorld, processes
 from demi.machine.disk import Disk
@@ -84,6 +85,8 @@ class SupportsNewInputs(Protocol):
 
 def _as_queryable_world(world: World) -> ProcessWorld | SupportsNewInputs | None:
     """Return the world if it is of a kind that can answer queries, or else None."""
+    if supports(world, SupportsPrograms):  # A query would be no event of such a world.
+        return None
     return processes(world) or (world if isinstance(world, SupportsNewInputs) else None)
 
 
@@ -137,6 +140,7 @@ class StoppedSystem:
         world = self._subject.world
         programs = processes(self._subject.world)
         if programs is not None:
+            require_program_node(programs.names, node)
             programs.copy_files_of(node, to)
             return
         disk = world.disk_of(world.names.index(node)) if isinstance(world, SupportsDisks) else None
@@ -149,6 +153,7 @@ class StoppedSystem:
 
     def write_cores(self, node: str, folder: Path) -> list[CoreFile]:
         """Write a core file for each process of a node. Raises TargetError if it has none."""
+        require_program_node(self.world.names, node)
         host = self.world.kernel.hosts[self.world.index[node]]
         if not host.processes:
             raise TargetError(f"no program runs on {node} after this step")
@@ -171,6 +176,9 @@ class StoppedSystem:
         if isinstance(self._subject.world, SupportsNewInputs):
             return self._send_http_request(self._subject.world, node, HttpQuestion(question), told)
         world = self.world
+        if not self._order:
+            remedy = "use demi debug or demi watch to inspect the controller"
+            raise UsageError("no command can run in a network", where="--ask", remedy=remedy)
         words = split_command(question)
         names = unknown_names(words, world.names)
         if names:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from itertools import takewhile
 from typing import NamedTuple
 
@@ -55,6 +56,13 @@ def visit_of(trace: Trace, at: str = "", node: str = "") -> Visit:
             f"the trace has no node {node!r}", where="--node", remedy=nearest(node, names)
         )
     return Visit(step, node or trace.entries[step - 1].name.node)
+
+
+def require_program_node(programs: Sequence[str], node: str) -> None:
+    """Raise UsageError unless a node is among those that run programs, as a simulated switch is not."""
+    if node not in programs:
+        remedy = f"choose {' or '.join(programs)} with --node"
+        raise UsageError(f"{node} is simulated, and runs no program", remedy=remedy)
 
 
 def point_step(trace: Trace, node: str) -> int:

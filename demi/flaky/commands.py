@@ -25,15 +25,16 @@ from demi.interpose.processes.agent import loading
 from demi.interpose.processes.agent.demi_isolated import admit_agents
 from demi.interpose.processes.holds.node import ToolStart
 from demi.interpose.processes.holds.program_lines import USE_KNOWN_GO, ProgramLines, read_program
-from demi.interpose.processes.programs.program import command_of, search_path
+from demi.interpose.processes.programs.program import (
+    LEFT_OUT_VARIABLES,
+    command_of,
+    read_user_environment,
+    search_path,
+)
 from demi.interpose.processes.programs.workspace import own_folder
 from demi.interpose.processes.tracer.processor import abi
 
 _PYTHON = re.compile(r"python[\d.]*t?")
-_LEFT_OUT_VARIABLES = frozenset(
-    {"_", "OLDPWD", "SHLVL", "TMPDIR", "GOMAXPROCS", "PYTEST_CURRENT_TEST", "COLUMNS", "LINES"}
-)
-"""These describe the shell, or would undo what demi sets."""
 _GO_KEPT = "short", "skip", "parallel"
 """The other flags of a test binary repeat, time or format its tests."""
 _GO_VALUES = "run", "skip", "parallel", "timeout", "count", "cpu", "shuffle", "bench", "list"
@@ -165,10 +166,7 @@ def prepare_programs(words: Sequence[str], folder: Path) -> list[Program]:
     """
     if not words:
         raise UsageError("no test command was given", remedy="as in demi test -- pytest tests/")
-    environment = {
-        name: value for name, value in os.environ.items() if name not in _LEFT_OUT_VARIABLES
-    }
-    environment = {**loading.with_agent(environment, loading.TESTS), "PWD": str(folder)}
+    environment = {**loading.with_agent(read_user_environment(), loading.TESTS), "PWD": str(folder)}
     whole = Program(
         Harness.COMMAND,
         (_find_program(words[0], folder), *words[1:]),
@@ -197,7 +195,7 @@ def prepare_tool(wrapper: Program, start: ToolStart, prefix: str) -> list[Progra
         name: value
         for name, value in start.environment.items()
         if before.get(name) != value
-        and name not in (*_LEFT_OUT_VARIABLES, "PATH", "PWD", "PYTHONPATH")
+        and name not in (*LEFT_OUT_VARIABLES, "PATH", "PWD", "PYTHONPATH")
         and not name.startswith("DEMI_")
     }
     name = os.path.basename(start.words[0])
@@ -430,7 +428,7 @@ def _build_rust(whole: Program) -> list[Program]:
         added = {
             name: value
             for name, value in start.environment.items()
-            if os.environ.get(name) != value and name not in (*variables, *_LEFT_OUT_VARIABLES)
+            if os.environ.get(name) != value and name not in (*variables, *LEFT_OUT_VARIABLES)
         }
         binary = replace(whole, words=(one["executable"], *start.words[1:]))
         programs.append(

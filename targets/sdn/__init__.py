@@ -24,10 +24,12 @@ from demi.targets.sdn.bugs import BUGS
 from demi.targets.sdn.network.topology import find_topology
 from demi.targets.sdn.settings import (
     MODEL,
+    find_machine_obstacle,
     has_real_hosts,
     policy_of,
     settle_seconds,
     waits_for_faucet,
+    wants_machine,
 )
 from demi.targets.sdn.store import Store
 
@@ -110,7 +112,10 @@ def _make(config: Config) -> World:
 
     store = Store()
     _profile(config)  # what is wrong with it is said before anything runs
-    return network(config, chosen(config, store), store)
+    world = network(config, chosen(config, store), store)
+    if wants_machine(config) and (obstacle := find_machine_obstacle()):
+        world.fall_back(obstacle)
+    return world
 
 
 def network(config: Config, controllers: Sequence[Controller], store: Store) -> NetworkWorld:
@@ -120,7 +125,12 @@ def network(config: Config, controllers: Sequence[Controller], store: Store) -> 
 
     topology = find_topology(config["topology"])
     policy = policy_of(config, topology)
-    return NetworkWorld(
+    make = NetworkWorld
+    if controllers[0].how == "processes":
+        from demi.targets.sdn.process_world import ProcessNetworkWorld  # It needs Linux.
+
+        make = ProcessNetworkWorld
+    return make(
         topology,
         coordinated(config, controllers),
         timers=config["timers"],

@@ -28,6 +28,7 @@ from demi.targets.sdn.reading import Reading
 HALF_OPEN_MAX = 3  # old connections of one switch at one controller: more of them show nothing new
 BACKOFF_SECONDS = 1.0, 2.0, 4.0, 8.0
 """How long Open vSwitch waits before it connects again. The last one repeats."""
+_SHOWN_LINES = 5
 _BAD_PACKET = 1, 12  # The error of a packet-out that has no packet.
 FATAL = frozenset(("exception", "died", "escape", "stuck", "start"))
 
@@ -280,8 +281,10 @@ class Channels(Reading):
         has_refused = not is_hello and message[8:12] == bytes(4)  # HELLO_FAILED, INCOMPATIBLE
         if has_refused or (is_hello and v1_0.VERSION < version < VERSION):
             spoken = f"OpenFlow 1.{version - 1}" if is_hello else "only other versions of OpenFlow"
+            output = [*self.current.log, *self.controllers[node].log()]
             raise TargetError(
                 f"{self.names[node]} speaks {spoken}, but the simulated switches speak 1.0 and 1.3",
+                where=" / ".join(output[-_SHOWN_LINES:]),
                 remedy="let it offer one of those; in Ryu, that is the list OFP_VERSIONS",
             )
 

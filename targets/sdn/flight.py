@@ -69,18 +69,23 @@ class Flight:
     def lose(self, src: int, dst: int) -> None:
         """Drop everything in flight from `src` to `dst`."""
         for event in self.network.channel(dst, src):
-            self.network.drop(event)
-            remove_sorted(self.events, event)
-            self.current.lost = [*self.current.lost, event]
+            self._drop(event)
 
     def lose_frames(self, src: int, dst: int, port: int) -> None:
         """Drop the frames in flight from `src` to one port of `dst`."""
         for event in self.network.channel(dst, src):
             item = self.network.peek(event)
             if isinstance(item, Frame) and item.port == port:
-                self.network.drop(event)
-                remove_sorted(self.events, event)
-                self.current.lost = [*self.current.lost, event]
+                self._drop(event)
+
+    def _drop(self, event: Event) -> None:
+        self.network.drop(event)
+        remove_sorted(self.events, event)
+        step = self.current
+        if event in step.sent:  # As when a controller writes and then exits. No trace shows it.
+            step.sent = [sent for sent in step.sent if sent != event]
+        else:
+            step.lost = [*step.lost, event]
 
     def hold(self, node: int, switch: int) -> None:
         """Block delivery in both directions between a controller and a switch."""

@@ -15,7 +15,7 @@ from demi.core.events import External, Item, Kind, Wait
 from demi.core.target import MANY, Choice, Config, Profile
 from demi.targets.sdn.network.topology import Topology
 from demi.targets.sdn.outside import is_address
-from demi.targets.sdn.settings import has_real_hosts
+from demi.targets.sdn.settings import has_real_hosts, has_virtual_time
 
 Draw = Callable[[int], int]
 USUAL = "usual"
@@ -131,7 +131,8 @@ def drawn_inputs(config: Config, known: Sequence[str]) -> str:
         return str(config["inputs"])
     usual = _YOURS if config["app"].endswith(".py") and not config["command"] else _OURS
     if has_real_hosts(config):
-        usual = _REAL if config["command"] else f"{_REAL} twice:1"
+        is_black_box = config["command"] and not has_virtual_time(config)
+        usual = _REAL if is_black_box else f"{_REAL} twice:1"
         if config["model"] >= LOSES_CONNECTIONS:
             usual += " channel:1"
     return " ".join(word for word in usual.split() if word.partition(":")[0] in known)

@@ -12,7 +12,9 @@ MODEL = 5
 """The version of the simulated network. Version 1 knows neither OpenFlow 1.0 nor port-mods. Version 2
 follows the specifications, and version 3 Open vSwitch. Version 4 also sees a storm of many packets, and a
 copy of a packet that bypasses its waypoint. Version 5 judges every class of IPv4 packets and each packet that
-arrives, where earlier ones followed one datagram through the tables."""
+arrives, where earlier ones followed one datagram through the tables. It also runs a command on the simulated
+machine."""
+RUNS_COMMANDS_ON_MACHINE = 5
 SETTLE_SECONDS = 12.0
 """Enough for two rounds of the link discovery of Ryu and POX, and for POX to notice a lost link."""
 FAUCET = "faucet"
@@ -39,9 +41,29 @@ def has_real_hosts(config: Config) -> bool:
     return bool(config["command"] or config["app"].endswith(".py"))
 
 
+def wants_machine(config: Config) -> bool:
+    """Return whether the controller is a command that is meant to run on the simulated machine."""
+    is_command = bool(config["command"]) and config["controller"] == "in-process"
+    return is_command and config["model"] >= RUNS_COMMANDS_ON_MACHINE
+
+
+def find_machine_obstacle() -> str:
+    """Return why no command can run on the simulated machine here, or an empty string."""
+    from demi.interpose.processes.programs.launch import missing  # Few searches need it.
+
+    return missing()[0]
+
+
+def has_virtual_time(config: Config) -> bool:
+    """Return whether the controller runs inside demi or on the simulated machine, and not as a black box."""
+    if config["command"]:
+        return wants_machine(config) and not find_machine_obstacle()
+    return bool(config["controller"] == "in-process")
+
+
 def settle_seconds(config: Config) -> float:
     """Return the virtual seconds that may pass at the start and after each input."""
-    is_virtual = not config["command"] and config["controller"] == "in-process"
+    is_virtual = has_virtual_time(config)
     usual = SETTLE_SECONDS if has_real_hosts(config) and is_virtual else 0.0
     if is_virtual and waits_for_faucet(config):
         usual = FAUCET_SETTLE_SECONDS

@@ -140,6 +140,21 @@ class NetworkWorld(Channels):
         self.wiring: Wiring = Wiring(topology, table_size)
         self.traffic = HostTraffic(self, real_hosts)
         self._has_connected = False
+        self._derived_settings: Mapping[str, str] = {}
+
+    def fall_back(self, obstacle: str) -> None:
+        """Note that the controllers are black boxes only because no process can be intercepted here."""
+        self._derived_settings = {"controller": "black-box"}
+        self.notices.add(
+            f"{obstacle}; the controller therefore runs as a black box, in real time, where runs may"
+            " not repeat"
+        )
+
+    def derived_settings(self) -> Mapping[str, str]:
+        return self._derived_settings
+
+    def keep_defaults(self) -> None:
+        """Do nothing, since the derived settings depend on the host and not on a run."""
 
     def kind(self, name: str) -> str:
         """Return a node's kind: `c` for a controller, `s` for a switch, `h` for a host."""
@@ -147,7 +162,7 @@ class NetworkWorld(Channels):
 
     def smaller(self, topology: Topology) -> NetworkWorld:
         """Return a world with the same controllers and another topology. Only one may be in use at a time."""
-        return NetworkWorld(
+        return type(self)(
             topology,
             self.controllers,
             settle=self._settle,
@@ -309,10 +324,14 @@ class NetworkWorld(Channels):
             if self.in_band:
                 self.follow_cables()
             step.wide = True  # a cable has two ends, a host two places
+        self._end_event(event)
         self.clock.refresh()
         self.outside.refresh()
         self.view.update(self.events)
         return step
+
+    def _end_event(self, event: Event) -> None:
+        """Let a subclass complete the current step, before the enabled events are updated."""
 
     def is_contained(self, step: Step) -> bool:
         """Return whether a step that is not `wide` shared nothing.
@@ -459,8 +478,7 @@ class NetworkWorld(Channels):
         if not self.events or self.events[0][0] != DELIVER:
             self.frames = 0  # what comes now is set off by time, as often as it likes
         if node < len(self.controllers):
-            self.catch_up(self.controllers[node], now)
-            self.run(node)
+            self._wake(node, now)
             return
         name = self.names[node]
         if event[2] == timer_slot(STREAM):
@@ -475,6 +493,11 @@ class NetworkWorld(Channels):
         switch = self.wiring.switches[name]
         assert switch is not None
         self.emit(name, switch.expire(now))
+
+    def _wake(self, node: int, now: float) -> None:
+        """Run a controller whose timer is due."""
+        self.catch_up(self.controllers[node], now)
+        self.run(node)
 
     # ---- what is put in flight
 

@@ -12,7 +12,7 @@ from .conftest import Demi
 @pytest.mark.parametrize(
     ("words", "said"),
     [
-        (("--command", "python -c exit(3) {port}"), "ended with code 3"),
+        (("--command", "python -c exit(3) {port}"), "exited while starting: exit 3"),
         (("--command", "no-such-controller {port}"), "cannot be started"),
         (("--command", "python -c exit(3)"), "no placeholder for its port"),
         (("--app", "lerning"), "did you mean 'learning'?"),

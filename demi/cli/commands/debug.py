@@ -469,8 +469,10 @@ def _find_other_node(job: ReplayJob, place: str, tried: str) -> str:
     from demi.interpose.processes.world import processes
 
     world = processes(job.subject.world)
-    nodes = [node for node in list_servers(job.trace) if node != tried]
-    if world is None or not nodes:
+    if world is None:
+        return ""
+    nodes = [node for node in list_servers(job.trace) if node != tried and node in world.names]
+    if not nodes:
         return ""
     try:
         question = Question(Place.parse(place), nodes=nodes, first_step=1, limit=1)

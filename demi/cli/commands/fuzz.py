@@ -237,7 +237,8 @@ def _check_lcov(prepared: PreparedHunt, path: Path) -> None:
 
     if not (prepared.mode.measures_reach and can_measure(prepared)):
         raise UsageError(
-            "lines are measured only for a cluster of processes, and not with --no-coverage",
+            "lines are measured only for a cluster of processes or a controller's command, and not"
+            " with --no-coverage",
             where="--lcov",
             remedy="leave out --lcov",
         )

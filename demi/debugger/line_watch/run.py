@@ -11,6 +11,7 @@ from demi.core.locations import JVM_SUFFIXES, WORKLOAD_CLIENT
 from demi.debugger.line_watch.native import NativeWatch
 from demi.debugger.line_watch.python import PythonWatch
 from demi.debugger.line_watch.question import HitLog, LimitReached, Question
+from demi.debugger.visits import require_program_node
 from demi.interpose.processes.world import ProcessWorld
 from demi.scheduler.execute import Subject
 from demi.scheduler.replay import Divergence, OtherOutput, replay
@@ -45,7 +46,9 @@ def watch_lines(
             "demi cannot watch the lines of a program on the JVM",
             remedy="write a core file with demi shell --at STEP --core DIR, and open it with jhsdb",
         )
-    nodes = question.nodes or list_servers(trace)
+    nodes = question.nodes or [name for name in list_servers(trace) if name in world.names]
+    for node in nodes:
+        require_program_node(world.names, node)
     log = HitLog(question)
     watch = (PythonWatch if file.endswith(".py") else NativeWatch)(world, nodes, log)
     # A field must be found before the steps in which it changes.

@@ -255,7 +255,7 @@ def setting_options(bug: str, assignments: Sequence[str]) -> list[str]:
 
 DEPLOYMENT_SETTINGS = frozenset(
     {"api", "with", "login", "skip", "header", "setup", "worker", "host", "env", "orders", "rules"}
-) | {"start_date"}
+) | {"start_date", "command"}
 """Settings that say how and when to run a program. Their defaults are no fix for a finding."""
 
 

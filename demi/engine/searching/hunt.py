@@ -19,6 +19,7 @@ from demi.core.errors import ContractError, DemiError
 from demi.core.exercise import Exercise, Gap, Inconclusive
 from demi.core.formatting import plural
 from demi.core.target import EPISODES
+from demi.core.world import SupportsPrograms, supports
 from demi.engine.clusters.triage import Triage
 from demi.engine.drivers import driver_for
 from demi.engine.events import (
@@ -162,9 +163,12 @@ def _run_hunt(prepared: PreparedHunt, listener: Listener, may_change_seeds: bool
 
 
 def can_measure(prepared: PreparedHunt) -> bool:
-    """Return whether a search is that of a cluster of processes, whose lines can be measured."""
-    is_of_processes = prepared.subject.world.capabilities.how == "processes"
-    return is_of_processes and prepared.plan.strategy == EPISODES
+    """Return whether a search is that of a cluster or of controllers that run as processes, whose lines can
+    be measured.
+    """
+    world = prepared.subject.world
+    is_cluster = world.capabilities.how == "processes" and prepared.plan.strategy == EPISODES
+    return is_cluster or supports(world, SupportsPrograms)
 
 
 def settings_beyond(prepared: PreparedHunt, finished: HuntFinished) -> Mapping[str, object]:

@@ -23,8 +23,10 @@ from demi.core.world import (
     RefusedCall,
     RunDiagnostics,
     Step,
+    SupportsPrograms,
     World,
     node_names,
+    supports,
 )
 from demi.faults.arguments import turns_of
 from demi.interpose.framing.base import MakeDecoder, value_of
@@ -124,8 +126,10 @@ _DELIVERY = int(DELIVERY_SECONDS * 1e9)
 
 
 def processes(world: World) -> ProcessWorld | None:
-    """Return the world if it is a `ProcessWorld`, whose system calls can be compared, else None."""
-    return world if isinstance(world, ProcessWorld) else None
+    """Return the `ProcessWorld` that a world is, or in which some of its nodes run, or else None."""
+    if isinstance(world, ProcessWorld):
+        return world
+    return processes(world.programs) if supports(world, SupportsPrograms) else None
 
 
 class ProcessWorld(ProcessInspection):

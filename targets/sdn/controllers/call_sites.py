@@ -57,8 +57,12 @@ class CallSites:
             if _is_application_file(code.co_filename):
                 points.append(CodePoint(code.co_filename, frame.f_lineno, code.co_qualname))
             frame = frame.f_back
-        if points:
-            self._stacks[dpid, bytes(data)] = tuple(points)
+        self.add(dpid, data, tuple(points))
+
+    def add(self, dpid: int, data: bytes, stack: Stack) -> None:
+        """Remember the stack that has sent some bytes, unless it is empty."""
+        if stack:
+            self._stacks[dpid, bytes(data)] = stack
 
     def take(self, dpid: int, data: bytes) -> Stack:
         """Return and forget the stack that has sent some bytes, innermost frame first."""

@@ -5,7 +5,7 @@
     app=pox/pox.py     POX, with its components in `options`
     app=faucet         c65faucet, with a configuration generated from the topology
     app=faucet.yaml    c65faucet with this configuration
-    command=WORDS      any program that listens on `{port}`, as a child process
+    command=WORDS      any program that listens on `{port}`, on the simulated machine or as a black box
 
 An application with an option `cabling` receives the hosts and links as JSON. In a command line,
 `{name}`, `{others}` and `{store}` stand for the controller's name, the others' names and a shared
@@ -28,10 +28,14 @@ from demi.targets.sdn.controllers import pox
 from demi.targets.sdn.controllers.faucet_config import written_for
 from demi.targets.sdn.controllers.in_process import SEND_SECONDS, InProcess
 from demi.targets.sdn.controllers.interface import Controller
-from demi.targets.sdn.controllers.reconfigured import Configurations, Reconfigured
+from demi.targets.sdn.controllers.reconfigured import (
+    Configurations,
+    Reconfigured,
+    read_configurations,
+)
 from demi.targets.sdn.network.switch import AS_OPEN_VSWITCH
 from demi.targets.sdn.network.topology import find_topology
-from demi.targets.sdn.settings import FAUCET, YAML, has_real_hosts, is_faucet
+from demi.targets.sdn.settings import FAUCET, YAML, has_real_hosts, has_virtual_time, is_faucet
 from demi.targets.sdn.store import Store
 
 APPS = Path(__file__).parent.parent / "apps"
@@ -41,11 +45,11 @@ _CABLING = re.compile(r"""Opt\(\s*["']cabling["']""")  # an application that ask
 
 def chosen(config: Config, store: Store) -> list[Controller]:
     """Create the configured controllers, which differ only in name. Raises TargetError."""
+    _check_settings(config)
+    if config["command"] and has_virtual_time(config):
+        return _process_controllers(config)
     configurations = Configurations(config["configs"], store) if config["configs"].strip() else None
     path = str(configurations.path) if configurations else ""
-    if path and not is_faucet(config) and "{config}" not in config["options"] + config["command"]:
-        remedy = "write {config} in --options or --command, where its configuration file goes"
-        raise TargetError("configs: the controller is not told of these files", remedy=remedy)
     controllers = _create(config, store, path)
     for controller in controllers:
         if isinstance(controller, InProcess) and config["model"] >= AS_OPEN_VSWITCH:
@@ -53,28 +57,68 @@ def chosen(config: Config, store: Store) -> list[Controller]:
     return [Reconfigured(one, configurations) if configurations else one for one in controllers]
 
 
+def _check_settings(config: Config) -> None:
+    way = config["controller"]
+    command = config["command"]
+    if way not in WAYS:
+        raise TargetError(f"there is no controller {way!r}", remedy="known: " + ", ".join(WAYS))
+    if config["controllers"] < 1:
+        raise TargetError(
+            "a network needs at least one controller", remedy="set controllers to 1 or more"
+        )
+    is_told = is_faucet(config) or "{config}" in config["options"] + command
+    if config["configs"].strip() and not is_told:
+        remedy = "write {config} in --options or --command, where its configuration file goes"
+        raise TargetError("configs: the controller is not told of these files", remedy=remedy)
+    if command and "{port}" not in command:
+        raise TargetError(
+            "the controller's command has no placeholder for its port",
+            where=command,
+            remedy="write {port} where its OpenFlow port goes",
+        )
+
+
+def _list_names(config: Config) -> list[str]:
+    return [f"c{number + 1}" for number in range(config["controllers"])]
+
+
+def _name_placeholders(name: str, names: list[str]) -> dict[str, str]:
+    return {"{name}": name, "{others}": ",".join(other for other in names if other != name)}
+
+
+def _process_controllers(config: Config) -> list[Controller]:
+    """Create controllers that run the user's command on the simulated machine."""
+    from demi.interpose.processes.programs.program import split_command  # These need Linux.
+    from demi.targets.sdn.controllers.machines import PORT, ControllerMachines
+    from demi.targets.sdn.controllers.process import ControllerGroup
+
+    names = _list_names(config)
+    commands = {}
+    for name in names:
+        here = {**_name_placeholders(name, names), "{port}": str(PORT)}
+        words = split_command(config["command"])
+        commands[name] = [_expand_placeholders(word, here) for word in words]
+    contents, suffix = read_configurations(config["configs"])
+    return [*ControllerGroup(ControllerMachines(commands, contents, suffix)).members]
+
+
 def _create(config: Config, store: Store, configuration: str) -> list[Controller]:
     """Create the controllers. `configuration` is the file that changes with a reload, or empty."""
     way = config["controller"]
     app = config["app"]
     command = config["command"]
-    if way not in WAYS:
-        raise TargetError(f"there is no controller {way!r}", remedy="known: " + ", ".join(WAYS))
-    names = [f"c{number + 1}" for number in range(config["controllers"])]
-    if not names:
-        raise TargetError(
-            "a network needs at least one controller", remedy="set controllers to 1 or more"
-        )
+    names = _list_names(config)
     shared = store.path if "{store}" in config["options"] + command else ""
 
     def expand(words: list[str], name: str) -> list[str]:
         """Expand the placeholders in the arguments for the controller `name`."""
-        others = ",".join(other for other in names if other != name)
-        here = {"{name}": name, "{others}": others, "{store}": shared, "{config}": configuration}
+        here = {**_name_placeholders(name, names), "{store}": shared, "{config}": configuration}
         return [_expand_placeholders(word, here) for word in words]
 
     if command:
-        return _command_controllers(command, names, expand)
+        from demi.targets.sdn.controllers.black_box import BlackBox
+
+        return [BlackBox(name, expand(shlex.split(command), name)) for name in names]
     if configuration and is_faucet(config):
         return _faucets(way, configuration, names)
     if app == FAUCET:
@@ -129,21 +173,6 @@ def _expand_placeholders(word: str, here: Mapping[str, str]) -> str:
     for name, text in here.items():
         word = word.replace(name, text)
     return word
-
-
-def _command_controllers(
-    command: str, names: list[str], filled: Callable[[list[str], str], list[str]]
-) -> list[Controller]:
-    """Create a child-process controller for each name, from the user's command line."""
-    from demi.targets.sdn.controllers.black_box import BlackBox
-
-    if "{port}" not in command:
-        raise TargetError(
-            "the controller's command has no placeholder for its port",
-            where=command,
-            remedy="write {port} where its OpenFlow port goes",
-        )
-    return [BlackBox(name, filled(shlex.split(command), name)) for name in names]
 
 
 def _faucets(way: str, app: str, names: list[str]) -> list[Controller]:

@@ -11,20 +11,25 @@ from demi.targets.sdn.controllers.wrapped import Wrapped
 from demi.targets.sdn.store import Store
 
 
+def read_configurations(setting: str) -> tuple[list[bytes], str]:
+    """Return the contents of the files that `configs` names, and their suffix. Raises TargetError."""
+    files = [Path(word) for word in shlex.split(setting)]
+    try:
+        return [file.read_bytes() for file in files], files[0].suffix if files else ""
+    except OSError as error:
+        raise TargetError(
+            f"configs: cannot read {error.filename}: {error.strerror}",
+            remedy='name the files, as in --configs "first.yaml second.yaml"',
+        ) from None
+
+
 class Configurations:
     """The files that the setting `configs` names, and the one file in which a controller finds them."""
 
     def __init__(self, setting: str, store: Store) -> None:
         """Read the files. Raises TargetError."""
-        files = [Path(word) for word in shlex.split(setting)]
-        try:
-            self._contents = [file.read_bytes() for file in files]
-        except OSError as error:
-            raise TargetError(
-                f"configs: cannot read {error.filename}: {error.strerror}",
-                remedy='name the files, as in --configs "first.yaml second.yaml"',
-            ) from None
-        self.path = Path(store.path, f"config{files[0].suffix}")
+        self._contents, suffix = read_configurations(setting)
+        self.path = Path(store.path, f"config{suffix}")
         self.choose(0)
 
     def choose(self, number: int) -> None:

@@ -113,9 +113,14 @@ class Wrapped:
         self.inner.close()
 
 
-def sender_of(controller: Controller, dpid: int, data: bytes) -> Stack:
-    """Return the application's stack that has written some bytes, if the controller knows it."""
+def unwrap(controller: Controller) -> Controller:
+    """Return the controller inside all wrappers."""
     while isinstance(controller, Wrapped):
         controller = controller.inner
-    call_sites: CallSites | None = getattr(controller, "call_sites", None)
+    return controller
+
+
+def sender_of(controller: Controller, dpid: int, data: bytes) -> Stack:
+    """Return the application's stack that has written some bytes, if the controller knows it."""
+    call_sites: CallSites | None = getattr(unwrap(controller), "call_sites", None)
     return call_sites.take(dpid, data) if call_sites else ()
