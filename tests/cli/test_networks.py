@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import psutil
 import pytest
 
@@ -54,3 +56,24 @@ class Real(app_manager.OSKenApp):
         [kind for kind in object.__subclasses__() if kind.__module__ == "_socket"][0]()
         return super().start()
 """
+
+
+@pytest.mark.slow
+@pytest.mark.needs("ptrace")
+def test_a_command_is_measured_watched_and_checked_again(demi: Demi) -> None:
+    source = (Path(__file__).parents[1] / "targets/sdn/command_controller.py").read_text("utf-8")
+    program = demi.folder / "controller.py"
+    program.write_text(source, "utf-8")
+    line = next(n for n, text in enumerate(source.splitlines(), 1) if text.endswith("# learns"))
+    search = "fuzz", "sdn", "--command", "python3 -S controller.py {port} forgetful", "--seed", 1
+    small = "--topology", "line:2", "--inputs", "ping:3 migrate:1", "--count", 6, "-j", 1
+    found = demi(*search, *small, "--no-minimize", "--lcov", "lines.lcov")
+    assert found.code == 1, found.text
+    assert f"DA:{line},1" in (demi.folder / "lines.lcov").read_text("utf-8")
+    watched = demi("watch", 1, "--line", f"controller.py:{line}", "in_port")
+    assert watched.code == 0 and "c1  in_port = " in watched.text
+    assert "h1 is simulated" in demi("shell", 1, "--node", "h1", "--do", "ls").text
+    still = demi("again", 1)
+    assert still.code == 1 and "--set command= " not in still.text
+    program.write_text(source.replace('"forgetful" not in options', "True"), "utf-8")
+    assert demi("again", 1).code == 0
