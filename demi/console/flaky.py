@@ -16,6 +16,7 @@ from demi.core.locations import CodePoint
 from demi.engine.loading.budget import Limit
 from demi.engine.suites.flaky import Group, SuiteSearch
 from demi.engine.verdict import Decision, HuntVerdict
+from demi.flaky.causes import Odds
 from demi.flaky.outcomes import source_line
 from demi.flaky.search import Finding, Result, Status
 from demi.interpose.processes.holds.breakpoints import Stack
@@ -110,7 +111,34 @@ def _stack_lines(stacks: Sequence[Stack], project: str) -> list[Line]:
     return lines
 
 
-def _schedule_lines(finding: Finding) -> list[Line]:
+def _odds_lines(odds: Odds | None) -> list[Line]:
+    """Say how the holds fare under other random numbers, unless they have failed every time."""
+    if odds is None or (odds.shows_cause and odds.failures == odds.trials):
+        return []
+    if not odds.trials:
+        text = "no time was left to try other random numbers, so the holds may not be the cause"
+        return [Line("unclear", text, "warn")]
+    text = (
+        f"under other random numbers, {odds.failures} of {plural(odds.trials, 'run')} with the holds"
+        f" failed, and 0 of {odds.controls} without"
+    )
+    if odds.shows_cause:
+        return [Line("odds", text)]
+    doubt = "the holds may only change which thread gets which random number"
+    return [Line("unclear", f"{doubt}: {text}", "warn")]
+
+
+def _draw_lines(stack: Sequence[CodePoint], project: str) -> list[Line]:
+    if not stack:
+        return []
+    return [
+        Line("draw", f"the numbers drawn at {_place(stack[0], project)} decide the result"),
+        *_source_lines(*stack[0][:2]),
+        *(Line("", f"from {_place(point, project)}") for point in stack[1:MAX_FRAMES]),
+    ]
+
+
+def _schedule_lines(finding: Finding, project: str) -> list[Line]:
     """List what the failure needs, and the sleeps that stand for it."""
     run = finding.run
     lines = []
@@ -120,6 +148,7 @@ def _schedule_lines(finding: Finding) -> list[Line]:
         lines.append(Line("", f"and {len(run.taken) - MAX_HOLDS} more holds"))
     if not finding.is_minimal:
         lines.append(Line("", "the reduction was cut short, so fewer holds may do"))
+    lines += _odds_lines(finding.odds)
     if run.schedule.faults and run.trace is not None:
         for number, (text, _) in enumerate(fault_lines(mask_trace(run.trace))):
             is_source = text.startswith(" ")
@@ -128,13 +157,20 @@ def _schedule_lines(finding: Finding) -> list[Line]:
         what = "order of messages" if run.messages else "choice among the ready cases of a select"
         lines.append(Line("needs", f"another {what}"))
     if run.schedule.chance:
-        lines.append(Line("needs", "other random numbers than those of the default run"))
+        alone = "" if run.taken else ", but no hold"
+        lines.append(Line("needs", f"other random numbers than those of the default run{alone}"))
+    lines += _draw_lines(finding.draw, project)
+    if run.schedule.ends_at_failure:
+        lines.append(
+            Line("cleanup", "is skipped in this run, since it did not end after the failure")
+        )
     if finding.condition:
         lines.append(Line("only if", finding.condition))
     for sleep in finding.sleeps:
         lines.append(Line("check", f"without demi, insert before {sleep.file}:{sleep.line}"))
         lines.append(Line("", f"    {sleep.code}", wrap=False))
-    if any(taken.visit.place.is_line for taken in run.taken) and not finding.sleeps:
+    is_cause = finding.odds is None or finding.odds.shows_cause
+    if is_cause and any(taken.visit.place.is_line for taken in run.taken) and not finding.sleeps:
         lines.append(Line("check", "demi found no sleep that has the same effect"))
     return lines
 
@@ -176,7 +212,7 @@ def finding_message(search: SuiteSearch, group: Group) -> Message:
         if outcome.point is not None and not outcome.stacks:
             lines.append(Line("at", _place(outcome.point, project)))
             lines += _source_lines(*outcome.point[:2])
-        lines += [*_stack_lines(outcome.stacks, project), *_schedule_lines(finding)]
+        lines += [*_stack_lines(outcome.stacks, project), *_schedule_lines(finding, project)]
         number = "" if group.kept.number is None else f"finding {group.kept.number}, "
         lines.append(Line("saved", f"{number}{group.kept.path or 'no file'}", wrap=False))
     data = {
@@ -203,6 +239,9 @@ def finding_message(search: SuiteSearch, group: Group) -> Message:
         "minimal": finding.is_minimal,
         "fault": ", and then ".join(one.describe() for one in run.schedule.faults) or None,
         "other_random_numbers": bool(run.schedule.chance),
+        "odds": finding.odds and {**finding.odds._asdict(), "cause": finding.odds.shows_cause},
+        "draw": [_place(point, project) for point in finding.draw],
+        "cleanup_skipped": run.schedule.ends_at_failure,
         "condition": finding.condition,
         "sleeps": [sleep._asdict() for sleep in finding.sleeps],
         "stacks": [

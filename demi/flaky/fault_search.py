@@ -9,7 +9,9 @@ from itertools import chain
 
 from demi.core.connection_effects import Effect
 from demi.core.invariant import Severity
+from demi.core.locations import CodePoint
 from demi.core.real_time import SLOWDOWN
+from demi.flaky.causes import Odds
 from demi.flaky.outcomes import Ending, Outcome
 from demi.flaky.reaction import find_reaction
 from demi.flaky.runs import HoldSchedule, Run, Runner
@@ -135,14 +137,21 @@ class FaultSearch(HoldSearch):
         alike = [one for one in self._moments if one.exchange == faults[-1].exchange]
         return [faults[-1]._replace(nth=one.nth) for one in alike[:RECOVERY_MOMENTS]]
 
-    def _keep(self, run: Run, found_in: int, is_minimal: bool = True) -> None:
+    def _keep(
+        self,
+        run: Run,
+        found_in: int,
+        is_minimal: bool = True,
+        odds: Odds | None = None,
+        draw: tuple[CodePoint, ...] = (),
+    ) -> None:
         """Keep a finding, with the code that has reacted to its faults."""
         if run.schedule.faults and run.trace is not None:
             cpu_seconds = self._cpu_limit + len(run.schedule.faults) * RESTART_CPU_SECONDS
             reaction = find_reaction(self._runner, self._limits, run, cpu_seconds)
             if reaction is not None:
                 run = replace(run, trace=with_footer_key(run.trace, REACTION, reaction))
-        super()._keep(run, found_in, is_minimal)
+        super()._keep(run, found_in, is_minimal, odds, draw)
 
     def _count(self, run: Run) -> None:
         """Note what a run with faults has tried, and which second faults it has shown to be possible."""

@@ -22,6 +22,7 @@ from demi.core.world import Step, World
 from demi.flaky.commands import Harness
 from demi.flaky.outcomes import STILL_BUSY, Ending, Outcome, innermost_own
 from demi.flaky.world import NODE, PREPARED, WORLD_SEED, RunInput, SuiteWorld
+from demi.interpose.processes.holds.go_draws import Draw, DrawLog, FixedDraws
 from demi.interpose.processes.holds.model import Hold, Place, TakenHold
 from demi.interpose.processes.holds.node import Survey
 from demi.interpose.processes.holds.requests import find_python_loop
@@ -47,6 +48,8 @@ class HoldSchedule(NamedTuple):
         seed: If it is not 0, it decides the order of messages and the choices of Go's `select`.
         chance: If it is not 0, it decides the random numbers that the test draws.
         since: The virtual time from which on the holds count the visits of lines in compiled code.
+        ends_at_failure: Whether the run ends as soon as the test has failed, without its cleanup.
+        draws: If it is given, the draws of a Go test are logged. No trace can repeat fixed ones.
     """
 
     holds: tuple[Hold, ...] = ()
@@ -54,6 +57,8 @@ class HoldSchedule(NamedTuple):
     faults: tuple[ClientFault, ...] = ()
     chance: int = 0
     since: float = 0.0
+    ends_at_failure: bool = False
+    draws: FixedDraws | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,6 +84,9 @@ class Run:
     """How many of its faults have happened."""
     end: float = 0.0
     """The virtual time at which it has ended."""
+    hides_failure: bool = False
+    """The test has said that it fails, and has then hung or stayed busy."""
+    draws: tuple[Draw, ...] = ()
 
 
 class _FollowSchedule:
@@ -91,6 +99,7 @@ class _FollowSchedule:
         holds = number(hold.external(NODE) for hold in schedule.holds)
         self._pending = [*holds, run.external()]
         self._survey = survey
+        self.draw_log = DrawLog(schedule.draws) if schedule.draws is not None else None
         self._random = Stream(schedule.seed) if schedule.seed else None
         self.messages = 0
 
@@ -105,6 +114,7 @@ class _FollowSchedule:
         if self._pending:
             if len(self._pending) == 1:  # Earlier, each hold would set all its breakpoints anew.
                 self._world.holds.survey = self._survey
+                self._world.holds.draw_log = self.draw_log
             return self._world.offer([self._pending.pop(0)])[0]
         deliveries = [event for event in enabled if event[0] == DELIVER]
         self.messages += bool(deliveries)
@@ -250,7 +260,11 @@ class Runner:
         trace = None
         violation = None
         run = msgspec.structs.replace(
-            limits, seed=schedule.seed, chance=schedule.chance, since=schedule.since
+            limits,
+            seed=schedule.seed,
+            chance=schedule.chance,
+            since=schedule.since,
+            ends_at_failure=schedule.ends_at_failure,
         )
         strategy = _FollowSchedule(schedule, run, survey)
         session = self.subject.session(WORLD_SEED)
@@ -293,6 +307,7 @@ class Runner:
             if problem or outcome is None:
                 outcome = self._describe_unfinished(problem, violation)
                 violation = trace = None
+            hides_failure = outcome.ending in (Ending.HANG, Ending.UNFINISHED) and world.has_failed
             taken = tuple(world.holds.taken)
             figures = world.elapsed, world.calls_made, strategy.messages, world.holds.stops
         return Run(
@@ -307,6 +322,8 @@ class Runner:
             tuple(follower.moments),
             follower.injected,
             world.now,
+            hides_failure,
+            tuple(strategy.draw_log.draws) if strategy.draw_log else (),
         )
 
     def _describe_unfinished(self, problem: str, violation: Violation | None) -> Outcome:

@@ -19,7 +19,9 @@ import msgspec
 from demi.core.formatting import plural
 from demi.core.identity import Identity, identify, is_covered
 from demi.core.invariant import Severity
+from demi.core.locations import CodePoint
 from demi.core.real_time import SLOWDOWN
+from demi.flaky.causes import CauseTest, Odds, with_new_numbers
 from demi.flaky.commands import Harness
 from demi.flaky.natively import passes_natively
 from demi.flaky.outcomes import NO_NETWORK, NO_SUBTEST, STILL_BUSY, Ending, Outcome
@@ -35,6 +37,7 @@ from demi.fuzzer.hold_plans import DELAYS, HoldPlan, HoldPlanner
 from demi.fuzzer.plan import chosen_tactics
 from demi.fuzzer.recipe import is_selected
 from demi.fuzzer.tactics import TACTICS
+from demi.interpose.processes.holds.go_draws import FixedDraws
 from demi.interpose.processes.holds.goroutines import GoroutineTraps
 from demi.interpose.processes.holds.model import Visit
 from demi.interpose.processes.holds.node import Moment, Survey
@@ -76,6 +79,7 @@ _LONG_SECONDS = 0.1
 _LONG_CALLS = 1000
 """A Go test is long if it exceeds either. Both are guesses at where a survey misses most of a test."""
 _OPENING_SHARE = 0.4
+_MIN_OPENING_RUNS = 4
 _MAX_OPENING_RUNS = 300
 """A long Go test begins with runs without holds. So many miss a failure rate of 1 % once in 20 searches."""
 _HANG_CALLS = 20_000
@@ -155,6 +159,8 @@ class Finding:
     Attributes:
         found_in: The number of the run that first showed it.
         is_minimal: Whether the test passes without any one of its holds.
+        odds: How often its holds fail under other random numbers, if that was tried.
+        draw: The line whose random numbers alone decide it, and the callers of that line.
     """
 
     run: Run
@@ -163,6 +169,8 @@ class Finding:
     found_in: int
     sleeps: list[Sleep] = field(default_factory=list)
     is_minimal: bool = True
+    odds: Odds | None = None
+    draw: tuple[CodePoint, ...] = ()
 
 
 @dataclass(slots=True)
@@ -271,7 +279,9 @@ class HoldSearch:
     def _run(
         self, schedule: HoldSchedule, survey: Survey | None = None, records: bool = False
     ) -> Run:
-        """Make a run. If a thread spins, repeat it with time slices for that loop."""
+        """Make a run. If a thread spins, repeat it with time slices for that loop. If the test fails and
+        then does not end, repeat it up to that failure.
+        """
         self._on_run(self._result.runs)
         while True:
             # A failure that has been seen is worth recording, even beyond the limit.
@@ -279,10 +289,12 @@ class HoldSearch:
             run = self._runner.run(
                 self._limits, schedule, min(self._cpu_limit, left), survey=survey, records=records
             )
-            if left <= 0:
-                return run
             loops = self._limits.spin_loops
-            if run.spin_loop not in (None, *loops) and len(loops) < _MAX_SPIN_LOOPS:
+            if run.hides_failure and not schedule.ends_at_failure:
+                schedule = schedule._replace(ends_at_failure=True)
+            elif left <= 0:
+                return run
+            elif run.spin_loop not in (None, *loops) and len(loops) < _MAX_SPIN_LOOPS:
                 self._limits = msgspec.structs.replace(
                     self._limits, spin_loops=(*loops, run.spin_loop)
                 )
@@ -313,7 +325,7 @@ class HoldSearch:
         # The survey changes what a Python program allocates, so a failure must repeat without it.
         if not run.outcome.is_failure:
             return run
-        recorded = self._run(HoldSchedule(), records=True)
+        recorded = self._run(run.schedule, records=True)
         has_vanished = recorded.outcome.ending is Ending.PASSED
         if has_vanished and not self._run(HoldSchedule(), Survey()).outcome.is_failure:
             self._result.unconfirmed.append(run.outcome.summary)
@@ -333,22 +345,23 @@ class HoldSearch:
             self._make_planner(first, cpu_seconds)
             # Waiting for the goroutines that a cluster leaves behind costs more than its test.
             self._limits = msgspec.structs.replace(self._limits, leaks=None)
-            self._try(islice(self._reseedings(), _MAX_OPENING_RUNS), _OPENING_SHARE)
+            self._try(self._reseedings(first), _OPENING_SHARE)
             self._limits = msgspec.structs.replace(limits, spin_loops=self._limits.spin_loops)
             self._cpu_limit = cpu_limit
             self._result.is_cut_short = False  # Only a share of the limit has been reached.
         has_holds_to_come = has_passed and not self._has(Severity.FAILURE) and self._budget.runs > 1
         cpu_before = self._cpu_used()
         if has_holds_to_come or first.outcome.is_failure:
-            self._run(HoldSchedule(), survey)
+            self._run(first.schedule, survey)
         return self._cpu_used() - cpu_before
 
-    def _reseedings(self) -> Iterator[tuple[str, HoldSchedule]]:
+    def _reseedings(self, first: Run) -> Iterator[tuple[str, HoldSchedule]]:
         """Yield schedules without holds, in which only the random numbers differ."""
         random = Stream(self._seed + 2)
-        while True:
-            seed = random.getrandbits(_CHANCE_BITS) + 1
-            yield "", HoldSchedule(seed=seed, chance=random.getrandbits(_CHANCE_BITS) + 1)
+        # A test that only sleeps, and draws nothing, has more to gain from holds.
+        is_random = first.calls > _LONG_CALLS or self._run(HoldSchedule(draws=FixedDraws())).draws
+        for _ in range(_MAX_OPENING_RUNS if is_random else _MIN_OPENING_RUNS):
+            yield "", with_new_numbers(HoldSchedule(), random, varies_select=True)
 
     def _find_obstacle(self, outcome: Outcome) -> str:
         """Return why a test that has not passed is not to blame, or ""."""
@@ -612,20 +625,41 @@ class HoldSearch:
         """Reduce a failure, record it, and keep it if it repeats."""
         began = time.monotonic()
         seconds = self._budget.seconds_to_reduce(began - self._began)
-        reduction = Reduction(
-            failure,
-            self._run,
-            lambda: (
-                not 0 < seconds < time.monotonic() - began
-                and self._cpu_used() < _REDUCTION_SHARE * self._budget.cpu_limit
-            ),
-            self._world.project,
-        )
+
+        def may_go_on() -> bool:
+            is_late = 0 < seconds < time.monotonic() - began
+            return not is_late and self._cpu_used() < _REDUCTION_SHARE * self._budget.cpu_limit
+
+        reduction = Reduction(failure, self._run, may_go_on, self._world.project)
         if reduction.needs_sum_of_delays(POSSIBLE_DELAY_SECONDS):
             # One delay elsewhere may still cause the same failure.
             self._seen.discard((failure.outcome.key, True))
             return
-        best = reduction.reduce(self._visits, self._single_faults(failure))
+        is_go = isinstance(self._world.main_traps, GoroutineTraps)
+        # Beside servers, a seed would also change the order of messages.
+        varies_select = is_go and len(self._world.names) == 1
+        causes = CauseTest(failure, self._run, may_go_on, Stream(self._seed + 3), varies_select)
+        odds = None
+        # With faults, every run is expensive, and the fault is the cause that the report names.
+        if failure.taken and not failure.schedule.faults:
+            causes.run_controls()
+        if causes.plain_failure is None:
+            best = reduction.reduce(self._visits, self._single_faults(failure))
+            is_note = grade(best.outcome, best.taken)[0] is Severity.NOTE
+            if best.taken and not (best.schedule.faults or is_note):
+                odds = causes.measure_odds(best)
+        if causes.plain_failure is not None:
+            odds = None
+            reduction = Reduction(causes.plain_failure, self._run, may_go_on, self._world.project)
+            reduction.reduce(self._visits)
+        best = reduction.best
+        has_draw = is_go and best.schedule.chance and not best.taken
+        draw = causes.find_deciding_draw(best) if has_draw else ()
+        if recorded := self._record(best):
+            self._keep(recorded, self._result.runs, reduction.is_complete, odds, draw)
+
+    def _record(self, best: Run) -> Run | None:
+        """Run a reduced failure again with a trace, and return that run if it has failed."""
         limits = self._limits
         cpu_limit = self._cpu_limit
         if best.outcome.ending is Ending.HANG:  # It may only be waiting for a long timeout.
@@ -643,9 +677,10 @@ class HoldSearch:
             recorded = self._run(best.schedule, records=True)
             self._cpu_limit = cpu_limit
         if recorded.outcome.is_failure:
-            self._keep(recorded, self._result.runs, reduction.is_complete)
-        elif recorded.outcome.ending is not Ending.PASSED or best.outcome.ending is not Ending.HANG:
+            return recorded
+        if recorded.outcome.ending is not Ending.PASSED or best.outcome.ending is not Ending.HANG:
             self._result.unconfirmed.append(best.outcome.summary)
+        return None
 
     def _single_faults(self, failure: Run) -> Sequence[ClientFault]:
         """Return the faults that may each cause a failure for which a run has had several."""
@@ -663,17 +698,26 @@ class HoldSearch:
             return trace
         return with_footer_key(trace, THREADS, select_lines(timeline, self._world.project))
 
-    def _keep(self, run: Run, found_in: int, is_minimal: bool = True) -> None:
+    def _keep(
+        self,
+        run: Run,
+        found_in: int,
+        is_minimal: bool = True,
+        odds: Odds | None = None,
+        draw: tuple[CodePoint, ...] = (),
+    ) -> None:
         severity, condition = grade(run.outcome, run.taken)
         assert run.trace is not None
         # A later check of this finding takes its length from the search that has found it.
         discovery = {"seed": self._budget.seed, "runs": found_in}
         header = replace(run.trace.header, extra={**run.trace.header.extra, DISCOVERY: discovery})
         run = replace(run, trace=self._with_threads(run, replace(run.trace, header=header)))
-        has_check = run.taken and severity is not Severity.NOTE
+        has_check = (
+            run.taken and severity is not Severity.NOTE and (odds is None or odds.shows_cause)
+        )
         sleeps = find_sleeps(run, self._run, self._planner.places) if has_check else []
         self._result.findings.append(
-            Finding(run, severity, condition, found_in, sleeps, is_minimal)
+            Finding(run, severity, condition, found_in, sleeps, is_minimal, odds, draw)
         )
 
 

@@ -24,7 +24,14 @@ from demi.core.locations import PREEMPTED, WAITING, CodePoint, Suspension
 from demi.core.world import Step
 from demi.faults.sentences import HOLD
 from demi.flaky.commands import Harness, Program
-from demi.flaky.outcomes import Ending, Outcome, innermost_own, parse_output, parse_report
+from demi.flaky.outcomes import (
+    GTEST_FAILURE,
+    Ending,
+    Outcome,
+    innermost_own,
+    parse_output,
+    parse_report,
+)
 from demi.interpose.processes.agent import loading
 from demi.interpose.processes.checkpoints.cluster import ClusterCheckpoint
 from demi.interpose.processes.checkpoints.errors import CheckpointError
@@ -76,6 +83,7 @@ class RunInput(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_f
         spin_loops: Where threads that never wait are preempted regularly.
         chance: If it is not 0, it decides the random numbers that the test draws.
         since: The virtual time from which on the visits of lines in compiled code count.
+        ends_at_failure: Whether the run ends as soon as the test has failed, without its cleanup.
     """
 
     test: str
@@ -87,6 +95,7 @@ class RunInput(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_f
     spin_loops: tuple[Place, ...] = ()
     chance: int = 0
     since: float = 0.0
+    ends_at_failure: bool = False
 
     def external(self) -> External:
         """Return the event with these arguments."""
@@ -329,6 +338,7 @@ class SuiteWorld(ProcessWorld):
         self._began, self._calls_at_start = self.now, self.kernel.traps
         self.holds.began = self.kernel.clock.now
         self.holds.chance = run.chance
+        self.holds.ends_at_failure = run.ends_at_failure
         self.holds.lacks_plan = False
         if run.since:
             count_visits_later(self.holds, run.since)
@@ -345,7 +355,8 @@ class SuiteWorld(ProcessWorld):
         self.settle(node)
 
     def _prepare_go(self, traps: GoroutineTraps, run: RunInput) -> None:
-        """Give a Go program the random numbers of its run."""
+        """Give a Go program the random numbers of its run, and watch its test."""
+        traps.watch_test()
         if not self.rules.go_keeps_random_numbers:
             self.holds.may_skip_idle_rounds = len(self.names) == 1
             if run.chance:
@@ -363,6 +374,13 @@ class SuiteWorld(ProcessWorld):
     def calls_made(self) -> int:
         """The system calls since the test began."""
         return self.kernel.traps - self._calls_at_start
+
+    @property
+    def has_failed(self) -> bool:
+        """Whether the test has said that it fails, although it may not have ended."""
+        if self.program.harness is Harness.GTEST:
+            return any(map(GTEST_FAILURE.match, self.outputs[0].lines))
+        return self.holds.has_failed
 
     def enabled(self) -> Sequence[Event]:
         """Return the enabled events. A test may sleep in silence for as long as its own limit allows."""
@@ -396,6 +414,9 @@ class SuiteWorld(ProcessWorld):
 
     def _check_limits(self, run: RunInput) -> Outcome | None:
         """Return the outcome of a test that cannot go on or has reached a limit, or else None."""
+        if run.ends_at_failure and self.has_failed:  # Only GoogleTest runs on until here.
+            program = self.main_traps and self.main_traps.program
+            return parse_output("exit 1", self.outputs[0].lines, self.project, program)
         if self._has_messages() and not 0 < run.calls < self.calls_made:
             return None
         if getattr(self.main_traps, "exit_time", None) is not None:

@@ -55,7 +55,16 @@ def test_a_long_test_begins_with_other_random_numbers(project: Project) -> None:
     assert answer.statuses == {"TestDrawn": "flaky", "TestShuffled": "passed"}
     assert (answer.finding["holds"], answer.finding["other_random_numbers"]) == ([], True)
     assert [test["tactics"] for test in answer.of("test") if test["status"] == "flaky"] == [{}]
+    # Two other lines draw before and after this one, and decide nothing.
+    assert answer.finding["draw"][0].startswith("placement_test.go:14 ")
     project.assert_replays(answer)
+
+
+@pytest.mark.needs("synctest")
+def test_no_draw_is_named_if_two_lines_decide_together(project: Project) -> None:
+    project.add("placement_test.go")
+    finding = project.search("go", "test", "-run", "Collision", options="-n 150").finding
+    assert (finding["holds"], finding["draw"]) == ([], [])
 
 
 def test_the_order_of_maps_varies(project: Project) -> None:

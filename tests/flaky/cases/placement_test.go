@@ -41,6 +41,14 @@ func probe(t *testing.T, pick func() string) {
 func TestDrawn(t *testing.T)    { probe(t, drawRelay) }
 func TestShuffled(t *testing.T) { probe(t, shuffleRelay) }
 
+func TestCollision(t *testing.T) {
+	first := rand.Intn(16)
+	second := rand.Intn(16)
+	if first == second {
+		t.Fatal("both have the same slot")
+	}
+}
+
 func TestMapOrder(t *testing.T) {
 	for name := range map[string]int{"a": 1, "b": 2} {
 		if name != "a" {

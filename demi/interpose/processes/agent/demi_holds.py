@@ -417,6 +417,12 @@ def end_preparation() -> int:
     return _agent.chance
 
 
+def announce_failure(error: BaseException | None, message: str = "") -> None:
+    """Tell demi that the test has failed, before a cleanup that may never end."""
+    if native_test is None and request("failure"):
+        report("failed", error, message)
+
+
 def report(outcome: str, error: BaseException | None = None, message: str = "") -> None:
     """Tell demi how the test has ended, which ends the run."""
     sys.settrace(None)

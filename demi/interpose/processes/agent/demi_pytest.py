@@ -112,6 +112,7 @@ def pytest_runtest_makereport(call: Any) -> Generator[None, Any, None]:
     if report.failed:
         error = call.excinfo.value if call.excinfo else None
         _endings.append(("failed", error, report.longreprtext))
+        demi_holds.announce_failure(error, report.longreprtext)
     elif report.skipped:
         reason = report.longrepr[-1] if isinstance(report.longrepr, tuple) else "expected to fail"
         _endings.append(("skipped", None, reason.removeprefix("Skipped: ")))

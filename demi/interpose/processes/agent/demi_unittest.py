@@ -20,6 +20,22 @@ class _Result(unittest.TestResult):
         self.first_error = self.first_error or err[1]
         return ""
 
+    def _announce(self) -> None:
+        if not self.wasSuccessful():
+            demi_holds.announce_failure(self.first_error)
+
+    def addError(self, *arguments: Any) -> None:
+        super().addError(*arguments)
+        self._announce()
+
+    def addFailure(self, *arguments: Any) -> None:
+        super().addFailure(*arguments)
+        self._announce()
+
+    def addSubTest(self, *arguments: Any) -> None:
+        super().addSubTest(*arguments)
+        self._announce()
+
 
 def _flatten(suite: Any) -> Iterator[unittest.TestCase]:
     for member in suite:

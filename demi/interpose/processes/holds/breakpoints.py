@@ -160,6 +160,10 @@ class ThreadTraps:
             return self._hold(thread, taken)
         if not is_needed:
             return thread.tracee.go_on(changed=True)
+        return self._step_and_replant(thread, address)
+
+    def _step_and_replant(self, thread: Thread, address: int) -> int:
+        """Let a thread go on from a breakpoint that has been lifted, and set that again behind it."""
         thread.tracee.step_singly(True)
         status = thread.tracee.go_on(changed=True)
         thread.tracee.step_singly(False)

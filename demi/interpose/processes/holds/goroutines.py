@@ -16,12 +16,13 @@ from typing import NamedTuple
 
 from demi.core.locations import CodePoint
 from demi.interpose.processes.holds.breakpoints import Stack, ThreadTraps
+from demi.interpose.processes.holds.go_draws import MAX_DRAWS, Draw, find_draw_addresses
 from demi.interpose.processes.holds.model import TakenHold
 from demi.interpose.processes.holds.node import NodeHolds
 from demi.interpose.processes.holds.program_lines import ProgramLines
 from demi.interpose.processes.kernel.process import Process, Thread
 from demi.interpose.processes.languages.go_random import GoGenerators
-from demi.interpose.processes.languages.go_stack import FRAMES_MAX
+from demi.interpose.processes.languages.go_stack import FRAMES_MAX, return_addresses
 from demi.interpose.processes.tracer.processor import go_abi
 from demi.linux.constants import CLOCK_MONOTONIC
 
@@ -34,6 +35,7 @@ _NEVER = 1 << 61
 _WAITING = 4
 _DEAD = 6
 _MARK = 1  # as `g.waitsince`, which the runtime clears when the goroutine runs
+_FAIL = "testing.(*common).Fail"
 _SPILL_BYTES = 64  # room in which a function of the runtime may spill its arguments
 
 
@@ -63,6 +65,9 @@ class GoroutineTraps(ThreadTraps):
         self._parked: list[_Parked] = []
         self._interrupted: list[int] | None = None
         self._idles = 0
+        # Only a real test passes its failure on to a parent. Tests of assertions fail a `T` without one.
+        self._failure_address = program.find_call(_FAIL, _FAIL)
+        self._draw_addresses: list[int] = []
         self._is_marked = False
         self._processors = 1  # as the program has set them
         self.exit_time: int | None = None
@@ -81,6 +86,13 @@ class GoroutineTraps(ThreadTraps):
         is_test = self.program.symbols.keys() >= {"testing.tRunner", "os.Exit"}
         if self.holds.checks_leaks and is_test and self.process is self.holds.node.main:
             self.plant([self.program.symbols["os.Exit"]])
+
+    def watch_test(self) -> None:
+        """Notice when the test fails, and follow its draws if the run has a log for them."""
+        self.plant([self._failure_address] if self._failure_address else [])
+        if self.holds.draw_log is not None:
+            self._draw_addresses = find_draw_addresses(self.program)
+            self.plant(self._draw_addresses)
 
     def count_processors(self) -> int:
         """Return how many processors the runtime uses. It has none until it has started."""
@@ -124,13 +136,31 @@ class GoroutineTraps(ThreadTraps):
         if address == self.program.symbols.get("runtime.GOMAXPROCS"):
             return self._answer_processors(thread)
         self.lift(address)
-        if address == self._address("goschedImpl"):
+        if address in self._draw_addresses:
+            return self._log_draw(thread, address)
+        if address == self._failure_address:
+            self.holds.has_failed = True
+            if self.holds.ends_at_failure:
+                self.holds.node.ended = "code 1"
+                return None
+        elif address == self._address("goschedImpl"):
             thread.tracee.pc = self._address("park_m") + self.bias
             self.plant([self._address("stealWork")])
         elif not go_abi.first_argument(thread.tracee):  # os.Exit(0)
             self.exit_time = self.holds.node.time.now
             return self._park(thread, _Parked(0, 0, _NEVER, 0, None))
         return thread.tracee.go_on(changed=True)
+
+    def _log_draw(self, thread: Thread, address: int) -> int:
+        """Record, and perhaps replace, the number that the runtime has just returned to `math/rand`."""
+        log = self.holds.draw_log
+        assert log is not None
+        points = (self.program.point_at(at - 1 - self.bias) for at in return_addresses(thread))
+        stack = tuple(point for point in points if point and self.program.is_own(point.path))
+        go_abi.set_result(thread.tracee, log.add(Draw(stack, go_abi.first_argument(thread.tracee))))
+        if len(log.draws) >= MAX_DRAWS:
+            return thread.tracee.go_on(changed=True)
+        return self._step_and_replant(thread, address)
 
     def _answer_processors(self, thread: Thread) -> int:
         """Return from `runtime.GOMAXPROCS`, which only remembers its argument.

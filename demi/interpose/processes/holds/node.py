@@ -10,6 +10,7 @@ from typing import Any, Literal, NamedTuple
 from demi.core.locations import CodePoint
 from demi.core.world import PlaceVisit
 from demi.interpose.processes.agent.demi_holds import kind_of
+from demi.interpose.processes.holds.go_draws import DrawLog
 from demi.interpose.processes.holds.model import (
     ENTRY,
     EVERY_VISIT,
@@ -124,6 +125,8 @@ class NodeHolds:
         began: The virtual time at which the test began, in nanoseconds.
         since: How many seconds after that the visits of places in machine code begin to count.
         is_early: Whether that time is still to come.
+        has_failed: Whether the test has told its runner of a failure. Its cleanup may still be running.
+        ends_at_failure: Whether the run is to end at that moment.
     """
 
     def __init__(
@@ -169,6 +172,9 @@ class NodeHolds:
         self.is_early = False
         self.test = ""
         self.result: list[str] | None = None
+        self.has_failed = False
+        self.ends_at_failure = False
+        self.draw_log: DrawLog | None = None
         self.checks_leaks = False
         self.leaks: list[Any] = []
         self._waiting: list[_Waiting] = []

@@ -135,7 +135,18 @@ def _answer_installer(holds: NodeHolds, fields: list[str]) -> list[str]:
     return []
 
 
-_ANNOUNCEMENTS = {"runner": _answer_runner, "tool": _answer_tool, "installer": _answer_installer}
+def _answer_failure(holds: NodeHolds, fields: list[str]) -> list[str]:
+    """Note that the test has failed. The reply is empty if its cleanup is to run."""
+    holds.has_failed = True
+    return ["end"] if holds.ends_at_failure else []
+
+
+_ANNOUNCEMENTS = {
+    "failure": _answer_failure,
+    "runner": _answer_runner,
+    "tool": _answer_tool,
+    "installer": _answer_installer,
+}
 
 
 def find_python_loop(holds: NodeHolds, thread: Thread) -> Place | None:

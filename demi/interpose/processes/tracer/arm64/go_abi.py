@@ -57,6 +57,11 @@ def first_argument(registers: Registers) -> int:
     return value
 
 
+def set_result(registers: Registers, value: int) -> None:
+    """Replace the first result of the function that has just returned, which is in the same register."""
+    _set_values(registers, [value])
+
+
 def _set_values(registers: Registers, values: Sequence[int]) -> None:
     registers.regs[: len(values)] = values
 
