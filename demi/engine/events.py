@@ -101,7 +101,8 @@ class MinimizedViolation:
         grade = minimized.detail
         if same_bug(original.fingerprint, minimized.fingerprint) and grade.former_key is not None:
             # A minimized wrong read has been followed anew, and may have got another name.
-            original = replace(original, detail=replace(original.detail, key=grade.key))
+            renamed = replace(original.detail, key=grade.key, advice=grade.advice)
+            original = replace(original, detail=renamed)
         detail = replace(original.detail, severity=grade.severity, condition=grade.condition)
         return replace(original, detail=detail)
 

@@ -27,14 +27,17 @@ from demi.trace.model import Trace
 class WrongReadNames:
     """Names the results of one minimization. Those with the same events share one further run."""
 
-    def __init__(self, subject: Subject) -> None:
+    def __init__(self, subject: Subject, original: Trace) -> None:
         self._subject = subject
         self._states: dict[tuple[str, ...], str] = {}
+        # A second look may see less than the search did, since a write can replace the missed value first.
+        if original.violation is not None and original.violation.detail.key.endswith(STALE_READ):
+            self._states[_list_events(original)] = STALE_READ
 
     def name(self, trace: Trace, *, may_run: bool = True) -> Trace:
         """Return a trace that ends in a register's wrong read, as a stale read if that can be shown."""
         assert trace.violation is not None
-        events = tuple(entry.id for entry in trace)
+        events = _list_events(trace)
         if may_run and events not in self._states:
             self._states[events] = WRONG_READ
             with suppress(DemiError):
@@ -63,6 +66,10 @@ class WrongReadNames:
         names = (failure.violation for failure in session.list_failures(outcome.violation))
         is_stale = any(name and name.detail.key.endswith(STALE_READ) for name in names)
         return STALE_READ if is_stale else WRONG_READ
+
+
+def _list_events(trace: Trace) -> tuple[str, ...]:
+    return tuple(entry.id for entry in trace)
 
 
 def _probe(executor: PlanExecutor, session: ContinuingSession) -> Orders[None]:

@@ -374,7 +374,7 @@ def _open_names(subject: Subject, original: Trace) -> WrongReadNames | None:
         return None
     from demi.engine.clusters.wrong_reads import WrongReadNames
 
-    return WrongReadNames(subject)
+    return WrongReadNames(subject, original)
 
 
 def _open_calibrator(subject: Subject, end: float, resources: ExitStack) -> Calibrator | None:
