@@ -23,6 +23,13 @@ from typing import Any
 BEGINS, OK, FAILS, UNKNOWN, MALFORMED = "begins", "ok", "fails", "unknown", "malformed"
 SECOND, OPERATOR, IN_BACKGROUND = "+", "!", "~"
 """The marks that can follow a server's name in the name of a client."""
+NOT_THE_LEADER = re.compile(
+    r"^Refused:|(?:not|only|ask|try|use)[ _]?(?:the |a |writable)?(?:leader|primary|master)(?![ _]key)"
+    r"|\b(?:follower|redirect)(?!\w*\.py)|\bleader is (?!un|not|down|lost|none)"
+    r"|read.?only (?:replica|slave|standby|server|node|transaction|option)",
+    re.I,
+)
+"""The errors with which a server that works leaves an operation to another one."""
 RESTS, WORKS = "rests", "works"
 """Between the lines `n1 rests` and `n1 works`, the clients of n1 leave out their operations."""
 VERSION_LINE = "workload version"

@@ -60,6 +60,8 @@ class WorkloadLegacy(NamedTuple):
     """Nothing is checked after a wrong result, its key is overwritten as usual, and no key may expire."""
     judges_only_steady_failover: bool
     """Calls have times only under `failover`, which applies only to a healthy cluster with a steady load."""
+    overlooks_leaving_leader: bool
+    """A server that is being removed gets no action, and its followers are blamed for their refusals."""
 
 
 def legacy_of(version: int) -> WorkloadLegacy:
@@ -88,4 +90,5 @@ def legacy_of(version: int) -> WorkloadLegacy:
         judges_by_names=version < 7,
         ends_at_wrong_read=version < 7,
         judges_only_steady_failover=version < 7,
+        overlooks_leaving_leader=version < 7,
     )

@@ -80,6 +80,44 @@ def test_what_a_leaving_server_lacks_is_no_loss():
     assert not ledger(*lacking, "c is being removed", 'c read() ok: ""').find_loss()
 
 
+def refusals(seconds):
+    """Return the lines of a round in which a and b leave the write to their leader."""
+    return [
+        line
+        for server in "ab"
+        for line in (
+            f"{server} add(2) begins: {seconds}",
+            f"{server} add(2) fails: Refused: not the leader",
+            f'{server} read() ok: "1"',
+        )
+    ]
+
+
+def led_by_c(version, *lines):
+    start = f"workload version {version}", "c add(1) ok", 'c read() ok: "1"', *refusals(0) * 3
+    return ledger(*start, *lines)
+
+
+@pytest.mark.parametrize(("version", "key"), [(7, "change of members"), (6, "")])
+def test_followers_are_not_blamed_while_their_leader_is_being_removed(version, key):
+    changing = FAULT, "c is being removed", *refusals(1)
+    assert led_by_c(version, *changing).find_outage().key == key
+    assert "a does not serve add" in led_by_c(version, *changing, "c is a spare").find_outage().text
+
+
+@pytest.mark.parametrize(
+    ("standing", "victim", "is_late"),
+    [
+        ("is being removed", "spare", False),
+        ("is being removed", "c", True),
+        ("is a spare", "spare", True),
+    ],
+)
+def test_a_leader_that_is_being_removed_may_serve_unless_it_is_away(standing, victim, is_late):
+    made = led_by_c(7, f"c {standing}", FAULT, *refusals(1), *refusals(100))
+    assert bool(made.find_late_failover(victim, 5)) == is_late
+
+
 def test_the_final_reads_come_after_the_end_of_an_action():
     begun = *WELL, FAULT, "a! compact() begins", *WELL
     assert ledger(*begun).find_outage() and ledger(*begun, "a! compact() ok").find_outage()

@@ -23,6 +23,7 @@ from demi.core.clusters.client_lines import (
     ADMIN,
     BEGINS,
     LEFT_OUT,
+    NOT_THE_LEADER,
     OK,
     OPERATOR,
     UNKNOWN,
@@ -41,6 +42,8 @@ class Operator(Extension):
         self._standings = dict.fromkeys(self.plan["servers"], Standing.MEMBER)
         self._busy: set[str] = set()
         self._waiting: list[str] = []
+        self._declining: set[str] = set()
+        """The servers that have left their latest attempt at the current change of members to the leader."""
         self.schedule.is_member = self.owes_service
         self._announce(self.plan["spares"], Standing.SPARE)
 
@@ -80,11 +83,20 @@ class Operator(Extension):
         return "" if self._choose_server(server, name) else "no server is free for it"
 
     def _choose_server(self, wanted: str, name: str, attempt: int = 0) -> str:
-        """Return a member that stays and has no action under way, or "". Attempts take turns among them."""
+        """Return a member that has no action under way, or "". Attempts take turns among them.
+
+        An action may rely on its server staying. So one that is being removed gets a turn only if all others
+        have declined, since it may be their leader.
+        """
         action = self.plan["admin"][name]
         members = [one for one in dict.fromkeys([wanted, *action["on"]]) if self.owes_service(one)]
         free = [one for one in members if one not in (*action["removes"], *self._busy)]
         free.sort(key=lambda one: one != wanted)
+        is_declined = attempt > 0 and self._declining.issuperset(members)
+        if is_declined and not self.schedule.legacy.overlooks_leaving_leader:
+            free += [
+                server for server in action["removes"] if server in {*action["on"]} - self._busy
+            ]
         return free[attempt % len(free)] if free else ""
 
     def _begin(self, wanted: str, name: str) -> None:
@@ -106,6 +118,8 @@ class Operator(Extension):
                 self._busy.add(server)
             is_done = bool(server) and self._attempt(server, name, '"again"')
         with lock:
+            if action["removes"]:
+                self._declining.clear()
             self._announce(action["removes"], Standing.SPARE)
             self._announce(action["adds"], Standing.ADDED)
 
@@ -136,6 +150,10 @@ class Operator(Extension):
             status, detail = outcomes[-1]
             self.schedule.log(call, status, detail)
             self._busy.discard(server)
+            if self.plan["admin"][name]["removes"]:
+                self._declining.discard(server)
+                if NOT_THE_LEADER.search(detail):
+                    self._declining.add(server)
             orders, self._waiting = self._waiting, []
             for order in orders:
                 self.obey(order)

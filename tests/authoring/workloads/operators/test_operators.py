@@ -179,6 +179,34 @@ def test_a_removed_server_may_exit_and_a_spare_may_until_it_has_served():
     assert "n2 read() begins" not in lines[lines.index("n2 is a spare") :]
 
 
+@pytest.mark.parametrize(
+    ("defect", "complaint"),
+    [
+        ("", None),
+        ("never leaves", "n3 is being removed without success"),
+        ("has no successor", "does not serve"),
+    ],
+)
+def test_a_leader_is_asked_to_remove_itself_once_the_others_have_declined(defect, complaint):
+    target = demi.replicated(
+        "handover",
+        dict.fromkeys(("n1", "n2", "n3"), ("python3", "-S", "handover.py", defect, "{n1}")),
+        add="handover.py:add",
+        read="handover.py:read",
+        admin={"leave": demi.Action("handover.py:leave", removes="n3")},
+        faults=[],
+        recovery=10,
+        prefix=[demi.Wait(seconds=10), demi.admin("n1", "leave")],
+    )
+    trace = run_once(target)
+    attempts = [line[:2] for line in lines_of(trace) if "! leave(" in line and "begins" in line]
+    assert attempts[:3] == ["n1", "n2", "n3"]
+    if complaint:
+        assert complaint in trace.violation.detail.text
+    else:
+        assert trace.violation is None and "n3 is a spare" in lines_of(trace)
+
+
 def test_an_action_that_hangs_ends_with_its_timeout_and_leaves_the_search_inconclusive():
     admin = {"hang": demi.Action("gossip.py:hang", timeout=15), "sleep": "sleep 1000", **COMPACT}
     hunt = demi.fuzz(store("n1", faults=[], admin=admin), seed=0, runs=1, minimize=False)
