@@ -100,6 +100,13 @@ def find_anomalies(
     return [*registers.faults(level), *found]
 
 
+def find_write_cycles(operations: Sequence[Operation]) -> list[Anomaly]:
+    """Return the cycles of writes (G0) that follow if a write of a register comes after what it has read."""
+    graph = RwRegister(operations).graph(SERIALIZABLE)
+    cycles = find_cycles(operations, graph, COMMITTED, REGISTERS)
+    return [cycle for cycle in cycles if cycle.name == "G0"]
+
+
 def find_fractured_reads(operations: Sequence[Operation], level: str) -> list[Anomaly]:
     """Return the cycles that follow if each transaction sees all writes of another or none.
 

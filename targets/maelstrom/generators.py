@@ -14,14 +14,18 @@ from demi.authoring.workloads.client.keys import BurstKeys, RegisterKeys
 from demi.authoring.workloads.client.rounds import (
     Invocation,
     Knowledge,
+    Pause,
     Result,
     Round,
     Steps,
     schedule_of,
 )
+from demi.authoring.workloads.client.schedule import TIMER_SLACK_SECONDS
 from demi.core.clusters.client_lines import FAILS, FIRST_VALUE, READ, WRITE, server_of
 
 BATCH_WRITES_PER_NODE = 3
+REPEATED_SHARE = 0.15
+"""So many writes of `lin-kv` restore an earlier value. It is a guess; with many, stale reads would hide."""
 LOGS = "0", "1"
 """The keys of the workload `kafka`. Maelstrom's are numerals too, and many nodes shard by their value."""
 
@@ -95,6 +99,25 @@ class Offsets(Batches):
             self._acknowledged.add(call.arguments[1])
 
 
+class Silence(Knowledge):
+    """Whether a client has begun the additions that open a run, and whether the pause after them is over."""
+
+    def __init__(self) -> None:
+        self.has_begun = False
+        self.is_over = False
+
+
+class EarlierValues(Knowledge):
+    """The values that reads have returned, by key, the latest last."""
+
+    def __init__(self) -> None:
+        self.by_key = defaultdict[str, dict[int, None]](dict)
+
+    def note(self, client: str, call: Invocation, result: Result) -> None:
+        if call.name == "read" and result.value is not None:
+            self.by_key[call.arguments[0]].setdefault(result.value)
+
+
 class AnyKeys(BurstKeys):
     def __init__(self) -> None:
         super().__init__()
@@ -118,6 +141,14 @@ def draw_value(turn: Round) -> int:
     return 0 if value == FIRST_VALUE and has_zeros(turn) else value
 
 
+def draw_repeated_value(turn: Round, key: str) -> int | None:
+    """Now and then, return a value that a key has had. Maelstrom's `lin-kv` has only five in all."""
+    if schedule_of(turn).plan.get("model", 0) < 6 or turn.is_probe:
+        return None
+    recent = [*schedule_of(turn).recall(EarlierValues).by_key[key]][-3:]
+    return turn.choice(recent) if recent and turn.random() < REPEATED_SHARE else None
+
+
 def generate_echoes(turn: Round) -> Steps:
     yield turn.call("echo", f"echo {turn.new_value()}")
 
@@ -139,7 +170,28 @@ def generate_elements(turn: Round) -> Steps:
     return generate_broadcasts(turn, "add")
 
 
+def generate_silence(turn: Round, deltas: Sequence[int], seconds: float) -> Steps:
+    """Add on one node, and then let no client call for a while, as Maelstrom does before its final reads.
+
+    Repeated reads would let a node catch up that only reads `seq-kv`.
+    """
+    silence = schedule_of(turn).recall(Silence)
+    if silence.has_begun:
+        return
+    silence.has_begun = True
+    while schedule_of(turn).recall(Sums).may_write(turn):
+        if not (yield turn.call("add", turn.choice(deltas))).is_ok:
+            break
+    yield Pause(seconds + 2 * TIMER_SLACK_SECONDS)
+    silence.is_over = True
+
+
 def generate_increments(turn: Round, deltas: Sequence[int] = (1, 2, 3, 4)) -> Steps:
+    seconds = schedule_of(turn).plan.get("silence")
+    is_steady = not (turn.is_burst or turn.request)
+    if seconds and is_steady and not schedule_of(turn).recall(Silence).is_over:
+        yield from generate_silence(turn, deltas, seconds)
+        return
     if turn.request != WRITE:
         yield turn.call("read")
     if schedule_of(turn).recall(Sums).may_write(turn):
@@ -170,10 +222,13 @@ def generate_key_values(turn: Round) -> Steps:
         return
     key = keys.draw(turn, is_written=True)
     read = yield turn.call("read", key)
+    repeated = draw_repeated_value(turn, key)
     if read.value is not None and turn.random() < 0.4:
         # Nobody writes a new value that is only compared, so that operation must fail.
         old = turn.new_value() if turn.random() < 0.3 else read.value
-        yield turn.call("cas", key, old, turn.new_value())
+        yield turn.call("cas", key, old, turn.new_value() if repeated is None else repeated)
+    elif repeated is not None:
+        yield turn.call("write", key, repeated)
     else:
         yield turn.call("write", keys.choose_written(turn, key), draw_value(turn))
     if read.is_ok:

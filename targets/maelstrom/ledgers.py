@@ -22,12 +22,22 @@ from demi.core.clusters.guarantees import Guarantee
 from demi.core.clusters.operations import Call
 from demi.core.invariant import Detail
 from demi.history import operations as history
-from demi.history.invariants import LIST_APPEND, RW_REGISTER, find_anomalies, find_fractured_reads
+from demi.history.cycles import UNCOMMITTED
+from demi.history.invariants import (
+    LIST_APPEND,
+    RW_REGISTER,
+    find_anomalies,
+    find_fractured_reads,
+    find_write_cycles,
+)
 from demi.history.workloads.checker import Promises
 from demi.history.workloads.ledger import EVENT_TYPES, Ledger
 from demi.history.workloads.registers import RegisterChecker
 from demi.history.workloads.sets import SetChecker
 from demi.history.workloads.transactions import TransactionChecker, describe_anomaly
+
+SILENT_SECONDS = 10.0
+"""Maelstrom's clients rest for so long before their final reads."""
 
 
 class _Nodes(Ledger):
@@ -183,6 +193,7 @@ class Counter(_Nodes):
         super().__init__(servers, promises, model)
         self._additions: list[Call] = []
         self._wrong: dict[str, Detail] = {}
+        self._readers: set[str] = set()
 
     def begin(self, call: Call) -> None:
         if call.name == "add":
@@ -212,7 +223,22 @@ class Counter(_Nodes):
             self._wrong[call.server] = Detail(
                 (call.server,), text, "no sum", evidence=cite(WRONG_RESULT, call)
             )
-        return None
+        is_first = call.server not in self._readers
+        self._readers.add(call.server)
+        wrong = self._wrong.get(call.server)
+        if wrong is None or not (is_first and self._follows_silence(call)):
+            return None
+        why = f"although nothing has been added for {SILENT_SECONDS:g} s, and there was no fault"
+        return replace(wrong, text=f"{wrong.text}, {why}")
+
+    def _follows_silence(self, read: Call) -> bool:
+        """Return whether a read is like a final one of Maelstrom's, which gets no second chance."""
+        if self.model < 6 or self._has_had_fault:
+            return False
+        return all(
+            0 < addition.ended < read.began and read.seconds - addition.seconds >= SILENT_SECONDS
+            for addition in self._additions
+        ) and bool(self._additions)
 
     def forget_reads(self, call: Call) -> None:
         if call.name == "read":
@@ -371,7 +397,13 @@ class RegisterTransactions(_Nodes):
         transactions = history.pair(self._events)
         anomalies = find_anomalies(transactions, self.promises.level, self.workload)
         if not anomalies and self.model >= 6 and self.workload == RW_REGISTER:
-            anomalies = find_fractured_reads(transactions, self.promises.level)
+            level = self.promises.level
+            is_weakest = level == UNCOMMITTED
+            anomalies = (
+                find_write_cycles(transactions)
+                if is_weakest
+                else find_fractured_reads(transactions, level)
+            )
         if not anomalies:
             return None
         return describe_anomaly(anomalies[0], transactions, self._transactions, self.legacy)

@@ -75,8 +75,11 @@ func main() {
 
 func (h *host) serve(node *Node, e envelope) {
 	reply := func(values string) {
-		list := json.RawMessage("[" + strings.Join(strings.Fields(values), ",") + "]")
-		h.print(e.Src, map[string]any{"type": e.Body.Type + "_ok", "in_reply_to": e.Body.ID, "messages": list})
+		body := map[string]any{"type": e.Body.Type + "_ok", "in_reply_to": e.Body.ID}
+		if e.Body.Type == "read" {
+			body["messages"] = json.RawMessage("[" + strings.Join(strings.Fields(values), ",") + "]")
+		}
+		h.print(e.Src, body)
 	}
 	command := Command{Session: fmt.Sprint(e.Src, "-", e.Body.ID), Seq: 1, Key: "all"}
 	switch e.Body.Type {

@@ -9,6 +9,7 @@ import json
 import sys
 
 numbers, waiting, own = itertools.count(1), [], {}
+is_broadcast = False
 
 
 def send(to, /, **body):
@@ -56,8 +57,12 @@ def apply(state, body):
     elif kind == "commit_offsets":
         state["offsets"] = body["offsets"]
     value = state.get(key, 0 if key == "None" else None)
-    lists = {"messages": state.get("messages"), "offsets": state.get("offsets")}
-    return {"id": value, "value": value, "echo": body.get("echo"), **lists}
+    return {
+        "generate": {"id": value},
+        "read": {"messages": state.get("messages")} if is_broadcast else {"value": value},
+        "echo": {"echo": body.get("echo")},
+        "list_committed_offsets": {"offsets": state.get("offsets", {})},
+    }.get(kind, {})
 
 
 def serve(body):
@@ -72,5 +77,6 @@ def serve(body):
 
 while message := waiting.pop(0) if waiting else json.loads(sys.stdin.readline()):
     me, request = message["dest"], message["body"]
+    is_broadcast |= request["type"] == "topology"
     answer = {"type": request["type"] + "_ok", **serve(request)}
     send(message["src"], **answer, in_reply_to=request["msg_id"])

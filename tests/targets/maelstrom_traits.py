@@ -33,16 +33,23 @@ def serve(body):
         return {"type": "error", "code": 10}
     if kind == "cas" and TRAIT == "blind-cas":
         yield {"type": "write", "key": body["key"], "value": body["to"]}
+    elif kind == "write" and TRAIT == "skips-repeats" and body["value"] in seen:
+        pass
     elif kind == "send":
         return (yield from append(body["key"], body["msg"]))
     elif "key" in body:
+        seen.add(body.get("value", -1))
         return (yield body)
     elif kind == "broadcast":
         seen.add(body["message"])
     logs = {}
     for key, first in body["offsets"].items() if kind == "poll" else ():
         logs[key] = [*enumerate((yield {"type": "read", "key": key}).get("value", []))][first:]
-    return {"msgs": logs, "offsets": {}, "messages": sorted(seen)}
+    return {
+        "poll": {"msgs": logs},
+        "list_committed_offsets": {"offsets": {}},
+        "read": {"messages": sorted(seen)},
+    }.get(kind, {})
 
 
 def resume(request, task, reply):
