@@ -18,7 +18,8 @@ _AS_IMPORTED = os.path.dirname(os.path.dirname(__file__)) + "/"
 _SIMULATOR = os.path.realpath(_AS_IMPORTED) + "/"
 _BUNDLED_APPLICATIONS = (f"{_SIMULATOR}apps/", f"{_SIMULATOR}controllers/ryu_apps/")
 _FRAMEWORK = re.compile(
-    r"/os_ken/(base|cmd|controller|lib|ofproto)/|/oslo_config/|/netaddr/"
+    r"/(os_ken|ryu)/(base|cmd|controller|lib|ofproto)/|/oslo_config/|/netaddr/|/eventlet/"
+    r"|/(org/jboss|io)/netty/"
     r"|/pox/(lib/|boot\.py|core\.py|openflow/(__init__|of_01|libopenflow_01)\.py)"
 )
 

@@ -35,7 +35,7 @@ from demi.interpose.processes.syscalls.stops import end
 from demi.interpose.processes.tracer.shared_page import NAP
 from demi.interpose.processes.world import ProcessWorld
 from demi.machine.tcp import DATA, ENDLESS, FIN, RESET, TcpSocket
-from demi.targets.sdn.controllers.call_sites import Stack
+from demi.targets.sdn.controllers.call_sites import Stack, is_simulator_file
 from demi.targets.sdn.controllers.interface import Between, Trouble
 
 PORT = 6653
@@ -312,7 +312,9 @@ class ControllerMachines(ProcessWorld):
         switch = socket.peer if socket is not None else None
         if isinstance(switch, _SwitchEnd) and switch.outbox is not None and switch.outbox.writes:
             dpid, data, _ = switch.outbox.writes[-1]
-            switch.outbox.writes[-1] = dpid, data, self._locate(SENT, thread).stack
+            stack = self._locate(SENT, thread).stack
+            own = tuple(point for point in stack if not is_simulator_file(point.path))
+            switch.outbox.writes[-1] = dpid, data, own
 
     # ---- messages between controllers
 
