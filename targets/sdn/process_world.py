@@ -21,11 +21,16 @@ from demi.targets.sdn.clock import CLOCK
 from demi.targets.sdn.controllers.interface import Controller
 from demi.targets.sdn.controllers.process import ProcessController
 from demi.targets.sdn.controllers.wrapped import unwrap
-from demi.targets.sdn.flight import DELIVER
+from demi.targets.sdn.flight import DELIVER, Item
 from demi.targets.sdn.network.topology import Topology
+from demi.targets.sdn.openflow.wire import Type
 from demi.targets.sdn.scl.proxy import Proxy
 from demi.targets.sdn.world import NetworkWorld
 
+HELLO_SECONDS = 0.1
+"""How long a switch waits for the controller's hello. Python 2 polls its locks every 0.05 s."""
+HANDSHAKE_SECONDS = 5.0
+"""How long the start of a run waits for the first handshakes. It is a guess."""
 _CLOCK_SLOT = timer_slot(CLOCK)
 
 
@@ -63,6 +68,7 @@ class ProcessNetworkWorld(NetworkWorld):
 
     def reset(self, seed: int) -> Step:
         self._refused: set[tuple[int, int]] = set()
+        self._introduced: set[tuple[int, int]] = set()
         self._is_booting = True
         with self.batch():
             boot = super().reset(seed)
@@ -81,9 +87,37 @@ class ProcessNetworkWorld(NetworkWorld):
 
     def connect(self, node: int, switch: int) -> None:
         """Open a control channel, now or as soon as the controller listens."""
+        link = node, switch
+        if link in self.open or link in self.parted:
+            return
         super().connect(node, switch)
-        if (node, switch) not in self.open and (node, switch) not in self.parted:
-            self._refused.add((node, switch))
+        if not self._group.members[node].is_listening:
+            self._refused.add(link)
+        # The controller's hello decides which version the switch's has, and old ones refuse any other.
+        limit = self._group.now + HELLO_SECONDS
+        while link in self.open and link not in self._rest and self._may_wait_until(limit):
+            self._group.pass_time(limit, stops_early=True)
+            self.collect(node)
+
+    def _may_wait_until(self, limit: float) -> bool:
+        return self._group.now < limit and not self._has_proxies
+
+    def _deliver(self, node: int, peer: int, item: Item) -> None:
+        if self._is_booting and isinstance(item, bytes) and item[1] == Type.FEATURES_REPLY:
+            self._introduced.add((node, peer))
+        super()._deliver(node, peer, item)
+
+    def _finish_handshake(self) -> None:
+        """Deliver the handshakes, and let time pass for a controller that polls its connections."""
+        super()._finish_handshake()
+        limit = self._group.now + HANDSHAKE_SECONDS
+        while self.open - self._introduced and self._may_wait_until(limit):
+            self._group.pass_time(limit, stops_early=True)
+            self.clock.now = self._group.now
+            self.clock.grant()
+            for node in range(len(self.controllers)):
+                self.collect(node)
+            super()._finish_handshake()
 
     def _wake(self, node: int, now: float) -> None:
         """Fire a controller's timers up to the first that the network notices.

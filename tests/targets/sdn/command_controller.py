@@ -4,6 +4,7 @@ python -S command_controller.py PORT [OPTION...]
 
 forgetful     keep all entries when a port changes
 late          listen only after 20 seconds
+polls         sleep a little before each look at the connections
 once=FOLDER   listen only in the first start, which leaves a file in that folder
 fragile       exit when a switch hangs up
 version=N     offer this wire version of OpenFlow
@@ -144,6 +145,8 @@ def main():
         [listener, socket.create_server(("", PEER_PORT))] if "peer" in options else [listener]
     )
     while True:
+        if "polls" in options:
+            time.sleep(0.03)
         for ready in select.select([*listeners, *switches, *peers], [], [], TICK_SECONDS)[0]:
             if ready is listener:
                 switch = listener.accept()[0]

@@ -113,6 +113,16 @@ def test_a_command_gets_time_to_settle_and_its_idle_timers_are_no_steps():
         assert run.session.steps == 3
 
 
+def test_a_controller_that_polls_greets_first_and_finishes_its_handshakes():
+    with subject_of("polls", handshake=False) as subject:
+        subject.world.reset(1)
+        assert all(subject.world.in_flight(switch, 0) for switch in (1, 2, 3))
+    with subject_of("polls") as subject:
+        subject.world.reset(1)
+        assert subject.world.diagnostics().traffic.has_switch
+        assert not subject.world.notices.take()
+
+
 def test_switches_wait_for_a_controller_that_is_slow_to_restart():
     with subject_of("late") as subject:
         run = Run(subject, CRASH, RESTART, PING)
