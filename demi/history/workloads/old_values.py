@@ -38,7 +38,7 @@ class MissingValues:
     def __init__(self) -> None:
         self.open: dict[str, MissingValue] = {}
         self._began: dict[int, int] = {}
-        """Where the latest operation began that wrote each value or rightly returned it."""
+        """Where the write of each value began."""
         self._took_effect: dict[int | None, int] = {None: 0}
         """Where each value was first acknowledged or read."""
         self._newest = defaultdict[str, list[tuple[int, int]]](list)
@@ -52,9 +52,6 @@ class MissingValues:
         if value in self._took_effect or value not in self._began:
             return
         self._took_effect[value] = position
-        self._offer_as_newest(key, value, position)
-
-    def _offer_as_newest(self, key: str, value: int, position: int) -> None:
         newest = self._newest[key]
         if not newest or self._began[newest[-1][1]] < self._began[value]:
             newest.append((position, value))
@@ -68,10 +65,6 @@ class MissingValues:
             earlier = bisect_left(newest, (began,))
             if earlier and self._is_older(value, expected := newest[earlier - 1][1]):
                 self.open[key] = MissingValue(key, expected, server, ended, {server: None})
-            elif value is not None and value in self._began:
-                # Of two concurrent writes, only a later read shows which came last.
-                self._began[value] = max(self._began[value], began)
-                self._offer_as_newest(key, value, ended)
         elif began < missing.since:
             return  # It overlaps the wrong read, and so says nothing about the time after that.
         elif self._is_older(value, missing.value):
@@ -87,7 +80,10 @@ class MissingValues:
                 self._note_return(missing)
 
     def _is_older(self, value: int | None, other: int) -> bool:
-        """Return whether a value had taken effect before another one was written or read."""
+        """Return whether a value had taken effect before another one was written.
+
+        Reads cannot order two concurrent writes here, since any of them may be the stale one.
+        """
         is_known = value != other and value in self._took_effect
         return is_known and self._took_effect[value] < self._began[other]
 

@@ -1,5 +1,6 @@
 """Stale reads, lost writes and expired keys, on histories whose truth is known."""
 
+import copy
 import random
 
 import pytest
@@ -10,11 +11,14 @@ from demi.history.workloads.expiry import Expiry
 from demi.history.workloads.old_values import MissingValues
 
 
-def follow_correct_register(seed):
-    """Let three clients use an atomic register, and yield the follower's state after each event."""
+def follow_register(seed, lag=0):
+    """Let three clients use a register whose reads miss up to `lag` writes.
+
+    Yield the follower's state and the values that the register has had, after each event.
+    """
     draws = random.Random(seed)
     values = MissingValues()
-    register = None
+    applied = [None]
     pending = {}
     for position in range(1, 300):
         client = draws.choice("abc")
@@ -23,18 +27,35 @@ def follow_correct_register(seed):
             pending[client] = {"began": position, "is_write": draws.random() < 0.4}
             if pending[client]["is_write"]:
                 values.begin_write(position, position)
+        elif "value" not in call and call["is_write"]:
+            call["value"] = call["began"]
+            applied.append(call["value"])
         elif "value" not in call:
-            register = call["value"] = call["began"] if call["is_write"] else register
+            call["value"] = draws.choice(applied[-1 - lag :])
         elif pending.pop(client)["is_write"]:
             values.note_effect("k", call["value"], position)
         else:
             values.note_read(client, "k", call["value"], call["began"], position)
-        yield values
+        yield values, applied
 
 
 def test_a_correct_register_never_misses_a_value():
     for seed in range(60):
-        assert not any(values.open for values in follow_correct_register(seed)), seed
+        assert not any(values.open for values, _ in follow_register(seed)), seed
+
+
+def test_fresh_reads_settle_whatever_stale_ones_have_missed():
+    missed = 0
+    for seed in range(6):
+        for values, applied in follow_register(seed, lag=2):
+            if values.open:
+                missed += 1
+                settled = copy.deepcopy(values)
+                for server in "abc":
+                    settled.note_read(server, "k", applied[-1], 1000, 1001)
+                assert not settled.open, seed
+
+    assert missed > 100
 
 
 def miss_second_value():
@@ -70,16 +91,15 @@ def test_a_later_write_leaves_it_open_whether_the_value_was_lost():
     assert (missing.has_returned, values.open) == (False, {})
 
 
-def test_a_read_orders_two_concurrent_writes():
+def test_either_of_two_concurrent_writes_may_have_replaced_the_other():
     values = MissingValues()
     values.begin_write(1, 1)
     values.begin_write(2, 2)
     values.note_effect("k", 1, 3)
     values.note_effect("k", 2, 4)
     values.note_read("n1", "k", 1, 5, 6)
-    assert not values.open
     values.note_read("n1", "k", 2, 7, 8)
-    assert values.open["k"].value == 1
+    assert not values.open
 
 
 class AgingKeys:
