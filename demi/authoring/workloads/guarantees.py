@@ -15,14 +15,23 @@ from demi.history.workloads.ledger import Ledger
 
 
 def list_guarantees(
-    ledger: Ledger, result_check: str, loss_check: str, *, server_count: int, has_state: bool
+    ledger: Ledger,
+    result_check: str,
+    loss_check: str,
+    *,
+    server_count: int,
+    has_state: bool,
+    may_stop: bool,
 ) -> Guarantees:
-    """Return the rows of a workload. Which faults its target declares is left to the search."""
+    """Return the rows of a workload. Which faults its target declares is left to the search.
+
+    With `may_stop`, the cluster is neither promised nor assumed to serve while one server is away.
+    """
     rows = [*ledger.list_promises()]
     if server_count > 1:
         rows.append(make_guarantee(REPLICAS_AGREE, "" if has_state else "give state="))
     rows.append(make_guarantee(RESTART))
     if server_count > 1:
-        rows.append(make_guarantee(MAJORITY))
+        rows.append(make_guarantee(MAJORITY, "give failover=" if may_stop else ""))
     rows.append(make_guarantee(RECOVERY))
     return Guarantees(tuple(rows), result_check, loss_check, (LOST_APPEND,))

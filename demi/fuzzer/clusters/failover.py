@@ -43,7 +43,6 @@ from demi.fuzzer.tactics import CHAIN
 from demi.fuzzer.warm_up import execute_from_start, keeping_start_rule, start_of
 from demi.history.workloads.legacy import NEWEST_VERSION, VERSION, legacy_of
 from demi.scheduler.clusters.orders import ONE_STEP, Orders
-from demi.scheduler.clusters.roles import find_replicas
 from demi.scheduler.execute import Subject
 from demi.scheduler.outcome import Observer
 from demi.scheduler.session import Session
@@ -208,9 +207,7 @@ class FailoverTrial(Episodes):
         yield from ChainFaults(run, declared, loses_power=False).begin(next(iter(ways.values())))
         if (seconds := (yield from self._await_takeover(leader, servers))) is not None:
             calls_per_step = (count_system_calls(run.world) - calls) / (run.session.steps - steps)
-            replicas = find_replicas(run.profile, run.world.names)
-            peers = next((group for group in replicas if leader in group), (leader,))
-            self.failover = Failover(seconds, max(1.0, calls_per_step), declared, peers)
+            self.failover = Failover(seconds, max(1.0, calls_per_step), declared)
 
     def _await_takeover(self, leader: str, servers: list[str]) -> Orders[float | None]:
         """Return the seconds until another server leads, or None if none does or none has to.

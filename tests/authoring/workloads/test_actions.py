@@ -4,6 +4,10 @@ import pytest
 
 import demi
 from demi.authoring.workloads.kinds import KINDS
+from demi.core.clusters.checks import list_workload_checks
+from demi.core.clusters.guarantees import MAJORITY
+from demi.core.invariant import FAILOVER
+from demi.core.target import ASSUMES_FAILOVER
 from demi.faults.in_force import faults_after, find_sole_victim
 from demi.history.workloads.checker import Promises
 
@@ -53,6 +57,24 @@ def change(**servers):
 def test_a_mistake_is_refused_with_its_cause(options, cause):
     with pytest.raises(demi.TargetError, match=cause):
         demi.replicated("store", {"n1": "cat", "n2": "cat"}, add="true", read="true", **options)
+
+
+@pytest.mark.parametrize(
+    ("options", "is_judged"),
+    [
+        ({}, True),
+        ({"endpoints": ["n1", "n2"]}, False),
+        ({"endpoints": ["n1", "n2"], "failover": 30}, True),
+    ],
+)
+def test_a_cluster_with_a_coordinator_owes_a_failover_only_if_that_is_promised(options, is_judged):
+    servers = dict.fromkeys(("n1", "n2", "n3"), "cat")
+    target = demi.replicated("store", servers, add="true", read="true", **options).target
+    checks = target.invariants({**target.defaults, ASSUMES_FAILOVER: "true"})
+    assert (FAILOVER in {check.name for check in checks}) == is_judged
+    rows = list_workload_checks(checks)[0].guarantees.rows
+    (majority,) = (row for row in rows if row.name == MAJORITY)
+    assert majority.obstacle == ("" if is_judged else "give failover=")
 
 
 def test_a_target_that_lists_its_faults_gets_exactly_those():
