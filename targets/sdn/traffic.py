@@ -28,6 +28,7 @@ if TYPE_CHECKING:
 Ends = tuple[int, int]
 Build = Callable[[Ends, Ends], bytes]
 """Builds a frame from the (MAC, IPv4) addresses of its source and its destination."""
+_ADDRESS_BYTES = 12  # of a frame. A switch may insert a tag behind them.
 PAYLOAD = b"demi"
 UDP_PORT = 7
 TCP_PORT = 80
@@ -87,6 +88,7 @@ class HostTraffic:
         self.arrivals = Arrivals()
         self.lacks_buffers = False
         self.echoed = ""
+        self._broadcasts: dict[str, set[bytes]] = {}  # by host, without their addresses
         self._sent_from: dict[str, set[Port]] = {}  # by host, since the network was last empty
         # by protocol
         self._sent = Counter[int]()
@@ -155,8 +157,10 @@ class HostTraffic:
             host.waiting[hop] = [*host.waiting.get(hop, ()), (ip, build)][-WAITING_MAX:]
             self._world.host_sends(host, packets.arp_frame(ARP_REQUEST, host.ends, (0, hop)))
 
-    def note_frame(self, host: Host) -> None:
-        """Record where a host is when it sends a frame."""
+    def note_frame(self, host: Host, packet: Packet) -> None:
+        """Record where a host is when it sends a frame, and what it broadcasts."""
+        if packet.headers[oxm.ETH_DST] == packets.BROADCAST:
+            self._broadcasts.setdefault(host.name, set()).add(packet.data[_ADDRESS_BYTES:])
         if self._world.is_empty():
             self._sent_from.clear()
         self._sent_from.setdefault(host.name, set()).add(host.at)
@@ -170,6 +174,8 @@ class HostTraffic:
             return
         host.heard += 1
         is_own = (headers[oxm.ETH_SRC], headers[oxm.ETH_DST]) == (host.mac, packets.BROADCAST)
+        # The probes of Floodlight have the datapath id as their source, which may be a host's address.
+        is_own = is_own and any(sent in packet.data for sent in self._broadcasts.get(host.name, ()))
         # A host that moves while its broadcast spreads rightly gets it at its new port.
         if is_own and self._sent_from.get(host.name) == {host.at}:
             self.echoed = self.echoed or host.name

@@ -468,8 +468,9 @@ class NetworkWorld(Channels):
         """Put a host's frame in flight to its switch, or drop it if the host is disconnected."""
         where, port = host.at
         if self.wiring.switches[where] is not None and host.at not in self.wiring.out:
-            self.traffic.note_frame(host)
-            self.push(self.index[host.name], self.index[where], Frame(parse(data), port))
+            packet = parse(data)
+            self.traffic.note_frame(host, packet)
+            self.push(self.index[host.name], self.index[where], Frame(packet, port))
 
     def _fire(self, node: int, event: Event) -> None:
         """Fire a timer: run a controller's due timers, repeat a host's ping, or expire flow entries."""

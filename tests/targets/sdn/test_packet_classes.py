@@ -22,6 +22,9 @@ from demi.targets.sdn.openflow import oxm
 from demi.targets.sdn.openflow.actions import Instructions
 from demi.targets.sdn.openflow.messages import ADD, FlowMod
 from demi.targets.sdn.openflow.wire import Port
+from demi.targets.sdn.packets import ARP_REQUEST, arp_frame, parse
+from demi.targets.sdn.world import NetworkWorld
+from tests.targets.sdn.toy_controller import Toy
 
 FLOOD = int(Port.FLOOD)
 ONE_WAY = Policy(isolate=frozenset({("h1", "h3")}))
@@ -285,3 +288,15 @@ def test_a_black_hole_that_expires_is_not_said_to_last(fuzz):
     headline = state_violation(found.run.trace, found.violation)
     assert "(UDP port 7) are lost at s1 until the entry has been idle for 5 s: " in headline
     assert not fuzz(asked=LEARNS, changed=FORGETS, **settings)
+
+
+def test_only_a_frame_that_a_host_has_sent_is_its_echo():
+    world = NetworkWorld(find_topology("single:2"), [Toy()])
+    world.reset(1)
+    host = world.wiring.hosts["h1"]
+    request = arp_frame(ARP_REQUEST, host.ends, (0, host.ip))
+    world.host_sends(host, request)
+    world.traffic.hear(host, parse(request[:12] + b"\x89\x42" + bytes(46)))
+    assert not world.traffic.echoed
+    world.traffic.hear(host, parse(request[:12] + b"\x81\x00\x00\x07" + request[12:]))
+    assert world.traffic.echoed == "h1"
