@@ -1,7 +1,7 @@
 """The interface between the simulated network and an OpenFlow controller.
 
-A controller takes bytes and time, and produces bytes. It may run in process or as a child process; only
-repeatability differs, which `exact` indicates.
+A controller takes bytes and time, and produces bytes. It may run in process, on the simulated machine or
+as a black box; only repeatability differs, which `exact` indicates.
 
 A channel is the control connection of one switch, identified by its datapath id (`dpid`). `feed` takes
 whole OpenFlow messages. `collect` returns writes as they were made, which may hold several messages or
@@ -39,7 +39,7 @@ class Trouble:
 
 
 class Between(NamedTuple):
-    """A datagram from one controller to another.
+    """A datagram from one controller to another or, between processes, any message of a connection.
 
     Attributes:
         port, sender: Its destination and source UDP ports, or 0.
@@ -69,7 +69,7 @@ class Controller(Protocol):
     name: str
     """The node name in events: `c1`."""
     how: str
-    """`in process` or `black box`: reports name which one was used."""
+    """`in process`, `processes` or `black box`: reports name which one was used."""
     exact: bool
     """Whether the same calls always produce the same bytes."""
 
