@@ -266,7 +266,7 @@ def _beyond(config: Config, violation: Violation) -> Config:
     from demi.targets.sdn.channels import FATAL
 
     error = violation.fingerprint.split("/")[1] if violation.invariant == CRASH else ""
-    is_exception = error and error not in FATAL
+    is_exception = error and error not in FATAL and not config["command"]
     if is_exception and has_real_hosts(config) and config["exceptions"] == "fail":
         return {"exceptions": "log"}
     return {}

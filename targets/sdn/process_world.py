@@ -13,12 +13,13 @@ from typing import Any
 
 from demi.core.branching import SharedStart
 from demi.core.events import FIRST_EXTERNAL, Event
+from demi.core.invariant import Failure
 from demi.core.locations import Suspension
 from demi.core.world import Step, World
 from demi.interpose.network.model import timer_slot
 from demi.machine.rules import Rules
 from demi.targets.sdn.clock import CLOCK
-from demi.targets.sdn.controllers.interface import Controller
+from demi.targets.sdn.controllers.interface import Controller, Trouble
 from demi.targets.sdn.controllers.process import ProcessController
 from demi.targets.sdn.controllers.wrapped import unwrap
 from demi.targets.sdn.flight import DELIVER, Item
@@ -160,6 +161,13 @@ class ProcessNetworkWorld(NetworkWorld):
                     self.current.wide = True
                     self.clock.grant()
                     self.connect(node, switch)
+
+    def _failure(self, node: int, trouble: Trouble) -> Failure:
+        """Describe an exit as that of any other server, by its code or signal."""
+        if trouble.kind != "died":
+            return Failure(self.names[node], "timeout", "?", trouble.text, "restart")
+        error, _, output = trouble.text.partition(": ")
+        return Failure(self.names[node], error, trouble.where, output, trouble.where)
 
     def is_contained(self, step: Step) -> bool:
         """Return False for the steps of controllers, which share one clock."""

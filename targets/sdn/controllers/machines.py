@@ -130,7 +130,7 @@ class ControllerMachines(ProcessWorld):
         environment = {**read_user_environment(), "PWD": str(self._project)}
         servers = {
             name: Server(
-                [_find_program(name, words[0]), *words[1:]],
+                [_find_program(words[0]), *words[1:]],
                 environment=environment,
                 shows={"last": ".+"},  # With a pattern, its output is read line by line.
                 private_files=True,
@@ -149,6 +149,8 @@ class ControllerMachines(ProcessWorld):
     # ---- the start
 
     def _boot_all(self) -> list[list[str]]:
+        for name, server in self.servers.items():
+            _require_program(name, server.words[0])
         self._outboxes = [_Outbox() for _ in self.names]
         self._ends: list[dict[int, _SwitchEnd]] = [{} for _ in self.names]
         self._half_open: list[list[_SwitchEnd]] = [[] for _ in self.names]
@@ -274,7 +276,9 @@ class ControllerMachines(ProcessWorld):
         for event in step.sent:
             self._outboxes[event[2]].sent.append(event)
         if (failure := step.failure) is not None:
-            outbox.troubles.append(Trouble("died", f"{failure.error}: {failure.message}"))
+            outbox.troubles.append(
+                Trouble("died", f"{failure.error}: {failure.message}", failure.where)
+            )
         self._forget_ends_if_down(step.event[1])
 
     def _is_idle_polling(self, node: int, due: int, began: int, rounds_left: int) -> bool:
@@ -400,13 +404,17 @@ class ControllerMachines(ProcessWorld):
             end(host, host.main, signal.SIGHUP)
 
 
-def _find_program(name: str, program: str) -> str:
-    """Return the absolute path of the program that a shell would start. Raises TargetError."""
-    if (found := shutil.which(program)) is None:
+def _find_program(program: str) -> str:
+    """Return the absolute path of the program that a shell would start, or else its name."""
+    found = shutil.which(program)
+    return os.path.abspath(found) if found else program
+
+
+def _require_program(name: str, program: str) -> None:
+    if shutil.which(program) is None:
         why = "it is not executable" if os.path.isfile(program) else "there is no such program"
         raise TargetError(
             f"the controller {name} cannot be started: {why}",
             where=program,
             remedy="check the command line",
         )
-    return os.path.abspath(found)

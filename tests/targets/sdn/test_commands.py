@@ -133,10 +133,10 @@ def test_switches_wait_for_a_controller_that_is_slow_to_restart():
 @pytest.mark.parametrize(
     ("options", "inputs", "expected", "text"),
     [
-        ("once={store}", (CRASH, RESTART), "crash/start", "did not listen"),
-        ("once=.", (CRASH, RESTART), "crash/start", "did not listen"),
-        ("fragile", (given("disconnect", "s1"),), "crash/died", "a switch has hung up"),
-        ("fragile", (given("reopen", "s1"), given("lapse", "s1")), "crash/died", "hung up"),
+        ("once={store}", (CRASH, RESTART), "crash/timeout", "did not listen"),
+        ("once=.", (CRASH, RESTART), "crash/timeout", "did not listen"),
+        ("fragile", (given("disconnect", "s1"),), "crash/exit 1", "a switch has hung up"),
+        ("fragile", (given("reopen", "s1"), given("lapse", "s1")), "crash/exit 1", "hung up"),
     ],
 )
 def test_a_controller_that_ends_or_stays_away_has_failed(options, inputs, expected, text):
@@ -153,7 +153,7 @@ def test_a_controller_that_ends_or_stays_away_has_failed(options, inputs, expect
 def test_what_a_controller_writes_as_it_exits_is_in_no_trace():
     with subject_of("fragile", inputs="channel") as subject:
         trace = record_run(subject, plan_of(subject), 0)
-    assert trace.violation.fingerprint.startswith("crash/died")
+    assert trace.violation.fingerprint.startswith("crash/exit 1")
     assert not trace.entries[-1].out
 
 
