@@ -4,3 +4,5 @@ IGNORED_SIGNAL = "the signal has no effect, since the program has no handler for
 FAILING = "the service has failed, and is started again"
 STEADY = "the service no longer fails"
 """A server owes this line after the one above."""
+REJECTED_OUTPUT = "demi: Maelstrom would reject "
+"""The mistake follows, and after a colon what the node has printed."""

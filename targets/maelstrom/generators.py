@@ -7,27 +7,39 @@ a node may take as long as the recovery allows, and a later write cannot hide a 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Callable, Generator, Sequence
 
 from demi.authoring.workloads.client.generators import request_register, request_transaction
 from demi.authoring.workloads.client.keys import BurstKeys, RegisterKeys
 from demi.authoring.workloads.client.rounds import (
     Invocation,
     Knowledge,
-    Pause,
     Result,
     Round,
     Steps,
     schedule_of,
 )
-from demi.authoring.workloads.client.schedule import TIMER_SLACK_SECONDS
+from demi.authoring.workloads.client.schedule import has_fault, read_clock
 from demi.core.clusters.client_lines import FAILS, FIRST_VALUE, READ, WRITE, server_of
 
 BATCH_WRITES_PER_NODE = 3
 REPEATED_SHARE = 0.15
 """So many writes of `lin-kv` restore an earlier value. It is a guess; with many, stale reads would hide."""
 LOGS = "0", "1"
-"""The keys of the workload `kafka`. Maelstrom's are numerals too, and many nodes shard by their value."""
+"""The steady keys of `kafka`. Maelstrom's are numerals too, and many nodes shard by their value."""
+FIRST_NEW_LOG = 8
+"""Further keys count up from here, so that they soon have two digits, as Maelstrom's do."""
+NEW_LOG_SHARE = 0.5
+SENDS_PER_NEW_LOG = 3
+SHARED_VALUE_SHARE = 0.25
+"""So many writes of transactions and messages take a value of another key. These three are guesses."""
+SILENT_SECONDS = 10.0
+"""Maelstrom's clients rest for so long before their final reads."""
+SILENCE_BEGINNING = "silence begins"
+SILENCE_END = "silence ends"
+OPENING_WRITES = 9
+SILENT_RUN_SHARE = 1 / 3
+"""In so many runs a silence follows each repair. It is a guess; the others keep their load between faults."""
 
 
 class Batches(Knowledge):
@@ -83,28 +95,101 @@ class Sums(Batches):
 class Offsets(Batches):
     def __init__(self) -> None:
         super().__init__()
-        self.next = defaultdict[str, dict[str, int]](lambda: dict.fromkeys(LOGS, 0))
+        self._next = defaultdict[str, dict[str, int]](dict)
         self.uncommitted = defaultdict[str, dict[str, int]](dict)
-        self._acknowledged: set[int] = set()
-        self._polled: set[int] = set()
+        self._acknowledged: set[tuple[str, int]] = set()
+        self._polled: set[tuple[str, int]] = set()
+        self._sent: list[tuple[str, int]] = []
+        """The keys and messages of the sends that may have taken effect."""
+        self._polled_by = defaultdict[str, set[tuple[str, int]]](set)
+        self._new_log_sends = 0
 
     def note(self, client: str, call: Invocation, result: Result) -> None:
         if call.name == "poll":
             for key, log in (result.value or {}).items():
                 for offset, value in log:
-                    self._polled.add(value)
-                    self.uncommitted[client][key], self.next[client][key] = offset, offset + 1
+                    self._polled.add((key, value))
+                    self._polled_by[client].add((key, value))
+                    self.uncommitted[client][key] = offset
+                    self._next[client][key] = offset + 1
             self.note_read(client, result.is_ok and self._acknowledged <= self._polled)
-        elif call.name == "send" and result.is_ok:
-            self._acknowledged.add(call.arguments[1])
+        elif call.name == "send" and result.status != FAILS:
+            self._sent.append(call.arguments)
+            if result.is_ok:
+                self._acknowledged.add(call.arguments)
+
+    def choose_offsets(self, client: str) -> dict[str, int]:
+        """A client polls the steady keys, and each other one until it has got all its messages."""
+        behind = [key for key, value in self._sent if (key, value) not in self._polled_by[client]]
+        return {key: self._next[client].get(key, 0) for key in (*LOGS, *behind)}
+
+    def draw_key(self, turn: Round) -> str:
+        """Two new keys are in use at a time, so that nodes also race to create one."""
+        if not is_like_maelstrom(turn) or turn.is_probe or turn.random() >= NEW_LOG_SHARE:
+            return turn.choice(LOGS)
+        first = FIRST_NEW_LOG + self._new_log_sends // SENDS_PER_NEW_LOG
+        self._new_log_sends += 1
+        return str(first + turn.randint(0, 1))
 
 
 class Silence(Knowledge):
-    """Whether a client has begun the additions that open a run, and whether the pause after them is over."""
+    """Lets the steady clients rest as Maelstrom's do before their final reads, at the start and after faults.
+
+    Repeated reads would let a node catch up that does so only when it is read.
+    """
 
     def __init__(self) -> None:
-        self.has_begun = False
-        self.is_over = False
+        self.has_opened = False
+        self.is_opening = False
+        self._until: float | None = None
+        self._awaits_repair = False
+        self._follows_repairs: bool | None = None
+
+    def begin(self, turn: Round) -> None:
+        self._until = read_clock() + SILENT_SECONDS
+        schedule_of(turn).log(*SILENCE_BEGINNING.split())
+
+    def holds(self, turn: Round) -> bool:
+        """Begin or end a silence if that is due, and return whether one is in progress."""
+        # Probes must show a recovery soon, and a new fault needs load.
+        if turn.is_probe or has_fault():
+            self._awaits_repair = not turn.is_probe
+            self._until = None
+        elif self._awaits_repair:
+            self._awaits_repair = False
+            if self._follows_repairs is None:
+                self._follows_repairs = turn.random() < SILENT_RUN_SHARE
+            if self._follows_repairs and schedule_of(turn).plan["is_silent_after_faults"]:
+                self.begin(turn)
+        elif self._until is not None and read_clock() >= self._until:
+            self._until = None
+            schedule_of(turn).log(*SILENCE_END.split())
+        return self.is_opening or self._until is not None
+
+
+class SharedValues(Knowledge):
+    """Maelstrom counts the values of each key from 1, so they recur under other keys, but not under one."""
+
+    def __init__(self) -> None:
+        self._keys = defaultdict[int, set[str]](set)
+
+    def note_beginning(self, client: str, call: Invocation) -> None:
+        """Operations that were listed, and not drawn here, use up their values too."""
+        if call.name == "send":
+            self._keys[call.arguments[1]].add(call.arguments[0])
+        elif call.name == "transact":
+            for verb, key, value in call.arguments[0]:
+                if verb != "r":
+                    self._keys[value].add(key)
+
+    def draw(self, turn: Round, key: str) -> int:
+        if not is_like_maelstrom(turn) or turn.is_probe:
+            return turn.new_value()
+        recent = [value for value, keys in self._keys.items() if key not in keys][-3:]
+        is_shared = bool(recent) and turn.random() < SHARED_VALUE_SHARE
+        value = turn.choice(recent) if is_shared else turn.new_value()
+        self._keys[value].add(key)
+        return value
 
 
 class EarlierValues(Knowledge):
@@ -130,20 +215,20 @@ class AnyRegisters(RegisterKeys):
         self.do_work = True
 
 
-def has_zeros(turn: Round) -> bool:
-    """Maelstrom's values include 0, which a node can mistake for a missing field."""
+def is_like_maelstrom(turn: Round) -> bool:
+    """Return whether keys and values vary as Maelstrom's do, which they do not in old traces."""
     return bool(schedule_of(turn).plan.get("model", 0) >= 6)
 
 
 def draw_value(turn: Round) -> int:
-    """Return a new value, with 0 in place of the run's first one."""
+    """Return a new value, or first 0, which a node can mistake for a missing field."""
     value = turn.new_value()
-    return 0 if value == FIRST_VALUE and has_zeros(turn) else value
+    return 0 if value == FIRST_VALUE and is_like_maelstrom(turn) else value
 
 
 def draw_repeated_value(turn: Round, key: str) -> int | None:
     """Now and then, return a value that a key has had. Maelstrom's `lin-kv` has only five in all."""
-    if schedule_of(turn).plan.get("model", 0) < 6 or turn.is_probe:
+    if not is_like_maelstrom(turn) or turn.is_probe:
         return None
     recent = [*schedule_of(turn).recall(EarlierValues).by_key[key]][-3:]
     return turn.choice(recent) if recent and turn.random() < REPEATED_SHARE else None
@@ -159,7 +244,28 @@ def generate_ids(turn: Round) -> Steps:
         yield turn.call("generate")
 
 
+def keep_silence(
+    turn: Round, make_write: Callable[[], Invocation]
+) -> Generator[Invocation, Result, bool]:
+    """Return whether a round is left out for a silence. The run's first one writes on one node before it."""
+    if not schedule_of(turn).plan.get("has_silence") or turn.is_burst or turn.request:
+        return False
+    silence = schedule_of(turn).recall(Silence)
+    if silence.has_opened:
+        return silence.holds(turn)
+    silence.has_opened = True
+    silence.is_opening = True
+    for _ in range(OPENING_WRITES):
+        if not (yield make_write()).is_ok:
+            break
+    silence.is_opening = False
+    silence.begin(turn)
+    return True
+
+
 def generate_broadcasts(turn: Round, write: str = "broadcast") -> Steps:
+    if (yield from keep_silence(turn, lambda: turn.call(write, draw_value(turn)))):
+        return
     if turn.request != WRITE:
         yield turn.call("read")
     if schedule_of(turn).recall(Elements).may_write(turn):
@@ -170,32 +276,13 @@ def generate_elements(turn: Round) -> Steps:
     return generate_broadcasts(turn, "add")
 
 
-def generate_silence(turn: Round, deltas: Sequence[int], seconds: float) -> Steps:
-    """Add on one node, and then let no client call for a while, as Maelstrom does before its final reads.
-
-    Repeated reads would let a node catch up that only reads `seq-kv`.
-    """
-    silence = schedule_of(turn).recall(Silence)
-    if silence.has_begun:
-        return
-    silence.has_begun = True
-    while schedule_of(turn).recall(Sums).may_write(turn):
-        if not (yield turn.call("add", turn.choice(deltas))).is_ok:
-            break
-    yield Pause(seconds + 2 * TIMER_SLACK_SECONDS)
-    silence.is_over = True
-
-
 def generate_increments(turn: Round, deltas: Sequence[int] = (1, 2, 3, 4)) -> Steps:
-    seconds = schedule_of(turn).plan.get("silence")
-    is_steady = not (turn.is_burst or turn.request)
-    if seconds and is_steady and not schedule_of(turn).recall(Silence).is_over:
-        yield from generate_silence(turn, deltas, seconds)
+    if (yield from keep_silence(turn, lambda: turn.call("add", turn.choice(deltas)))):
         return
     if turn.request != WRITE:
         yield turn.call("read")
     if schedule_of(turn).recall(Sums).may_write(turn):
-        yield turn.call("add", turn.choice((*deltas, 0) if has_zeros(turn) else deltas))
+        yield turn.call("add", turn.choice((*deltas, 0) if is_like_maelstrom(turn) else deltas))
 
 
 def generate_deltas(turn: Round) -> Steps:
@@ -205,14 +292,15 @@ def generate_deltas(turn: Round) -> Steps:
 def generate_kafka(turn: Round) -> Steps:
     offsets = schedule_of(turn).recall(Offsets)
     if turn.request != WRITE:
-        yield turn.call("poll", {**offsets.next[turn.client]})
+        yield turn.call("poll", offsets.choose_offsets(turn.client))
     if not turn.request and (ends := offsets.uncommitted[turn.client]):
         committed = yield turn.call("commit_offsets", {**ends})
         listed = yield turn.call("list_committed_offsets")
         if committed.is_ok and listed.is_ok:
             ends.clear()
     if offsets.may_write(turn):
-        yield turn.call("send", turn.choice(LOGS), turn.new_value())
+        key = offsets.draw_key(turn)
+        yield turn.call("send", key, schedule_of(turn).recall(SharedValues).draw(turn, key))
 
 
 def generate_key_values(turn: Round) -> Steps:
@@ -240,12 +328,13 @@ def generate_register_transactions(turn: Round, write: str = "w") -> Steps:
     if turn.request:
         yield request_transaction(turn, keys, write)
         return
-    steps = [
-        [write, keys.draw(turn, True), turn.new_value()]
-        if turn.random() < 0.5
-        else ["r", keys.draw(turn, False), None]
-        for _ in range(turn.randint(1, 4))
-    ]
+    steps: list[list[object]] = []
+    for _ in range(turn.randint(1, 4)):
+        if turn.random() < 0.5:
+            key = keys.draw(turn, True)
+            steps.append([write, key, schedule_of(turn).recall(SharedValues).draw(turn, key)])
+        else:
+            steps.append(["r", keys.draw(turn, False), None])
     yield turn.call("transact", steps + [["r", key, None] for key in keys.list_due(turn)])
 
 

@@ -21,6 +21,7 @@ from demi.core.clusters.evidence import (
 from demi.core.clusters.guarantees import Guarantee
 from demi.core.clusters.operations import Call
 from demi.core.invariant import Detail
+from demi.core.service_lines import REJECTED_OUTPUT
 from demi.history import operations as history
 from demi.history.cycles import UNCOMMITTED
 from demi.history.invariants import (
@@ -35,9 +36,7 @@ from demi.history.workloads.ledger import EVENT_TYPES, Ledger
 from demi.history.workloads.registers import RegisterChecker
 from demi.history.workloads.sets import SetChecker
 from demi.history.workloads.transactions import TransactionChecker, describe_anomaly
-
-SILENT_SECONDS = 10.0
-"""Maelstrom's clients rest for so long before their final reads."""
+from demi.targets.maelstrom.final_reads import FinalReads
 
 
 class _Nodes(Ledger):
@@ -54,6 +53,33 @@ class _Nodes(Ledger):
         self._failed: dict[str, Call] = {}
         """The last call of each operation that has been tried, but has never succeeded."""
         self._succeeded: set[str] = set()
+        self.final_reads = FinalReads()
+        self.stray_output: Detail | None = None
+        """The first line of a node's standard output that Maelstrom would reject."""
+
+    def add_line(self, line: str) -> None:
+        self.final_reads.add_line(line, self.position)
+        super().add_line(line)
+
+    def add_server_line(self, server: str, line: str) -> None:
+        super().add_server_line(server, line)
+        if line.startswith(REJECTED_OUTPUT) and self.stray_output is None:
+            mistake, _, printed = line.removeprefix(REJECTED_OUTPUT).partition(": ")
+            self.stray_output = Detail(
+                (server,),
+                f"{server} printed {mistake} to standard output: {printed}",
+                mistake,
+                advice="Maelstrom reads nothing more from a node after such a line. Standard output is"
+                " only for messages with `src`, `dest` and `body`; log to standard error.",
+            )
+
+    def note_fault(self) -> None:
+        self.final_reads.note_fault()
+        super().note_fault()
+
+    def note_point(self, *, is_over: bool) -> None:
+        self.final_reads.note_fault()  # Otherwise one that is reached during the start is no fault.
+        super().note_point(is_over=is_over)
 
     def end(self, call: Call) -> Detail | None:
         if call.status == OK:
@@ -172,8 +198,22 @@ class Broadcast(_Reusing):
     checker_class = SetChecker
 
     def judge(self, call: Call) -> Detail | None:
-        is_read = call.name == "read" and call.status == OK
-        return super().judge(replace(call, result=format_ranges(call.result)) if is_read else call)
+        if call.name != "read" or call.status != OK:
+            return super().judge(call)
+        read = replace(call, result=format_ranges(call.result))
+        anomaly = super().judge(read)
+        self._check_final(read, call.result)
+        return anomaly
+
+    def _check_final(self, read: Call, values: list[int]) -> None:
+        due = self.final_reads.claim(read)
+        if due is not None and (missing := self.checker.find_missing(values, due)):
+            text = f"{read.server} still lacks {missing[0]}"
+            wrong = self.checker.describe(missing[0], read, text, "late", "lacks it", MISSING)
+            self.final_reads.note_wrong(read, wrong)
+        late = self.final_reads.wrong.get(read.server)
+        if late and late.evidence and late.evidence.values[0] in values:
+            self.final_reads.note_caught_up(read.server)
 
 
 class GrowingSet(Broadcast):
@@ -193,7 +233,6 @@ class Counter(_Nodes):
         super().__init__(servers, promises, model)
         self._additions: list[Call] = []
         self._wrong: dict[str, Detail] = {}
-        self._readers: set[str] = set()
 
     def begin(self, call: Call) -> None:
         if call.name == "add":
@@ -202,43 +241,36 @@ class Counter(_Nodes):
     def judge(self, call: Call) -> Detail | None:
         if call.name != "read" or call.status != OK:
             return None
+        due = self.final_reads.claim(call)
+        if due is not None and (wrong := self._check_sum(call, due + 1)):
+            self.final_reads.note_wrong(call, wrong)
+        self._wrong.pop(call.server, None)
+        if wrong := self._check_sum(call, call.began):
+            self._wrong[call.server] = wrong
+        else:
+            self.final_reads.note_caught_up(call.server)
+        return None
+
+    def _check_sum(self, read: Call, position: int) -> Detail | None:
+        """Return what is wrong with a read that must include the additions acknowledged before a position."""
         sums = {0}
         for addition in self._additions:
             delta = 0 if addition.status == FAILS else addition.arguments[0]
             added = {total + delta for total in sums}
-            is_due = addition.status == OK and addition.ended < call.began
+            is_due = addition.status == OK and addition.ended < position
             sums = added if is_due else added | sums
         lowest = min(sums)
         highest = max(sums)
-        self._wrong.pop(call.server, None)
-        if not lowest <= call.result <= highest:
+        if not lowest <= read.result <= highest:
             expected = f"{lowest}" if lowest == highest else f"between {lowest} and {highest}"
-            text = f"{call.server} reads {call.result}, but the additions sum to {expected}"
-            key = "too low" if call.result < lowest else "too high"
-            self._wrong[call.server] = Detail(
-                (call.server,), text, key, evidence=cite(WRONG_RESULT, call)
-            )
-        elif call.result not in sums and self.model > 1:
-            text = f"{call.server} reads {call.result}, which is the sum of no possible additions"
-            self._wrong[call.server] = Detail(
-                (call.server,), text, "no sum", evidence=cite(WRONG_RESULT, call)
-            )
-        is_first = call.server not in self._readers
-        self._readers.add(call.server)
-        wrong = self._wrong.get(call.server)
-        if wrong is None or not (is_first and self._follows_silence(call)):
+            text = f"{read.server} reads {read.result}, but the additions sum to {expected}"
+            key = "too low" if read.result < lowest else "too high"
+        elif read.result not in sums and self.model > 1:
+            text = f"{read.server} reads {read.result}, which is the sum of no possible additions"
+            key = "no sum"
+        else:
             return None
-        why = f"although nothing has been added for {SILENT_SECONDS:g} s, and there was no fault"
-        return replace(wrong, text=f"{wrong.text}, {why}")
-
-    def _follows_silence(self, read: Call) -> bool:
-        """Return whether a read is like a final one of Maelstrom's, which gets no second chance."""
-        if self.model < 6 or self._has_had_fault:
-            return False
-        return all(
-            0 < addition.ended < read.began and read.seconds - addition.seconds >= SILENT_SECONDS
-            for addition in self._additions
-        ) and bool(self._additions)
+        return Detail((read.server,), text, key, evidence=cite(WRONG_RESULT, read))
 
     def forget_reads(self, call: Call) -> None:
         if call.name == "read":
@@ -257,16 +289,17 @@ class Kafka(_Nodes):
 
     def __init__(self, servers: Sequence[str], promises: Promises, model: int = 2) -> None:
         super().__init__(servers, promises, model)
-        self._sends: dict[int, Call] = {}
+        self._sends: dict[tuple[str, int], Call] = {}
+        """By key and message, since other keys may have the same message."""
         self._messages: dict[tuple[str, int], int] = {}
-        self._offsets: dict[int, int] = {}
+        self._offsets: dict[tuple[str, int], int] = {}
         self._polled: dict[tuple[str, str], list[int]] = {}
         """The offsets that each client has got, by its name and the key."""
         self._committed: dict[str, int] = {}
 
     def begin(self, call: Call) -> None:
         if call.name == "send":
-            self._sends[call.arguments[1]] = call
+            self._sends[call.arguments[0], call.arguments[1]] = call
         for key, offset in call.arguments[0].items() if call.name == "commit_offsets" else ():
             self._committed[key] = max(offset, self._committed.get(key, 0))
 
@@ -288,7 +321,9 @@ class Kafka(_Nodes):
         return None
 
     def _blame(self, call: Call, text: str, key: str, *values: int) -> Detail:
-        sends = filter(None, map(self._sends.get, values))
+        sends = [
+            send for value in values for send in self._sends.values() if send.arguments[1] == value
+        ]
         return Detail((call.server,), text, key, evidence=cite(WRONG_RESULT, call, sends, values))
 
     def _read(self, poll: Call) -> Detail | None:
@@ -305,15 +340,15 @@ class Kafka(_Nodes):
 
     def _place(self, call: Call, key: str, offset: int, value: int) -> Detail | None:
         """Remember where a message is, and return how that contradicts what is known."""
-        send = self._sends.get(value)
-        if send is None or send.status == FAILS or send.arguments[0] != key:
+        send = self._sends.get((key, value))
+        if send is None or send.status == FAILS:
             return self._blame(
                 call, f"{key} holds {value}, which was not sent to it", "never written", value
             )
         if (other := self._messages.setdefault((key, offset), value)) != value:
             text = f"the offset {offset} of {key} holds both {other} and {value}"
             return self._blame(call, text, "inconsistent offsets", other, value)
-        if (earlier := self._offsets.setdefault(value, offset)) != offset:
+        if (earlier := self._offsets.setdefault((key, value), offset)) != offset:
             return self._blame(
                 call, f"{value} has the offsets {earlier} and {offset} of {key}", "duplicate", value
             )
@@ -335,7 +370,7 @@ class Kafka(_Nodes):
                         evidence=cite(
                             WRONG_RESULT,
                             self.latest.get((server, "poll")),
-                            [self._sends[value]],
+                            [self._sends[key, value]],
                             [value],
                         ),
                     )
@@ -343,8 +378,8 @@ class Kafka(_Nodes):
 
     def find_loss(self) -> Detail | None:
         seen = {(key, offset) for (_, key), polled in self._polled.items() for offset in polled}
-        for value, send in self._sends.items():
-            if send.status == OK and (send.arguments[0], send.result) not in seen:
+        for (key, value), send in self._sends.items():
+            if send.status == OK and (key, send.result) not in seen:
                 text = f"{value} was acknowledged, and no poll has ever returned it"
                 return Detail(
                     (send.server,),

@@ -1,7 +1,8 @@
 """A Maelstrom node for every workload, which keeps its state in `lin-kv`: `maelstrom_node.py [local]`.
 
 With `local`, each node keeps the state to itself, which breaks every workload that has any.
-With `drops-zero`, it acknowledges a write of 0 without storing it.
+With `drops-zero`, it acknowledges a write of 0 without storing it. With `one-digit`, it looks only at
+the first digit of a key. With `drops-repeats`, it takes a value that any key has had for a retry.
 """
 
 import itertools
@@ -23,12 +24,21 @@ def ask(**request):
     return message["body"]
 
 
+def is_repeat(state, value):
+    lists = (stored for stored in state.values() if isinstance(stored, list))
+    return "drops-repeats" in sys.argv and any(value in stored for stored in lists)
+
+
+def place(key):
+    return key[0] if "one-digit" in sys.argv else key
+
+
 def transact(state, steps):
     for step in steps:
         kind, key, value = step
         if kind == "r":
             step[2] = state.get(str(key))
-        else:
+        elif not is_repeat(state, value):
             state[str(key)] = [*state.get(str(key), ()), value] if kind == "append" else value
     return {"txn": steps}
 
@@ -45,10 +55,12 @@ def apply(state, body):
         state["None"] = state.get("None", 0) + body.get("delta", 1)
     elif kind == "send":
         assert key.isdigit()  # As in Maelstrom itself.
-        state.setdefault(key, []).append(body["msg"])
-        return {"offset": len(state[key]) - 1}
+        log = state.setdefault(place(key), [])
+        if not is_repeat(state, body["msg"]):
+            log.append(body["msg"])
+        return {"offset": max(len(log) - 1, 0)}
     elif kind == "poll":
-        logs = {key: [*enumerate(state.get(key, ()))] for key in body["offsets"]}
+        logs = {key: [*enumerate(state.get(place(key), ()))] for key in body["offsets"]}
         return {"msgs": {key: logs[key][first:] for key, first in body["offsets"].items()}}
     elif kind == "txn":
         return transact(state, [[*step] for step in body["txn"]])

@@ -17,6 +17,7 @@ from typing import NamedTuple
 
 from demi.core.clusters.client_lines import BURST_CLIENTS, FIRST_BURST_ADDRESS, REQUEST_CLIENTS
 from demi.core.locations import WORKLOAD_CLIENT
+from demi.core.service_lines import REJECTED_OUTPUT
 from demi.interpose.framing.base import FramedMessage, json_or_text
 
 _NODE = re.compile(r"n\d+")
@@ -24,6 +25,8 @@ _CLIENT = re.compile(r"c\d{1,9}")
 CLIENTS_OF_A_NODE = 2
 SERVICES_NODE = "services"
 SERVICES = "lin-kv", "seq-kv", "lww-kv", "lin-tso"
+CHECKED = "checked"
+"""With this value of `Server.maelstrom`, a node's log marks the lines that Maelstrom would reject."""
 
 
 def host_of(address: str, names: Sequence[str]) -> str:
@@ -69,6 +72,30 @@ def describe_undelivered(said: Addressed | None, names: Sequence[str]) -> str:
         f"a Maelstrom node sent a message to {said.to[:40]!r}, which is no node, client or service, so it is"
         f" only in the sender's log; the nodes are {nodes}"
     )
+
+
+def _find_mistake(line: str, names: Sequence[str]) -> str:
+    try:  # Maelstrom's parser ignores whatever follows the first value.
+        message, _ = json.JSONDecoder().raw_decode(line.lstrip())
+    except ValueError:
+        message = None
+    if not isinstance(message, dict):
+        return "a line that is no message"
+    if message.keys() - {"src", "dest", "body", "id"} or type(message.get("id", 0)) is not int:
+        return "a message with a wrong field beside its body"
+    for field, role in ("src", "sender"), ("dest", "receiver"):
+        address = message.get(field)
+        if not isinstance(address, str):
+            return f"a message without a {role}"
+        if not (address in names if _NODE.fullmatch(address) else host_of(address, names)):
+            return f"a message with an unknown {role}"
+    return ""
+
+
+def describe_rejection(line: str, names: Sequence[str]) -> str:
+    """Return what to log about a line of standard output, or "" if Maelstrom would accept it."""
+    mistake = _find_mistake(line, names)
+    return f"{REJECTED_OUTPUT}{mistake}: {line[:200]!r}" if mistake else ""
 
 
 ANSWERS = "init_ok", "topology_ok"
