@@ -89,7 +89,8 @@ def _open_session(
     if clients is None:
         return session_with_hang_limit(subject, recipe.seed)
     # Only these runs know that the cluster has a failover.
-    is_assumed = recipe.is_trial or (recipe.chain and not recipe.chain.failover.is_legacy)
+    failover = recipe.chain and recipe.chain.failover
+    is_assumed = recipe.is_trial or (failover and failover.has_leader and not failover.is_legacy)
     config = {**subject.config, ASSUMES_FAILOVER: "true"} if is_assumed else subject.config
     with with_config(subject, config) as checked:
         plain = session_with_hang_limit(checked, recipe.seed)

@@ -132,7 +132,8 @@ def _make_trials(subject: Subject, profile: Profile, observer: Observer | None) 
         elif failures and failing_seed is None:
             failing_seed = seed
         if trial.failover is not None:
-            # A standstill counts without a promise only if a takeover has been seen too.
+            # A standstill counts without a promise only if a leader has been seen to be replaced.
+            assumed_seed = assumed_seed if trial.failover.has_leader else None
             seed_to_repeat = assumed_seed if failing_seed is None else failing_seed
             return TrialResult(trial.failover, failing_seed=seed_to_repeat)
         if trial.obstacle == NO_LEADER or not (trial.has_campaign or trial.session.violation):
@@ -197,6 +198,7 @@ class FailoverTrial(Episodes):
             return
         if not tracker.leader_name:
             yield from run.work(LEADER_SECONDS, lambda: bool(tracker.leader_name))
+        has_leader = bool(tracker.leader_name)
         leader = (run.rank(servers) or servers)[0]
         ways = declared.list_isolations(
             [leader], [server for server in servers if server != leader]
@@ -207,7 +209,7 @@ class FailoverTrial(Episodes):
         yield from ChainFaults(run, declared, loses_power=False).begin(next(iter(ways.values())))
         if (seconds := (yield from self._await_takeover(leader, servers))) is not None:
             calls_per_step = (count_system_calls(run.world) - calls) / (run.session.steps - steps)
-            self.failover = Failover(seconds, max(1.0, calls_per_step), declared)
+            self.failover = Failover(seconds, max(1.0, calls_per_step), declared, has_leader)
 
     def _await_takeover(self, leader: str, servers: list[str]) -> Orders[float | None]:
         """Return the seconds until another server leads, or None if none does or none has to.

@@ -61,6 +61,26 @@ def test_a_primary_that_nobody_replaces_is_not_blamed(tmp_path):
     assert "no server took over" in project.text
 
 
+@pytest.mark.parametrize(("failover", "rows"), [(None, []), (5, ["majority"])])
+def test_a_quorum_that_shrinks_may_stop_unless_a_failover_is_promised(
+    tmp_path, monkeypatch, failover, rows
+):
+    monkeypatch.setitem(ENVIRONMENT, "DEMI_TACTICS", "chain")
+    project = Project(tmp_path)
+    shutil.copy(CASES / "views.py", tmp_path)
+    servers = {
+        name: f"python3 -S views.py {{{name}}} {{n1}} {{n2}} {{n3}}" for name in ("n1", "n2", "n3")
+    }
+    (tmp_path / "target.py").write_text(
+        "import demi\nfrom views import add, read\n"
+        f"target = demi.replicated('views', {servers}, add=add, read=read, faults=['isolate'],"
+        f" recovery=10, steps=3000, failover={failover})"
+    )
+    assert project.fuzz(ONE_RUN) == bool(rows)
+    assert project.list_rows("broken") + project.list_rows("possibly broken") == rows
+    assert "no takeover seen" not in project.text
+
+
 @pytest.mark.parametrize(("mode", "code"), [("gives_up", 1), ("keeps_calling", 0)])
 def test_a_partition_lasts_until_gossip_has_given_up(tmp_path, mode, code):
     project = Project(tmp_path)
