@@ -243,8 +243,8 @@ class HuntReporter:
         if self._confirming is None:
             self._confirming = self._session.progress().__enter__()
         line = self._confirming
-        step = f"step {event.step} of {event.steps}"
-        line.update(f"confirm from a cold start  {step}  {line.elapsed:.0f} s")
+        position = f"event {event.step} of {event.steps}"
+        line.update(f"confirm from a cold start  {position}  {line.elapsed:.0f} s")
 
     def _close_confirmation(self) -> None:
         """Remove the progress line of a confirmation, if there is one."""

@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from demi.console.writer import WIDTH, Line, layout, wants_color
-from demi.core.formatting import clock, count, pace
+from demi.core.formatting import clock, pace, plural
 from demi.core.phase import STARTING, work_listeners
 from demi.core.quoting import visible
 from demi.engine.status import ProgressStats, StatusFile
@@ -186,7 +186,7 @@ def showing_long_work(is_quiet: Callable[[], bool]) -> Iterator[None]:
 
 
 def describe_search(name: str, seed: int | None, stats: ProgressStats, phase: str = "") -> str:
-    """Return a line such as `fuzz raft  1 240 runs  38/s  61 234 steps  seed 1240  0:32 left`.
+    """Return a line such as `fuzz raft  1 240 runs  38/s  61 234 events  seed 1240  0:32 left`.
 
     `seed` is the search's first seed, or None if its runs do not depend on a seed. `phase` says what it
     is doing if it is not making runs.
@@ -197,11 +197,11 @@ def describe_search(name: str, seed: int | None, stats: ProgressStats, phase: st
         return f"fuzz {clock(stats.seconds)} {phase}"
     if phase or not runs:
         doing = phase or "making the first run"
-        return f"fuzz {name[:16]}  {count(runs)} runs  {doing}  {clock(stats.seconds)}"
+        return f"fuzz {name[:16]}  {plural(runs, 'run')}  {doing}  {clock(stats.seconds)}"
     left = f"  {clock(stats.left)} left" if runs >= ESTIMATE_RUNS_MIN and stats.left >= 0 else ""
     rate = pace(runs - stats.earlier_runs, stats.seconds)
     return (
-        f"fuzz {name[:16]}  {count(runs)} runs{rate}  {count(steps)} steps"
+        f"fuzz {name[:16]}  {plural(runs, 'run')}{rate}  {plural(steps, 'event')}"
         f"{'' if seed is None else f'  seed {seed}'}{left}"
     )
 

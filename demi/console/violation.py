@@ -45,6 +45,9 @@ if TYPE_CHECKING:
 MAY_DIFFER = "a run may not be reproducible, so a finding is a failure rate and not a proof"
 REPLAYS_OF_INEXACT = 20
 
+_STAGE_WORDS = {"steps": "experiments"}
+"""A story with numbered steps is on the screen by then, and the stage is not about those."""
+
 
 def finding_message(match: FindingMatch) -> Message:
     """Say which stored finding a violation belongs to, and whether that is new."""
@@ -250,7 +253,7 @@ class MinimizeReporter:
             size = plural(min(event.size, event.original_size), "event")
             before = f"{count(event.original_size)} -> " if event.size < event.original_size else ""
             self._progress.update(
-                f"minimize {event.stage}  {before}{size}"
+                f"minimize {_STAGE_WORDS.get(event.stage, event.stage)}  {before}{size}"
                 f"  {plural(event.replays, 'replay')}  {self._progress.elapsed:.0f} s"
             )
             return

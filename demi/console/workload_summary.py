@@ -72,7 +72,7 @@ def _describe_tested(record: Exercise, reach: ReachSummary | None) -> Iterator[L
 
 def _describe_untested(record: Exercise, reach: ReachSummary | None) -> Iterator[Line]:
     names = [name for name in sorted(record.left_out) if name not in _USUAL_OMISSIONS]
-    names += record.missed_faults
+    names += [name for name in record.missed_faults if f"the fault {name}" not in names]
     names += [f"{name_function(function)}()" for function in (reach.unreached if reach else ())]
     if not names:
         return

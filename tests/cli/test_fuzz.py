@@ -60,7 +60,7 @@ def test_a_search_names_seeds_only_if_they_select_its_runs() -> None:
 
 def test_the_rate_of_a_resumed_search_leaves_out_its_earlier_runs() -> None:
     stats = ProgressStats(10.0, counts={"runs": 30, "steps": 9}, earlier_runs=28)
-    assert describe_search("toy", None, stats) == "fuzz toy  30 runs  12/min  9 steps"
+    assert describe_search("toy", None, stats) == "fuzz toy  30 runs  12/min  9 events"
 
 
 @pytest.mark.slow

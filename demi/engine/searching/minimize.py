@@ -147,7 +147,7 @@ class ResultFile:
             trace, path = self._unannounced
             self._unannounced = None
             text = (
-                f"to {trace.externals} of its inputs and faults, saved as {path}; now examining the steps"
+                f"to {trace.externals} of its inputs and faults, saved as {path}; now examining the events"
                 " between them, which Ctrl-C skips"
             )
             listener(Notice(text, "reduced", data={"saved": str(path), "inputs": trace.externals}))
