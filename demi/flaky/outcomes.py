@@ -181,12 +181,24 @@ def _go_message(lines: Sequence[str]) -> str:
     return re.sub(r"Error Trace:.*?\sError:|\sTest:\s+\S+", "", text).strip()
 
 
+def _list_rust_test_threads(lines: Sequence[str]) -> set[str]:
+    return {"main", *(match[1] for line in lines if (match := _RUST_TEST.match(line)))}
+
+
+def has_unexpected_panic(lines: Sequence[str]) -> bool:
+    """Return whether the own thread of a Rust test has panicked, although it is not `should_panic`."""
+    if any(_RUST_TEST.match(line) and " - should panic" in line for line in lines):
+        return False
+    own = _list_rust_test_threads(lines)
+    return any(match[1] in own for line in lines if (match := _RUST_PANIC.search(line)))
+
+
 def _from_deciding_panic(lines: Sequence[str]) -> Sequence[str]:
     """Skip the output before the last panic of a Rust test's own thread. Others may panic on purpose.
 
     If that thread only passes on the panic of one that it has joined, the earlier one says more.
     """
-    own = {"main", *(match[1] for line in lines if (match := _RUST_TEST.match(line)))}
+    own = _list_rust_test_threads(lines)
     for index in reversed(range(len(lines))):
         if (match := _RUST_PANIC.search(lines[index])) and match[1] in own:
             return lines if "Any { .. }" in "".join(lines[index : index + 2]) else lines[index:]

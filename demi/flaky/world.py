@@ -28,6 +28,7 @@ from demi.flaky.outcomes import (
     GTEST_FAILURE,
     Ending,
     Outcome,
+    has_unexpected_panic,
     innermost_own,
     parse_output,
     parse_report,
@@ -380,7 +381,25 @@ class SuiteWorld(ProcessWorld):
         """Whether the test has said that it fails, although it may not have ended."""
         if self.program.harness is Harness.GTEST:
             return any(map(GTEST_FAILURE.match, self.outputs[0].lines))
+        if self.program.harness is Harness.RUST:
+            return has_unexpected_panic(self._list_lines_so_far()) and self._is_unwinding()
         return self.holds.has_failed
+
+    def _list_lines_so_far(self) -> list[str]:
+        """Include unfinished lines, since Rust ends the one with a test's name only with its result."""
+        unfinished = [part.decode(errors="replace") for part in self._host.part.values() if part]
+        return [*unfinished, *self.outputs[0].lines]
+
+    def _is_unwinding(self) -> bool:
+        """Return whether a Rust program has a panic that nothing has caught yet, by its library's count."""
+        traps = self.main_traps
+        if traps is None or traps.process not in self._host.processes:
+            return False
+        return any(
+            traps.process.word(address + traps.bias)
+            for name, address in traps.program.elf.variables("_").items()
+            if "panic_count18GLOBAL_PANIC_COUNT" in name
+        )
 
     def enabled(self) -> Sequence[Event]:
         """Return the enabled events. A test may sleep in silence for as long as its own limit allows."""
@@ -414,9 +433,9 @@ class SuiteWorld(ProcessWorld):
 
     def _check_limits(self, run: RunInput) -> Outcome | None:
         """Return the outcome of a test that cannot go on or has reached a limit, or else None."""
-        if run.ends_at_failure and self.has_failed:  # Only GoogleTest runs on until here.
+        if run.ends_at_failure and self.has_failed:  # Only GoogleTest and Rust run on until here.
             program = self.main_traps and self.main_traps.program
-            return parse_output("exit 1", self.outputs[0].lines, self.project, program)
+            return parse_output("exit 1", self._list_lines_so_far(), self.project, program)
         if self._has_messages() and not 0 < run.calls < self.calls_made:
             return None
         if getattr(self.main_traps, "exit_time", None) is not None:

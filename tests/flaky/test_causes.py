@@ -38,6 +38,40 @@ class Sums(unittest.TestCase):
         self.assertTrue(1 + 1 == {total}, "wrong sum")
         {then}
 """
+TEAR_DOWN = """
+import threading, unittest
+
+class Sums(unittest.TestCase):
+    def tearDown(self):
+        self.released.wait()
+
+    def test_it(self):
+        self.released = released = threading.Event()
+        self.assertTrue(1 + 1 == {total}, "wrong sum")
+        {then}
+"""
+RUST = """
+struct Stuck;
+impl Drop for Stuck {
+    fn drop(&mut self) { loop { std::thread::park() } }
+}
+#[test]
+fn catches() {
+    let _stuck = Stuck;
+    assert!(std::panic::catch_unwind(|| panic!("on purpose")).is_err());
+}
+#[test]
+#[should_panic]
+fn expects() {
+    let _stuck = Stuck;
+    panic!("on purpose");
+}
+#[test]
+fn fails() {
+    let _stuck = Stuck;
+    assert!(1 + 1 == 3, "wrong sum");
+}
+"""
 LIKE_GTEST = r"""
 #include <stdio.h>
 #include <stdlib.h>
@@ -70,7 +104,9 @@ def test_a_go_test_has_failed_although_its_cleanup_hangs(project: Project) -> No
 @pytest.mark.slow
 @pytest.mark.needs("ptrace")
 @pytest.mark.parametrize(
-    ("runner", "source"), [("pytest", PYTEST), ("unittest", UNITTEST)], ids=["pytest", "unittest"]
+    ("runner", "source"),
+    [("pytest", PYTEST), ("unittest", UNITTEST), ("pytest", TEAR_DOWN)],
+    ids=["pytest", "unittest", "tearDown"],
 )
 def test_a_python_test_has_failed_although_its_cleanup_hangs(
     project: Project, runner: str, source: str
@@ -84,6 +120,17 @@ def test_a_python_test_has_failed_although_its_cleanup_hangs(
     project.assert_replays(answer)
     assert search(2, "pass").finding["oracle"] == "hang"
     assert search(2, "released.set()").code == 0
+
+
+@pytest.mark.slow
+@pytest.mark.needs("ptrace", "rust")
+def test_a_rust_test_has_failed_if_it_hangs_while_its_panic_unwinds(project: Project) -> None:
+    project.add("stuck.rs", RUST)
+    project.natively("rustc", "--test", "-g", "stuck.rs")
+    findings = project.search("./stuck", options="-n 2").of("flaky")
+    oracles = {finding["test"]: finding["oracle"] for finding in findings}
+    assert oracles == {"catches": "hang", "expects": "hang", "fails": "failed"}
+    assert "wrong sum" in findings[-1]["message"] and findings[-1]["cleanup_skipped"]
 
 
 @pytest.mark.slow

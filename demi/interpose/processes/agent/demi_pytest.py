@@ -59,9 +59,25 @@ def pytest_fixture_setup(fixturedef: Any) -> Generator[None, Any, None]:
     yield
 
 
+def _announce_early(item: Any, method: str) -> None:
+    """pytest reports the failure of a `unittest.TestCase` only after its `tearDown`, which may hang."""
+    add = getattr(item, method)
+
+    def add_and_announce(test: object, raised: Any, *others: Any, **options: Any) -> None:
+        add(test, raised, *others, **options)
+        outcomes = pytest.skip.Exception, pytest.xfail.Exception, pytest.exit.Exception
+        if not (isinstance(raised[1], outcomes) or item.get_closest_marker("xfail")):
+            demi_holds.announce_failure(raised[1])
+
+    setattr(item, method, add_and_announce)
+
+
 @pytest.hookimpl(hookwrapper=True, trylast=True)
-def pytest_runtest_call() -> Generator[None, Any, None]:
+def pytest_runtest_call(item: Any) -> Generator[None, Any, None]:
     """Begin a test that has no fixture of its own."""
+    for method in "addFailure", "addError":
+        if hasattr(item, method):
+            _announce_early(item, method)
     _begin_test()
     demi_holds.end_pause()
     yield
