@@ -45,8 +45,8 @@ if TYPE_CHECKING:
 MAY_DIFFER = "a run may not be reproducible, so a finding is a failure rate and not a proof"
 REPLAYS_OF_INEXACT = 20
 
-_STAGE_WORDS = {"steps": "experiments"}
-"""A story with numbered steps is on the screen by then, and the stage is not about those."""
+_STAGE_WORDS = {"episodes": "faults", "steps": "experiments"}
+"""Plainer names for stages of the minimizer. On that screen, a step is a row of the story."""
 
 
 def finding_message(match: FindingMatch) -> Message:

@@ -22,7 +22,6 @@ from demi.engine.events import FindingMatch
 from demi.faults import kinds
 from demi.faults.recognize import is_disturbance, kind_of
 from demi.fuzzer.clusters.run_guarantees import has_power_loss
-from demi.fuzzer.tactics import CHAIN
 from demi.scheduler.strategies.base import Draws
 from demi.trace.codec import load
 
@@ -166,5 +165,6 @@ def _find_missing_declaration(finished: HuntFinished, declared: Guarantees, row:
     if row.name == names.MAJORITY and clients and clients.failover_seconds is None:
         if NO_CHAINS in finished.result.activity.left_out:
             return "no takeover seen; give failover="
-        return "" if CHAIN.name in finished.result.activity.tactics else "give failover="
+        # Only a chain tests it without that promise, and only where a leader is known.
+        return "give failover="
     return ""
