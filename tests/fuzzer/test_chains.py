@@ -111,7 +111,8 @@ def test_servers_that_back_off_after_each_election_get_their_time(store):
 def test_chains_tell_a_silent_maelstrom_node_from_one_with_a_mistake(store):
     shutil.copy(Path(__file__).with_name("maelstrom_host.go"), store.folder / "main.go")
     build(store.folder)
-    assert store.fuzz("-n 1 --command './server none'", "maelstrom") == 0
+    # One chain interrupts between two and nine elections.
+    assert store.fuzz("-n 2 --command './server none'", "maelstrom") == 0
     assert store.last("summary")["activity"]["elections"]["interrupted"] >= 5
     assert store.fuzz("-n 8 --no-minimize --command './server longest_log'", "maelstrom") == 1
 
