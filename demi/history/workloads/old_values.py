@@ -20,6 +20,8 @@ class MissingValue:
         since: The position at which that read has ended.
         lacking: The servers whose latest read has returned an older value.
         having: The servers whose latest read has returned this one.
+        is_certain: Whether it was written after the older one had taken effect. If only a read has ordered
+            the two, that read may be the stale one, and so the value is not owed.
         has_returned: Whether the value turned out to exist, so that the read was only stale.
     """
 
@@ -29,7 +31,27 @@ class MissingValue:
     since: int
     lacking: dict[str, None] = field(default_factory=dict)
     having: set[str] = field(default_factory=set)
+    is_certain: bool = True
     has_returned: bool = False
+
+
+class _Order:
+    """Knows from when on each value is the newest of its key."""
+
+    def __init__(self) -> None:
+        self.began: dict[int, int] = {}
+        self._newest = defaultdict[str, list[tuple[int, int]]](list)
+        """For each key and position, the newest of the values that had taken effect."""
+
+    def offer(self, key: str, value: int, position: int) -> None:
+        newest = self._newest[key]
+        if not newest or self.began[newest[-1][1]] < self.began[value]:
+            newest.append((position, value))
+
+    def find_newest(self, key: str, position: int) -> int | None:
+        newest = self._newest[key]
+        earlier = bisect_left(newest, (position,))
+        return newest[earlier - 1][1] if earlier else None
 
 
 class MissingValues:
@@ -37,37 +59,47 @@ class MissingValues:
 
     def __init__(self) -> None:
         self.open: dict[str, MissingValue] = {}
-        self._began: dict[int, int] = {}
-        """Where the write of each value began."""
         self._took_effect: dict[int | None, int] = {None: 0}
         """Where each value was first acknowledged or read."""
-        self._newest = defaultdict[str, list[tuple[int, int]]](list)
-        """For each key and position, the newest of the values that had taken effect."""
+        self._by_writes = _Order()
+        self._by_reads = _Order()
+        """This one also counts the reads that seemed right, which order concurrent writes."""
 
     def begin_write(self, value: int, position: int) -> None:
-        self._began[value] = position
+        self._by_writes.began[value] = position
+        self._by_reads.began[value] = position
 
     def note_effect(self, key: str, value: int, position: int) -> None:
         """Note that a value has been acknowledged or read."""
-        if value in self._took_effect or value not in self._began:
+        if value in self._took_effect or value not in self._by_writes.began:
             return
         self._took_effect[value] = position
-        newest = self._newest[key]
-        if not newest or self._began[newest[-1][1]] < self._began[value]:
-            newest.append((position, value))
+        self._by_writes.offer(key, value, position)
+        self._by_reads.offer(key, value, position)
+
+    def _open_if_old(
+        self, server: str, key: str, value: int | None, began: int, ended: int
+    ) -> None:
+        for is_certain, order in (True, self._by_writes), (False, self._by_reads):
+            newest = order.find_newest(key, began)
+            if newest is not None and self._is_older(value, newest, is_certain):
+                missing = MissingValue(key, newest, server, ended, {server: None})
+                missing.is_certain = is_certain
+                self.open[key] = missing
+                return
+        if value is not None and value in self._by_reads.began:
+            self._by_reads.began[value] = max(self._by_reads.began[value], began)
+            self._by_reads.offer(key, value, ended)
 
     def note_read(self, server: str, key: str, value: int | None, began: int, ended: int) -> None:
         if value is not None:
             self.note_effect(key, value, ended)
         missing = self.open.get(key)
         if missing is None:
-            newest = self._newest[key]
-            earlier = bisect_left(newest, (began,))
-            if earlier and self._is_older(value, expected := newest[earlier - 1][1]):
-                self.open[key] = MissingValue(key, expected, server, ended, {server: None})
+            self._open_if_old(server, key, value, began, ended)
         elif began < missing.since:
             return  # It overlaps the wrong read, and so says nothing about the time after that.
-        elif self._is_older(value, missing.value):
+        elif self._is_older(value, missing.value, missing.is_certain):
             missing.lacking[server] = None
             missing.having.discard(server)
         elif value != missing.value:
@@ -79,13 +111,11 @@ class MissingValues:
             if server == missing.server:
                 self._note_return(missing)
 
-    def _is_older(self, value: int | None, other: int) -> bool:
-        """Return whether a value had taken effect before another one was written.
-
-        Reads cannot order two concurrent writes here, since any of them may be the stale one.
-        """
+    def _is_older(self, value: int | None, other: int, is_certain: bool) -> bool:
+        """Return whether a value had taken effect before another one was written, or else read."""
+        order = self._by_writes if is_certain else self._by_reads
         is_known = value != other and value in self._took_effect
-        return is_known and self._took_effect[value] < self._began[other]
+        return is_known and self._took_effect[value] < order.began[other]
 
     def forget_reads(self, server: str) -> None:
         """Note that what a server has returned so far is out of date."""

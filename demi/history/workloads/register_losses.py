@@ -46,7 +46,8 @@ class RegisterLosses:
         if is_first:
             self.first = missing
         # Later values are owed only after these. A replica that always lags would else never stop owing.
-        self._owed = self._list_owed() if self._owed else [*self.values.open.values()]
+        certain = [missing for missing in self.values.open.values() if missing.is_certain]
+        self._owed = self._list_owed() if self._owed else certain
 
     def _list_owed(self) -> list[MissingValue]:
         return [missing for missing in self._owed if self.values.open.get(missing.key) is missing]

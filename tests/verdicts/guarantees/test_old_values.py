@@ -44,7 +44,7 @@ def test_a_correct_register_never_misses_a_value():
         assert not any(values.open for values, _ in follow_register(seed)), seed
 
 
-def test_fresh_reads_settle_whatever_stale_ones_have_missed():
+def test_no_value_stays_owed_if_the_reads_were_only_stale():
     missed = 0
     for seed in range(6):
         for values, applied in follow_register(seed, lag=2):
@@ -53,7 +53,7 @@ def test_fresh_reads_settle_whatever_stale_ones_have_missed():
                 settled = copy.deepcopy(values)
                 for server in "abc":
                     settled.note_read(server, "k", applied[-1], 1000, 1001)
-                assert not settled.open, seed
+                assert not any(missing.is_certain for missing in settled.open.values()), seed
 
     assert missed > 100
 
@@ -98,8 +98,12 @@ def test_either_of_two_concurrent_writes_may_have_replaced_the_other():
     values.note_effect("k", 1, 3)
     values.note_effect("k", 2, 4)
     values.note_read("n1", "k", 1, 5, 6)
-    values.note_read("n1", "k", 2, 7, 8)
     assert not values.open
+    values.note_read("n1", "k", 2, 7, 8)
+    missing = values.open["k"]
+    assert (missing.value, missing.is_certain) == (1, False)
+    values.note_read("n1", "k", 1, 9, 10)
+    assert missing.has_returned
 
 
 class AgingKeys:

@@ -95,8 +95,8 @@ def test_later_runs_let_the_servers_settle_after_a_failure_without_a_fault(tmp_p
     assert project.table()["recovery"]["runs"] == 3
 
 
-def interrupt(folder, options, beginning):
-    """Press Ctrl-C at a line that begins so. Return the output up to there, the rest, and the exit code."""
+def interrupt(folder, options, mark):
+    """Press Ctrl-C at the line that has a mark. Return the output up to there, the rest, and the exit code."""
     words = f"fuzz target.py --scenario restart -j 1 --seed 0 --no-coverage {options}"
     with subprocess.Popen(
         [sys.executable, "-m", "demi", *words.split()],
@@ -110,7 +110,7 @@ def interrupt(folder, options, beginning):
         earlier = ""
         for line in process.stdout:
             earlier += line
-            if line.startswith(beginning):
+            if mark in line:
                 break
         os.killpg(process.pid, signal.SIGINT)  # A terminal signals the whole group.
         rest = process.stdout.read()
@@ -123,7 +123,7 @@ def test_ctrl_c_saves_an_outage_that_is_still_being_followed(tmp_path):
     source = (tmp_path / "target.py").read_text()
     # Without a stated limit, demi speaks up after ten seconds. The run must then take long enough.
     (tmp_path / "target.py").write_text(source.replace("recovery=3000", "period=0.02"))
-    earlier, rest, _ = interrupt(tmp_path, "-n 1 --no-minimize", "seen")
+    earlier, rest, _ = interrupt(tmp_path, "-n 1 --no-minimize", "seen  ")
     seen = earlier.splitlines()[-1]
     assert "unconfirmed" in seen and "n1 does not serve" in seen
     assert "the table was not reopened" in seen + rest
@@ -167,8 +167,8 @@ def test_each_failure_is_confirmed_before_a_long_one_is_minimized(tmp_path):
 def test_ctrl_c_reports_a_deferred_failure_and_says_what_has_held(tmp_path):
     Registers(tmp_path, "stale")
     defer_every_failure(tmp_path)
-    earlier, rest, code = interrupt(tmp_path, "--each", "confirmed")
-    assert "after run 21" in " ".join((earlier + rest).split()) and code == 130
+    earlier, rest, code = interrupt(tmp_path, "--each", "run 21")
+    assert "VIOLATED" not in earlier and code == 130
     assert "VIOLATED A stale read" in rest and "Ctrl-C again to skip" in rest
     assert re.search(r"reads are fresh +broken: finding 1\n", rest)
     assert re.search(r"acknowledged writes survive +held in \d+ run", rest)
