@@ -96,7 +96,7 @@ def test_later_runs_let_the_servers_settle_after_a_failure_without_a_fault(tmp_p
 
 
 def interrupt(folder, options, mark):
-    """Press Ctrl-C at the line that has a mark. Return the output up to there, the rest, and the exit code."""
+    """Press Ctrl-C at the line with a mark. Return the output up to there, the rest, and the exit code."""
     words = f"fuzz target.py --scenario restart -j 1 --seed 0 --no-coverage {options}"
     with subprocess.Popen(
         [sys.executable, "-m", "demi", *words.split()],
