@@ -11,7 +11,7 @@ collect_ignore_glob = ["*/programs", "*/known"]
 
 HERE = Path(__file__).parent
 OLDER_RELEASES = (
-    ("41fab95", "e1ba783b"),
+    ("41fab95", "e1ba783b", "8fec0b8a"),
     ("6c4a3818", "83d9b730", "7c226c17"),
     ("aad77349", "c3ff1155", "cef331ff"),
 )
