@@ -151,12 +151,14 @@ def first_run_lines(record: Exercise) -> list[Line]:
         return []  # The search of a web application announces its own first results.
     made = plural(record.faults(), "fault")
     if operations := record.count_judged()["successful_operations"]:
-        made = f"{plural(operations, 'operation')}, {made}"
-    elif (
-        record.requests() or not record.faults()
-    ):  # Programs that work by themselves need no inputs.
-        made = f"{plural(record.requests(), 'input')}, {made}"
-    lines = [Line("run 1", f"{made}; {describe_progress(record)}")]
+        # They show that the servers work, which the messages of each link would only suggest.
+        parts = [f"{plural(operations, 'operation')} succeeded, with {made}"]
+    else:
+        # Programs that work by themselves need no inputs.
+        if record.requests() or not record.faults():
+            made = f"{plural(record.requests(), 'input')}, {made}"
+        parts = [made, _describe_messages(record)]
+    lines = [Line("run 1", "; ".join([*parts, *_describe_ends(record)]))]
     doubt = record.doubt
     # That one run has no fault, say, is chance. These gaps mostly have a cause that lasts.
     if doubt is not None and doubt.gap in _LASTING_GAPS:
@@ -181,10 +183,18 @@ def control_lines(record: Exercise) -> list[Line]:
 
 def describe_progress(record: Exercise) -> str:
     """Say how far runs have come: their messages by link, their virtual time, and what has ended."""
+    return "; ".join([_describe_messages(record), *_describe_ends(record)])
+
+
+def _describe_messages(record: Exercise) -> str:
     links = sorted(record.delivered.items(), key=lambda link: (-link[1], link[0]))
     messages = ", ".join(f"{link} {count(number)}" for link, number in links[:MAX_LINKS])
     messages += f" and {plural(len(links) - MAX_LINKS, 'more link')}" * (len(links) > MAX_LINKS)
-    parts = [f"messages {messages}" if links else "no message arrived"]
+    return f"messages {messages}" if links else "no message arrived"
+
+
+def _describe_ends(record: Exercise) -> list[str]:
+    parts = []
     if record.seconds:
         parts.append(f"{round(record.seconds, 2):g} virtual seconds")
     if record.ended_programs:
@@ -193,7 +203,7 @@ def describe_progress(record: Exercise) -> str:
         parts.append(f"{', '.join(running)} did not end")
     if FINAL_READS in record.goals:
         parts.append(f"the final reads {'ran' if FINAL_READS in record.reached else 'did not run'}")
-    return "; ".join(parts)
+    return parts
 
 
 def describe_omissions(record: Exercise) -> list[str]:

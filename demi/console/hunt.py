@@ -30,7 +30,7 @@ from demi.console.violation import (
 )
 from demi.console.writer import Line, Message
 from demi.core.errors import ContractError, DivergenceError, TargetError
-from demi.core.formatting import plural
+from demi.core.formatting import count, plural
 from demi.core.invariant import describe_briefly
 from demi.core.phase import take_urgent_notices
 from demi.engine.drivers import driver_for
@@ -243,8 +243,8 @@ class HuntReporter:
         if self._confirming is None:
             self._confirming = self._session.progress().__enter__()
         line = self._confirming
-        position = f"event {event.step} of {event.steps}"
-        line.update(f"confirm from a cold start  {position}  {line.elapsed:.0f} s")
+        position = f"event {count(event.step)} of {count(event.steps)}"
+        line.update(f"confirm   repeating the failing run  {position}  {line.elapsed:.0f} s")
 
     def _close_confirmation(self) -> None:
         """Remove the progress line of a confirmation, if there is one."""
@@ -297,7 +297,7 @@ def unconfirmed_message(found: FoundRun) -> Message:
     """Announce a violation that one run has shown, and that has not been repeated yet."""
     violation = found.violation
     detail = shorten(describe_briefly(violation), MAX_DETAIL_WIDTH, placeholder=" …")
-    text = f"{violation.fingerprint} with seed {found.seed}, unconfirmed: {detail}"
+    text = f"with seed {found.seed}, unconfirmed: {detail}"
     return notice("seen", text, "warn", seed=found.seed, unconfirmed=violation.fingerprint)
 
 

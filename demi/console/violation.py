@@ -18,9 +18,10 @@ from demi.console.messages import (
     story_message,
     violation_message,
 )
+from demi.console.minimize_progress import describe_minimization
 from demi.console.session import CommandSession
 from demi.console.writer import Line, Message, Writer
-from demi.core.formatting import count, plural
+from demi.core.formatting import plural
 from demi.engine.drivers import driver_for
 from demi.engine.events import (
     FindingMatch,
@@ -44,9 +45,6 @@ if TYPE_CHECKING:
 
 MAY_DIFFER = "a run may not be reproducible, so a finding is a failure rate and not a proof"
 REPLAYS_OF_INEXACT = 20
-
-_STAGE_WORDS = {"episodes": "faults", "steps": "experiments"}
-"""Plainer names for stages of the minimizer. On that screen, a step is a row of the story."""
 
 
 def finding_message(match: FindingMatch) -> Message:
@@ -230,6 +228,7 @@ class MinimizeReporter:
         self._session = session
         self._progress = session.progress()
         self._is_showing = False
+        self._least_size = 0
 
     def __enter__(self) -> MinimizeReporter:
         return self
@@ -249,13 +248,10 @@ class MinimizeReporter:
             if not self._is_showing:
                 self._progress = self._session.progress().__enter__()
                 self._is_showing = True
-            # A cluster's run with fewer faults may have more events, which would look like a setback.
-            size = plural(min(event.size, event.original_size), "event")
-            before = f"{count(event.original_size)} -> " if event.size < event.original_size else ""
-            self._progress.update(
-                f"minimize {_STAGE_WORDS.get(event.stage, event.stage)}  {before}{size}"
-                f"  {plural(event.replays, 'replay')}  {self._progress.elapsed:.0f} s"
-            )
+                self._least_size = event.size
+            self._least_size = min(self._least_size, event.size)
+            text = describe_minimization(event, self._least_size)
+            self._progress.update(f"minimize  {text}  {self._progress.elapsed:.0f} s")
             return
         self.close()
         if isinstance(event, Notice):

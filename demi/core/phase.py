@@ -19,6 +19,7 @@ CONTROL = "making the control, which erases the data"
 """The phase that follows the runs of a search, and so their progress line."""
 STARTING = "starting"
 """The phase in which a system starts. What it still lacks may follow after a semicolon."""
+NOTICEABLE_CPU_SECONDS = 1
 
 
 def current_phase() -> str:
@@ -29,8 +30,10 @@ def current_phase() -> str:
 
 
 def note_costs(virtual_seconds: float, node: str, cpu_seconds: float) -> None:
-    """Say how far the current run has come, and which node has cost most."""
-    text = f"{virtual_seconds:.0f} s virtual, {node} {cpu_seconds:.0f} s CPU"
+    """Say how far the current run has come, and which node has cost most, if that is noticeable."""
+    text = f"{virtual_seconds:.0f} s simulated"
+    if cpu_seconds >= NOTICEABLE_CPU_SECONDS:
+        text += f", {node} used {cpu_seconds:.0f} s of CPU"
     _costs[:] = text.encode()[:_SIZE].ljust(_SIZE, b"\0")
     if current_phase() == CONTROL:
         report_work(f"{CONTROL}, {text}")

@@ -10,4 +10,6 @@ def test_a_start_shows_its_own_costs_and_not_those_of_the_previous_run():
         assert current_phase() == "starting"
         note_costs(2, "n1", 3)
         set_phase(f"{STARTING}; no leader")
-        assert current_phase() == "starting, 2 s virtual, n1 3 s CPU; no leader"
+        assert current_phase() == "starting, 2 s simulated, n1 used 3 s of CPU; no leader"
+        note_costs(2, "n1", 0.4)
+        assert current_phase() == "starting, 2 s simulated; no leader"

@@ -156,13 +156,14 @@ def test_the_error_of_an_expensive_start_is_met_once():
 
 def test_the_progress_of_a_start_names_the_costliest_node(monkeypatch):
     monkeypatch.setattr(supervisor, "_CALLS_PER_REPORT", 1)
+    monkeypatch.setattr(phase, "NOTICEABLE_CPU_SECONDS", 0)
     servers = {
         "busy": demi.Server(python("sum(range(10**7)); input()")),
         "idle": demi.Server("cat"),
     }
     with closing(ProcessWorld(servers)) as world, phase.in_phase(f"{phase.STARTING}; no leader"):
         world.reset(0)
-        assert "0 s virtual, busy" in phase.current_phase()
+        assert "0 s simulated, busy used" in phase.current_phase()
         assert phase.current_phase().endswith("; no leader")
 
 
