@@ -39,10 +39,10 @@ _SECRET_COLUMN = r"\w*(?:token|secret|password|api_?key|session_key|session_data
 _SECRET_CELL = re.compile(rf'"({_SECRET_COLUMN}|key)": "([^"\\]+)("|$)', re.I)
 """A cell in the text of a row, which may have been cut off within the value."""
 _TABLE_OF_SECRETS = re.compile(r"table \S*(token|session|key)s?$", re.I)
-_SECRET_VARIABLE = re.compile(
-    r"(?:TOKEN|SECRET|PASSWORD|PASSWD|PASSPHRASE|APIKEY|_KEY|_PASS|_PWD|_AUTH|SECRET_KEY_BASE)$",
-    re.I,
+_SECRET_SUFFIX = (
+    "TOKEN|SECRET|PASSWORD|PASSWD|PASSPHRASE|APIKEY|_KEY|_PASS|_PWD|_AUTH|SECRET_KEY_BASE"
 )
+_SECRET_VARIABLE = re.compile(rf"(?:{_SECRET_SUFFIX})$", re.I)
 _NO_SECRETS = ("postgres", "password", "secret", "testing", "mariadb", "default", "disabled")
 """Well-known values of secret variables, which are ordinary words in demi's output."""
 MIN_VARIABLE_LENGTH = 6
@@ -61,10 +61,12 @@ _BY_POSITION = (
 )
 """Secrets that their place in any text gives away. The first group is what precedes the secret."""
 _SECRET_LITERAL = re.compile(
-    r"""((?:token|secret|passw(?:or)?d|secret_key|api_?key)["']?\]?\s*(?::\s*str\s*=|:=|=|:)\s*b?)"""
+    rf"((?:token|secret|passw(?:or)?d|secret_key|api_?key|(?-i:{_SECRET_SUFFIX}))"
+    r"""["']?\]?\s*(?::\s*str\s*=|:=|=|:)\s*b?)"""
     r"""(["'])(?:(?!\2).){4,}\2""",
     re.I,
 )
+"""The short suffixes count only in capitals, since a name such as `sort_key` is ordinary code."""
 MARKERS = re.compile(r"token|secret|passw|api[_-]?key|signature|auth|cookie|://[^\s/@]*@", re.I)
 """Matches every text in which a secret can be recognized by its position, and many others."""
 

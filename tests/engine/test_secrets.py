@@ -11,7 +11,7 @@ from urllib.parse import quote_plus
 import pytest
 
 from demi.console.writer import JsonWriter, Line, Message, layout
-from demi.core.secrets import Masker, mask_arguments, set_masking
+from demi.core.secrets import Masker, mask_arguments, mask_literals, set_masking
 from demi.export.registry import FORMATS
 from demi.testing import HuntRequest, PytestOptions, hunt_for
 from demi.trace.masking import mask_entry
@@ -179,3 +179,13 @@ def test_every_line_and_json_object_is_masked(text: str, shown: str, monkeypatch
 def test_the_password_of_a_redis_command_is_masked_in_an_event(words: list[object]) -> None:
     entry = mask_entry(Masker(), Entry("a>b:AUTH#1", msg=[*words, "abc"]))
     assert entry.msg == [*words, "***"]
+
+
+@pytest.mark.parametrize("name", ["password", "api_key", "STRIPE_KEY", "DB_PASS", "GPG_PASSPHRASE"])
+def test_a_string_that_source_code_assigns_to_a_secret_is_masked(name):
+    assert mask_literals(f'{name} = "sk_live_1234"') == f'{name} = "***"'
+
+
+def test_an_ordinary_key_in_source_code_is_not_masked():
+    line = 'rows.sort(sort_key="created")'
+    assert mask_literals(line) == line
