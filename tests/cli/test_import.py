@@ -82,6 +82,17 @@ def test_a_recording_that_ends_early_is_not_judged_at_rest(demi: Demi) -> None:
     assert done.code == 5 and "cannot be checked: no_answer_lost" in done.text, done.text
 
 
+@pytest.mark.parametrize("rule", ["conserved(lambda view: 0)", "one_effect('POST /charge')"])
+def test_a_property_of_states_is_not_passed_over(demi: Demi, rule: str) -> None:
+    demi.write("spans.json", OTLP)
+    twin = f"{RULED}\ntarget.check(demi.no_call_cycle())\n"
+    demi.write("twin.py", twin)
+    demi.write("ruled.py", f"{twin}target.check(demi.{rule})\n")
+    assert demi.here("import", "spans.json", "--check", "twin.py").code == 0
+    done = demi.here("import", "spans.json", "--check", "ruled.py", "-o", "other.jsonl")
+    assert done.code == 5 and "it needs the states" in done.text, done.text
+
+
 def test_a_property_of_contents_cannot_be_judged_without_them(demi: Demi) -> None:
     """Two requests without a body do not say the same order."""
     demi.write("spans.json", OTLP)
