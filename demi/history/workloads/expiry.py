@@ -3,6 +3,9 @@
 A store may forget a key that nobody has written for some time. No read shows that time, but each shows that
 it is no shorter than the age of the key that was returned. So a missing key is excused only if it is older
 than every key was when it was read. Any real loss also takes a younger key, sooner or later.
+
+While no write succeeds, as in an outage, all keys grow old together, and there is no younger one. A store has
+to keep the steady keys through such a pause, so it also has to keep the key that was written last before it.
 """
 
 from __future__ import annotations
@@ -30,6 +33,10 @@ class Expiry:
         self._now = 0.0
         self._write_began: dict[str, float] = {}
         self._write_ended: dict[str, float] = {}
+        self._newest_key = ""
+        self._last_acknowledgement = 0.0
+        self._pauses: dict[str, float] = {}
+        """For each key, the longest time without an acknowledged write while it was the newest."""
 
     def note_time(self, call: Call) -> None:
         self._now = max(self._now, call.seconds)
@@ -43,14 +50,23 @@ class Expiry:
             self._write_began[write.key] = write.seconds
 
     def note_acknowledgement(self, write: Call) -> None:
-        self._write_ended[write.key] = self._now
+        self._note_pause()
+        self._write_ended[write.key] = self._last_acknowledgement = self._now
+        if write.key in self._write_began:
+            self._newest_key = write.key
+
+    def _note_pause(self) -> None:
+        pause = self._now - self._last_acknowledgement
+        self._pauses[self._newest_key] = max(pause, self._pauses.get(self._newest_key, 0.0))
 
     def excuses(self, read: Call) -> bool:
         """Return whether a successful read may lack its key because that has expired."""
         if read.result is None and read.key in self._write_began:
             # Only its first absence counts, or a key that was lost when young would expire by waiting.
             age = self._now - self._write_began.pop(read.key)
-            if age >= LEAST_SECONDS and age + SLACK_SECONDS > self.seconds:
+            self._note_pause()
+            is_old = age - self._pauses.get(read.key, 0.0) >= LEAST_SECONDS
+            if is_old and age + SLACK_SECONDS > self.seconds:
                 self.expired[read.key] = age
         return read.result is None and read.key in self.expired
 

@@ -134,7 +134,21 @@ class AgingKeys:
 def test_only_an_old_key_that_is_written_once_may_have_expired(key, age, is_excused):
     keys = AgingKeys()
     keys.write(key, 1)
+    for second in range(2, 1 + age):
+        keys.write("k2", second)
     assert keys.is_excused(key, 1 + age) is is_excused
+
+
+@pytest.mark.parametrize("writes_again", [False, True])
+def test_the_last_key_before_an_outage_does_not_expire_in_it(writes_again):
+    keys = AgingKeys()
+    keys.write("k5003", 1)
+    keys.write("k5004", 6)
+    keys.write("k1", 7)
+    if writes_again:
+        keys.write("k5005", 32)
+    assert keys.is_excused("k5003", 33)
+    assert not keys.is_excused("k5004", 33)
 
 
 def test_a_key_that_was_missing_when_young_does_not_expire_by_waiting():

@@ -183,7 +183,7 @@ def test_a_crash_must_keep_overwrites_and_the_keys_of_a_burst(
     assert cluster.fuzz("-n 6 --no-minimize") == has_defect
     if has_defect:
         assert read_finding(cluster).violation.detail.key == (
-            "lost overwrite/hang" if stale_reads else "register"
+            "lost overwrite/hang" if stale_reads else "read, then lost/hang"
         )
 
 
