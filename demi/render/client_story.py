@@ -125,8 +125,11 @@ def describe_message(message: str) -> str:
     return f"{_label_of(message)} to {message.partition(':')[0].partition('>')[2]}"
 
 
-def describe_fault(entries: Sequence[Entry], step: int) -> str:
-    """Return the fault of a step in a sentence, or "" if the step is no fault."""
+def describe_fault(entries: Sequence[Entry], step: int, unit: str = "step") -> str:
+    """Return the fault of a step in a sentence, or "" if the step is no fault.
+
+    `unit` is the screen's word for a position in the run.
+    """
     entry = entries[step - 1]
     kind = kind_of_entry(entry)
     if kind is None or kind.role is Role.REPAIR:
@@ -140,5 +143,5 @@ def describe_fault(entries: Sequence[Entry], step: int) -> str:
         repair = kind_of_entry(other)
         if repair is not None and repairs(repair, other.name.nodes, kind, entry.name.nodes):
             verb = ", and restarts in" if kind.needs_restart else " until"
-            return f"{sentence}{verb} step {later}"
+            return f"{sentence}{verb} {unit} {later}"
     return sentence

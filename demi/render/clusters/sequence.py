@@ -14,7 +14,7 @@ from demi.faults.kinds import Role
 from demi.faults.recognize import kind_of_entry
 from demi.faults.sentences import describe
 from demi.render.client_story import describe_fault, describe_message
-from demi.render.clusters.chart.model import Chart, chart_of
+from demi.render.clusters.chart.model import Chart, chart_of, name_position
 from demi.render.clusters.chart.story import Rank, tell_story
 from demi.render.clusters.value_story import cited_values
 from demi.render.payloads import summarize_binary
@@ -196,7 +196,7 @@ def _describe_external(trace: Trace, step: int) -> str:
         return describe(kind, entry.external())
     arguments = _summarize(entry.msg)
     return (
-        describe_fault(trace.entries, step)
+        describe_fault(trace.entries, step, name_position(chart_of(trace)))
         or f"{word}({', '.join(name.nodes)}) {arguments}".strip()
     )
 
