@@ -103,7 +103,7 @@ def test_the_outline_has_the_failing_request_and_the_message_on_which_it_was_ans
     shown = outline(read("deposed-leader"))
     assert shown.pinned == {699, 753} and shown.pinned <= shown.steps
     assert shown.notes[699][0].endswith("n1 gets read(k1)")
-    assert "n1 answers read(k1) when it gets from n2: POST /append" in shown.notes[753][0]
+    assert "n1 answers read(k1) after a message from n2: POST /append" in shown.notes[753][0]
 
 
 def test_the_step_of_an_operation_is_watched_from_its_beginning_to_its_end():

@@ -103,7 +103,7 @@ class Truth:
         return all(f"{server}>{other}:connect" in links for other in re.findall(SERVER, others))
 
     def check_response(self, step, server, sender, text):
-        r"""(n\d) answers a client(?: when a timer fires| when it gets from (n\d): (.*))?"""
+        r"""(n\d) answers a client(?: when a timer fires| after a message from (n\d): (.*))?"""
         is_occasion = sender is None or self.check_arrival(step, server, sender, text)
         return is_occasion and self.has_sent(step, server, "client", "")
 

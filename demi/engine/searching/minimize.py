@@ -147,8 +147,8 @@ class ResultFile:
             trace, path = self._unannounced
             self._unannounced = None
             text = (
-                f"to {trace.externals} of its inputs and faults, saved as {path}; now examining the events"
-                " between them, which Ctrl-C skips"
+                f"the smaller run is saved as {path}; now examining the events between its faults,"
+                " which Ctrl-C skips"
             )
             listener(Notice(text, "reduced", data={"saved": str(path), "inputs": trace.externals}))
 

@@ -159,7 +159,7 @@ class ObservedSteps:
         if entry.name.kind == Kind.TIMER:
             return " when a timer fires"
         if entry.name.kind == Kind.DELIVER and entry.name.peer in self._chart.servers:
-            return f" when it gets from {entry.name.peer}{self._describe_message(entry.id)}"
+            return f" after a message from {entry.name.peer}{self._describe_message(entry.id)}"
         return ""
 
     def _describe_message(self, event_id: str) -> str:
