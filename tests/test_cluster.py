@@ -87,6 +87,17 @@ def workers_of(address: str) -> list[psutil.Process]:
         return [psutil.Process(pid) for pid in client.run(os.getpid).values()]
 
 
+def await_busy_worker(address: str, search: subprocess.Popen[str]) -> psutil.Process:
+    """A search prints its first line before it has connected, and so before it could lose a worker."""
+    from distributed import Client
+
+    with Client(address, set_as_default=False) as client:
+        pids = client.run(os.getpid)
+        while not (busy := [worker for worker, tasks in client.processing().items() if tasks]):
+            assert search.poll() is None
+    return psutil.Process(pids[busy[0]])
+
+
 @pytest.mark.parametrize("seed", range(0, 1000, 100))
 @pytest.mark.soak_after(1)
 def test_a_hunt_finds_what_one_process_finds(tmp_path: Path, address: str, seed: int) -> None:
@@ -208,9 +219,7 @@ def test_a_worker_that_is_killed_changes_nothing(tmp_path: Path, address: str) -
     words = ("fuzz", "raft", "--bug", "none", "--seed", "3", "-n", "300", "--steps", "100")
     here = answer(tmp_path, *words, "-j", "2")
     hunt = demi("--json", *words, "--on", address, cwd=tmp_path)
-    assert hunt.stdout is not None
-    hunt.stdout.readline()  # it has begun
-    workers_of(address)[0].kill()
+    await_busy_worker(address, hunt).kill()
     out, _ = hunt.communicate(timeout=600)
     there = json.loads(out.splitlines()[-1])
     assert (there["runs"], there["steps"]) == (here["runs"], here["steps"]) == (300, here["steps"])
@@ -227,11 +236,7 @@ def test_a_cluster_that_goes_away_ends_the_search_and_loses_nothing(
 ) -> None:
     cluster, at = begun(tmp_path)
     search = demi("--json", *words, "--on", at, cwd=tmp_path)
-    from distributed import Client
-
-    with Client(at, set_as_default=False) as client:
-        while not any(client.processing().values()):
-            assert search.poll() is None
+    await_busy_worker(at, search)
     for process in (*psutil.Process(cluster.pid).children(recursive=True), cluster):
         process.kill()
     out, _ = search.communicate(timeout=600)
