@@ -140,7 +140,9 @@ class Trial:
         shutil.copytree(self.found, project)
         self._replace_texts(project, edit.texts)
         earlier = set(project.rglob("traces/*.jsonl"))
-        done = self._run_demi(project, release, "again")
+        # A search may also keep the original run as a finding, whose `still` would hide a wrong `gone`.
+        finding = read_messages(self.found / "fuzz.jsonl").get("violation", {}).get("finding")
+        done = self._run_demi(project, release, "again", *([str(finding["id"])] if finding else []))
         reason = done.messages.get("again", {}).get("reason", "")
         if edit is self.subject.fix and self.subject.mark:
             saved = set(project.rglob("traces/*.jsonl")) - earlier
@@ -166,10 +168,13 @@ class Trial:
                 seconds_to_save, limit = read_cpu_seconds() - before, self.options.cpu_seconds
         process.send_signal(signal.SIGINT)
         code, seconds = process.wait(), read_cpu_seconds() - before
-        messages = map(json.loads, output.read_text("utf-8").splitlines())
-        return Command(
-            {one["type"]: one for one in messages}, code, round(seconds), round(seconds_to_save)
-        )
+        return Command(read_messages(output), code, round(seconds), round(seconds_to_save))
+
+
+def read_messages(output: Path) -> dict[str, Any]:
+    """Return the last message of each type in the output of a command."""
+    messages = map(json.loads, output.read_text("utf-8").splitlines())
+    return {message["type"]: message for message in messages}
 
 
 def run_trials(
