@@ -151,7 +151,8 @@ class Trial:
 
     def _run_demi(self, project: Path, release: str, *arguments: str) -> Command:
         programs = self.options.releases.resolve() / release
-        path = os.pathsep.join([str(programs), str(programs / "bin"), os.environ["PATH"]])
+        folders = programs, programs / "bin", Path(sys.executable).parent
+        path = os.pathsep.join([*map(str, folders), os.environ["PATH"]])
         output, before = project / f"{arguments[0]}.jsonl", read_cpu_seconds()
         with output.open("wb") as file:
             process = subprocess.Popen(
