@@ -2,6 +2,9 @@
 
 import pytest
 
+from demi.render.clusters.chart.model import chart_of
+from demi.render.clusters.chart.story import tell_story
+from demi.trace.codec import load
 from tests.starter import run_python
 from tests.verdicts.small_project import QUICK, SmallProject
 
@@ -122,3 +125,6 @@ def test_each_order_has_its_final_state_checked(tmp_path, fills_cache, final_rea
     source = STALE_CACHE.replace("FILLS_CACHE", str(fills_cache)).replace("FINAL_READ", final_read)
     project = SmallProject(tmp_path, server=KEYS, target=source)
     assert project.demi(f"{EXPLORE} --scenario race --require-complete").code == code
+    if code:
+        story = str(tell_story(chart_of(load(min(tmp_path.glob("traces/*Linearizability*"))))))
+        assert "read(x)" in story and "it lasts" not in story

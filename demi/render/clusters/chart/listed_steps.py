@@ -88,9 +88,10 @@ class ListedSteps:
         chart = self._chart
         if self._reproducer.has_confirmation:
             since = chart.times[chart.failing_step] if chart.wrong else self._reproducer.end.seconds
-            seconds = chart.times[-1] - since
-            text = f"confirmed: it lasts for {seconds:.0f} s, while the clients work again"
-            yield Sentence(len(chart.trace), text)
+            # A wrong result that ends its run has not been seen to last.
+            if seconds := round(chart.times[-1] - since):
+                text = f"confirmed: it lasts for {seconds} s, while the clients work again"
+                yield Sentence(len(chart.trace), text)
 
     def describe_operations(self, *, with_cited: bool) -> Iterator[Sentence]:
         """Yield all but the wrong one. A cited one that was not listed has come with the confirmation."""
