@@ -1,4 +1,7 @@
-"""Three MariaDB servers with Galera. Needs mariadb-server, galera-4, rsync and `pip install pymysql`."""
+"""Three MariaDB servers with Galera. Needs mariadb-server, galera-4, rsync and `pip install pymysql`.
+
+After all three have crashed, Galera may wait for an operator to bootstrap it. A search reports that outage.
+"""
 
 from dataclasses import replace
 
