@@ -137,6 +137,11 @@ class ListedSteps:
         reproducer = self._reproducer
         told = [fault for fault in chart.faults if not self.has_own_repair(fault)]
         reading = ", while the clients read" if reproducer.keeps_reading else ""
+        failure = chart.failing_step
+        wrong = chart.wrong.operation if chart.wrong else None
+        # A brief operation has begun after a long wait, and not before it.
+        if wrong and chart.times[wrong.step] - chart.times[wrong.first_step] < LONG_WAIT_SECONDS:
+            failure = min(failure, wrong.first_step)
         for earlier, step in pairwise([reproducer.start, *reproducer.steps, reproducer.end]):
             if isinstance(step, WaitStep):
                 if step.event is not None:
@@ -145,7 +150,7 @@ class ListedSteps:
             seconds = step.seconds - earlier.seconds
             is_told = any(one.step < step.position <= one.repair_step for one in told)
             if seconds > LONG_WAIT_SECONDS and not is_told:
-                before = min(step.position, chart.failing_step) - 1
+                before = min(step.position, failure) - 1
                 yield Sentence(max(earlier.position, before), f"wait {seconds:.1f} s{reading}")
 
     def has_own_repair(self, fault: FaultPeriod) -> bool:
