@@ -15,7 +15,7 @@ from demi.flaky.causes import Odds
 from demi.flaky.outcomes import Ending, Outcome
 from demi.flaky.reaction import find_reaction
 from demi.flaky.runs import HoldSchedule, Run, Runner
-from demi.flaky.search import Budget, HoldSearch, Status
+from demi.flaky.search import CALL_COST, Budget, HoldSearch, Status
 from demi.fuzzer.client_faults import RECOVERY_MOMENTS, Combination, FaultCombinations, in_turns
 from demi.interpose.processes.faults.client_faults import GIVES_UP, NO_TIMEOUT
 from demi.interpose.processes.holds.node import Survey
@@ -28,6 +28,12 @@ LASTING_CPU_SECONDS = 5.0 * SLOWDOWN
 """And so much for any other fault, during which a client may poll."""
 FAULTS_PER_ORDER = 3
 """After the first round, so many runs have faults for each that has another order."""
+COST_WITH_SERVERS = 60.0
+"""By default, the later rounds end when they have cost so many estimated seconds, with the servers' work."""
+ENDED_BY_MEASURED_TIME = (
+    "used far more processor time than expected, which ended its later rounds;"
+    " give -n to make the same runs on every machine"
+)
 _Schedules = Iterator[tuple[str, HoldSchedule]]
 
 
@@ -50,6 +56,7 @@ class FaultSearch(HoldSearch):
         self._completed = Counter[Effect]()
         self._keeps_doubts = False
         self._cpu_of_first_round = 0.0
+        self._cost_of_servers = 0.0
 
     def _search(self, first: Run, survey: Survey, cpu_seconds: float) -> None:
         result = self._result
@@ -88,7 +95,7 @@ class FaultSearch(HoldSearch):
         self._try(_as_schedules(iter(first_round)), 1.0)
         # What follows has the whole default budget.
         self._budget = budget
-        self._cost = 0.0
+        self._cost = self._cost_of_servers = 0.0
         self._cpu_of_first_round = self._cpu_used() - cpu_before
         self._cpu_before += self._cpu_of_first_round
         resets, *others = self._recoveries
@@ -96,11 +103,24 @@ class FaultSearch(HoldSearch):
         return in_turns([*[faults] * FAULTS_PER_ORDER, by_order])
 
     def _is_spent(self, share: float) -> bool:
-        """Real processor time is the usual end of the later rounds, since no estimate counts the servers."""
+        """Also end the default search when the estimate with the servers' work is reached.
+
+        If measured time ends it sooner, the test still passes, since its first round is complete.
+        """
+        result = self._result
+        if self._budget.cost and self._cost + self._cost_of_servers > share * COST_WITH_SERVERS:
+            result.limit = "cpu"
+            return True
         is_spent = super()._is_spent(share)
-        if self._result.faults.tried:
-            self._result.is_cut_short = False
+        if result.is_cut_short and result.faults.tried:
+            result.is_cut_short = False
+            if (note := f"{result.test} {ENDED_BY_MEASURED_TIME}") not in result.notes:
+                result.notes.append(note)
         return is_spent
+
+    def _charge(self, run: Run) -> None:
+        super()._charge(run)
+        self._cost_of_servers += (run.all_calls - run.calls) * CALL_COST
 
     def _run(
         self, schedule: HoldSchedule, survey: Survey | None = None, records: bool = False

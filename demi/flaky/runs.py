@@ -87,6 +87,8 @@ class Run:
     hides_failure: bool = False
     """The test has said that it fails, and has then hung or stayed busy."""
     draws: tuple[Draw, ...] = ()
+    all_calls: int = 0
+    """Its system calls, with those that `calls` leaves out after a fault."""
 
 
 class _FollowSchedule:
@@ -310,6 +312,7 @@ class Runner:
             hides_failure = outcome.ending in (Ending.HANG, Ending.UNFINISHED) and world.has_failed
             taken = tuple(world.holds.taken)
             figures = world.elapsed, world.calls_made, strategy.messages, world.holds.stops
+            all_calls = world.all_calls_made
         return Run(
             schedule,
             outcome,
@@ -324,6 +327,7 @@ class Runner:
             world.now,
             hides_failure,
             tuple(strategy.draw_log.draws) if strategy.draw_log else (),
+            all_calls,
         )
 
     def _describe_unfinished(self, problem: str, violation: Violation | None) -> Outcome:

@@ -61,7 +61,7 @@ _REDUCTION_SECONDS = 30.0 * SLOWDOWN
 """A reduction may take this long if the whole search has the time, however small the test's share is."""
 _RUN_COST = 0.006
 _PYTHON_RUN_COST = 0.03
-_CALL_COST = 60e-6
+CALL_COST = 60e-6
 _HOLD_COST = 200e-6
 """Estimates in seconds of processor time. A budget in them ends at the same run on every machine."""
 _MAX_FINDINGS = 3
@@ -148,8 +148,11 @@ class Budget:
         """The real processor time that the test may use in all, since `cost` is only an estimate.
 
         A test that reaches it is not tested, so that no pass depends on the speed of the machine.
+        With faults it is twice as high, since the servers work too.
         """
-        return _SAFETY_CPU_SECONDS if self.cost else inf
+        if not self.cost:
+            return inf
+        return 2 * _SAFETY_CPU_SECONDS if self.has_faults else _SAFETY_CPU_SECONDS
 
 
 @dataclass(frozen=True, slots=True)
@@ -561,7 +564,7 @@ class HoldSearch:
     def _charge(self, run: Run) -> None:
         """Add the estimated cost of a run."""
         self._cost += _RUN_COST if self._is_compiled else _PYTHON_RUN_COST
-        self._cost += (run.calls + 2 * run.stops) * _CALL_COST + len(run.taken) * _HOLD_COST
+        self._cost += (run.calls + 2 * run.stops) * CALL_COST + len(run.taken) * _HOLD_COST
 
     def _try(
         self,

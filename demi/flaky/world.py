@@ -337,6 +337,7 @@ class SuiteWorld(ProcessWorld):
             # Many programs seed their generators with the time.
             self.kernel.clock.now += run.chance % _CHANCE_NS
         self._began, self._calls_at_start = self.now, self.kernel.traps
+        self._calls_before_test = self.kernel.traps
         self.holds.began = self.kernel.clock.now
         self.holds.chance = run.chance
         self.holds.ends_at_failure = run.ends_at_failure
@@ -375,6 +376,11 @@ class SuiteWorld(ProcessWorld):
     def calls_made(self) -> int:
         """The system calls since the test began."""
         return self.kernel.traps - self._calls_at_start
+
+    @property
+    def all_calls_made(self) -> int:
+        """The same, with those that count towards no limit: the servers', and all during a fault."""
+        return self.kernel.traps - self._calls_before_test
 
     @property
     def has_failed(self) -> bool:

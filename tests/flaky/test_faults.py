@@ -6,6 +6,10 @@ import sys
 
 import pytest
 
+from demi.engine.loading import project as engine
+from demi.engine.suites.flaky import Options, SuiteSearch
+from demi.flaky import fault_search
+from demi.flaky.search import Budget, Result, Status
 from demi.interpose.processes.faults.client_faults import GIVES_UP, NO_TIMEOUT
 from demi.render.cause import find_cause, with_deciding_step
 from demi.trace.codec import load
@@ -108,6 +112,30 @@ def test_a_correct_client_passes_the_whole_first_round(project: Project) -> None
     faults = answer.of("summary")[0]["faults"]
     assert (answer.code, answer.of("flaky")) == (0, [])
     assert faults["tried_of_first_round"] == faults["first_round"] == 24
+
+
+def test_the_default_budget_ends_at_the_same_run_on_a_slow_machine(
+    project: Project, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def search_after(share_of_limit: float) -> Result:
+        used = share_of_limit * Budget(1, 1, cost=1.0, has_faults=True).cpu_limit
+        monkeypatch.setattr(fault_search.FaultSearch, "_cpu_used", lambda _: used)
+        own = engine.Project("")
+        settings = own.settings("", {"seed": "1", "workers": "1"})
+        command = sys.executable, "redis_forgets.py"
+        with SuiteSearch(own, command, settings, Options(["redis"], has_faults=True)) as suite:
+            (result,) = suite.search(suite.list_tests(), int)
+        return result
+
+    project.add("redis_forgets.py")
+    monkeypatch.chdir(project.folder)
+    monkeypatch.setattr(fault_search, "COST_WITH_SERVERS", 0.5)
+    fast, slow, far_too_slow = map(search_after, (0.0, 0.4, 0.9))
+    assert (slow.runs, slow.faults.tried, slow.notes) == (fast.runs, fast.faults.tried, [])
+    assert fast.faults.first_round < len(fast.faults.tried) < 2 * fast.faults.first_round
+    assert len(far_too_slow.faults.tried) == fast.faults.first_round
+    assert far_too_slow.status is Status.PASSED
+    assert [fault_search.ENDED_BY_MEASURED_TIME in note for note in far_too_slow.notes] == [True]
 
 
 def test_a_kind_of_fault_that_was_not_tried_is_inconclusive(project: Project) -> None:
