@@ -31,6 +31,7 @@ from demi.core.exercise import (
 )
 from demi.core.formatting import count, plural
 from demi.core.target import LATE
+from demi.faults.kinds import BY_NAME, Role
 from demi.fuzzer.diagnostics import NO_RESPONSE_PREFIX
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.results import HuntResult
@@ -149,11 +150,12 @@ def first_run_lines(record: Exercise) -> list[Line]:
     """Say what the first run has exercised, so that the user can tell whether to wait for more."""
     if not record.runs or record.races_requests:
         return []  # The search of a web application announces its own first results.
-    made = plural(record.faults(), "fault")
     if operations := record.count_judged()["successful_operations"]:
         # They show that the servers work, which the messages of each link would only suggest.
+        made = plural(sum(record.count_effects(FAULT).values()), "fault")
         parts = [f"{plural(operations, 'operation')} succeeded, with {made}"]
     else:
+        made = plural(_count_faults(record), "fault")
         # Programs that work by themselves need no inputs.
         if record.requests() or not record.faults():
             made = f"{plural(record.requests(), 'input')}, {made}"
@@ -252,13 +254,19 @@ def unused_weight_lines(plan: FuzzPlan, result: HuntResult) -> list[Line]:
     ]
 
 
+def _count_faults(record: Exercise) -> int:
+    """Return how many faults were injected, without their repairs."""
+    repairs = (kind.name for kind in BY_NAME.values() if kind.role is Role.REPAIR)
+    return record.faults() - sum(record.injected.get(name, 0) for name in repairs)
+
+
 def _describe_inputs(result: HuntResult) -> str:
     """Describe the average number of inputs and faults per run."""
     stats = result.activity
     if stats.passed:
         operations = stats.count_judged()["successful_operations"]
         return f"{operations / len(stats.passed):.0f} successful operations per run"
-    totals = {"inputs": stats.requests(), "faults": stats.faults()}
+    totals = {"inputs": stats.requests(), "faults": _count_faults(stats)}
     means = [f"{total / stats.runs:.1f} {name}" for name, total in totals.items() if total > 0]
     if not means and any(kind == READ_OF for kind, _ in stats.reached):
         return "the clients worked without faults"

@@ -10,7 +10,7 @@ import pytest
 from systems import subject_of
 
 import demi
-from demi.console.activity import _notable_log_lines
+from demi.console.activity import _describe_inputs, _notable_log_lines, first_run_lines
 from demi.core.events import External, Kind
 from demi.core.exercise import SPARSE_BITS, Exercise
 from demi.core.invariant import StateInvariant
@@ -213,3 +213,14 @@ def test_operations_that_went_well_are_not_among_the_notable_lines() -> None:
     lines = "n# read() begins", "n# add(#) ok", "n1 read() ok: [#]", "n# add(#) unknown: no answer"
     (notable,) = _notable_log_lines(Exercise(runs=1, logged=dict.fromkeys(lines, 2)))
     assert notable.endswith(lines[-1])
+
+
+def test_a_repair_is_not_counted_as_a_fault() -> None:
+    def outage(draw: Any, names: Any, i: int) -> list[External]:
+        return [External(Kind.CRASH, ("b",)), External(Kind.RESTART, ("b",))]
+
+    plan = FuzzPlan(Profile(choices=(Choice("outage", 1.0, outage),), items=(1, 1)), "random")
+    result = drain_events(search(make, plan, runs=1, seconds=0, workers=1))
+    assert result.activity.injected == {"crash": 1, "restart": 1}
+    assert first_run_lines(result.activity)[0].text.startswith("1 fault;")
+    assert _describe_inputs(result) == "1.0 faults per run"
