@@ -80,7 +80,7 @@ class HuntReporter:
         self._progress = ProgressLine(quiet=True)
         self._search_line: ProgressLine | None = None
         self._job: HuntJob | None = None
-        self._printed: set[str] = set()
+        self._printed: dict[str, Line] = {}
         self._earlier_runs = 0
         self._shown_errors: set[tuple[str, str]] = set()
         self._began = time.monotonic()
@@ -234,9 +234,13 @@ class HuntReporter:
         """Print the line for people, which may come while the run is still being followed."""
         fingerprint = found.violation.fingerprint
         # One that came in the first moments gets its line once the search has turned out to be slow.
-        if fingerprint not in self._printed and self._is_slow():
-            self._printed.add(fingerprint)
-            self._remark(unconfirmed_message(found).lines[0])
+        if fingerprint in self._printed or not self._is_slow():
+            return
+        line = unconfirmed_message(found).lines[0]
+        # Following a wrong read gives it a finer fingerprint, but may add nothing to its description.
+        if line not in self._printed.values():
+            self._remark(line)
+        self._printed[fingerprint] = line
 
     def _show_confirmation(self, event: ConfirmProgress) -> None:
         """Show how far the replay from a cold start has come."""

@@ -131,6 +131,12 @@ def test_ctrl_c_saves_an_outage_that_is_still_being_followed(tmp_path):
     assert load(path).violation.invariant == "available"
 
 
+def test_a_wrong_read_is_not_announced_again_when_it_turns_out_to_be_stale(tmp_path):
+    Registers(tmp_path, "stale")
+    earlier, _, _ = interrupt(tmp_path, "-n 1 --no-minimize", "VIOLATED")
+    assert sum(line.startswith("seen  ") for line in earlier.splitlines()) == 1
+
+
 def test_the_runs_go_on_before_a_reported_symptom_is_examined_again(tmp_path):
     project = Registers(tmp_path, "stale")
     assert project.restart("--each -n 3") == 1
