@@ -36,12 +36,15 @@ class MissingValue:
 
 
 class _Order:
-    """Knows from when on each value is the newest of its key."""
+    """An order of the values of each key, which tells the newest value at any position.
+
+    A value is newer than another if it has a later position in `began`.
+    """
 
     def __init__(self) -> None:
         self.began: dict[int, int] = {}
         self._newest = defaultdict[str, list[tuple[int, int]]](list)
-        """For each key and position, the newest of the values that had taken effect."""
+        """For each key, the positions at which a newer value took effect, each with that value."""
 
     def offer(self, key: str, value: int, position: int) -> None:
         newest = self._newest[key]
@@ -62,8 +65,9 @@ class MissingValues:
         self._took_effect: dict[int | None, int] = {None: 0}
         """Where each value was first acknowledged or read."""
         self._by_writes = _Order()
+        """The order in which the writes began."""
         self._by_reads = _Order()
-        """This one also counts the reads that seemed right, which order concurrent writes."""
+        """The same, but a plausible read makes its value the newest, which orders concurrent writes."""
 
     def begin_write(self, value: int, position: int) -> None:
         self._by_writes.began[value] = position
@@ -112,7 +116,10 @@ class MissingValues:
                 self._note_return(missing)
 
     def _is_older(self, value: int | None, other: int, is_certain: bool) -> bool:
-        """Return whether a value had taken effect before another one was written, or else read."""
+        """Return whether `value` had taken effect before the write of `other` began.
+
+        Without `is_certain`, it is enough that it had taken effect before the last plausible read of `other`.
+        """
         order = self._by_writes if is_certain else self._by_reads
         is_known = value != other and value in self._took_effect
         return is_known and self._took_effect[value] < order.began[other]
