@@ -35,6 +35,8 @@ from demi.core.locations import (
     WORKLOAD_FILE,
 )
 from demi.databases.statements import written_tables
+from demi.faults import kinds
+from demi.faults.recognize import kind_of_entry
 from demi.history.patterns import (
     CHECK_THEN_INSERT,
     LOCK_ORDER,
@@ -82,6 +84,7 @@ WORDS_MAX = 4
 RESULT_MAX = 60
 CALLERS_MAX = 2
 LISTENERS_MAX = 3
+UNTESTED_PREEMPTIONS = "Not minimized: a preemption below may play no part."
 _LONG_ID = re.compile(r"\b([0-9a-f]{8})[0-9a-f-]{24,}")
 _VERBS = {
     PREEMPTED: "is preempted",
@@ -616,7 +619,20 @@ def cause_lines(
     leads = [(safe(f"also {label}, by step: {text}", plain), "") for label, text in others]
     if with_deciding and cause.deciding and cause.deciding.basis in CODE_LEADS:
         leads.insert(0, (f"{cause.deciding.when} is {explain_lead(trace, cause.deciding)}", "dim"))
-    return [*_lines_of(cause, is_client, plain), *leads]
+    lines = _lines_of(cause, is_client, plain)
+    if _has_untested_preemptions(trace, cause.sites):
+        lines.insert(1 if cause.pattern else 0, (UNTESTED_PREEMPTIONS, "dim"))
+    return [*lines, *leads]
+
+
+def _has_untested_preemptions(trace: Trace, sites: Sequence[Site]) -> bool:
+    """Return whether some sites are preemptions, which no experiment has shown the failure to need."""
+    if trace.header.parent or trace.chosen is not None:
+        return False
+    steps = (one.step for one in sites if one.location and one.location.kind == PREEMPTED)
+    # `demi test` reduces its holds before it records a run.
+    holds = kinds.LINE_HOLD, kinds.THREAD_HOLD
+    return any(steps) and not any(kind_of_entry(entry) in holds for entry in trace.entries)
 
 
 def fault_lines(trace: Trace) -> list[tuple[str, str]]:

@@ -22,7 +22,7 @@ from demi.export.report import report
 from demi.export.steps import Source
 from demi.history.patterns import LOCK_ORDER
 from demi.interpose.asyncio.loop import HeldTask
-from demi.render.cause import cause_lines, find_cause
+from demi.render.cause import UNTESTED_PREEMPTIONS, cause_lines, find_cause
 from demi.render.lanes import render
 from demi.render.timeline import Story
 from demi.scheduler.execute import Subject, record
@@ -162,6 +162,16 @@ def trace_with(locations):
 def cancelled_at(file, text):
     frame = {"file": file, "line": 2, "function": "f", "text": text}
     return trace_with([{"kind": "cancelled", "node": "n", "task": "f", "frames": [frame]}])
+
+
+def test_a_preemption_is_a_cause_without_a_doubt_only_in_a_minimized_run():
+    frame = {"file": "app.py", "line": 2, "function": "f", "text": "x += 1"}
+    run = trace_with([{"kind": "preempted", "node": "n", "task": "f", "frames": [frame]}])
+    minimized = replace(run, header=replace(run.header, parent="0123456789abcdef"))
+    doubt, *others = cause_lines(run)
+    assert doubt[0] == UNTESTED_PREEMPTIONS and "f is preempted" in others[0][0]
+    assert cause_lines(minimized) == others
+    assert doubt not in cause_lines(cancelled_at("app.py", "x += 1"))
 
 
 def test_every_view_shows_the_line_as_text(tmp_path):
