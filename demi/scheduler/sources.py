@@ -144,9 +144,12 @@ def _program_versions(world: World) -> dict[str, str]:
     return dict(_scan_imports(tuple(scripts))[0]) | digests | {"libc": read_libc_version()}
 
 
-def digest_installation(target: Target, world: World) -> str:
-    """Return a digest of a target with all that its programs use at their start. This begins a run."""
-    parts = [own_code_of(target), repr(recorded_versions(target, world)), images_of(world)]
+def digest_installation(target: Target, file: str, world: World) -> str:
+    """Return a digest of a target with all that its programs use at their start. This begins a run.
+
+    `file` defines the target. It counts even if none of the target's functions is in it, for its options.
+    """
+    parts = [code_of(target, file), repr(recorded_versions(target, world)), images_of(world)]
     if world.capabilities.how == "processes":
         from demi.interpose.processes.used_files import list_used_files  # needs Linux
         from demi.interpose.processes.world import processes

@@ -48,6 +48,7 @@ def project(fixed, tmp_path, monkeypatch):
     monkeypatch.setattr(cluster_recheck, "FRESH_RUNS", 4)
     # Each test loads the target in this process, and its operations must be those of this folder.
     monkeypatch.delitem(sys.modules, "wire", raising=False)
+    monkeypatch.syspath_prepend(tmp_path)
     yield project
     sys.modules.pop("wire", None)
 
@@ -141,6 +142,16 @@ def test_ctrl_c_prints_the_state_and_the_same_command_continues(project):
     later = project.demi("again -j 1 --max-time 0.01").lines["again"]
     assert later["can_continue"] and not later["remarks"]
     assert later["counts"]["variations"] + later["counts"]["other_runs"] > stopped["passed"]
+
+
+def test_an_edit_of_only_the_options_of_a_target_discards_the_progress(project):
+    def check_briefly():
+        return project.demi("again -j 1 --max-time 0.01").lines["again"]["remarks"]
+
+    assert not check_briefly()
+    project.edit("target.py", "faults=['crash']", "faults=['crash', 'pause']")
+    (remark,) = check_briefly()
+    assert "the target or its programs have changed" in remark
 
 
 def test_repeated_calls_of_an_agent_reach_the_verdict(project):

@@ -55,7 +55,7 @@ class SavedProgress:
         if not request.progress:
             return
         try:
-            installation = digest_installation(subject.target, subject.world)
+            installation = digest_installation(subject.target, request.target_file, subject.world)
         except (OSError, DemiError):
             return  # The runs will report a program that cannot start.
         checks = [check.name for check in subject.invariants]

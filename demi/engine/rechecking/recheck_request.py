@@ -47,6 +47,7 @@ class RecheckRequest:
         progress: The file in which the check of a cluster keeps its results for the next one, or "".
         known: The fingerprints of the stored findings. Any other failure is reported before these.
         is_embedded: The trace is part of a regression test. One of 0.6.0 gets no longer search than it had.
+        target_file: The file that defines the target, or "". An edit of it discards the `progress`.
     """
 
     discovery: int = 0
@@ -59,6 +60,7 @@ class RecheckRequest:
     progress: str = ""
     known: tuple[str, ...] = ()
     is_embedded: bool = False
+    target_file: str = ""
 
     def encode(self) -> str:
         return msgspec.json.encode(self).decode()
