@@ -10,6 +10,7 @@ started as a user starts them.
 
 from __future__ import annotations
 
+import atexit
 import contextlib
 import gc
 import importlib
@@ -125,9 +126,18 @@ def _ask(request: Mapping[str, Any]) -> Any:
 @cache
 def _server() -> subprocess.Popen[str]:
     """The process that forks.  It ends when its standard input does, so with the tests."""
-    return subprocess.Popen(
+    server = subprocess.Popen(
         [sys.executable, __file__], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
     )
+    atexit.register(_stop, server)
+    return server
+
+
+def _stop(server: subprocess.Popen[str]) -> None:
+    """Wait for its end, or the CPU time of its commands would count for nobody."""
+    # A fork that a test has left behind can keep its input open.
+    with contextlib.suppress(subprocess.TimeoutExpired):
+        server.communicate(timeout=5)
 
 
 def _text(file: IO[bytes]) -> str:
