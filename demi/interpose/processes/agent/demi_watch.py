@@ -65,7 +65,7 @@ class Guards:
 
     def private(self, owner: object, name: str) -> object:
         """Read an attribute whose name Python has prefixed with that of a class, at best the line's own."""
-        for class_name in self._class_name, *(kind.__name__ for kind in type(owner).__mro__):
+        for class_name in (self._class_name, *(kind.__name__ for kind in type(owner).__mro__)):
             mangled = f"_{class_name.lstrip('_')}{name}"
             if hasattr(owner, mangled):
                 return getattr(owner, mangled)
