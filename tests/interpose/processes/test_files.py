@@ -15,6 +15,7 @@ from needs import require
 
 import demi
 from demi.core.events import Kind
+from demi.interpose.processes.programs import project_files
 from demi.interpose.processes.programs.program import Server
 from demi.interpose.processes.programs.project_files import copy_files
 from demi.interpose.processes.world import ProcessWorld
@@ -301,6 +302,30 @@ def test_a_script_brings_the_modules_that_it_imports_from_its_folder(tmp_path: P
     copy_files(["python3", "app/main.py", "app/broken.py"], folder, tmp_path / "beside")
     copied = {str(path.relative_to(folder)) for path in folder.rglob("*") if path.is_file()}
     assert copied == files.keys() - {"app/shop/__pycache__/stock.pyc", "app/other.py"}
+
+
+def test_a_clone_of_demi_beside_a_target_is_not_copied(tmp_path: Path) -> None:
+    """Its sources mention the assertion SDK, so the search waited for that to announce the start."""
+    (tmp_path / "demi").mkdir()
+    (tmp_path / "demi/__init__.py").write_text("")
+    (tmp_path / "target.py").write_text("import demi\n")
+    copy_files(["python3", "target.py"], tmp_path / "node", tmp_path)
+    project_files.copy_packages(["python3", "target.py"], tmp_path / "node", tmp_path)
+    assert os.listdir(tmp_path / "node") == ["target.py"]
+
+
+def test_a_package_is_listed_once_however_many_of_its_files_import_it(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (tmp_path / "shop").mkdir()
+    for name in "main.py", "shop/a.py", "shop/b.py":
+        (tmp_path / name).write_text("import shop\n")
+    listed, list_files = [], project_files._module_files
+    monkeypatch.setattr(
+        project_files, "_module_files", lambda *args: listed.append(args[1]) or list_files(*args)
+    )
+    assert len(project_files.with_imports(tmp_path, "main.py")) == 3
+    assert listed == ["shop"]
 
 
 def test_a_synced_file_costs_the_same_however_many_there_are(

@@ -95,7 +95,7 @@ def _package_files(beside: Path, name: str) -> tuple[tuple[Path, str], ...]:
     outermost = beside.resolve()
     while (outermost / "__init__.py").is_file() and outermost != outermost.parent:
         outermost = outermost.parent
-    is_installed = outermost.name.endswith("-packages") or name == "demi"
+    is_installed = outermost.name.endswith("-packages")
     for root in (beside, beside / "src", *([] if is_installed else [outermost])):
         if (root / f"{name}.py").is_file() or (root / name / "__init__.py").is_file():
             return tuple(
@@ -129,19 +129,22 @@ def with_imports(beside: Path, name: str) -> tuple[str, ...]:
 def _with_modules(root: Path, files: Sequence[Path], home: Path) -> tuple[str, ...]:
     """Return some files and all that they import from `home`, relative to `root`."""
     found = dict[Path, None]()
+    followed = set[str]()
     left = [*files]
     while left:
         path = left.pop()
         if path not in found:
             found[path] = None
-            left += [
-                file for module in _imported_modules(path) for file in _module_files(home, module)
-            ]
+            for module in _imported_modules(path):
+                left += [] if module in followed else _module_files(home, module)
+                followed.add(module)
     return tuple(str(path.relative_to(root)) for path in found)
 
 
 def _module_files(home: Path, module: str) -> list[Path]:
     """Return the files of the module or package with this name in a folder."""
+    if module == "demi":  # Every target imports it, and a clone may well lie beside one.
+        return []
     inside = [path for path in (home / module).rglob("*") if "__pycache__" not in path.parts]
     return [path for path in (*inside, home / f"{module}.py") if path.is_file()]
 
