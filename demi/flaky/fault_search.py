@@ -29,7 +29,7 @@ LASTING_CPU_SECONDS = 5.0 * SLOWDOWN
 FAULTS_PER_ORDER = 3
 """After the first round, so many runs have faults for each that has another order."""
 COST_WITH_SERVERS = 60.0
-"""By default, the later rounds end when they have cost so many estimated seconds, with the servers' work."""
+"""The default budget of the later rounds, in estimated CPU seconds of the test and its servers."""
 ENDED_BY_MEASURED_TIME = (
     "used far more processor time than expected, which ended its later rounds;"
     " give -n to make the same runs on every machine"

@@ -88,7 +88,7 @@ class Run:
     """The test has said that it fails, and has then hung or stayed busy."""
     draws: tuple[Draw, ...] = ()
     all_calls: int = 0
-    """Its system calls, with those that `calls` leaves out after a fault."""
+    """All its system calls. After a fault, `calls` has only those that the test has made since."""
 
 
 class _FollowSchedule:

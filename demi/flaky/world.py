@@ -379,7 +379,7 @@ class SuiteWorld(ProcessWorld):
 
     @property
     def all_calls_made(self) -> int:
-        """The same, with those that count towards no limit: the servers', and all during a fault."""
+        """All system calls since the test began. `calls_made` counts fewer once a fault has come."""
         return self.kernel.traps - self._calls_before_test
 
     @property

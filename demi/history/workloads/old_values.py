@@ -67,7 +67,7 @@ class MissingValues:
         self._by_writes = _Order()
         """The order in which the writes began."""
         self._by_reads = _Order()
-        """The same, but a plausible read makes its value the newest, which orders concurrent writes."""
+        """An order that also ranks concurrent writes: a read that is not stale makes its value the newest."""
 
     def begin_write(self, value: int, position: int) -> None:
         self._by_writes.began[value] = position
@@ -118,7 +118,7 @@ class MissingValues:
     def _is_older(self, value: int | None, other: int, is_certain: bool) -> bool:
         """Return whether `value` had taken effect before the write of `other` began.
 
-        Without `is_certain`, it is enough that it had taken effect before the last plausible read of `other`.
+        Without `is_certain`, it is enough that it had taken effect before `other` was last read.
         """
         order = self._by_writes if is_certain else self._by_reads
         is_known = value != other and value in self._took_effect
