@@ -240,7 +240,7 @@ class ObservedHistory(PropertyInvariant):
     def _find_ledger(self, view: View) -> Ledger | None:
         """Return the workload's history, once one of its operations has ended."""
         ledger = self.read_ledger(view) if self.read_ledger else None
-        return ledger if ledger and ledger.latest and not ledger.legacy.hides_history else None
+        return ledger if ledger and ledger.latest else None
 
     def premise(self, view: View) -> bool:
         """Return whether an operation has completed, so that the invariant applies."""

@@ -9,6 +9,7 @@ from typing import NamedTuple
 from demi.core.errors import UsageError, nearest
 from demi.core.locations import CHANGES, SENT, WORKLOAD_CLIENT, WORKLOAD_FILE
 from demi.core.quoting import decode_length_prefixed
+from demi.core.target import WORKLOAD_VERSION
 from demi.faults.clusters.point_remarks import REACHED, has_remark
 from demi.render.cause import find_cause
 from demi.render.cells import brief
@@ -127,7 +128,7 @@ def _last_step_of_program(trace: Trace) -> Start:
 
 def _has_workload(trace: Trace) -> bool:
     """Return whether the run's client is one of demi's ready-made workloads."""
-    if "workload_version" in trace.header.config:  # A native client library leaves no frames of it.
+    if WORKLOAD_VERSION in trace.header.config:  # A native client library leaves no frames of it.
         return True
     extras = [trace.footer.extra if trace.footer else {}, *(entry.extra for entry in trace.entries)]
     locations = (location for extra in extras for location in locations_in(extra))

@@ -445,13 +445,11 @@ def _build_recorded_subject(
     target: Target, trace: Trace, settings: Mapping[str, object] | None = None
 ) -> Subject:
     """Build the world of a trace. If `settings` are given, they replace all recorded ones."""
-    from demi.scheduler.clusters.client_shift import with_client_shift
     from demi.scheduler.execute import with_recorded_framing
 
     target = with_recorded_framing(target, trace)
     if settings is None:
-        subject = _build_subject(target, configure_recorded(target, trace.header.config))
-        return with_client_shift(subject, trace)
+        return _build_subject(target, configure_recorded(target, trace.header.config))
     newer = {key: value for key, value in target.since.items() if key not in trace.header.config}
     return _build_subject(target, configure(target, "none", {**newer, **settings}))
 

@@ -20,10 +20,9 @@ from demi.core.errors import DivergenceError, UsageError, nearest
 from demi.core.events import External, Program, number
 from demi.core.exercise import Exercise
 from demi.core.formatting import plural
-from demi.core.target import Profile, Target, variable_settings
+from demi.core.target import WORKLOAD_VERSION, Profile, Target, variable_settings
 from demi.engine.loading.loader import LoadedTarget
 from demi.engine.loading.project import load_entry_point, make_subject
-from demi.history.workloads.legacy import VERSION
 
 if TYPE_CHECKING:
     from demi.dpor.bounds import Bounds
@@ -429,7 +428,7 @@ def load_checkpoint(path: Path | None) -> dict[str, object] | None:
     return saved
 
 
-_FIRST_VERSIONS = {VERSION: 4, "model": 3}
+_FIRST_VERSIONS = {WORKLOAD_VERSION: 4, "model": 3}
 """The first explorations of fault points do not state these versions of the workloads and of Maelstrom."""
 
 

@@ -90,7 +90,7 @@ def _open_session(
         return session_with_hang_limit(subject, recipe.seed)
     # Only these runs know that the cluster has a failover.
     failover = recipe.chain and recipe.chain.failover
-    is_assumed = recipe.is_trial or (failover and failover.has_leader and not failover.is_legacy)
+    is_assumed = recipe.is_trial or (failover and failover.has_leader)
     config = {**subject.config, ASSUMES_FAILOVER: "true"} if is_assumed else subject.config
     with with_config(subject, config) as checked:
         plain = session_with_hang_limit(checked, recipe.seed)

@@ -235,7 +235,7 @@ def _measure_start(subject: Subject, meter: SupportsBranching, observer: Observe
         is_ready = trial.follow(stated, MAX_WARM_UP_STEPS if is_free else profile.steps)
         if is_free and not is_ready and find_address_mistake(diagnostics_of(world), ""):
             raise NotReadyError(f"the system was not ready after {trial.session.steps:,} events")
-        if profile.steady_clients is not None and profile.steady_clients.operations:
+        if profile.steady_clients is not None:
             shared = shared._replace(steps=trial.session.steps)
         start = Start(shared, stated, len(stated), trial.session.steps if is_free else 0)
         # Nothing may disturb scripts before they are ready, so their start is shared however cheap it is.

@@ -16,7 +16,6 @@ from demi.core.invariant import Detail
 from demi.history.linearizability import Judgement
 from demi.history.operations import FAIL, INFO, OK, Operation, brief
 from demi.history.workloads.checker import Promises
-from demi.history.workloads.legacy import NEWEST_VERSION, legacy_of
 from demi.history.workloads.sets import SetChecker
 
 _STATUSES = {FAIL: client_lines.FAILS, INFO: client_lines.UNKNOWN, OK: client_lines.OK}
@@ -74,7 +73,6 @@ class GrowingSet:
     def _check_reads(self, final_reads: Sequence[Operation]) -> SetFinding:
         """Give each read a server of its own, since a history does not say which processes share one."""
         checker = SetChecker([str(read.call) for read in final_reads], Promises(fresh_reads=True))
-        checker.legacy = legacy_of(NEWEST_VERSION)
         for value, addition in self._additions.items():
             checker.begin(_make_call(addition, "add", [self._number(value)]))
         for read in self._reads:

@@ -27,14 +27,16 @@ from demi.history.cycles import UNCOMMITTED
 from demi.history.invariants import (
     LIST_APPEND,
     RW_REGISTER,
+    Linearizable,
     find_anomalies,
     find_fractured_reads,
     find_write_cycles,
 )
+from demi.history.models import Register
 from demi.history.workloads.checker import Promises
 from demi.history.workloads.ledger import EVENT_TYPES, Ledger
-from demi.history.workloads.registers import RegisterChecker
-from demi.history.workloads.sets import SetChecker
+from demi.history.workloads.registers import RegisterChecker, cite_register
+from demi.history.workloads.sets import AcknowledgedSetChecker
 from demi.history.workloads.transactions import TransactionChecker, describe_anomaly
 from demi.targets.maelstrom.final_reads import FinalReads
 
@@ -127,7 +129,8 @@ class _Reusing(_Nodes):
     def __init__(self, servers: Sequence[str], promises: Promises, model: int = 2) -> None:
         super().__init__(servers, promises, model)
         self.checker = self.checker_class(servers, promises)
-        self.checker.operations, self.checker.owed = self.operations, self.owed
+        self.checker.operations = self.operations
+        self.owed = self.checker.owed
         self.has_keys, self.is_one_copy = self.checker.has_keys, self.checker.is_one_copy
 
     def begin(self, call: Call) -> None:
@@ -195,7 +198,7 @@ class Broadcast(_Reusing):
 
     operations = "broadcast", "read"
     in_bursts = "broadcast"
-    checker_class = SetChecker
+    checker_class = AcknowledgedSetChecker
 
     def judge(self, call: Call) -> Detail | None:
         if call.name != "read" or call.status != OK:
@@ -391,11 +394,35 @@ class Kafka(_Nodes):
 
 
 class _CompareAndSet(RegisterChecker):
+    """Values may repeat here, so the check takes a search, which can give up."""
+
+    def __init__(self, servers: Sequence[str], promises: Promises) -> None:
+        super().__init__(servers, promises)
+        self._invariant = Linearizable(Register())
+        self._keys: Any = ()
+
     def begin(self, call: Call) -> None:
-        if call.name == "cas":
+        if call.name == "write":
+            self._writes[call.arguments[1]] = call
+            self._check(call, history.INVOKE, call.arguments[1])
+        elif call.name == "cas":
             self._check(call, history.INVOKE, tuple(call.arguments[1:]))
-        else:
-            super().begin(call)
+        elif call.name == "read":
+            self._check(call, history.INVOKE, None)
+
+    def end(self, call: Call) -> Detail | None:
+        if (anomaly := self._check(call, EVENT_TYPES[call.status], call.result)) is None:
+            return None
+        sweep = next(one.sweep for one in self._keys if one.key == call.key)
+        return cite_register(anomaly, call, self._writes.values(), [*sweep.states])
+
+    def why_stopped(self) -> str:
+        return self._invariant.why_stopped(((), self._keys))
+
+    def _check(self, call: Call, kind: str, value: object) -> Detail | None:
+        event = history.ClientEvent(call.client, kind, call.name, value, call.arguments[0])
+        self._keys, anomaly = self._invariant.check_events(self._keys, [(call.server, event)])
+        return anomaly
 
 
 class KeyValue(_Reusing):
@@ -441,7 +468,7 @@ class RegisterTransactions(_Nodes):
             )
         if not anomalies:
             return None
-        return describe_anomaly(anomalies[0], transactions, self._transactions, self.legacy)
+        return describe_anomaly(anomalies[0], transactions, self._transactions)
 
     def _record(self, call: Call, kind: str, steps: object) -> None:
         self._transactions[len(self._events)] = call

@@ -41,7 +41,6 @@ def test_overlapping_calls_are_paired_by_client_and_damaged_lines_stay_text():
 
 def check(kind, *calls):
     checker = kind(["n1"], Promises())
-    checker.add_line("workload version 4")
     for call in calls:
         checker.add_line(f"n1 {call.partition(' ok')[0]} begins")
         checker.add_line(f"n1 {call}")

@@ -138,20 +138,6 @@ def test_a_chain_is_minimized_to_a_few_moves_and_told_in_roles(store):
 
 @pytest.mark.slow
 @pytest.mark.needs("ptrace", "go")
-def test_one_long_fault_replaces_a_chain_whose_failure_needs_no_more(store):
-    """The chains of version 7 begin with that very fault, which leaves nothing to replace."""
-    options = (
-        "--seed 8101 -n 1 -j 1 --no-coverage --set mistake=local_reads --set workload_version=6"
-    )
-    assert store.demi(f"fuzz target.py:checked {options}") == 1
-    (original,) = store.folder.glob("traces/kv-*[0-9a-f].jsonl")
-    assert len(chart_of(load(original)).faults) > 8
-    chart = chart_of(load(store.folder / store.last("violation")["minimized"]["saved"]))
-    assert (len(chart.faults), len(chart.reproducer.operations)) == (1, 2)
-
-
-@pytest.mark.slow
-@pytest.mark.needs("ptrace", "go")
 def test_a_move_that_is_repeated_by_time_keeps_only_a_cue_that_comes_again(store):
     assert store.fuzz("-n 8 --no-minimize --set mistake=longest_log", "target.py:checked") == 1
     trace = load(*store.folder.glob(".demi/**/*.jsonl*"))

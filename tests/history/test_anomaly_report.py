@@ -10,10 +10,9 @@ from demi.history.workloads.transactions import MAX_UNDECIDED_COMMITS, Transacti
 STRONG = "strong-snapshot-isolation"
 
 
-def check(history, level="serializable", version=5):
+def check(history, level="serializable"):
     """`ax1` appends 1 to x, and `rx12` reads [1, 2]. `|` means concurrently, and `;` sequentially."""
     checker = TransactionChecker(["db"], Promises(level=level))
-    checker.add_line(f"workload version {version}")
     for group in history.split(";"):
         ends = []
         for number, words in enumerate(group.split("|"), 2):
@@ -74,11 +73,9 @@ def test_a_stale_read_leaves_out_the_transactions_in_between():
     assert len(check("ax1; ry; ry; rx", STRONG).anomaly.evidence.causes) == 2
 
 
-def test_a_lost_append_is_a_cycle_only_in_a_stored_trace():
-    history = "rx ax1; ax2 rx2"
-    new, old = check(history).anomaly, check(history, version=4).anomaly
-    assert (new.key, new.evidence.values) == ("lost-append", (1, 2))
-    assert old.key == "G-single" and "--ww--> appended to x before 1 was" in old.text
+def test_a_lost_append_is_not_called_a_cycle():
+    found = check("rx ax1; ax2 rx2").anomaly
+    assert (found.key, found.evidence.values) == ("lost-append", (1, 2))
 
 
 @pytest.mark.parametrize(

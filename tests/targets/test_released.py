@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
+from demi.core.target import WORKLOAD_VERSION
 from demi.engine.loading.loader import load_target
 from demi.engine.loading.settings import read_configuration
-from demi.history.workloads.legacy import VERSION
 from demi.scheduler.execute import as_recorded
 from demi.trace.codec import load
 
@@ -30,7 +30,7 @@ def test_a_trace_gets_the_workload_that_recorded_it(name, servers, settings, bug
     def inputs(clients):
         recorded = replace(header, nodes=(*servers.split(), *clients))
         found = as_recorded(target, recorded)
-        own = {key: value for key, value in found.defaults.items() if key != VERSION}
+        own = {key: value for key, value in found.defaults.items() if key != WORKLOAD_VERSION}
         assert (found.name, own, [*found.bugs]) == (name, settings, bugs)
         return {choice.name for choice in found.profile(settings).choices}
 

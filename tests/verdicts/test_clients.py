@@ -1,13 +1,11 @@
 """A library's bug is put down to the client, and a server's to the server, however the client is written."""
 
 from dataclasses import replace
-from pathlib import Path
 
 import pytest
 
 from demi.history.clusters.reproducer import may_depend_on_results, portable_reproducer_of
 from demi.trace.codec import load
-from tests.recorded_python import on_recorded_python
 from tests.verdicts.small_project import SmallProject
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("ptrace")]
@@ -150,16 +148,6 @@ def test_a_fault_that_would_end_the_client_is_refused(tmp_path, faults, options)
 def test_the_summary_names_the_faults_that_no_run_has(tmp_path, faults, omitted):
     answer = write_project(tmp_path, "functions", "", faults).fuzz("-n 1 --scenario restart")
     assert {*answer.lines["summary"]["activity"].get("left_out", ())} == omitted, answer
-
-
-@on_recorded_python
-def test_a_trace_of_version_5_gets_no_fresh_client(tmp_path):
-    """Release 0.8.0 has recorded it with `--scenario restart`."""
-    trace = Path(__file__).with_name("trusts_clients.jsonl.gz")
-    answer = write_project(tmp_path, "program", "sticks").demi(
-        f"replay {trace} --strict --target target.py"
-    )
-    assert (answer.code, answer.lines["summary"]["fingerprint"]) == (1, "available/hang"), answer
 
 
 def test_the_operations_of_ones_own_workload_reach_its_exports(tmp_path):

@@ -135,7 +135,7 @@ from demi.scheduler.execute import Subject
 import target
 
 built = replace(as_target(target.target), machine={machine})
-with Subject(built, configure_recorded(built, {{"workload_version": 6}})) as subject:
+with Subject(built, configure_recorded(built, {{}})) as subject:
     print("an upgrade" in make_survey(subject, 1).phases)
 """
 

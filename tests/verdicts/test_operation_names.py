@@ -13,7 +13,6 @@ from demi.core.clusters.operations import Call
 from demi.core.target import configure
 from demi.faults.clusters.load import ListedOperation
 from demi.history.workloads.checker import Promises
-from demi.history.workloads.legacy import NEWEST_VERSION
 from demi.targets.maelstrom.kinds import KINDS as MAELSTROM_KINDS
 from demi.trace.clusters.calls import read_history
 from demi.trace.codec import load
@@ -95,7 +94,6 @@ def test_lower_layers_know_nothing_of_an_own_operation(name):
 @pytest.mark.parametrize("name", NAMES)
 def test_a_requested_own_operation_counts_as_load(name):
     checker = make_checker(make_workload(name), ["n1"], Promises())
-    checker.add_line(f"workload version {NEWEST_VERSION}")
     loads = []
     checker.owed.note_load = loads.append
     checker.add_line(f"n1+{FIRST_REQUEST_CLIENT} {name}(700001) begins")

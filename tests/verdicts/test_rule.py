@@ -21,7 +21,6 @@ SERVERS = "n1", "n2"
 class Run:
     def __init__(self, checker=SetChecker, servers=SERVERS):
         self.ledger = checker(servers, Promises())
-        self.ledger.add_line("workload version 5")
         self.now, self.clocks, self.overdue, self.could_pass = 0, {}, [], False
         self.values, self.written = count(1), []
 

@@ -48,8 +48,6 @@ class Failover:
     def _find_victim(self, view: View, ledger: Ledger) -> str:
         if not (faults := view.faults):
             return ""
-        if ledger.legacy.judges_only_steady_failover:
-            return find_sole_victim(faults, self.servers)
         members = [server for server in self.servers if server not in ledger.absent]
         if ledger.changing:  # Its action may be what cannot end.
             faults = [fault for fault in faults if kind_in_force(fault) is not kinds.ADMIN]

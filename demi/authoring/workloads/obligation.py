@@ -31,17 +31,16 @@ class _InDebt(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class RecoveryObligation(Obligation):
-    """`list_debts` returns None for an old trace, whose deadlines are those of any other obligation."""
+    """An obligation in which each debt has a clock of its own."""
 
-    list_debts: Callable[[View], Sequence[Debt] | None] = field(kw_only=True)
+    list_debts: Callable[[View], Sequence[Debt]] = field(kw_only=True)
 
     @property
     def patience_seconds(self) -> float:
         return choose_patience(self.limit_seconds)
 
     def check(self, view: View, memory: Memory) -> tuple[Memory, Detail | None]:
-        if (debts := self.list_debts(view)) is None:
-            return Obligation.check(self, view, memory)
+        debts = self.list_debts(view)
         if not debts:  # Only a line of the log or a fault can change that.
             return None, None
         view.ask_every_step()

@@ -1,13 +1,12 @@
 """The words in the lines that a workload's client logs. `operations.py` reads them as a history.
 
-    n1 add(700001) begins
-    n1 add(700001) begins: 12.345      with the time, if the target promises a `failover`
+    n1 add(700001) begins: 12.345      at this time
     n1 add(700001) ok                  it took effect
     n1 add(700001) fails: REASON       it certainly had no effect
     n1 add(700001) unknown: REASON     it may have taken effect, or may do so later
     n1 read() ok: "700001-700004 700006"
     n1 read() malformed: REASON        the user's operation returned something of the wrong shape
-    n1+ add(700002) begins             a further client of n1; so are `n1+2`, `n1+3` and so on
+    n1+ add(700002) begins: 12.345     a further client of n1; so are `n1+2`, `n1+3` and so on
     n1! compact() begins               an administrative action
     n1~ lease() ok                     a background operation, of which only the end is logged
 
@@ -33,7 +32,9 @@ NOT_THE_LEADER = re.compile(
 RESTS, WORKS = "rests", "works"
 """Between the lines `n1 rests` and `n1 works`, the clients of n1 leave out their operations."""
 VERSION_LINE = "workload version"
-"""Begins the first line, which tells the checker which rules apply."""
+WORKLOAD_RULES = 7
+"""The version of the clients and checkers, which the first line of the log and the header of a trace state.
+Increase it with any change after which a stored trace may no longer replay."""
 COMPARISON, ENDS, RESTED, OMITS = "comparison", "ends", "rested", "omits"
 WRITERS_RESTED = "writers have rested in vain"
 """The clients have left out their writes for `recovery` seconds, and `eventually` is still not satisfied."""
@@ -57,10 +58,6 @@ STEADY_KEYS = "k1", "k2"
 TRIAL_KEYS = "k5001", "k5002"
 """With these the clients try whether a target has room for new keys, so a wrong result is no anomaly."""
 NO_NEW_KEYS = "clients use only the keys k1 and k2, since new keys did not keep values of their own"
-NO_NEW_KEYS_IN_BURSTS = (
-    "bursts use only the keys k1 and k2, since a value under a new key was not read back"
-)
-"""The same line in traces of version 5 of the workloads."""
 SET_UP_AGAIN = "set up again"
 """The order that follows an erasure of all disks by the control of a search."""
 DO, LOAD, WAKE, BURST_ORDER = "do", "load", "wake", "burst"

@@ -8,6 +8,7 @@ from typing import NamedTuple
 from demi.core.branching import starting_cold
 from demi.core.errors import UsageError
 from demi.core.locations import JVM_SUFFIXES, WORKLOAD_CLIENT
+from demi.core.target import WORKLOAD_VERSION
 from demi.debugger.line_watch.native import NativeWatch
 from demi.debugger.line_watch.python import PythonWatch
 from demi.debugger.line_watch.question import HitLog, LimitReached, Question
@@ -28,7 +29,7 @@ class Answer(NamedTuple):
 
 def list_servers(trace: Trace) -> list[str]:
     """Return the nodes of a run, without demi's own client."""
-    has_own_client = "workload_version" in trace.header.config
+    has_own_client = WORKLOAD_VERSION in trace.header.config
     return [name for name in trace.header.nodes if not (has_own_client and name == WORKLOAD_CLIENT)]
 
 

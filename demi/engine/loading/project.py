@@ -182,7 +182,6 @@ def make_recorded_subject(
         location: The trace's path, for error messages.
         is_lenient: The target may list the nodes in another order, which changes their addresses.
     """
-    from demi.scheduler.clusters.client_shift import with_client_shift
     from demi.scheduler.execute import with_recorded_framing
 
     target = with_recorded_framing(target, trace)
@@ -204,7 +203,7 @@ def make_recorded_subject(
             if has_same_nodes
             else "check that it is the same target, in the same version",
         )
-    return with_client_shift(subject, trace)
+    return subject
 
 
 def load_entry_point(group: str, name: str) -> Callable[..., Any]:

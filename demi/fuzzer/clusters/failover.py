@@ -41,7 +41,6 @@ from demi.fuzzer.recipe import RunRecipe, is_allowed
 from demi.fuzzer.share import count_system_calls
 from demi.fuzzer.tactics import CHAIN
 from demi.fuzzer.warm_up import execute_from_start, keeping_start_rule, start_of
-from demi.history.workloads.legacy import NEWEST_VERSION, VERSION, legacy_of
 from demi.scheduler.clusters.orders import ONE_STEP, Orders
 from demi.scheduler.execute import Subject
 from demi.scheduler.outcome import Observer
@@ -81,18 +80,14 @@ def choose_cluster_run(
 ) -> RunRecipe:
     """Return the recipe of a run in episodes. `observer` sees the trial, if there is one."""
     recipe = RunRecipe(seed, Program(), is_episode=True)
-    legacy = legacy_of(subject.config.get(VERSION, NEWEST_VERSION))
-    number = _count_chains_before(plan, seed, keeps_actions=not legacy.judges_only_steady_failover)
-    if number is None or legacy.overwrites_evidence or not is_allowed(plan, CHAIN):
+    number = _count_chains_before(plan, seed)
+    if number is None or not is_allowed(plan, CHAIN):
         return recipe
     if subject.world not in _results:
         _results[subject.world] = _make_trials(subject, plan.profile, observer)
     result = _results[subject.world]
-    if legacy.judges_only_steady_failover:  # Its seeds must lead to the runs that they once had.
-        failover = result.failover and result.failover._replace(is_legacy=True)
-        return replace(recipe, chain=failover and ChainTurn(failover, number))
     recipe = replace(recipe, why_no_chains=result.obstacle)
-    earlier = (_count_chains_before(plan, other, True) for other in range(plan.seed, seed))
+    earlier = (_count_chains_before(plan, other) for other in range(plan.seed, seed))
     if result.failing_seed is not None and all(count is None for count in earlier):
         return replace(recipe, seed=result.failing_seed, is_trial=True)
     if result.failover is not None:
@@ -100,7 +95,7 @@ def choose_cluster_run(
     return replace(recipe, has_long_partition=result.obstacle == NO_LEADER and number % 2 == 0)
 
 
-def _count_chains_before(plan: FuzzPlan, seed: int, keeps_actions: bool) -> int | None:
+def _count_chains_before(plan: FuzzPlan, seed: int) -> int | None:
     """Return how many lower seeds have the turn of a chain, or None if this one has none."""
     scenario, turn = find_turn(plan.profile, seed)
     if scenario:
@@ -109,7 +104,7 @@ def _count_chains_before(plan: FuzzPlan, seed: int, keeps_actions: bool) -> int 
         return turn
     clients = plan.profile.steady_clients
     # A search has to perform each action, and only these scripts are sure to.
-    if keeps_actions and clients and clients.actions and has_turn_of_actions(turn):
+    if clients and clients.actions and has_turn_of_actions(turn):
         return None
     return count_earlier_chains(turn)
 

@@ -49,7 +49,7 @@ class ScenarioOperations:
 
     def require_clients(self) -> SteadyClients:
         clients = self._run.profile.steady_clients
-        if clients is None or not clients.operations:
+        if clients is None:
             remedy = "use demi.replicated, or yield one of the target's inputs"
             raise TargetError("the target has no workload with operations", remedy=remedy)
         return clients

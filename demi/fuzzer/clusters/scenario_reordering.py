@@ -70,8 +70,7 @@ class ScenarioReordering:
             )
 
     def _shuffle_backlogs(self, events: Sequence[External]) -> Orders[None]:
-        clients = self._run.profile.steady_clients
-        if self._shuffles_backlogs or not (clients and clients.operations):
+        if self._shuffles_backlogs or self._run.profile.steady_clients is None:
             return
         if any(kind_of(event) in RELEASING_KINDS for event in events):
             self._shuffles_backlogs = True

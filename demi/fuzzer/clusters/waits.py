@@ -68,8 +68,7 @@ def _has_idle_clock(executor: PlanExecutor) -> bool:
 
 def _wake(executor: PlanExecutor, clients: SteadyClients | None, seconds: float) -> Orders[None]:
     """End the silence, as any input does. An alarm also gives the clock a timer, and is part of no plan."""
-    has_alarms = clients is not None and bool(clients.operations)
-    if not (has_alarms and (yield Inject(set_alarm(seconds)))):
+    if clients is None or not (yield Inject(set_alarm(seconds))):
         yield from _stand_still(executor, 0.0)
 
 

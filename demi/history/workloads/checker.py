@@ -50,7 +50,7 @@ class Checker(Ledger):
 class ValueChecker(Checker):
     """The base of the workloads that write unique values and expect to get them back."""
 
-    goes_on_after_anomaly = True
+    can_go_on = True
 
     def __init__(self, servers: Sequence[str], promises: Promises) -> None:
         super().__init__(servers, promises)

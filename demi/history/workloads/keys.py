@@ -28,8 +28,8 @@ class KeysChecker(ValueChecker):
         """The first acknowledged write of each key."""
         self._reads = defaultdict[str, dict[str, Call]](dict)
         """The latest read of each key on each server."""
-        self._suspects: dict[str, int] = {}
-        """The keys that are missing or differ, with how many reads have shown that."""
+        self._suspects: dict[str, None] = {}
+        """The keys that are missing or differ."""
         self._due: dict[Call, int] = {}
         """Up to which position each read has to show the writes."""
         self._last_writes: dict[str, Call] = {}
@@ -44,7 +44,7 @@ class KeysChecker(ValueChecker):
         if call.name == "write":
             self.writes[call.arguments[1]] = self._last_writes[call.key] = call
             seen = self._reads[call.key].get(call.server)
-            if seen and seen.result is not None and not self.legacy.ignores_overwrites:
+            if seen and seen.result is not None:
                 self._overwrites.setdefault(seen.result, []).append(call)
 
     def _find_overwrite(self, read: Call) -> Call | None:
@@ -66,7 +66,7 @@ class KeysChecker(ValueChecker):
             previous = self._reads[key].get(call.server)
             self._due[call] = self.owed.find_due(call, previous.began if previous else 0)
             self._reads[key][call.server] = call
-            self._suspects[key] = self._suspects.get(key, 0) + 1
+            self._suspects[key] = None
             if self._find_wrong_read(key) is None:
                 del self._suspects[key]
         return self.note_read(call, [] if value is None else [value])
@@ -81,26 +81,19 @@ class KeysChecker(ValueChecker):
     def _find_wrong_read(self, key: str) -> Call | None:
         reads = sorted(self._reads[key].values(), key=lambda read: read.server)
         wrong = [read for read in reads if read.result is None or self._find_overwrite(read)]
-        if not self.legacy.passes_without_evidence:
-            acknowledged = self._acknowledged[key]
-            last = self._last_writes[key]
-            wrong = [
-                one for one in wrong if self._owes(one, self._find_overwrite(one) or acknowledged)
-            ]
-            reads = [one for one in reads if one.result is not None and self._owes(one, last)]
+        acknowledged = self._acknowledged[key]
+        last = self._last_writes[key]
+        wrong = [one for one in wrong if self._owes(one, self._find_overwrite(one) or acknowledged)]
+        reads = [one for one in reads if one.result is not None and self._owes(one, last)]
         return next(iter(wrong or (read for read in reads if read.result != reads[0].result)), None)
 
     def _owes(self, read: Call, write: Call) -> bool:
         return 0 < write.ended <= self._due[read]
 
     def find_loss(self) -> Detail | None:
-        for key, reads in self._suspects.items():
-            write = self._acknowledged[key]
-            read = self._find_wrong_read(key)
-            # In an old trace, a key is due after a round of reads, or a fault.
-            is_due = reads > len(self.servers) or write.ended <= self.last_fault
-            if read is not None and (is_due or not self.legacy.passes_without_evidence):
-                return self._describe_loss(key, write.arguments[1], read)
+        for key in self._suspects:
+            if (read := self._find_wrong_read(key)) is not None:
+                return self._describe_loss(key, self._acknowledged[key].arguments[1], read)
         return None
 
     def _describe_loss(self, key: str, value: int, read: Call) -> Detail:

@@ -58,8 +58,7 @@ class LockChecker(Checker):
             self._needless_refusal = call if is_free else self._needless_refusal
 
     def end(self, call: Call) -> Detail | None:
-        if not self.legacy.passes_without_evidence:
-            self._follow_owners(call)
+        self._follow_owners(call)
         if call.name != "acquire" or not call.result:
             return None
         holder = self._holder

@@ -89,27 +89,24 @@ class QueueChecker(ValueChecker):
         return [None] if call is self._emptied else (), [None] if call.name == "enqueue" else ()
 
     def find_loss(self) -> Detail | None:
-        if self._emptied is None:
+        if self._emptied is None or self._emptied.began <= self.last_fault:
             return None
         missing = self._list_missing(self._due)
         unknown = len(self._unknown_dequeues)
-        is_legacy = self.legacy.passes_without_evidence
-        if not is_legacy and self._emptied.began <= self.last_fault:
-            return None
         # Each dequeue whose response was lost, or is still in flight, may have taken one value.
         if len(missing) <= unknown + sum(one.name == "dequeue" for one in self.pending.values()):
-            if is_legacy or not self._is_owed(len(missing)):
+            if not self._is_owed(len(missing)):
                 return None
             text = f"the empty queue lacked {missing[-1]}, but a failed dequeue may have taken it"
             advice = "let dequeue raise demi.Refused where it has taken nothing, or lower recovery="
             return Detail((), text, advice=advice)
         # Most queues hand out their oldest value, so that is the likeliest to have been taken.
-        taken = 0 if self.legacy.blames_oldest_value else unknown
-        text = f"{missing[taken]} was acknowledged but never dequeued, and the queue is empty"
-        empty = self._find_own_empty_dequeue(missing[taken]) or self._emptied
-        loss = self.describe(missing[taken], empty, text, NEVER_READ, "is empty", MISSING)
-        doubt = "missing", f"{len(missing)} values", f"failed dequeues may have taken any {taken}"
-        return replace(loss, rows=(*loss.rows, doubt)) if taken else loss
+        value = missing[unknown]
+        text = f"{value} was acknowledged but never dequeued, and the queue is empty"
+        empty = self._find_own_empty_dequeue(value) or self._emptied
+        loss = self.describe(value, empty, text, NEVER_READ, "is empty", MISSING)
+        doubt = "missing", f"{len(missing)} values", f"failed dequeues may have taken any {unknown}"
+        return replace(loss, rows=(*loss.rows, doubt)) if unknown else loss
 
     def _find_own_empty_dequeue(self, value: int) -> Call | None:
         """Return a dequeue that has missed a value on the server that acknowledged it."""

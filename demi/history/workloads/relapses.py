@@ -14,12 +14,10 @@ class RelapseWatch:
 
     Attributes:
         value: One that a read had, a later one lacked, and a still later one had again, if any.
-        reads: How many reads there have been since that was seen.
     """
 
     def __init__(self) -> None:
         self.value: int | None = None
-        self.reads = 0
         self._present: Collection[int] = ()
         self._vanished: set[int] = set()
         self._equal_reads = 0
@@ -32,17 +30,10 @@ class RelapseWatch:
         if self.value is None:
             returned = self._vanished.intersection(present)
             self.value = min(returned, default=None)
-            self.reads = 0
             self._equal_reads = 0
             return
-        self.reads += 1
         has_changed = (self.value in present) != (self.value in before)
         self._equal_reads = 0 if has_changed else self._equal_reads + 1
         if self._equal_reads >= SETTLING_READS:
             self.value = None
             self._vanished.clear()
-
-    @property
-    def is_persistent(self) -> bool:
-        """Whether it has gone on beyond a single relapse. Only from then on may a time limit run."""
-        return self.reads >= SETTLING_READS

@@ -12,8 +12,6 @@ from demi.core.clusters.guarantees import REPLICAS_AGREE
 from demi.core.invariant import Detail, Violation
 from demi.history.workloads.deadlines import Debt
 
-"""The name of the obligation that they agree."""
-
 
 def count_states(violation: Violation) -> int:
     """Return how many different states the replicas have, or 0 if the violation is about something else."""
@@ -54,7 +52,7 @@ class ReplicaStates:
         self._difference = None
         self._agreed_at = -1
 
-    def add_line(self, line: str, position: int, logs_rests: bool) -> None:
+    def add_line(self, line: str, position: int) -> None:
         if not line.startswith(prefix := f"{COMPARISON} "):
             return
         word, _, data = line.removeprefix(prefix).partition(": ")
@@ -67,7 +65,7 @@ class ReplicaStates:
                 self._note_states(states)
             elif word == OMITS:
                 self.omitted.update(json.loads(data))
-        if word == (RESTED if logs_rests else ENDS):
+        if word == RESTED:
             self._rested_at = position
             self._failed_rests += self._difference is not None and not self._list_silent()
 
@@ -114,15 +112,6 @@ class ReplicaStates:
             return None
         states = "; ".join(f"{server}: {text}" for server, (_, text) in self._states.items())
         return f"state never returned the same on all servers ({states or 'it was not called'})"
-
-    def find_difference(self) -> Detail | None:
-        """Return how the servers differ, unless they have agreed since the last fault and still do.
-
-        This is the rule of old traces.
-        """
-        if self._states and not self._is_current:
-            return Detail((), "the servers were not compared since the last fault", "no answer")
-        return self._compare()
 
     def _list_rows(self) -> tuple[tuple[str, str, str], ...]:
         return tuple((server, "state()", text) for server, (_, text) in self._states.items())

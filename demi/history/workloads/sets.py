@@ -109,7 +109,7 @@ class SetChecker(ValueChecker):
         self._reads[call.server] = _Read(call, set(values))
         self._missing[call.server] = self.find_missing(values, due)
         self._due[call.server] = due
-        if not self.legacy.ignores_relapses and call.began > self.last_fault:
+        if call.began > self.last_fault:
             self._watch_for_relapse(call, {*values})
         return (
             self.note_read(call, values)
@@ -130,9 +130,6 @@ class SetChecker(ValueChecker):
                 text = (
                     f"{value} was acknowledged, but keeps disappearing from the reads of {server}"
                 )
-                # In an old trace, a new text keeps a single relapse from using up the time limit.
-                if self.legacy.passes_without_evidence and not watch.is_persistent:
-                    text = f"{text} ({watch.reads} reads)"
                 return self.describe(
                     value,
                     self._wrong_reads[server],
@@ -186,14 +183,13 @@ class SetChecker(ValueChecker):
         return (
             self._find_relapse()
             or self._find_lost_value()
+            or self._find_disagreement()
             or next(filter(None, removed), None)
             or self._find_half_removed()
         )
 
     def _find_half_removed(self) -> Detail | None:
         """Return a value whose removal had an unknown outcome, and that only some servers have."""
-        if self.legacy.ignores_unknown_removals:
-            return None
         for value, removal in sorted(self._removals.items()):
             if removal.status != UNKNOWN:
                 continue
@@ -218,7 +214,7 @@ class SetChecker(ValueChecker):
     def _find_lost_value(self) -> Detail | None:
         lacking = [(missing[0], server) for server, missing in self._missing.items() if missing]
         if not lacking:
-            return None if self.legacy.ignores_disagreement else self._find_disagreement()
+            return None
         value, server = min(lacking)
         if any(value in values for _, values in self._reads.values()):
             key = MISSING_ON_A_SERVER
@@ -257,6 +253,13 @@ class SetChecker(ValueChecker):
             text = f"is on other servers, but {server} lacks it"
         text = f"{value}, whose write had an unknown outcome, {text}"
         return self.describe(value, self._reads[server].call, text, key, f"lacks {value}", MISSING)
+
+
+class AcknowledgedSetChecker(SetChecker):
+    """A part of another checker, which gives it calls but no faults. It owes only acknowledged values."""
+
+    def find_loss(self) -> Detail | None:
+        return self._find_lost_value()
 
 
 class LogChecker(SetChecker):

@@ -94,13 +94,10 @@ class SettlingChecker(FunctionChecker):
         self._start_anew()
 
     def note_load_change(self) -> None:
-        super().note_load_change()
         self._start_anew()
 
     def end(self, call: Call) -> Detail | None:
         anomaly = super().end(call)
-        if self.legacy.never_rests_writers:
-            return anomaly
         if not is_read_only(call.name):
             self.settling.note_write(super().find_loss())
         elif call.status == OK:
@@ -111,5 +108,5 @@ class SettlingChecker(FunctionChecker):
         return super().find_loss() or self.settling.wrong
 
     def shows(self, call: Call, loss: Detail) -> bool:
-        is_decided = self.settling.has_had_chance or self.legacy.never_rests_writers
+        is_decided = self.settling.has_had_chance
         return is_decided and super().find_loss() is not None and super().shows(call, loss)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 from demi.core.clusters.client_lines import OK, UNKNOWN, format_ranges
@@ -22,8 +23,7 @@ from demi.history.lost_appends import DisputedAppends
 from demi.history.transactions import LOST_APPEND, READ, Anomaly
 from demi.history.workloads.checker import Checker, Promises
 from demi.history.workloads.ledger import EVENT_TYPES
-from demi.history.workloads.legacy import WorkloadLegacy
-from demi.history.workloads.sets import SetChecker
+from demi.history.workloads.sets import AcknowledgedSetChecker
 
 MAX_UNDECIDED_COMMITS = 32
 """A cycle waits so long for the reads that show whether one of its appends is lost. It is a guess."""
@@ -33,23 +33,22 @@ def describe_anomaly(
     anomaly: Anomaly,
     transactions: Sequence[history.Operation],
     calls: Mapping[int, Call],
-    legacy: WorkloadLegacy,
 ) -> Detail:
     """Return the verdict on an anomaly in a history. `calls` has each transaction under its position."""
     report = report_anomaly(anomaly, transactions)
     cited = [calls[one.call] for one in report.transactions]
     last = max(cited, key=lambda call: call.ended)
     evidence = cite(ISOLATION, last, cited, (one for one in report.values if isinstance(one, int)))
-    text = report.title
-    key = report.name
-    involved = report.transactions
-    if legacy.has_unnamed_anomalies:
-        text = anomaly.sentence
-        key = anomaly.name
-        involved = anomaly.transactions
-    servers = tuple(dict.fromkeys(calls[one.call].server for one in involved))
-    former_key = None if key == anomaly.name else anomaly.name
-    return Detail(servers, text, key, rows=report.rows, evidence=evidence, former_key=former_key)
+    servers = tuple(dict.fromkeys(call.server for call in cited))
+    former_key = None if report.name == anomaly.name else anomaly.name
+    return Detail(
+        servers,
+        report.title,
+        report.name,
+        rows=report.rows,
+        evidence=evidence,
+        former_key=former_key,
+    )
 
 
 class TransactionChecker(Checker):
@@ -67,7 +66,8 @@ class TransactionChecker(Checker):
         self._undecided_commits = 0
         self._transactions: dict[int, Call] = {}
         """The call of each event that the monitor has got, by its position there."""
-        self._lists = defaultdict[str, SetChecker](lambda: SetChecker(servers, Promises()))
+        make_list = partial(AcknowledgedSetChecker, servers, Promises())
+        self._lists = defaultdict[str, AcknowledgedSetChecker](make_list)
 
     def list_promises(self) -> list[Guarantee]:
         return [Guarantee(RIGHT_RESULTS, f"isolation is {self.promises.level}"), *KEEPS_WRITES]
@@ -102,11 +102,10 @@ class TransactionChecker(Checker):
         transactions = self._monitor.history
         if anomaly is None:
             return self._undecided
-        found = describe_anomaly(anomaly, transactions, self._transactions, self.legacy)
+        found = describe_anomaly(anomaly, transactions, self._transactions)
         self._undecided_commits += last.status == OK
         if (
-            self.legacy.has_unnamed_anomalies
-            or found.key == LOST_APPEND
+            found.key == LOST_APPEND
             or self._undecided_commits > MAX_UNDECIDED_COMMITS
             or not DisputedAppends(anomaly, transactions).may_be_lost()
         ):

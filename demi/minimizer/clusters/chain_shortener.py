@@ -97,7 +97,7 @@ class ChainShortener:
 
     def _is_listable(self) -> bool:
         has_few = len(groups_of(self._read_moves().injections)) <= LISTABLE_GROUPS
-        return bool(self._clients and self._clients.operations and has_few)
+        return self._clients is not None and has_few
 
     def _try_short_chains(self, enough: int, load_seconds: float = 0.0) -> Questioning[bool]:
         """Search among short chains of the run's own moves, each with other random timeouts.

@@ -91,7 +91,6 @@ LIMIT_OF_STEPS = 12
 ADOPTION_RUNS = 3
 """The runs that check a reduced list: without faults, with reading clients, and with the full wait."""
 
-OLD_CLIENTS = "an older release has recorded this run"
 OUT_OF_ORDER = "it needs a particular order of messages, timers or threads"
 IN_THE_START = "it begins before the cluster is ready"
 FIXED_INPUTS = "the target prescribes inputs after its start"
@@ -110,9 +109,7 @@ def minimize_operations(problem: Problem, run: ShorterRun) -> ShorterRun:
     if known.operations and not known.operations.obstacle and is_listed(problem.best):
         return problem.best  # `minimize_reordered` has done it.
     known.operations = OperationsResult(0, obstacle=STOPPED)
-    if not clients.operations:
-        obstacle = OLD_CLIENTS
-    elif is_scripted(problem):
+    if is_scripted(problem):
         obstacle = _minimize(problem)
     elif is_reordered(problem):
         obstacle = _minimize(problem)

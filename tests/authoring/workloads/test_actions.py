@@ -92,7 +92,7 @@ def test_a_target_that_lists_its_faults_gets_exactly_those():
 )
 def test_a_spare_owes_service_once_it_has_been_added(standing, owes):
     made = ledger("c is a spare", *WELL[:4], f"c {standing}")
-    assert made.find_unready() is None and bool(made.find_outage()) == owes
+    assert made.find_unready() is None and bool([*made.list_unserved()]) == owes
 
 
 def test_what_a_leaving_server_lacks_is_no_loss():
@@ -115,16 +115,15 @@ def refusals(seconds):
     ]
 
 
-def led_by_c(version, *lines):
-    start = f"workload version {version}", "c add(1) ok", 'c read() ok: "1"', *refusals(0) * 3
+def led_by_c(*lines):
+    start = "c add(1) ok", 'c read() ok: "1"', *refusals(0) * 3
     return ledger(*start, *lines)
 
 
-@pytest.mark.parametrize(("version", "key"), [(7, "change of members"), (6, "")])
-def test_followers_are_not_blamed_while_their_leader_is_being_removed(version, key):
+def test_followers_are_not_blamed_while_their_leader_is_being_removed():
     changing = FAULT, "c is being removed", *refusals(1)
-    assert led_by_c(version, *changing).find_outage().key == key
-    assert "a does not serve add" in led_by_c(version, *changing, "c is a spare").find_outage().text
+    assert led_by_c(*changing).find_outage().key == "change of members"
+    assert "a does not serve add" in led_by_c(*changing, "c is a spare").find_outage().text
 
 
 @pytest.mark.parametrize(
@@ -136,7 +135,7 @@ def test_followers_are_not_blamed_while_their_leader_is_being_removed(version, k
     ],
 )
 def test_a_leader_that_is_being_removed_may_serve_unless_it_is_away(standing, victim, is_late):
-    made = led_by_c(7, f"c {standing}", FAULT, *refusals(1), *refusals(100))
+    made = led_by_c(f"c {standing}", FAULT, *refusals(1), *refusals(100))
     assert bool(made.find_late_failover(victim, 5)) == is_late
 
 

@@ -11,6 +11,7 @@ from demi.authoring.workloads.client.results import CommandOutput, to_values
 from demi.authoring.workloads.kinds import KINDS
 from demi.core.clusters.client_lines import format_ranges, from_ranges
 from demi.history.workloads.checker import Promises
+from demi.targets.maelstrom.ledgers import KeyValue
 
 FAULT = "fault"
 
@@ -112,21 +113,22 @@ def test_an_append_that_no_transaction_sees_is_a_loss():
 def test_each_dequeue_with_an_unknown_outcome_excuses_one_missing_value():
     lost, empty = "a dequeue() unknown: timeout", "b dequeue() ok: null"
     assert ledger("queue", "a enqueue(1) ok", lost, empty).find_loss() is None
-    assert ledger("queue", "a enqueue(1) ok", "a dequeue() begins", empty).find_loss() is None
-    assert ledger("queue", "a enqueue(1) ok", "a enqueue(2) ok", lost, empty).find_loss()
+    doubt = ledger("queue", "a enqueue(1) ok", "a dequeue() begins", empty).find_loss()
+    assert not doubt.nodes, "no server is blamed while that dequeue is in flight"
+    assert ledger("queue", "a enqueue(1) ok", "a enqueue(2) ok", lost, empty).find_loss().nodes
 
 
 def test_a_loss_is_not_named_after_the_value_that_a_failed_dequeue_has_probably_taken():
     lost, empty = "a dequeue() unknown: timeout", "b dequeue() ok: null"
-    loss = current("queue", "a enqueue(1) ok", lost, "a enqueue(2) ok", empty).find_loss()
+    loss = on_three_servers("queue", "a enqueue(1) ok", lost, "a enqueue(2) ok", empty).find_loss()
     assert loss.text.startswith("2 was acknowledged")
     assert loss.rows[-1] == ("missing", "2 values", "failed dequeues may have taken any 1")
 
 
 def test_a_value_that_a_failed_dequeue_may_have_taken_is_named_for_the_native_export():
     taken, empty = ["a enqueue(1) ok", "a dequeue() unknown: timeout"], ["a dequeue() ok: null"] * 2
-    assert current("queue", *taken, *empty).find_excused_loss().startswith("1 was never")
-    assert not current("queue", *taken, "a dequeue() ok: 1", *empty).find_excused_loss()
+    assert on_three_servers("queue", *taken, *empty).find_excused_loss().startswith("1 was never")
+    assert not on_three_servers("queue", *taken, "a dequeue() ok: 1", *empty).find_excused_loss()
 
 
 def test_every_server_must_serve_an_operation_that_began_after_the_last_fault():
@@ -215,10 +217,8 @@ def test_a_server_that_has_taken_writes_at_the_start_must_take_them_again():
     assert ledger("set", *start, FAULT, *after).find_outage().nodes == ("b",)
 
 
-def current(kind, *steps):
-    """Return a ledger of the newest version of the workloads."""
+def on_three_servers(kind, *steps):
     made = KINDS[kind].check(("a", "b", "c"), Promises())
-    made.add_line("workload version 3")
     for step in steps:
         made.add_line(f"{step[: step.index(') ') + 1]} begins")
         made.add_line(step)
@@ -240,20 +240,16 @@ def current(kind, *steps):
     ],
 )
 def test_only_a_refusal_that_says_so_makes_a_follower(reason, is_follower):
-    made = current("set", *follower_start(reason), read("c", "1"), "c add(9) ok")
+    made = on_three_servers("set", *follower_start(reason), read("c", "1"), "c add(9) ok")
     assert made.find_followers() == [("b", "add")] * is_follower
     assert (made.find_unready() is None) == is_follower
-
-
-def test_an_old_history_keeps_its_followers():
-    assert ledger("set", *follower_start("Read-only file system")).find_followers()
 
 
 @pytest.mark.parametrize(("value", "is_stale"), [(1, True), (2, False), (150, False)])
 def test_a_register_is_still_checked_after_a_long_outage(value, is_stale):
     outage = [f'a write("k1", {number}) unknown: timeout' for number in range(100, 200)]
     writes = 'a write("k1", 1) ok', *outage, 'b write("k1", 2) ok'
-    made = current("register", *writes, f'c read("k1") ok: {value}')
+    made = on_three_servers("register", *writes, f'c read("k1") ok: {value}')
     assert not made.why_stopped() and bool(made.anomaly) == is_stale
 
 
@@ -261,7 +257,7 @@ def test_zones_find_an_anomaly_at_the_same_line_as_the_search():
     verdicts = set()
     for seed in range(150):
         random, pending, values = Random(seed), {}, [None]
-        zones, search = current("register"), KINDS["register"].check("abc", Promises())
+        zones, search = on_three_servers("register"), KeyValue("abc", Promises())
         while len(values) < 7 and not search.anomaly:
             client = random.choice("abc")
             if client in pending:

@@ -4,7 +4,7 @@ import pytest
 from small_cluster import SmallCluster
 
 import demi
-from demi.core.target import as_target, configure_recorded
+from demi.core.target import as_target, configure
 
 OUTAGE = "@target.scenario\ndef outage(run):\n  yield demi.crash('n3')\n  yield run.seconds(20)"
 
@@ -36,18 +36,17 @@ def test_a_correct_maelstrom_node_passes_with_the_shortest_limit(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("operations", "recovery", "version", "limit"),
+    ("operations", "recovery", "limit"),
     [
-        (("add", "read"), 2, 4, 5),
-        (("add", "read"), 6, 4, 6),
-        (("enqueue", "dequeue"), 6, 4, 13),
-        (("add", "read"), 2, 3, 2),
+        (("add", "read"), 2, 5),
+        (("add", "read"), 6, 6),
+        (("enqueue", "dequeue"), 6, 13),
     ],
 )
-def test_only_a_new_run_with_too_short_a_limit_gets_more(operations, recovery, version, limit):
+def test_only_too_short_a_limit_is_raised(operations, recovery, limit):
     write, read = operations
     commands = {write: "echo {value}", read: "echo"}
     target = as_target(demi.replicated("store", {"n1": "cat"}, recovery=recovery, **commands))
-    checks = target.invariants(configure_recorded(target, {"workload_version": version}))
+    checks = target.invariants(configure(target))
     limits = {check.name: getattr(check, "limit_seconds", 0) for check in checks}
     assert limits["available"] == limits["nothing_lost"] == limit

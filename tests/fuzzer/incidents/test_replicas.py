@@ -144,7 +144,6 @@ def test_one_relapse_is_forgotten_before_a_time_limit_can_run():
     watch = RelapseWatch()
     for has_it in True, False, *[True] * SETTLING_READS:
         watch.note({1} if has_it else set(), [] if has_it else [1])
-        assert not watch.is_persistent
     assert watch.value == 1
     watch.note({1}, [])
     assert watch.value is None

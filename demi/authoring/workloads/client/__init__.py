@@ -4,5 +4,5 @@
 user's `functions`. `bundle.py` in the parent package joins these modules into one program, so they import
 only each other, the standard library, and modules of demi that say so in their docstrings.
 
-Stored traces contain the client's timers and lines. A change to either needs a new version of the workloads.
+Stored traces contain the client's timers and lines. A change to either must increase `WORKLOAD_RULES`.
 """

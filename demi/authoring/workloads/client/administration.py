@@ -92,8 +92,7 @@ class Operator(Extension):
         members = [one for one in dict.fromkeys([wanted, *action["on"]]) if self.owes_service(one)]
         free = [one for one in members if one not in (*action["removes"], *self._busy)]
         free.sort(key=lambda one: one != wanted)
-        is_declined = attempt > 0 and self._declining.issuperset(members)
-        if is_declined and not self.schedule.legacy.overlooks_leaving_leader:
+        if attempt > 0 and self._declining.issuperset(members):
             free += [
                 server for server in action["removes"] if server in {*action["on"]} - self._busy
             ]

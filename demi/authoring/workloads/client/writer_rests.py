@@ -27,7 +27,6 @@ class WriterRests(Extension):
         eventually = performer.operations.load_workload().eventually
         servers, operations = self.plan["endpoints"], [*self.plan["kinds"]]
         self._checker = SettlingChecker(servers, Promises(), operations, lambda _: None, eventually)
-        self._checker.legacy = self.schedule.legacy
         self._work_until, self._seconds = 0.0, self.plan["recovery"]
         self._rest_until: float | None = None
         self._changes = 0

@@ -116,8 +116,6 @@ def _create_task(
         node.begins(process)
     else:
         watch(process.pid)
-        if node.start_shift_ns and process is node.main and len(process.threads) == 1:
-            node.time.now = max(0, node.time.now + node.start_shift_ns)
     new = Thread(node, process, tid, new_number)
     new.server = thread.server
     process.threads[tid] = new

@@ -100,17 +100,16 @@ def test_a_client_that_breaks_the_protocol_is_named(tmp_path, sixth, message):
 @pytest.mark.slow
 @pytest.mark.needs("ptrace")
 @pytest.mark.parametrize(
-    ("answer", "is_own", "options", "code"),
+    ("answer", "is_own", "code"),
     [
-        ('{"ok": false}', False, "", 2),
-        ('{"ok": false, "reason": "down"}', False, "", 2),
-        ('{"ok": true, "reason": "stored"}', False, "", 0),
-        ('{"ok": false}', True, "", 0),
-        ('{"ok": false, "reason": "down"}', False, "--set workload_version=6", 0),
+        ('{"ok": false}', False, 2),
+        ('{"ok": false, "reason": "down"}', False, 2),
+        ('{"ok": true, "reason": "stored"}', False, 0),
+        ('{"ok": false}', True, 0),
     ],
-    ids=["bare", "with a reason", "true", "an own result", "as recorded earlier"],
+    ids=["bare", "with a reason", "true", "an own result"],
 )
-def test_ok_false_acknowledges_no_write(tmp_path, answer, is_own, options, code):
+def test_ok_false_acknowledges_no_write(tmp_path, answer, is_own, code):
     SmallProject(tmp_path, client=SET_CLIENT.replace("ANSWER", answer))
     cluster = SmallCluster(tmp_path)
     target = TARGET.replace("FAULTS", '["crash"]').replace("sh client.sh", "python3 -S client.py")
@@ -121,10 +120,7 @@ def test_ok_false_acknowledges_no_write(tmp_path, answer, is_own, options, code)
     else:
         target = target.replace('["read"]\ndefinition = "own.py:ones"', '["add", "read"]')
     (tmp_path / "target.toml").write_text(target)
-    assert (
-        cluster.fuzz(f"-n 1 --steps 150 --no-minimize --no-coverage {options}", "target.toml")
-        == code
-    )
+    assert cluster.fuzz("-n 1 --steps 150 --no-minimize --no-coverage", "target.toml") == code
     assert ('any "ok" means success' in " ".join(cluster.text.split())) == (code == 2)
 
 

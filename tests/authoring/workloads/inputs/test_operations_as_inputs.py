@@ -104,7 +104,6 @@ def test_the_modules_of_one_program_define_different_names(modules):
 @pytest.mark.parametrize("values", [[5, 6, 7], [5, 7], []])
 def test_removing_a_listed_operation_changes_no_other_and_no_probe(tmp_path, values):
     plan = {
-        "version": 5,
         "endpoints": ["n1"],
         "operations": [],
         "is_concurrent": False,

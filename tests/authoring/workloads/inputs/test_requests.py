@@ -14,7 +14,6 @@ from demi.core.clusters.client_lines import FAILS, NO_NEW_KEYS, OK, UNKNOWN
 from demi.faults.clusters.load import READ, WRITE, quiet_clients, request_operation
 from demi.history.workloads.checker import Promises
 from demi.history.workloads.deadlines import advance_clocks
-from demi.history.workloads.legacy import NEWEST_VERSION
 from demi.history.workloads.recovery import list_debts
 from demi.scheduler.clusters.roles import rename_nodes
 from demi.targets.maelstrom.kinds import KINDS as MAELSTROM_KINDS
@@ -29,7 +28,7 @@ class Clients:
         self.now, self.serve, self.calls = 1.0, serve, []
         monkeypatch.setattr(scheduling, "monotonic_ns", lambda: self.now * 1e9)
         monkeypatch.setattr(scheduling.Schedule, "read_seed", lambda _: "seed")
-        plan = {"version": NEWEST_VERSION, "endpoints": SERVERS, "operations": [], "period": 1.0}
+        plan = {"endpoints": SERVERS, "operations": [], "period": 1.0}
         plan |= {"kinds": describe_kinds(workload), "is_concurrent": workload.is_concurrent}
         self._log, output = os.pipe2(os.O_NONBLOCK)
         self._descriptors = self._log, output

@@ -4,7 +4,6 @@ import shutil
 from pathlib import Path
 
 import pytest
-from recorded_python import on_recorded_python
 from small_cluster import SmallCluster
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("ptrace")]
@@ -127,18 +126,3 @@ def test_a_refusal_that_is_a_right_answer_gets_advice(tmp_path):
     cluster = write_project(tmp_path, "sells", f"{SET}, workload=own.plain")
     assert cluster.fuzz("-n 1 --no-minimize --no-coverage --scenario burst") == 1
     assert "let add return it" in cluster.last("violation")["advice"]
-
-
-OLD_FINDINGS = {
-    "overwrites_evidence": ("forgets", REGISTERS),
-    "counts_own_load": ("few", SET),
-    "never_rests_writers": ("lags", f"{SET}, workload=own.values"),
-}
-
-
-@on_recorded_python
-@pytest.mark.parametrize("switch", OLD_FINDINGS)
-def test_a_trace_of_version_5_keeps_its_client_and_its_verdict(tmp_path, switch):
-    """Release 0.8.0 has recorded these with `--scenario burst`."""
-    cluster = write_project(tmp_path, *OLD_FINDINGS[switch])
-    assert cluster.demi(f"replay {HERE}/{switch}.jsonl.gz --strict --target target.py") == 1
