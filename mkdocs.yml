@@ -3,7 +3,7 @@ site_name: demi
 site_description: A debugger for distributed systems
 docs_dir: docs
 use_directory_urls: false # so that pages can be opened as local files
-hooks: [docs/site_hooks.py] # generates the navigation, the reference and the redirects
+hooks: [docs/site_hooks.py] # generates the navigation and the reference
 exclude_docs: site_hooks.py
 
 theme:

@@ -74,7 +74,7 @@ def demi_race(request: pytest.FixtureRequest) -> Callable[..., object]:
 
 def pytest_configure(config: pytest.Config) -> None:
     """Register the mark, and make a replay that tests nothing fail its test."""
-    config.addinivalue_line("filterwarnings", "error::demi.errors.NothingTested")
+    config.addinivalue_line("filterwarnings", "error::demi.core.errors.NothingTested")
     config.addinivalue_line(
         "markers", f"{MARK}(place, target='', expect='passed'): replay each recorded trace"
     )

@@ -2,7 +2,7 @@
 
 The navigation comes from the tables in `README.md`, the reference from the `--help` texts and the public
 docstrings, and the pages of recorded runs from `traces/`. Repository files that a page links to become
-pages too, and old page addresses become redirects.
+pages too.
 """
 
 from __future__ import annotations
@@ -52,57 +52,6 @@ API_SECTIONS = {
     "Nodes and worlds": ("demi.",),
 }
 """The sections of the API reference. A module goes to the first one with a matching prefix."""
-REDIRECTS = {
-    "project/benchmarks": ("measurements",),
-    "project/boxes-and-failures": ("19-boxes-and-resilience",),
-    "targets/asyncio": ("08-asyncio",),
-    "races/clients-of-servers": ("scripts",),
-    "reference/commands#exit-codes": ("output",),
-    "findings/debugging": ("any-moment",),
-    "findings/does-not-repeat": ("divergence",),
-    "targets/every-order": ("05-explore",),
-    "races/faults-in-requests#a-job-that-is-enqueued-too-early": ("background-tasks",),
-    "start/first-bug": ("01-first-bug",),
-    "races/generated-requests": ("databases",),
-    "races/generated-requests#if-the-application-does-not-start": ("does-not-start",),
-    "targets/histories": ("09-histories",),
-    "concepts/how-it-works": ("03-how-it-works", "04-minimize", "minimize"),
-    "start/installation": ("platforms",),
-    "concepts/isolation#database-copies": ("database-copies",),
-    "races/judge-a-race": ("verdicts",),
-    "concepts/limits": ("13-limits", "faq"),
-    "findings/nothing-found": ("choose",),
-    "targets/openflow": ("06-sdn", "21-several-controllers", "several-controllers"),
-    "concepts/other-tools": ("comparison",),
-    "project/papers": ("22-research",),
-    "targets/processes": ("14-processes",),
-    "reference/protocols": ("tls",),
-    "reference/python-api": ("reference",),
-    "findings/read": (
-        "10-read",
-        "11-exports-and-reports",
-        "20-browser",
-        "browser",
-        "exports-and-reports",
-        "gallery",
-    ),
-    "targets/service-calls": ("17-microservices", "18-shop", "shop"),
-    "targets/several-machines": ("cluster", "16-cluster"),
-    "targets/targets": ("02-write-a-target",),
-    "findings/tests-and-ci": ("12-in-ci", "15-findings", "findings"),
-    "targets/threads": ("07-threads",),
-}
-"""For each page or section, the names that it or its contents had before.
-
-A page is also found by its own name without the folder, which needs no entry.
-"""
-REDIRECT_PAGE = (
-    '<!doctype html><meta charset="utf-8">'
-    # The script keeps the section that the old address named, which a refresh would drop.
-    '<script>location.replace("{0}" + ("{0}".includes("#") ? "" : location.hash))</script>'
-    '<meta http-equiv="refresh" content="0; url={0}">'
-    '<a href="{0}">{0}</a>\n'
-)
 SEARCH_SHIM_URL = "https://unpkg.com/iframe-worker/shim"
 """The theme loads this script for offline search. The site uses its own copy instead."""
 
@@ -147,7 +96,7 @@ def on_config(config: MkDocsConfig) -> MkDocsConfig:
 
 
 def on_files(files: Files, config: MkDocsConfig) -> Files:
-    """Add the generated pages, the linked repository files and the redirects."""
+    """Add the generated pages and the linked repository files."""
     pages = files.documentation_pages()
     for page in pages:
         if repr(page.src_uri) not in str(config.nav):
@@ -164,7 +113,6 @@ def on_files(files: Files, config: MkDocsConfig) -> Files:
     }
     for name in sorted(linked - {"", *generated}):
         generated[source_page_path(name)] = source_page(name)
-    generated |= redirect_pages({page.src_uri.removesuffix(".md") for page in pages})
     for path, text in generated.items():
         files.append(File.generated(config, path, content=text))
     return files
@@ -192,19 +140,6 @@ def on_post_page(output: str, page: Page, **_: Any) -> str:
 
 def on_post_template(output_content: str, **_: Any) -> str:
     return output_content.replace(SEARCH_SHIM_URL, "assets/iframe-worker.js")
-
-
-def redirect_pages(pages: set[str]) -> dict[str, str]:
-    """Return a redirect for each old address. `pages` are today's paths, without `.md`."""
-    moved = {old: address for address, old_names in REDIRECTS.items() for old in old_names}
-    moved |= {posixpath.basename(page): page for page in sorted(pages) if "/" in page}
-    redirects = {}
-    for old, address in moved.items():
-        page, mark, anchor = address.partition("#")
-        if page not in pages:
-            log.warning("a redirect leads to %s.md, which does not exist", page)
-        redirects[f"{old}.html"] = REDIRECT_PAGE.format(f"{page}.html{mark}{anchor}")
-    return redirects
 
 
 def repository_file(page: str, link: str) -> str:

@@ -65,7 +65,8 @@ def test_a_device_stays_a_device(tmp_path: Path) -> None:
 def test_standard_output_by_its_name_is_written_into(tmp_path: Path) -> None:
     """The shell has opened the file; one that took its name would not be what it shows."""
     code = (
-        "from pathlib import Path; from demi.files import write; write(Path('/dev/stdout'), 'said')"
+        "from pathlib import Path; from demi.core.atomic_write import write;"
+        " write(Path('/dev/stdout'), 'said')"
     )
     with (tmp_path / "out").open("w") as out:
         subprocess.run([sys.executable, "-c", code], stdout=out, check=True)

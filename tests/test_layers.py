@@ -35,7 +35,7 @@ LAYERS = (
     ("terminal output", "console viewer"),
     (
         "other front ends",
-        "dashboard remote testing pytest_races django_runner conformance plugins _compat",
+        "dashboard remote testing pytest_races django_runner conformance plugins",
     ),
     ("command line and pytest", "cli pytest_plugin"),
     ("entry points", "demi __main__"),

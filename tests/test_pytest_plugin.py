@@ -65,6 +65,15 @@ def test_recorded():
 
 
 @pytest.mark.slow
+def test_pytest_starts_although_only_todays_modules_can_be_imported(project: Project) -> None:
+    project.write("test_old.py", "def test_old():\n    import demi.errors\n")
+    code, said = project.pytest()
+    assert code == 1
+    assert "ModuleNotFoundError: No module named 'demi.errors'" in said
+    assert "1 failed" in said
+
+
+@pytest.mark.slow
 def test_a_failing_test_shows_the_sequence_its_trace_replays_and_corrected_code_passes(
     project: Project,
 ) -> None:
@@ -146,7 +155,7 @@ def test_a_target_object_and_invariants_of_the_test_itself(project: Project) -> 
         "test_own.py",
         """import demi
 from lock import TARGET
-from demi.invariant import Detail, StateInvariant
+from demi.core.invariant import Detail, StateInvariant
 
 @demi.test(target=TARGET, runs=30, strategy="random")
 def test_never_held(tmp_path):
@@ -168,7 +177,7 @@ def test_a_run_driven_by_hand(project: Project) -> None:
     project.write(
         "test_hand.py",
         """import pytest
-from demi.errors import UsageError
+from demi.core.errors import UsageError
 
 def test_both_hold_it(demi_world):
     world = demi_world("lock.py")

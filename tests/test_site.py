@@ -112,18 +112,3 @@ def test_the_reference_describes_every_command(site: Path) -> None:
 
     text = Article(site / "reference" / "commands.html").text
     assert [name for name in COMMANDS if f"Usage: demi {name} " not in text] == []
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize(
-    ("old", "new"),
-    [
-        ("any-moment", "findings/debugging"),
-        ("measurements", "project/benchmarks"),
-        ("reference", "reference/python-api"),
-        ("tutorial", "start/tutorial"),
-    ],
-)
-def test_an_old_address_redirects(site: Path, old: str, new: str) -> None:
-    assert f"url={new}.html" in (site / f"{old}.html").read_text("utf-8")
-    assert (site / f"{new}.html").exists()

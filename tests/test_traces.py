@@ -120,7 +120,7 @@ import sys
 from pathlib import Path
 from demi.scheduler.execute import Subject
 from demi.scheduler.replay import replay
-from demi.target import configure_recorded
+from demi.core.target import configure_recorded
 from demi.trace.codec import load
 from demi.targets.sdn import TARGET
 for bug in sys.argv[2:]:

@@ -8,10 +8,3 @@ it. Properties differ in when they are checked: in every state, on each transiti
 quiescence, or on a history. An obligation is something that no run may leave undone, either by ending
 or by looping. Only weakly fair loops count (Lamport, TSE 1977; see `Moment`).
 """
-
-from typing import TYPE_CHECKING
-
-if not TYPE_CHECKING:
-    from demi.core.moved import forwarder
-
-    __getattr__ = forwarder(__name__)

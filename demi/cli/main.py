@@ -45,7 +45,7 @@ from demi.core.errors import (
 )
 from demi.core.orphans import orphans
 from demi.core.secrets import mask_arguments, secret_arguments
-from demi.engine.loading.settings import renamed_option
+from demi.engine.loading.settings import advise_on_option
 
 _FRAME = re.compile(r'  File "(.+)", line (\d+), in (.+)')
 _DEMI_FOLDER = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
@@ -117,7 +117,7 @@ def _explain_parser_error(error: BaseException, session: CommandSession) -> tupl
     context = getattr(error, "ctx", None)
     words = str(getattr(context, "command_path", "") or "demi").split()[1:]
     words = words or [session.command] * bool(session.command)
-    remedy = renamed_option(getattr(error, "option_name", ""))
+    remedy = advise_on_option(getattr(error, "option_name", ""))
     block = failure(what, "", remedy, int(ExitCode.USAGE), [command(*words, "--help")])
     return block, int(ExitCode.USAGE)
 

@@ -12,7 +12,7 @@ import typer
 from demi.core.errors import UsageError, nearest
 from demi.core.target import Target
 from demi.engine.loading.loader import target_names
-from demi.engine.loading.settings import DEFAULTS, renamed_option
+from demi.engine.loading.settings import DEFAULTS, advise_on_option
 
 TraceFile = Annotated[
     Path | None,
@@ -149,7 +149,7 @@ def parse_target_options(context: typer.Context, target: Target) -> list[str]:
         if name is None:
             raise UsageError(
                 f"there is no option --{option}, and {target.name} has no such setting",
-                remedy=renamed_option(option) or nearest(f"--{option}", options),
+                remedy=advise_on_option(option) or nearest(f"--{option}", options),
             )
         if not equals:
             value = _value(option, defaults[name], words, options)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import ctypes
 import os
 from functools import cache
-from typing import TYPE_CHECKING
 
 from demi.linux.calls import NUMBERS
 from demi.linux.constants import MFD_CLOEXEC
@@ -35,9 +34,3 @@ def syscall(name: str, *arguments: Argument) -> int:
 def create_memory_file(name: str) -> int:
     """Like `os.memfd_create`, which conda's builds of Python lack."""
     return syscall("memfd_create", name.encode(), MFD_CLOEXEC)
-
-
-if not TYPE_CHECKING:
-    from demi.core.moved import forwarder
-
-    __getattr__ = forwarder(__name__)

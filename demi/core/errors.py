@@ -151,7 +151,7 @@ class NotReadyError(TargetError):
 
     @property
     def kind(self) -> str:
-        """The name that released versions print for this error."""
+        """The name in JSON output, which does not tell this error from its base class."""
         return TargetError.__name__
 
 
@@ -160,7 +160,7 @@ class EndlessStepError(TargetError):
 
     @property
     def kind(self) -> str:
-        """The name that released versions print for this error."""
+        """The name in JSON output, which does not tell this error from its base class."""
         return TargetError.__name__
 
 
@@ -169,7 +169,7 @@ class TargetLoadError(TargetError):
 
     @property
     def kind(self) -> str:
-        """The name that released versions print for all of these errors."""
+        """The name in JSON output, for all of these errors."""
         return TargetError.__name__
 
 

@@ -44,10 +44,3 @@ run every alternative on the way there is explored (sleep sets alone keep exactl
 length).  Hence no class within the bounds is lost.  A bound on delays is about schedules and not about
 classes: see `algorithms.py`.
 """
-
-from typing import TYPE_CHECKING
-
-if not TYPE_CHECKING:
-    from demi.core.moved import forwarder
-
-    __getattr__ = forwarder(__name__)

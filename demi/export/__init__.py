@@ -4,10 +4,3 @@ Each format is a pure function from a trace to text. All use the same list of st
 events are described alike everywhere. `registry.py` lists the formats, including those that other
 packages add through entry points.
 """
-
-from typing import TYPE_CHECKING
-
-if not TYPE_CHECKING:
-    from demi.core.moved import forwarder
-
-    __getattr__ = forwarder(__name__)

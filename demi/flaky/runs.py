@@ -338,7 +338,3 @@ class Runner:
         point = innermost_own([one for _, stack in stacks for one in stack], self.world.project)
         message = problem or (violation.detail.text if violation else "it has no event left")
         return Outcome(Ending.UNFINISHED, message=message, point=point, stacks=(*stacks,))
-
-
-Schedule = HoldSchedule
-"""This is the name of release 0.4.0."""

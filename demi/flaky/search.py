@@ -722,7 +722,3 @@ class HoldSearch:
         self._result.findings.append(
             Finding(run, severity, condition, found_in, sleeps, is_minimal, odds, draw)
         )
-
-
-Search = HoldSearch
-"""This is the name of release 0.4.0."""

@@ -10,10 +10,3 @@ the order of one client's operations, and whether one operation finished before 
 A model (`models.py`) specifies how an object behaves when operations run sequentially.
 `invariants.py` checks histories during a run, and `readers.py` reads them from files.
 """
-
-from typing import TYPE_CHECKING
-
-if not TYPE_CHECKING:
-    from demi.core.moved import forwarder
-
-    __getattr__ = forwarder(__name__)

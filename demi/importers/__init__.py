@@ -4,10 +4,3 @@ Such files are often incomplete, so each reader returns what it could read toget
 it could not; only a file with nothing usable is an error. Other packages add formats through entry
 points.
 """
-
-from typing import TYPE_CHECKING
-
-if not TYPE_CHECKING:
-    from demi.core.moved import forwarder
-
-    __getattr__ = forwarder(__name__)

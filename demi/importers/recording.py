@@ -257,8 +257,3 @@ def is_event_id(text: str) -> bool:
     except TraceError:
         return False
     return True
-
-
-# what packages of others call them
-Recording = ImportedRecording
-Seen = SeenMessage

@@ -33,10 +33,6 @@ class ImportFormat:
     read: Callable[[str], ImportedRecording]
 
 
-# what packages of others call them
-Format = ImportFormat
-Recording = ImportedRecording
-
 FORMATS: dict[str, ImportFormat] = {
     "otlp": ImportFormat("spans of OpenTelemetry in JSON", read_otlp),
     "jaeger": ImportFormat("traces of Jaeger in JSON", read_jaeger),

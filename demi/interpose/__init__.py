@@ -5,10 +5,3 @@
 and minimization need no knowledge of the system. A step that is not enabled is reported, never raised.
 Warnings go to `Notices`, and never enter a trace.
 """
-
-from typing import TYPE_CHECKING
-
-if not TYPE_CHECKING:
-    from demi.core.moved import forwarder
-
-    __getattr__ = forwarder(__name__)

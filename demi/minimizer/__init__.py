@@ -17,10 +17,3 @@ replayed strictly before it is reported.
 `engine.py` and `problem.py` test them. Each pass names its source (DEMi, NSDI 2016; STS, SIGCOMM 2014;
 ddmin, TSE 2002).
 """
-
-from typing import TYPE_CHECKING
-
-if not TYPE_CHECKING:
-    from demi.core.moved import forwarder
-
-    __getattr__ = forwarder(__name__)

@@ -9,10 +9,3 @@ about the step fits beside it.  No row is wider than asked.  Steps are counted f
 Not here: causal colouring and selection (the viewer), what a violation speaks of (`summary.py`), other
 formats (exports).
 """
-
-from typing import TYPE_CHECKING
-
-if not TYPE_CHECKING:
-    from demi.core.moved import forwarder
-
-    __getattr__ = forwarder(__name__)

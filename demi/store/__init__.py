@@ -10,10 +10,3 @@ or in a read-only directory. The database may come from somebody else: its texts
 shown, and it never names a file outside its directory. It does name each finding's target, which
 `demi again` and the other commands load, so it deserves the same trust as pyproject.toml.
 """
-
-from typing import TYPE_CHECKING
-
-if not TYPE_CHECKING:
-    from demi.core.moved import forwarder
-
-    __getattr__ = forwarder(__name__)

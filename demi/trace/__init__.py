@@ -6,10 +6,3 @@ a replay, and two traces can be compared as sets of ids.
 A trace file is untrusted input, so every field is validated once, when it is read. Code that holds
 a `Trace` can rely on its structure, but must still escape its strings before showing them.
 """
-
-from typing import TYPE_CHECKING
-
-if not TYPE_CHECKING:
-    from demi.core.moved import forwarder
-
-    __getattr__ = forwarder(__name__)

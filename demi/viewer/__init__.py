@@ -7,10 +7,3 @@ traces. Only `app.py`, `widgets.py`, `screens.py` and `campaign.py` use Textual.
 
 Key bindings, the help, the palette and the bottom line all come from the table in `keys.py`.
 """
-
-from typing import TYPE_CHECKING
-
-if not TYPE_CHECKING:
-    from demi.core.moved import forwarder
-
-    __getattr__ = forwarder(__name__)

@@ -16,9 +16,10 @@ import socket
 import threading
 import time
 
-from demi.events import External, Kind
-from demi.interpose.asyncio import AsyncioWorld, Service
-from demi.target import Choice, Profile, Target
+from demi.core.events import External, Kind
+from demi.interpose.asyncio.world import AsyncioWorld
+from demi.interpose.asyncio.host import Service
+from demi.core.target import Choice, Profile, Target
 
 
 async def idle(host):

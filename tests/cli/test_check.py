@@ -42,9 +42,10 @@ CASES = {
 
 SERVICE = """
 import asyncio
-from demi.events import External, Kind
-from demi.interpose.asyncio import AsyncioWorld, Service
-from demi.target import Choice, Profile, Target
+from demi.core.events import External, Kind
+from demi.interpose.asyncio.world import AsyncioWorld
+from demi.interpose.asyncio.host import Service
+from demi.core.target import Choice, Profile, Target
 
 SEEN = []
 
@@ -137,8 +138,7 @@ def test_what_repeats_says_in_how_many_processes(demi: Demi) -> None:
 def test_nothing_to_compare_is_unknown(demi: Demi) -> None:
     demi.write(
         "idle.py",
-        HEAD
-        + "TARGET = replace(TOY, profile=lambda c: __import__('demi.target').target.Profile())",
+        HEAD + "TARGET = replace(TOY, profile=lambda c: __import__('demi').Profile())",
     )
     done = demi("check", "idle.py", "--hash-seeds", 1)
     assert done.code == 5

@@ -76,19 +76,3 @@ def test_variables_are_checked(demi: Demi) -> None:
     assert "did you mean 'DEMI_RUNS'?" in done.err
     assert demi("fuzz", "toy.py", "--seed", 1, "-n", 1, DEMI_SOMETHING_ELSE="5").code == 0
     assert "DEMI_RUNS" in demi("fuzz", "toy.py", DEMI_RUNS="five").err
-
-
-@pytest.mark.slow
-def test_settings_work_under_the_names_that_they_had(demi: Demi) -> None:
-    demi.write(
-        "pyproject.toml", "[tool.demi]\nkeep_going = 4\nmin_deliveries = 6\nmin_events = 5\n"
-    )
-
-    def values(**environment: str) -> dict[str, object]:
-        return {
-            one["key"]: one["value"] for one in demi("--json", "config", **environment).json[:-1]
-        }
-
-    assert (values()["max_violations"], values()["min_events"]) == (4, 5)
-    assert values(DEMI_KEEP_GOING="2")["max_violations"] == 2
-    assert values(DEMI_KEEP_GOING="2", DEMI_MAX_VIOLATIONS="3")["max_violations"] == 3

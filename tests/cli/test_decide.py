@@ -10,7 +10,7 @@ GUESSING = """
 from dataclasses import replace
 
 import demi
-from demi.target import Decision, Proposal
+from demi.core.target import Decision, Proposal
 
 
 class Counter(demi.Node):

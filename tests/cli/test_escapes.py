@@ -11,10 +11,11 @@ TARGET = """
 import asyncio
 import subprocess
 
-from demi.events import External, Kind
-from demi.interpose.asyncio import AsyncioWorld, Service
-from demi.invariant import Detail, StateInvariant
-from demi.target import Choice, Profile, Target
+from demi.core.events import External, Kind
+from demi.interpose.asyncio.world import AsyncioWorld
+from demi.interpose.asyncio.host import Service
+from demi.core.invariant import Detail, StateInvariant
+from demi.core.target import Choice, Profile, Target
 
 
 async def serve(host):

@@ -319,20 +319,11 @@ def test_another_output_folder_is_made(demi: Demi) -> None:
 
 
 @pytest.mark.slow
-def test_an_old_name_of_an_option_or_setting_names_the_new_one(demi: Demi) -> None:
-    done = demi("fuzz", "toy.py", "--keep-going", 3)
-    assert done.code == 2
-    assert "it is called --max-violations now" in done.err
-    done = demi("fuzz", "--keep-going", 3, "toy.py")
-    assert done.code == 2
-    assert "it is called --max-violations now" in done.err
-    done = demi("check-history", "--configurations", 3, "history.edn")
-    assert done.code == 2
-    assert "--max-time limits the search now" in done.err
-    assert "--new-only" in demi("fuzz", "toy.py", "--baseline").err
-    demi.write("pyproject.toml", "[tool.demi]\nmin_deliveries = 3\n")
-    assert demi("fuzz", "toy.py", "--seed", 1, "-n", 5).code == 0
-    assert re.search(r"min_events +3 ", demi("config").out)
+def test_an_option_of_another_command_names_its_counterpart(demi: Demi) -> None:
+    for words in (("toy.py", "--baseline"), ("--baseline", "toy.py")):
+        done = demi("fuzz", *words)
+        assert done.code == 2
+        assert "demi fuzz has --new-only" in done.err
 
 
 IDLE = """

@@ -29,11 +29,11 @@ SEVERAL = '''
 
 from typing import Any
 
-from demi.events import External, Kind
-from demi.interpose.actors import Context, Node
+from demi.core.events import External, Kind
+from demi.interpose.actors.node import Context, Node
 from demi.interpose.actors.world import ActorWorld
-from demi.invariant import Detail, StateInvariant
-from demi.target import Choice, Profile, Target
+from demi.core.invariant import Detail, StateInvariant
+from demi.core.target import Choice, Profile, Target
 
 LABELS = ("guard", "go", "a", "z")
 

@@ -79,7 +79,7 @@ def test_a_search_that_is_killed_while_minimizing_has_its_finding_and_resumes(de
 def test_a_resumed_search_takes_up_a_possible_violation_that_was_postponed(demi):
     with (demi.folder / "odd.py").open("a") as file:
         file.write(
-            "from demi.engine import collector\ncollector.POSTPONED_EVENTS = 1\n"
+            "from demi.engine.searching import collector\ncollector.POSTPONED_EVENTS = 1\n"
             "import demi.fuzzer.run\ndemi.fuzzer.run.SETTLED_SECONDS = 0\n"
             "@target.invariant\ndef stays_up(view):\n"
             "    return demi.Detail(('n1',), 'down', condition='it must') if view.faults else None\n"

@@ -357,7 +357,7 @@ def test_each_of_several_runs_counts_for_what_is_expected(demi: Demi, recorded: 
     demi.write(
         "two.py",
         "import itertools\nfrom dataclasses import replace\nimport toy\n"
-        "from demi.invariant import Detail, StateInvariant\nRUNS = itertools.count()\n"
+        "from demi.core.invariant import Detail, StateInvariant\nRUNS = itertools.count()\n"
         "class First(StateInvariant):\n"
         "    __slots__ = ()\n"
         "    def start(self):\n        return next(RUNS)\n"
@@ -376,7 +376,7 @@ def test_each_of_several_runs_counts_for_what_is_expected(demi: Demi, recorded: 
 def test_a_long_text_is_cut_on_the_screen_alone(demi: Demi) -> None:
     demi.write(
         "long.py",
-        "from dataclasses import replace\nimport toy\nfrom demi.invariant import Detail, StateInvariant\n"
+        "from dataclasses import replace\nimport toy\nfrom demi import Detail, StateInvariant\n"
         "def look(view): return Detail((), 'why ' * 10_000)\n"
         "TARGET = replace(toy.TARGET, invariants=lambda c: [StateInvariant('Long', '', look)])\n",
     )

@@ -18,7 +18,7 @@ HEAD = """
 import itertools
 from toy import TARGET as TOY, Client, make, exclusive
 from dataclasses import replace
-from demi.invariant import StateInvariant
+from demi.core.invariant import StateInvariant
 COUNT = itertools.count()
 """
 BROKEN = {
@@ -61,12 +61,13 @@ BROKEN = {
         "broken.py:7",
     ),
     "choice": (
-        "from demi.target import Choice, Profile\ndef make(draw, names, i): return None\n"
+        "from demi.core.target import Choice, Profile\ndef make(draw, names, i): return None\n"
         "TARGET = replace(TOY, profile=lambda c: Profile(choices=(Choice('c', 1.0, make),), items=(1, 1)))",
         "broken.py:8",
     ),
     "call": (
-        "from demi.events import number\ndef p(config): return number(3)\nTARGET = replace(TOY, profile=p)",
+        "from demi.core.events import number\ndef p(config): return number(3)\n"
+        "TARGET = replace(TOY, profile=p)",
         "p called demi, which raised TypeError",
     ),
 }

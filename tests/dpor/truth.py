@@ -87,7 +87,7 @@ class Message(NamedTuple):
 
 
 Event = tuple[int, int, int, int]
-"""As `demi.events` orders them: kind, node, peer or place among what was offered, number."""
+"""As `demi.core.events` orders them: kind, node, peer or place among what was offered, number."""
 
 
 class State(NamedTuple):

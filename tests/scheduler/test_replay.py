@@ -81,7 +81,7 @@ import sys
 from systems import LOCK_PROFILE, lock
 from demi.fuzzer.plan import generate
 from demi.scheduler.execute import Choices, execute, record
-from demi.scheduler.strategies import make_strategy
+from demi.scheduler.strategies.base import make_strategy
 from demi.trace.codec import encode
 subject = lock()
 for seed in range(5):

@@ -99,7 +99,7 @@ CODE = """
 from systems import LOCK_PROFILE, lock
 from demi.fuzzer.plan import generate
 from demi.scheduler.execute import Choices, execute
-from demi.scheduler.strategies import STRATEGIES, make_strategy
+from demi.scheduler.strategies.base import STRATEGIES, make_strategy
 subject = lock()
 for name in sorted(STRATEGIES):
     for seed in range(4):

@@ -21,8 +21,8 @@ import importlib
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.run import one_run
 from demi.scheduler.execute import Choices, Subject, record
-from demi.target import configure
-from demi.trace import Trace
+from demi.core.target import configure
+from demi.trace.model import Trace
 from demi.trace.codec import digest
 
 for name in ("aiohttp_shop", "websockets_chat", "redis_client", "raftos"):

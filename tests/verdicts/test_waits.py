@@ -177,7 +177,7 @@ def test_a_search_goes_on_without_an_assumption_that_ends_every_run(tmp_path):
 )
 def test_so_does_a_search_that_no_violation_pauses(tmp_path, option, program):
     options = "faults={'send_signal': 5000, 'crash': 1}, steps=100, recovery=6"
-    rest = "from demi.engine import assumptions\nassumptions.RUNS_WITH_ASSUMPTIONS = 2"
+    rest = "from demi.engine.searching import assumptions\nassumptions.RUNS_WITH_ASSUMPTIONS = 2"
     project = SmallProject(tmp_path, f'{{"n1": "python3 -S {program}"}}', options, rest)
     answer = project.demi(f"fuzz target.py -j 1 --no-coverage --seed 0 -n 4 {option}")
     assert answer.code == int("forgets" in program), answer

@@ -40,7 +40,7 @@ from demi.engine.loading.module_source import (
     find_package,
     locate_module,
 )
-from demi.engine.loading.settings import Configuration, renamed_option
+from demi.engine.loading.settings import Configuration, advise_on_option
 from demi.engine.loading.target_module import ATTRIBUTE, TargetModule
 
 RACES_TARGET = "pytest-races"
@@ -112,7 +112,7 @@ def load_target(spec: str, configuration: Configuration) -> LoadedTarget:
         name = next((name for name, value in known.items() if value == code), spec)
         return load_code(code if name != spec else module, import_root, spec, name)
     if spec.startswith("--"):
-        remedy = renamed_option(spec) or "put the target first, and its own options after it"
+        remedy = advise_on_option(spec) or "put the target first, and its own options after it"
         raise UsageError(f"expected a target, but got the option {spec}", remedy=remedy)
     file = f"{spec}.py"
     remedy = f"{file} is here: name that" if Path(file).is_file() else _nearest(spec, known)

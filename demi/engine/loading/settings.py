@@ -21,16 +21,12 @@ from demi.core.errors import UsageError, nearest
 from demi.core.flags import TRUTH_WORDS
 from demi.core.text_files import read_text
 
-RENAMED = {"keep_going": "max_violations", "min_deliveries": "min_events"}
-"""The current names of renamed settings. Files and variables may use either; the current one wins."""
-REPLACED = {
-    "configurations": "--max-time limits the search now",
-    "to": "reports are written as Markdown; demi export TRACE --to html writes a page",
+OPTIONS_OF_OTHER_COMMANDS = {
     "baseline": "demi test and demi races have --baseline; demi fuzz has --new-only",
     "new-only": "demi fuzz has --new-only; demi test and demi races have --baseline",
     "on": "--on is for demi fuzz and demi explore; demi test and demi races have --shard",
 }
-"""Advice for options of other commands, and for those of earlier releases without a direct replacement."""
+"""Advice for an option that is given to a command which lacks it, by the option's name."""
 
 RANDOM = -1  # as the seed: choose one at random
 AUTO = 0  # as many workers as physical cores
@@ -255,10 +251,7 @@ def from_environment(environ: Mapping[str, str]) -> dict[str, object]:
     for name in sorted(environ):
         if not name.startswith(ENV):
             continue
-        old = name.removeprefix(ENV).lower()
-        key = RENAMED.get(old, old)
-        if key != old and ENV + key.upper() in environ:
-            continue
+        key = name.removeprefix(ENV).lower()
         if key in KEYS:
             chosen[key] = parse(key, environ[name], name)
         elif difflib.get_close_matches(key, KEYS, n=1, cutoff=0.75):
@@ -342,13 +335,10 @@ def _read_profiles(profiles: Any, lines: _LineFinder, folder: Path) -> dict[str,
 def _read_table(
     table: Mapping[str, object], known: tuple[str, ...], head: str, lines: _LineFinder, folder: Path
 ) -> dict[str, Any]:
-    """Validate one table, and return its parsed values under their current names."""
+    """Validate one table, and return its parsed values."""
     chosen: dict[str, Any] = {}
-    for given, value in table.items():
-        where = lines.find(head, given)
-        key = RENAMED.get(given, given)
-        if key != given and key in table:
-            continue
+    for key, value in table.items():
+        where = lines.find(head, key)
         if key not in known:
             extra = ["targets", "profiles", *WEBAPP_KEYS] if head == "tool.demi" else []
             raise UsageError(
@@ -392,8 +382,6 @@ class _LineFinder:
         return f"{self.name}:{table_line}" if table_line else self.name
 
 
-def renamed_option(option: str) -> str:
-    """Return advice for an option that is renamed, removed or of another command, or else ""."""
-    old = option.removeprefix("--")
-    new = RENAMED.get(old.replace("-", "_"))
-    return f"it is called --{new.replace('_', '-')} now" if new else REPLACED.get(old, "")
+def advise_on_option(option: str) -> str:
+    """Return advice for an option that belongs to another command, or else ""."""
+    return OPTIONS_OF_OTHER_COMMANDS.get(option.removeprefix("--"), "")

@@ -7,10 +7,3 @@ need.
 `node.py` has what users subclass, `world.py` executes steps, `state.py` computes digests and
 checkpoints, `faults.py` injects faults, and `step_cache.py` skips steps whose result is known.
 """
-
-from typing import TYPE_CHECKING
-
-if not TYPE_CHECKING:
-    from demi.core.moved import forwarder
-
-    __getattr__ = forwarder(__name__)

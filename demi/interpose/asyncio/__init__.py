@@ -8,10 +8,3 @@ event loop; `sockets.py`, `tcp.py`, `udp.py`, `ports.py` and `names.py` are the 
 `lifecycle.py` are the machines; `substitutes.py` patches clocks and randomness. Hosts with threads
 add `host_threads.py`, `threading_patches.py`, `thread_loop.py`, `preemption.py` and `sqlite.py`.
 """
-
-from typing import TYPE_CHECKING
-
-if not TYPE_CHECKING:
-    from demi.core.moved import forwarder
-
-    __getattr__ = forwarder(__name__)

@@ -46,11 +46,9 @@ from demi.interpose.python import process_setup
 from demi.interpose.python.output import release_streams, route_streams
 from demi.interpose.python.process_setup import import_late
 from demi.interpose.python.sandbox import watch
-from demi.interpose.released_methods import ReleasedDiagnostics
 from demi.machine.disk import Disk, forget_descriptors
 from demi.machine.lanes import DELIVER, MODEL, LaneNet
 from demi.machine.rules import NEWEST, Rules
-from demi.machine.tcp import DATA
 
 BOOT: Event = (int(Kind.START), -1, -1, 0)
 
@@ -73,7 +71,7 @@ def _check_latency(latency: str) -> None:
         raise TargetError(f"latency={latency!r}"[:200], remedy="give true or false")
 
 
-class AsyncioWorld(FaultyHosts, Reading, AsyncioInside, ReleasedDiagnostics):
+class AsyncioWorld(FaultyHosts, Reading, AsyncioInside):
     """A world of asyncio services, given by host name.
 
     Args:
@@ -516,18 +514,6 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside, ReleasedDiagnostics):
         if service.model is not None:
             return host.state
         return None if self._starting(host) else service.observe(host.state)
-
-    def is_read_by_library(self, event: Event) -> bool:
-        """Return whether an event delivers bytes of a stream that code outside the target's own reads."""
-        if event[0] != DELIVER or self.packet(event).op != DATA:
-            return False
-        end: Any = self.net.lane_of(event).end
-        return end is not None and not end.gone and end.reading_module() not in self._own_modules
-
-    def next_on_stream(self, event: Event) -> Event | None:
-        """Return the delivery of the bytes that follow those of an event, if they are in flight."""
-        later = [other for other in self.net.on(self.net.lane_of(event)) if other > event]
-        return later[0] if later and self.packet(later[0]).op == DATA else None
 
     def has_state(self, node: int) -> bool:
         """Return whether a host is up and has set its state."""

@@ -7,10 +7,3 @@ repeatable: a finding has a reproduction rate, and the minimizer decides by majo
 The event `n1!clock#3` lets time pass until a program does something. A run ends after a period of
 silence.
 """
-
-from typing import TYPE_CHECKING
-
-if not TYPE_CHECKING:
-    from demi.core.moved import forwarder
-
-    __getattr__ = forwarder(__name__)

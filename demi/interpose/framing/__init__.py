@@ -5,10 +5,3 @@ concatenate to exactly the bytes that went in. Some protocols are stateful, so b
 together, and each message carries the function that decodes it. `recognize.py` chooses a connection's
 framing.
 """
-
-from typing import TYPE_CHECKING
-
-if not TYPE_CHECKING:
-    from demi.core.moved import forwarder
-
-    __getattr__ = forwarder(__name__)

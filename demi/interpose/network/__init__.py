@@ -10,10 +10,3 @@ A network model decides which of the messages in flight may arrive next:
 Causal order uses matrix clocks (Birman, Schiper and Stephenson, TOCS 1991). Partitions and crashed
 nodes are handled by the world, which drops the messages that reach them.
 """
-
-from typing import TYPE_CHECKING
-
-if not TYPE_CHECKING:
-    from demi.core.moved import forwarder
-
-    __getattr__ = forwarder(__name__)

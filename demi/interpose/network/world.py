@@ -30,7 +30,6 @@ from demi.interpose.network.model import Armed, TimerPolicy, may_fire
 from demi.interpose.network.nodes import NodePorts
 from demi.interpose.network.streams import WirePacket
 from demi.interpose.payload import to_json
-from demi.interpose.released_methods import ReleasedDiagnostics
 from demi.machine.lanes import LaneNet
 from demi.machine.rules import NEWEST, Rules
 
@@ -39,7 +38,7 @@ TIMER = int(Kind.TIMER)
 _ORDERED = TimerPolicy("ordered")
 
 
-class ConnectedWorld(Lifecycle, ReleasedDiagnostics):
+class ConnectedWorld(Lifecycle):
     """The base class of `ThreadsWorld` and `ProcessWorld`.
 
     Attributes:

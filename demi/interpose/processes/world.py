@@ -485,8 +485,6 @@ class ProcessWorld(ProcessInspection):
         finally:
             gc.set_threshold(*thresholds)
 
-    together = batch  # its name in released versions
-
     def enabled(self) -> Sequence[Event]:
         """Return the enabled events, sorted, including the clock events that the timer policy allows."""
         events = self.events

@@ -161,10 +161,6 @@ class ThreadLifecycle(ConnectedWorld):
         """Return the view for invariants."""
         raise NotImplementedError
 
-    def look(self, node: int) -> Any:
-        """Call `observe_node`, under the name that released versions gave it."""
-        return self.observe_node(node)
-
     def observe_node(self, node: int) -> Any:
         """Return what invariants see of a node, or None while it is down."""
         host = self.kernel.hosts[node]

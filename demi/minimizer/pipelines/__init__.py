@@ -12,10 +12,3 @@ A forward search costs steps instead of replays, and if it proves that no shorte
 minimization is over. A short search therefore runs before and after the pass with the most replays. The
 long one, whose cost grows quickly with every surplus event, comes last.
 """
-
-from typing import TYPE_CHECKING
-
-if not TYPE_CHECKING:
-    from demi.core.moved import forwarder
-
-    __getattr__ = forwarder(__name__)

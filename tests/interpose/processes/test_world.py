@@ -248,7 +248,8 @@ def test_a_program_that_never_rests_is_named(
 KILLED = """
 import sys
 from pathlib import Path
-from demi.interpose.processes import ProcessWorld, Server
+from demi.interpose.processes.world import ProcessWorld
+from demi.interpose.processes.programs.program import Server
 world = ProcessWorld({"n1": Server("./counter serve 700")}, beside=Path(sys.argv[1]))
 world.reset(0)
 print(world.kernel.hosts[0].main.pid, world._place.path, flush=True)

@@ -233,7 +233,7 @@ def test_a_network_from_a_file(tmp_path: Path) -> None:
 @pytest.mark.slow
 def test_primary_and_backup_leave_no_folder_behind() -> None:
     code = (
-        "from demi.targets.sdn import TARGET; from demi.target import configure; "
+        "from demi.targets.sdn import TARGET; from demi.core.target import configure; "
         "world = TARGET.make(configure(TARGET, 'failover')); world.reset(1); "
         "print(world._store.path)"
     )

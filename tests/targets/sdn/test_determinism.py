@@ -23,7 +23,7 @@ import hashlib, sys
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.record import record_run
 from demi.scheduler.execute import Subject
-from demi.target import configure
+from demi.core.target import configure
 from demi.trace.codec import encode
 from demi.targets.sdn import TARGET
 

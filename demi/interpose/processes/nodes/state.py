@@ -179,10 +179,6 @@ class ProcessState(ConnectedWorld):
         """Return the event that advances a node's time to its next timeout for the `nth` time."""
         return TIMER, node, self._slot, nth
 
-    def look(self, node: int) -> Any:
-        """Call `observe_node`, under the name that released versions gave it."""
-        return self.observe_node(node)
-
     def observe_node(self, node: int) -> Any:
         """Return what invariants see of a node, or None after it has crashed."""
         host = self.kernel.hosts[node]

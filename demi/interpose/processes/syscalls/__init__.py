@@ -7,10 +7,3 @@ handlers, and `table.py` joins them with the rows of `linux/calls.py`.
 Core counts, memory sizes and randomness are the same on every machine and in every run, because
 language runtimes adapt to them.
 """
-
-from typing import TYPE_CHECKING
-
-if not TYPE_CHECKING:
-    from demi.core.moved import forwarder
-
-    __getattr__ = forwarder(__name__)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import errno
 import struct
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from demi.interpose.processes.kernel.node import SHORT, ProcessNode
 from demi.interpose.processes.kernel.process import Thread
@@ -435,9 +435,3 @@ HANDLERS: dict[str, Handler] = {
     "rseq": rseq,
     "getrandom": getrandom,
 }
-
-
-if not TYPE_CHECKING:
-    from demi.core.moved import forwarder
-
-    __getattr__ = forwarder(__name__)
