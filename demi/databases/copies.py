@@ -19,7 +19,7 @@ from demi.databases.model import (
     Snapshot,
     statement_name,
 )
-from demi.databases.statements import ANY_TABLE, Statement, guess_sql, parse_sql
+from demi.databases.statements import ANY_TABLE, Statement, parse_sql
 
 Item = TypeVar("Item")
 COPY_PREFIX = "demi_scene_"
@@ -43,8 +43,6 @@ class DatabaseCopy(ABC):
         self.catalog = Catalog()
         self.missing: list[SchemaObject] = []
         """The objects of the original that the copy lacks, each with its problem."""
-        self.guesses_tables = False
-        """Statements are described as they were when an old trace was recorded."""
         self._restored = Snapshot(address)
         self._restored_signatures: Mapping[str, object] = {}
 
@@ -90,7 +88,7 @@ class DatabaseCopy(ABC):
         for entry in self.missing:
             if entry.used_as.lower() in statement.tables | statement.calls:
                 raise SceneError(f"it uses {entry.used_as}, and {describe_missing(entry)}")
-        return guess_sql(sql) if self.guesses_tables else statement
+        return statement
 
     def indirectly_written(self, written: Collection[str]) -> set[str]:
         """Return the tables that writing these may change through triggers and foreign keys."""

@@ -158,7 +158,7 @@ def _parse_statement(text: str) -> Statement:
 
 @lru_cache(maxsize=4096)
 def guess_sql(sql: str) -> Statement:
-    """Describe a statement by its keywords alone, as the first race traces did. They replay by this."""
+    """Describe a statement by its keywords alone, which is much faster than parsing it."""
     text = _without_values(sql)
     verb = _first_word(text)
     if plain := _describe_control(verb, text):

@@ -1,8 +1,8 @@
 """Check strictly whether some sequential order gives every response of a concurrent run.
 
-This checker serves recorded histories, `demi.Serial()` on targets other than web applications, and traces
-that were recorded before verdicts had grades (see `grading.py`). The idea is that of Line-Up (Burckhardt,
-Dern, Musuvathi and Tan, PLDI 2010): a program's sequential runs are its specification.
+This checker serves recorded histories; races of web applications are graded by `racing/grading.py`. The idea
+is that of Line-Up (Burckhardt, Dern, Musuvathi and Tan, PLDI 2010): a program's sequential runs are its
+specification.
 
 These differences are allowed:
 
@@ -21,7 +21,6 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from itertools import combinations
 
-from demi.core.invariant import Detail
 from demi.history.serial import (
     BACK_TO_BACK,
     OTHERS,
@@ -103,11 +102,6 @@ class SerialChecker:
             if is_error(result) and not any(is_error(run.at_once[index]) for run in serial):
                 return ERROR
         return STATE if any(mismatch.in_state for mismatch in why) else ANSWERS
-
-    def verdict(self, scenario: Scenario, seen: ServiceRun) -> Detail | None:
-        """Check a concurrent run, and return a violation's `Detail` if no sequential order explains it."""
-        found = self.explain(scenario, seen)
-        return None if found is None else Detail((), found.text, found.key, rows=tuple(found.rows))
 
     def serial(self, scenario: Scenario, order: tuple[int, ...], variant: int) -> ServiceRun:
         """Return the sequential run of a scenario in a given order, running it only on first use."""

@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
 from demi.core.invariant import as_columns
-from demi.history.report_rows import CONCURRENT, SETUP
 from demi.history.serial import (
     TABLE,
     HttpResult,
@@ -157,27 +155,3 @@ def _differing_parts(part: object, other: object) -> object:
             return _differing_parts(new[0], old[0])
         return new or part
     return part
-
-
-def refused_since(rows: Sequence[tuple[str, str, str]], run: ServiceRun) -> str:
-    """Describe a request that succeeded in an earlier run's report `rows` but is now rejected, or
-    return "".
-    """
-    for part, label, answers in (("first", SETUP, run.first), ("at once", CONCURRENT, run.at_once)):
-        before = [told.partition(" ")[0] for word, _, told in rows if word in (part, label)]
-        now = [answer for answer in answers if answer is not None and not answer.is_job]
-        taken = [status for status in before if status.isdecimal() and int(status) < REFUSED]
-        if not taken or not now:
-            continue
-        refused = [answer for answer in now if answer.status >= REFUSED]
-        if len(refused) > len(now) - (len(taken) if part == "first" else 1):
-            first_refused = refused[0]
-            asked = first_refused.asked or first_refused.operation
-            return (
-                f"{asked[:200]} now gets status {first_refused.status}, "
-                f"but it got {taken[0]} when it was recorded"
-            )
-    return ""
-
-
-REFUSED = 400  # the least status that says so

@@ -46,7 +46,7 @@ class Browser:
     _query: str = ""
     _cookies: dict[str, str] = field(default_factory=dict)
     _keeps_cookies: bool = False
-    """In older traces, which have no pages, a response's cookies replace all earlier ones."""
+    """Until a login or a page, a response's cookies replace all earlier ones."""
     _csrf_token: str = ""
     _location: str = "/"
     _links: list[str] = field(default_factory=list)
@@ -88,15 +88,11 @@ class Browser:
         """Store the cookies, access and CSRF tokens, links and forms of a response for this user's later
         requests.
         """
-        login = request.get("login")
-        self._keeps_cookies |= (
-            isinstance(login, Mapping) or "page" in request or "submit" in request
-        )
+        login = _read_login(request)
+        self._keeps_cookies |= login is not None or "page" in request or "submit" in request
         if "set-cookie" in headers:
             self._set_cookies(headers["set-cookie"].split("\n"))
-        if login is True and (token := _older_token(content)):
-            self._headers["authorization"] = f"Bearer {token}"
-        elif isinstance(login, Mapping) and login and (token := find_token(content, headers)):
+        if login and (token := find_token(content, headers)):
             self._set_token(login, token)
         if not self._keeps_cookies:
             return
@@ -228,6 +224,14 @@ def _path_of(base: str, location: str) -> str:
         return base
 
 
+def _read_login(request: ServiceRequest) -> Mapping[str, str] | None:
+    """Return where the token of a login request is to be sent, or None for any other request."""
+    login = request.get("login")
+    if login is True:  # This migrates the inputs of release 0.2.0, which knew only bearer tokens.
+        return {"in": "header", "name": "authorization", "prefix": "Bearer "}
+    return login if isinstance(login, Mapping) else None
+
+
 def find_token(content: object, headers: Mapping[str, str]) -> str:
     """Return the access token in the response to a login, or ""."""
     for name in ("authorization", "x-auth-token", "access-token"):
@@ -239,19 +243,17 @@ def find_token(content: object, headers: Mapping[str, str]) -> str:
             if isinstance(value, str) and value and _TOKEN_FIELD.fullmatch(name):
                 return value.removeprefix("Bearer ")
         level = [value for entry in level for value in entry.values()]
-    return _older_token(content)
+    return _guess_token(content)
 
 
-def _older_token(content: object) -> str:
-    """Return the access token in a login response, or "", by the legacy rule that replays of traces with
-    `"login": true` need.
-    """
+def _guess_token(content: object) -> str:
+    """Return a body that is itself a token, or a field with "token" anywhere in its name, or ""."""
     if isinstance(content, str):
         return content if re.fullmatch(r"[\w.~+/=-]{16,}", content) else ""
     for name, value in content.items() if isinstance(content, dict) else ():
         if isinstance(value, str) and "token" in name.lower():
             if "type" not in name and "refresh" not in name:
                 return value
-        elif isinstance(value, dict) and (token := _older_token(value)):
+        elif isinstance(value, dict) and (token := _guess_token(value)):
             return token
     return ""

@@ -143,7 +143,7 @@ def _encode_body(request: ServiceRequest) -> tuple[str, bytes]:
     encoding = request.get("form") or "application/json"
     if encoding in (MULTIPART, "multipart"):
         files = request.get("files", ())
-        if encoding == "multipart":  # recordings and older traces have one part per field
+        if encoding == "multipart":  # recordings have one part per field
             body = {
                 name: value[:1] if name in files and isinstance(value, list) else [value]
                 for name, value in body.items()

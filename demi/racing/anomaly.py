@@ -148,8 +148,8 @@ class Anomaly:
         """A fingerprint made of the kind of difference and the concurrent operations, as in `wrong state:
         buy + refund`.
 
-        Released versions use this as the fingerprint of a failure, so stored findings and the `--expect`
-        options of users contain it.
+        This is the fingerprint of a failure, so stored findings and the `--expect` options of users
+        contain it.
         """
         grades = {entry.grade for entry in self.differences if entry.request is not None}
         has_responses = bool(grades) or any(entry.shows_in_responses for entry in self.differences)

@@ -64,26 +64,23 @@ class _StaleWrite:
         return {*map(_function_of, self.statement.frames[: -len(self.frames)])}
 
 
-def find_causes(anomaly: Anomaly, separately: bool = True) -> list[Cause]:
-    """Return the causes of an anomaly, the worst first. There is always at least one.
-
-    Without `separately` there is just one, which is named by the innermost frame, as older traces have it.
-    """
+def find_causes(anomaly: Anomaly) -> list[Cause]:
+    """Return the causes of an anomaly, the worst first. There is always at least one."""
     statements = anomaly.seen.statements
     has_sources = any(entry.frames for entry in statements) or any(
         error.frames for error in anomaly.seen.errors.values()
     )
-    if anomaly.grade is Grade.ERROR and anomaly.seen.errors and (has_sources or not separately):
-        return [_name_error(anomaly, separately)]
+    if anomaly.grade is Grade.ERROR and anomaly.seen.errors and has_sources:
+        return [_name_error(anomaly)]
     if anomaly.grade <= Grade.ERROR or anomaly.differences[0].part.startswith(MEMORY):
         return [_cause(f"{anomaly.title}: {anomaly.differences[0].part}", anomaly)]
-    if separately and not anomaly.is_accepted and len(parts := _split(anomaly)) > 1:
+    if not anomaly.is_accepted and len(parts := _split(anomaly)) > 1:
         causes = [_name_write(replace(anomaly, differences=own), write) for write, own in parts]
         return sorted(causes, key=lambda cause: -cause.anomaly.grade)
     tables = _racing_tables(statements, anomaly.differences)
-    if write := next(_stale_writes(statements, tables, separately), None):
+    if write := next(_stale_writes(statements, tables), None):
         return [_name_write(anomaly, write)]
-    return [_cause(_name_by_all_writes(anomaly, separately), anomaly)]
+    return [_cause(_name_by_all_writes(anomaly), anomaly)]
 
 
 def _split(anomaly: Anomaly) -> list[tuple[_StaleWrite, tuple[Difference, ...]]]:
@@ -94,7 +91,7 @@ def _split(anomaly: Anomaly) -> list[tuple[_StaleWrite, tuple[Difference, ...]]]
     """
     statements = anomaly.seen.statements
     parts = list[tuple[_StaleWrite, tuple[Difference, ...]]]()
-    stale = [*_stale_writes(statements, _shared_tables(statements), skips_wrappers=True)]
+    stale = [*_stale_writes(statements, _shared_tables(statements))]
     left = list(anomaly.differences)
     while stale and (serious := [entry for entry in left if entry.grade > Grade.ERROR]):
         wrong = {difference.table for difference in serious}
@@ -135,7 +132,7 @@ def _name_write(anomaly: Anomaly, write: _StaleWrite) -> Cause:
     return cause
 
 
-def _name_by_all_writes(anomaly: Anomaly, skips_wrappers: bool) -> str:
+def _name_by_all_writes(anomaly: Anomaly) -> str:
     """Return the headline of a race without a stale write: its writing lines, or else its operations."""
     statements = anomaly.seen.statements
     worst = anomaly.differences[0]
@@ -143,7 +140,7 @@ def _name_by_all_writes(anomaly: Anomaly, skips_wrappers: bool) -> str:
     read = _read_tables(statements)
     wrong = shared & {difference.table for difference in anomaly.differences}
     tables = (wrong & read) or (wrong | (shared & read)) or shared
-    wrappers = _shared_lines(statements) if skips_wrappers else set()
+    wrappers = _shared_lines(statements)
     sources = {
         (_responsible_frames(entry, entry) if entry.frames[0] in wrappers else entry.frames)[0]
         for entry in statements
@@ -153,7 +150,7 @@ def _name_by_all_writes(anomaly: Anomaly, skips_wrappers: bool) -> str:
     return f"{anomaly.title}: {worst.subject + ' in ' if worst.request is None else ''}{where}"
 
 
-def _name_error(anomaly: Anomaly, skips_wrappers: bool) -> Cause:
+def _name_error(anomaly: Anomaly) -> Cause:
     """Name an error by its exception and line, so that it is one finding under all operations."""
     statements = anomaly.seen.statements
     errors = anomaly.seen.errors
@@ -164,9 +161,7 @@ def _name_error(anomaly: Anomaly, skips_wrappers: bool) -> Cause:
     }
     if DATABASE_LOCKED in error.text:
         return _cause(f"{anomaly.title}: {DATABASE_LOCKED}", anomaly, sorted(tables))
-    frames = (
-        _error_frames(error, last.get(position), statements) if skips_wrappers else error.frames
-    )
+    frames = _error_frames(error, last.get(position), statements)
     place = name_frames(frames[:1]) if frames else "a library"
     wrappers = {*map(_function_of, error.frames[: -len(frames)])}
     headline = f"{anomaly.title}: {error.text.partition(':')[0]} in {place}"
@@ -227,7 +222,7 @@ def _racing_tables(statements: Sequence[Statement], differences: Sequence[Differ
 
 
 def _stale_writes(
-    statements: Sequence[Statement], tables: Collection[str], skips_wrappers: bool
+    statements: Sequence[Statement], tables: Collection[str]
 ) -> Iterator[_StaleWrite]:
     """Yield each request's first write of a table if it is stale, those of the preempted request first."""
     found = []
@@ -249,7 +244,7 @@ def _stale_writes(
         ]
         is_overtaken = any(request != write.request and name == table for request, name in written)
         if reads and is_overtaken and write.frames:
-            frames = _responsible_frames(write, reads[-1]) if skips_wrappers else write.frames
+            frames = _responsible_frames(write, reads[-1])
             found.append(_StaleWrite(write, frames))
     last = found[-1].statement.request if found else None
     yield from sorted(found, key=lambda write: write.statement.request != last)

@@ -1,4 +1,4 @@
-"""Turn a concurrent run of any backend into findings, under today's rules or those of an older trace."""
+"""Turn a concurrent run of any backend into findings."""
 
 from __future__ import annotations
 
@@ -9,14 +9,12 @@ from dataclasses import dataclass, replace
 from demi.core.invariant import Behaviour, Detail, Severity
 from demi.history.report_rows import ALSO, Row
 from demi.history.serial import OTHERS, TABLE, Order, Scenario, SerialRun, ServiceRun
-from demi.history.serial_checker import SerialChecker
 from demi.racing.accepted import AcceptedList, places_in
 from demi.racing.anomaly import Anomaly, Grade
 from demi.racing.cause import DATABASE_LOCKED, Cause, find_causes
-from demi.racing.excuses import excuses_under
+from demi.racing.excuses import EXCUSES, EXCUSES_IN_TESTS
 from demi.racing.grading import GradedChecker
 from demi.racing.report import describe_cause, describe_generated_requests
-from demi.racing.rules import COMMON_RULES, GRADED_RULES, REFUSAL_RULES
 
 INVARIANT = "Serial"
 
@@ -54,6 +52,7 @@ class CapturedRequests:
     """How the findings in a project's tests differ from those for generated requests.
 
     Their fingerprint names the racing line, since a test's race is the same under all operations.
+    They are also graded with `counts_refusals` and `EXCUSES_IN_TESTS`.
     """
 
     names: tuple[str, ...]
@@ -71,8 +70,7 @@ class RaceChecker:
 
     Args:
         run: Makes sequential runs; None if `recorded` contains them.
-        rules: The version of the rules; see `rules.py`.
-        accepted: The project's accepted anomalies, which the first version of the rules ignores.
+        accepted: The project's accepted anomalies.
         recorded: What `evidence` returned for an earlier checker.
         seeded: Whether the backend gives each request the same random stream in every run.
         captured: Given if the requests come from tests.
@@ -81,7 +79,6 @@ class RaceChecker:
     def __init__(
         self,
         run: SerialRun | None,
-        rules: int,
         accepted: AcceptedList,
         recorded: Mapping[str, object] | None = None,
         *,
@@ -89,7 +86,6 @@ class RaceChecker:
         captured: CapturedRequests | None = None,
     ) -> None:
         self.run = run
-        self.rules = rules
         self._accepted = accepted
         self._captured = captured
         self.notify: Callable[[str], None] = lambda text: None
@@ -105,11 +101,11 @@ class RaceChecker:
                 accepts=accepted.accepts,
                 seeded=seeded,
                 back_to_back=captured is None,
-                rules=rules,
-                excuses=excuses_under(rules, in_tests=captured is not None),
+                counts_refusals=captured is not None,
+                excuses=EXCUSES if captured is None else EXCUSES_IN_TESTS,
             )
 
-        self._checker = graded(run) if rules >= GRADED_RULES else SerialChecker(run, recorded)
+        self._checker = graded(run)
         self._screen: GradedChecker | None = None
         if captured is not None and run is not None:
             # A run of a test is costly, and one repetition usually shows which values are generated.
@@ -119,9 +115,6 @@ class RaceChecker:
 
     def findings(self, scenario: Scenario, seen: ServiceRun) -> list[Finding]:
         """Return a finding for each defect that a run shows. May raise SequentialRunNotRecorded."""
-        if isinstance(self._checker, SerialChecker):
-            detail = self._checker.verdict(scenario, seen)
-            return [Finding(scenario, detail)] if detail else []
         inferred = seen.statements if seen.is_inferred else ()
         seen = replace(seen, statements=()) if inferred else seen
         anomaly = (self._screen or self._checker).check(scenario, seen)
@@ -137,7 +130,7 @@ class RaceChecker:
         if anomaly is None:
             return []
         anomaly = anomaly.with_statements(inferred) if inferred else anomaly
-        causes = find_causes(anomaly, separately=self.rules >= COMMON_RULES)
+        causes = find_causes(anomaly)
         return [self._describe(cause, anomaly, causes) for cause in causes]
 
     def verdict(self, scenario: Scenario, seen: ServiceRun, headline: str = "") -> Detail | None:
@@ -168,8 +161,8 @@ class RaceChecker:
         if cause.headline.endswith(DATABASE_LOCKED) and not anomaly.is_accepted:
             anomaly = self._for_all_operations(anomaly)
             advice = self._accepted.advice_on(anomaly)
-            # An entry for all operations would hide every later race inside a transaction.
-            if self.rules < REFUSAL_RULES:
+            # In tests the entry keeps its operations, or it would hide every later race in a transaction.
+            if captured is None:
                 advice = re.sub(r"(?m)^operations = .*\n", "", advice)
         severity = Severity.NOTE if anomaly.grade is Grade.NOTE else Severity.FAILURE
         by_operations = captured is None and anomaly.grade > Grade.NOTE
@@ -182,10 +175,7 @@ class RaceChecker:
             grade = f"{grade}: {exception.rpartition('.')[2]}"
         text = anomaly.text
         is_lock_ignored = bool(
-            self.rules >= REFUSAL_RULES
-            and cause.headline.endswith(DATABASE_LOCKED)
-            and captured
-            and captured.asks_row_locks()
+            cause.headline.endswith(DATABASE_LOCKED) and captured and captured.asks_row_locks()
         )
         if is_lock_ignored:
             severity = Severity.NOTE

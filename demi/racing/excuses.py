@@ -13,7 +13,6 @@ from dataclasses import dataclass, replace
 
 from demi.history.serial import LOG_FILES, MEMORY
 from demi.racing.anomaly import Difference, Grade
-from demi.racing.rules import COMMON_RULES, REFUSAL_RULES
 
 DURATION_FIELD = re.compile(r"elapsed|latency|^took|duration_[mu]s|(response|process\w*)_time")
 BOOKKEEPING_VARIABLE = re.compile(
@@ -157,15 +156,8 @@ EXCUSES = (
 LOGOUT = Excuse(
     "logout", "whoever is logged out twice is logged out all the same", _is_double_logout
 )
-
-
-def excuses_under(rules: int, in_tests: bool = False) -> Sequence[Excuse]:
-    """Return the excuses of a version of the rules. Earlier ones differed under `pytest --demi-races`."""
-    if rules >= REFUSAL_RULES:
-        return (*EXCUSES, LOGOUT)
-    if rules >= COMMON_RULES:
-        return EXCUSES
-    return (DELETION, replace(HISTORY, applies=_has_history_name)) if in_tests else (DELETION,)
+EXCUSES_IN_TESTS = (*EXCUSES, LOGOUT)
+"""The excuses for the requests of a project's tests. Generated requests have only `EXCUSES`."""
 
 
 def find_excuse(

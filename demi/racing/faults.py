@@ -25,7 +25,6 @@ from demi.racing.cost import Cost, cost_of_name
 from demi.racing.excuses import EXCUSES, Evidence, find_excuse
 from demi.racing.grading import describe_state
 from demi.racing.outcomes import ScenarioRuns, state_names
-from demi.racing.rules import COMMON_RULES
 
 LOST_RESPONSES_MAX = 3
 CRASHES_MAX = 5
@@ -237,7 +236,7 @@ class FaultChecker:
         self._scenario = Scenario((), ({"operation": operation},) * 2)
         # One repetition shows which values are generated.
         self._cache = SequentialRuns(lambda _, order, n: run(order, min(n, OTHERS[0])).state)
-        self._runs = ScenarioRuns(self._cache, self._scenario, False, COMMON_RULES)
+        self._runs = ScenarioRuns(self._cache, self._scenario, seeded=False)
 
     def differences(self, state: ServiceRun, order: Order) -> list[Difference]:
         """Return how the tables of a run differ from those after some requests without a fault."""

@@ -48,7 +48,6 @@ from demi.racing.outcomes import (
     response_name,
     state_names,
 )
-from demi.racing.rules import COMMON_RULES, REFUSAL_RULES
 from demi.racing.signed_values import signed_text
 
 Acceptance = Callable[[Difference, Sequence[str]], bool]
@@ -72,7 +71,8 @@ class GradedChecker:
         accepts: The user's accepted anomalies.
         seeded: Whether the backend gives each request the same random stream in every run.
         back_to_back: Whether the backend can make the variant `BACK_TO_BACK`.
-        rules: The version of the rules.
+        counts_refusals: Whether a refusal that always changes something, such as a count of wrong PINs,
+            must do so in a race too.
         excuses: The rules that lower a difference to a note.
     """
 
@@ -84,10 +84,10 @@ class GradedChecker:
         accepts: Acceptance = lambda difference, operations: False,
         seeded: bool = False,
         back_to_back: bool = True,
-        rules: int = COMMON_RULES,
+        counts_refusals: bool = False,
         excuses: Sequence[Excuse] = EXCUSES,
     ) -> None:
-        self._rules = rules
+        self._counts_refusals = counts_refusals
         self._excuses = excuses
         self.runs = SequentialRuns(run, recorded)
         self.unsteady: set[str] = set()
@@ -108,10 +108,14 @@ class GradedChecker:
             return None
         if self._latest is None or self._latest.scenario != scenario:
             self.runs.trim()
-            self._latest = ScenarioRuns(self.runs, scenario, self._seeded, self._rules)
+            self._latest = ScenarioRuns(self.runs, scenario, self._seeded)
         try:
             grader = _RunGrader(
-                self._latest, self.runs.share_rows(seen), self._accepts, self._excuses, self._rules
+                self._latest,
+                self.runs.share_rows(seen),
+                self._accepts,
+                self._excuses,
+                self._counts_refusals,
             )
             return grader.grade(self._variants)
         except UnsteadyScenario:
@@ -138,7 +142,7 @@ class _RunGrader:
         seen: ServiceRun,
         accepts: Acceptance,
         excuses: Sequence[Excuse],
-        rules: int,
+        counts_refusals: bool,
     ) -> None:
         """Prepare to compare the concurrent run `seen` with the sequential `runs`. `accepts` says which
         differences the user has accepted.
@@ -148,7 +152,7 @@ class _RunGrader:
         self._seen = seen
         self._accepts = accepts
         self._excuses = excuses
-        self._rules = rules
+        self._counts_refusals = counts_refusals
         self._results = {index: result for index, result in enumerate(seen.at_once) if result}
         self._operations = [request["operation"] for request in runs.scenario.at_once]
         self._all_orders = [*permutations(self._results)]
@@ -219,7 +223,7 @@ class _RunGrader:
         """
         result = self._results[position]
         if not result.succeeded:
-            return not (self._rules >= REFUSAL_RULES and self._is_counted_refusal(position))
+            return not (self._counts_refusals and self._is_counted_refusal(position))
         is_page = result.status >= 300 or isinstance(result.body, str)
         if is_page and self._seen.statements and not self._executed_write(position):
             return True  # a form that refuses often looks the same as one that succeeds

@@ -20,7 +20,6 @@ from demi.history.serial_runs import SequentialRuns
 from demi.racing.comparison import Allowances, Comparison, collect_ids
 from demi.racing.excuses import is_bookkeeping_variable
 from demi.racing.generated import GeneratedValues, learn_generated
-from demi.racing.rules import COMMON_RULES
 
 UNKNOWN_CLOCK_TOLERANCE_SECONDS = 3600.0
 UNSEEDED_TOLERANCE_SECONDS = 120.0
@@ -52,9 +51,8 @@ def state_names(*runs: ServiceRun) -> list[str]:
 class ScenarioRuns:
     """The sequential runs of one scenario, and what they show about generated values."""
 
-    def __init__(self, runs: SequentialRuns, scenario: Scenario, seeded: bool, rules: int) -> None:
+    def __init__(self, runs: SequentialRuns, scenario: Scenario, seeded: bool) -> None:
         """Prepare for a scenario; if `seeded`, a request has the same random stream in every run."""
-        self._hides_durations = rules < COMMON_RULES
         self.scenario = scenario
         self._runs = runs
         self._seeded = seeded
@@ -76,9 +74,7 @@ class ScenarioRuns:
         """Compare two runs, allowing only for the clock. This needs no further runs."""
         first, second = self._documents(seen, expected)
         tolerance = self._tolerance(seen, expected)
-        return Comparison(
-            first, second, Allowances(tolerance=tolerance, any_duration=self._hides_durations)
-        )
+        return Comparison(first, second, Allowances(tolerance=tolerance))
 
     def compare(
         self, seen: ServiceRun, expected: ServiceRun, *orders: Order, any_duration: bool = False
@@ -100,7 +96,7 @@ class ScenarioRuns:
             seen.references,
             self._tolerance(seen, expected),
             self._seeded,
-            any_duration or self._hides_durations,
+            any_duration,
         )
         return Comparison(first, second, allowances)
 

@@ -7,14 +7,14 @@ schedule fails says something only if the requests still do what they did.
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 from dataclasses import replace
 from itertools import permutations
 
 from demi.core.invariant import Detail, Violation
 from demi.fuzzer.driver import RecheckResult
 from demi.history.report_rows import CONCURRENT, RACE, RESULT, SETUP
-from demi.history.serial import PLAIN, HttpResult, Scenario
-from demi.history.serial_report import refused_since
+from demi.history.serial import PLAIN, HttpResult, Scenario, ServiceRun
 from demi.racing.checker import (
     INVARIANT,
     RaceChecker,
@@ -23,8 +23,10 @@ from demi.racing.checker import (
     judge_recorded,
 )
 from demi.racing.confirm import confirm
-from demi.racing.rules import GRADED_RULES
 from demi.racing.search import RaceBackend, RaceSearch
+
+REFUSED = 400
+"""The least status that says that a request was not carried out."""
 
 
 def recheck(backend: RaceBackend, scenario: Scenario, recorded: Detail) -> RecheckResult:
@@ -54,10 +56,10 @@ def why_not_exercised(checker: RaceChecker, scenario: Scenario, recorded: Detail
         return describe_unsteady(request["operation"] for request in scenario.at_once).rstrip(".")
     positions = range(len(scenario.at_once))
     runs = [checker.serial(scenario, order, PLAIN) for order in permutations(positions)]
-    setup = [row for row in recorded.rows if row[0] == SETUP or checker.rules < GRADED_RULES]
-    if all(reasons := [refused_since(setup, run) for run in runs]):
+    setup = _read_answers(recorded, SETUP)
+    if all(reasons := [_describe_refused_setup(setup, run) for run in runs]):
         return reasons[0]
-    before = [answer for label, _, answer in recorded.rows if label == CONCURRENT]
+    before = _read_answers(recorded, CONCURRENT)
     for position, answer in zip(positions, before, strict=False):
         results = [result for run in runs if (result := run.at_once[position]) is not None]
         status = re.match(r"[123]\d\d\b", answer)
@@ -71,6 +73,24 @@ def why_not_exercised(checker: RaceChecker, scenario: Scenario, recorded: Detail
         if all(_state(run.then) == _state(untouched.then) for run in runs):
             return "its requests no longer change anything"
     return ""
+
+
+def _read_answers(recorded: Detail, label: str) -> list[str]:
+    """Return the responses that a stored finding lists under a label, each beginning with its status."""
+    labels = {"first": SETUP, "at once": CONCURRENT}  # This migrates the findings of release 0.2.0.
+    return [answer for word, _, answer in recorded.rows if labels.get(word, word) == label]
+
+
+def _describe_refused_setup(answers: Sequence[str], run: ServiceRun) -> str:
+    """Describe a refused setup request if fewer succeed now than in the recorded `answers`, or return ""."""
+    statuses = [answer.partition(" ")[0] for answer in answers]
+    successes = [status for status in statuses if status.isdecimal() and int(status) < REFUSED]
+    results = [result for result in run.first if not result.is_job]
+    refused = [result for result in results if result.status >= REFUSED]
+    if not refused or len(results) - len(refused) >= len(successes):
+        return ""
+    request = (refused[0].asked or refused[0].operation)[:200]
+    return f"{request} now gets status {refused[0].status}, but it got {successes[0]} when it was recorded"
 
 
 def _is_like(result: HttpResult, status: int) -> bool:

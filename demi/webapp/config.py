@@ -2,8 +2,6 @@
 
 from collections.abc import Mapping
 
-from demi.racing.rules import COMMON_RULES, STRICT_RULES
-
 API = "api"
 """The node of the application."""
 CLIENTS = ("c1", "c2", "c3")
@@ -14,7 +12,15 @@ THEN = "then"
 """The parts of a scenario, as the inputs of stored traces name them."""
 FAULT = "fault"
 """The key of a request that names what is done to it; see `faults.py`."""
-SETTINGS = {"login": "", "skip": "", "api": "", "setup": "", "rules": COMMON_RULES}
+RULES = "rules"
+"""The setting in which a trace states the version of the rules by which its race was run and graded."""
+GENERATED_REQUEST_RULES = 3
+TEST_REQUEST_RULES = 4
+"""Today's versions, for generated requests and for those of a project's tests. No code branches on them.
+
+Give one of them the next unused number with each change that can make a recorded race replay differently.
+"""
+SETTINGS = {"login": "", "skip": "", "api": "", "setup": "", RULES: GENERATED_REQUEST_RULES}
 """The settings of every web target, with their defaults."""
 WITH = "with"
 WORKER = "worker"
@@ -23,10 +29,11 @@ ENV = "env"
 OPTIONAL_SETTINGS = ("header", "host", WITH, WORKER, ENV)
 """Further settings. A configuration has them only if the user gave them."""
 
-RULES = "rules"
-"""The setting that says by which rules a run is executed and checked, so that old traces replay."""
-SINCE = {RULES: STRICT_RULES, SETUP: ""}
-"""The values of the settings that older traces lack."""
+UNGRADED = "ungraded runs"
+"""A key of a configuration that is no setting: the application runs without a `GradedRun`, so its requests
+draw from one random stream, and no outside service is stubbed."""
+SINCE = {RULES: 1, SETUP: ""}
+"""What a trace means that lacks one of these settings."""
 
 
 def lines_of_setting(config: Mapping[str, object], name: str) -> tuple[str, ...]:

@@ -49,15 +49,12 @@ def outgoing_results(messages: Mapping[str, Sequence[object]]) -> list[HttpResul
     return [HttpResult(OUTGOING + name, 200, [*messages[name]]) for name in sorted(messages)]
 
 
-def file_results(files: Mapping[str, bytes], with_logs: bool = True) -> list[HttpResult]:
-    """Return the files that a run has written as one piece of state, and its logs and locks as another.
-
-    Older traces were graded without the second.
-    """
+def file_results(files: Mapping[str, bytes]) -> list[HttpResult]:
+    """Return the files that a run has written as one piece of state, and its logs and locks as another."""
     parts: dict[str, list[object]] = {FILES: [], LOG_FILES: []}
     for path in sorted(files):
         is_log = path.endswith(_BOOKKEEPING) or ".log." in path
-        if not path.endswith(".pyc") and (with_logs or not is_log):
+        if not path.endswith(".pyc"):
             parts[LOG_FILES if is_log else FILES].append(
                 {"path": path, "content": _file_content(files[path])}
             )

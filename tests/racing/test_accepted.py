@@ -8,7 +8,6 @@ from demi.core.errors import UsageError
 from demi.core.invariant import Severity
 from demi.racing.accepted import format_entry
 from demi.racing.checker import RaceChecker
-from demi.racing.rules import COMMON_RULES
 from demi.webapp.accepted import load_accepted
 from racing.test_grading import Service, commit_and_refresh, lost_update, optimistic
 
@@ -27,7 +26,6 @@ def load(tmp_path, monkeypatch):
 def details_of(service, accepted):
     checker = RaceChecker(
         lambda scenario, order, variant: service.run(order, (), variant),
-        COMMON_RULES,
         accepted,
         seeded=True,
     )

@@ -11,8 +11,7 @@ import pytest
 
 from demi.history.serial import HttpResult, Statement
 from demi.racing.anomaly import Difference, Grade
-from demi.racing.excuses import EXCUSES, Evidence, excuses_under, find_excuse
-from demi.racing.rules import COMMON_RULES, GRADED_RULES, REFUSAL_RULES
+from demi.racing.excuses import EXCUSES, EXCUSES_IN_TESTS, Evidence, find_excuse
 from demi.racing.signed_values import signed_payload
 
 from .test_grading import Service, once, optimistic
@@ -141,14 +140,6 @@ def test_an_excused_table_does_not_excuse_another_one():
     assert (worst.grade, worst.places[0]) == (Grade.STATE, "table main.n")
 
 
-def test_older_traces_keep_their_rules():
-    old = {"rules": GRADED_RULES, "excuses": excuses_under(GRADED_RULES)}
-    assert Observed(books_time).anomalies(**old) == []
-    assert CASES["session"][0].anomalies(**old)[0].grade is Grade.STATE
-    in_tests = excuses_under(GRADED_RULES, in_tests=True)
-    assert CASES["history"][1].anomalies(excuses=in_tests)[0].grade is Grade.NOTE
-
-
 def encode(data, compress=False):
     text = json.dumps(data).encode()
     encoded = base64.urlsafe_b64encode(zlib.compress(text) if compress else text)
@@ -183,16 +174,16 @@ def test_signed_values_are_compared_by_their_payload():
 
 
 @pytest.mark.parametrize(
-    ("operation", "grade", "rules", "is_excused"),
+    ("operation", "grade", "excuses", "is_excused"),
     [
-        ("POST /auth/token/logout/", Grade.SUCCESSES, REFUSAL_RULES, True),
-        ("POST /users/sign_out", Grade.SUCCESSES, REFUSAL_RULES, True),
-        ("POST /logout", Grade.STATE, REFUSAL_RULES, False),
-        ("POST /catalog-outlet", Grade.SUCCESSES, REFUSAL_RULES, False),
-        ("POST /logout", Grade.SUCCESSES, COMMON_RULES, False),
+        ("POST /auth/token/logout/", Grade.SUCCESSES, EXCUSES_IN_TESTS, True),
+        ("POST /users/sign_out", Grade.SUCCESSES, EXCUSES_IN_TESTS, True),
+        ("POST /logout", Grade.STATE, EXCUSES_IN_TESTS, False),
+        ("POST /catalog-outlet", Grade.SUCCESSES, EXCUSES_IN_TESTS, False),
+        ("POST /logout", Grade.SUCCESSES, EXCUSES, False),
     ],
 )
-def test_only_the_status_of_a_double_logout_is_excused(operation, grade, rules, is_excused):
+def test_only_the_status_of_a_double_logout_is_excused(operation, grade, excuses, is_excused):
     difference = Difference(grade, f"status of {operation}", "", request=1)
-    excuse = find_excuse(difference, Evidence([operation] * 2, False, None), excuses_under(rules))
+    excuse = find_excuse(difference, Evidence([operation] * 2, False, None), excuses)
     assert (excuse is not None) == is_excused

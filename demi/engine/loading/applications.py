@@ -167,17 +167,14 @@ def _load_confined(
     """Build the in-process target of the web application at `place`, or return a `Restart` if it needs
     real processes or database servers instead.
     """
-    from demi.racing.rules import GRADED_RULES
-    from demi.webapp.config import RULES
     from demi.webapp.inprocess.discovery import inspect_app
     from demi.webapp.inprocess.target import target_of
     from demi.webapp.multiprocess.fallback import explain_fallback
 
     may_restart = recorded is None
-    is_current = recorded is None or recorded.config.get(RULES, 1) >= GRADED_RULES
     with guarded_import(spec):
         try:
-            info = inspect_app(place, may_import_once=is_current)
+            info = inspect_app(place, may_import_once=True)
             if info is None:
                 return Restart(_NO_APPLICATION)
             servers = tuple(sorted({*filter(None, map(server_kind_named, info.servers))}))

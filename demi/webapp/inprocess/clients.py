@@ -268,10 +268,10 @@ def observed_run(view: View) -> tuple[Scenario, ServiceRun] | None:
     return observed
 
 
-def serial_invariant(backend: SerialRun, rules: int) -> Serial:
+def serial_invariant(backend: SerialRun) -> Serial:
     """Return the invariant that checks an in-process application against its sequential runs."""
     accepted = load_accepted(Path.cwd())
-    checker = RetryChecker(backend, rules, accepted, seeded=True)
+    checker = RetryChecker(backend, accepted, seeded=True)
     checker.accepted = accepted
 
     def observe(view: View) -> tuple[Scenario, ServiceRun] | None:

@@ -19,7 +19,6 @@ from demi.interpose.asyncio.host import HOST, Host
 from demi.interpose.asyncio.outside import OutsidePeer
 from demi.interpose.asyncio.request_scope import REQUEST_HEADER, request_label
 from demi.racing.faults import Fault
-from demi.racing.rules import COMMON_RULES
 from demi.webapp.config import AT_ONCE
 from demi.webapp.exceptions import raised_as
 from demi.webapp.faults import UNSTEADY_RESTART, with_effects
@@ -50,7 +49,6 @@ class GradedRun:
     stub: FaultyStub
     started: float
     """The virtual time at which the application started."""
-    rules: int
     variant: int = PLAIN
     errors: dict[str, Raised] = field(default_factory=dict)
     """The last exception of each request, by its label."""
@@ -60,17 +58,17 @@ class GradedRun:
         return open_peer(self.stub, host, port, label)
 
 
-def begin_graded_run(api: Host, stubs: Sequence[StubRule], rules: int) -> None:
+def begin_graded_run(api: Host, stubs: Sequence[StubRule]) -> None:
     """Connect the application to a new stub. A restarted application keeps that of its run."""
     run = graded_run(api)
     if run is None:
-        api.loop.outside = GradedRun(api, FaultyStub(stubs), api.seconds(), rules)
+        api.loop.outside = GradedRun(api, FaultyStub(stubs), api.seconds())
     else:
         run.api = api
 
 
 def graded_run(host: Host) -> GradedRun | None:
-    """Return the `GradedRun` of a host's run, or None if the run uses the older, ungraded comparison."""
+    """Return the `GradedRun` of a host's run, or None before the start and in an `UNGRADED` run."""
     outside = host.loop.outside
     return outside if isinstance(outside, GradedRun) else None
 
@@ -79,7 +77,7 @@ def note_exception(error: BaseException) -> None:
     """Remember the exception of the request that is being served, so that it can name a finding."""
     host = HOST.get(None)
     run = None if host is None else graded_run(host)
-    if run is not None and run.rules >= COMMON_RULES:
+    if run is not None:
         run.errors[request_label()] = raised_as(error)
 
 
@@ -122,10 +120,10 @@ def with_state(responses: ServiceRun, host: Host, positions: Sequence[int]) -> S
     if run is None:
         return replace(responses, then=(*responses.then, *state))
     api = run.api
-    variables, too_large = read_variables(api.modules, run.rules >= COMMON_RULES)
+    variables, too_large = read_variables(api.modules)
     state += [HttpResult(MEMORY + name, 200, value) for name, value in variables.items()]
     files = {_relative(path): data for path, data in api.written_files().items()}
-    state += file_results(files, run.rules >= COMMON_RULES)
+    state += file_results(files)
     state += outgoing_results(run.stub.messages)
     host.loop.notices.add(
         *describe_calls(run.stub.default_destinations, run.stub.used_rules),

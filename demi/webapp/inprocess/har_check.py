@@ -17,6 +17,7 @@ from demi.history.serial import Scenario, SerialRun, ServiceRun
 from demi.history.serial_invariant import Serial
 from demi.importers.har import as_asked
 from demi.importers.http_session import WORD, word_at
+from demi.webapp.config import UNGRADED
 from demi.webapp.inprocess.discovery import run_until_quiescent
 
 
@@ -65,8 +66,8 @@ def repeats(target: Target, spec: str) -> SerialRun:
     `spec` is the target's name as the user gave it.
     """
     # A recording's generated ids are recognized because they differ between equal sequential runs.
-    # Under the graded rules they would not, since each request then has a fixed random stream.
-    config = {**target.defaults, **target.since}
+    # In a graded run they would not, since each request then has a fixed random stream.
+    config = {**target.defaults, UNGRADED: True}
     for invariant in target.invariants(config) if target.started is None else ():
         if (
             isinstance(invariant, Serial)

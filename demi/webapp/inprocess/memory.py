@@ -25,14 +25,11 @@ class _TooLargeError(Exception):
     """A variable has more than `VALUES_MAX` values."""
 
 
-def read_variables(
-    modules: Mapping[str, ModuleType], with_bookkeeping: bool = True
-) -> tuple[dict[str, object], list[str]]:
+def read_variables(modules: Mapping[str, ModuleType]) -> tuple[dict[str, object], list[str]]:
     """Return the variables of an application's own modules as JSON data, and the names of the too large.
 
     The attributes of the application's own classes and objects, and of `app.state`, count as variables.
-    Nothing of the application is called, and objects of libraries are left out. Older traces were
-    graded without the variables that are named like caches and locks.
+    Nothing of the application is called, and objects of libraries are left out.
     """
     own = {
         name
@@ -49,7 +46,7 @@ def read_variables(
         for variable in _flatten(name, vars(modules[name]), own, visited, postponed)
     ]
     # These come last, so that data which also has a plain name is not excused by the other one.
-    for prefix, name, value in postponed if with_bookkeeping else ():
+    for prefix, name, value in postponed:
         found += _flatten(prefix, {name: value}, own, visited, None)
     for name, value in found:
         try:
@@ -59,7 +56,7 @@ def read_variables(
         else:
             if data is not _OPAQUE:
                 variables[name] = data
-            if with_bookkeeping and copier.bookkeeping:
+            if copier.bookkeeping:
                 with suppress(_TooLargeError):  # It could have been no more than a note.
                     variables[f"{name} (caches and locks)"] = _Copier(own, True).copy(
                         copier.bookkeeping

@@ -24,11 +24,9 @@ from demi.interpose.asyncio.host import Host
 from demi.interpose.asyncio.serving import serve
 from demi.interpose.asyncio.sqlite import appear
 from demi.interpose.asyncio.world import AsyncioWorld
-from demi.racing.rules import GRADED_RULES
 from demi.webapp.config import (
     API,
     CLIENTS,
-    RULES,
     SETTINGS,
     SETUP,
     SINCE,
@@ -62,10 +60,12 @@ def build_services(
     options: TargetOptions,
     prepare: InputCall | None = None,
     when: Callable[[], float] = lambda: 0.0,
+    *,
+    is_graded: bool = True,
 ) -> TargetBuilder:
     """Return the builder of the application and its clients.
 
-    `when` gives the seconds by which a run begins later.
+    `when` gives the seconds by which a run begins later. Without `is_graded`, a run is `UNGRADED`.
     """
     settings = {**SETTINGS, **options.get("settings", {})}
     stub_rules = load_rules(Path.cwd())
@@ -84,8 +84,8 @@ def build_services(
 
     async def api(host: Host, **config: Any) -> None:
         """Start the application. After a crash that the user has not asked for, it may fail to."""
-        if config[RULES] >= GRADED_RULES:
-            begin_graded_run(host, stub_rules, config[RULES])
+        if is_graded:
+            begin_graded_run(host, stub_rules)
         run = graded_run(host)
         if run is None or run.stub.fault is None:
             return await start(host, config)
@@ -98,7 +98,7 @@ def build_services(
             prepare(look.module(host), given=config)
         if not (look.roots or look.is_imported_once):
             clear_django_memory_caches()
-        if not look.roots and config[RULES] >= GRADED_RULES:
+        if not look.roots:
             look.clear_caches()
         app = await look.load(host)
         await serve(host, prepare_for_serving(app))

@@ -36,9 +36,9 @@ from demi.webapp.config import (
     AT_ONCE,
     CLIENTS,
     OPTIONAL_SETTINGS,
-    RULES,
     SETTINGS,
     SETUP,
+    UNGRADED,
     WITH,
     WORKER,
     lines_of_setting,
@@ -127,12 +127,14 @@ class ApplicationBuilder(TargetBuilder):
         """Return the cached invariant that compares runs with sequential ones, for a configuration."""
         key = self._key(config)
         if key not in self._judges:
-            self._judges[key] = serial_invariant(self._backend(config).serial, config[RULES])
+            self._judges[key] = serial_invariant(self._backend(config).serial)
         return self._judges[key]
 
     def _key(self, config: Config) -> str:
         """Return the cache key of the settings in a configuration that affect the application."""
-        return json.dumps([config.get(name) for name in (*self._settings, *OPTIONAL_SETTINGS)])
+        return json.dumps(
+            [config.get(name) for name in (*self._settings, *OPTIONAL_SETTINGS, UNGRADED)]
+        )
 
     def _calls(self, config: Config, plan: Scenario) -> list[CallSite]:
         """Return the calls of the longest request, after each of which its thread may be preempted."""
@@ -151,7 +153,7 @@ class ApplicationBuilder(TargetBuilder):
         def world(when: Callable[[], float]) -> Any:
             """Build a new world of the application, whose clock starts `when()` seconds late."""
             prepare_process(self._look)
-            builder = self._serve(when)
+            builder = self._serve(when, is_graded=UNGRADED not in config)
             _declare(builder)
             return builder.target.make({name: config[name] for name in self._settings})
 

@@ -117,16 +117,13 @@ class ProcessBackend:
     Args:
         deployment: The application and its servers.
         subject: The world to run it in. The invariants of a recorded run's subject check that run.
-        rules: The version of the rules; see `demi.webapp.config`.
         observer: Sees every event.
     """
 
     def __init__(
-        self, deployment: Deployment, subject: Subject, rules: int, observer: Observer | None = None
+        self, deployment: Deployment, subject: Subject, observer: Observer | None = None
     ) -> None:
-        """Prepare to run a deployment in the world of `subject`, without starting it. `rules` is the
-        version of the rules for comparing runs.
-        """
+        """Prepare to run a deployment in the world of `subject`, without starting it."""
         self.deployment = deployment
         self.subject = subject
         self._observer = observer
@@ -137,7 +134,6 @@ class ProcessBackend:
         """How many events have happened in all starts together."""
         self.steps_at_start = 0
         """The value of `steps` when the latest start was complete."""
-        self._rules = rules
         self._numbers = Counter[str]()
         self._read_stores: Sequence[str] | None = None
         self._saved: dict[str, Any] | None = None
@@ -557,8 +553,7 @@ class ProcessBackend:
             )
             for name, node in self.deployment.databases.items()
         }
-        if self.deployment.has_effects_node:
-            saved[EFFECTS] = EffectRows(partial(self.query_database, looks_into(EFFECTS)), place)
+        saved[EFFECTS] = EffectRows(partial(self.query_database, looks_into(EFFECTS)), place)
         for rows in saved.values():
             rows.keep()
         return saved
@@ -725,14 +720,14 @@ class ProcessBackend:
             self._await_responses(attempts)
             first = len(witness.sent) if crash_after else 0
             witness.request = 1
-            if not attempts[0].result(session, None, self._rules).succeeded:
+            if not attempts[0].result(session, None).succeeded:
                 attempts += self._begin_requests(session, [request], CLIENTS[1:])
                 self._await_responses(attempts)
             self._wait_for_workers(JOB_SECONDS)
             effects, _ = witness.effects(self._stub_calls, first)
         finally:
             self._witness = None
-        results = tuple(attempt.result(session, None, self._rules) for attempt in attempts)
+        results = tuple(attempt.result(session, None) for attempt in attempts)
         then = self._finish(scenario, session)
         run = ServiceRun(
             setup, results, then, clock=(min(started, 0.0), self.world.now + self._skew)
@@ -866,7 +861,7 @@ class ProcessBackend:
         finally:
             self._witness = None
             self._choose_as(Switch())
-        concurrent = (*(request.result(session, None, self._rules) for request in pending), *jobs)
+        concurrent = (*(request.result(session, None) for request in pending), *jobs)
         if not all(result.status for result in concurrent):
             return ServiceRun(setup, concurrent, ())
         run = ServiceRun(setup, concurrent, self._finish(scenario, session))
@@ -930,7 +925,7 @@ class ProcessBackend:
         """Send one request and wait for its response. Raises NoAnswerError if none comes."""
         (pending,) = self._begin_requests(session, [request])
         self._await_responses([pending])
-        return pending.result(session, setup_position, self._rules)
+        return pending.result(session, setup_position)
 
     def _begin_requests(
         self,

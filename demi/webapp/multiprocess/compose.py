@@ -32,7 +32,6 @@ from demi.interpose.processes.assertions import OUTPUT_FILE, OUTPUT_VARIABLE
 from demi.interpose.processes.programs.containers import with_images
 from demi.interpose.processes.programs.program import Server
 from demi.machine.rules import NEWEST, Rules
-from demi.racing.rules import COMMON_RULES
 from demi.servers.compose_config import (
     ComposeService,
     Config,
@@ -54,7 +53,7 @@ from demi.servers.compose_services import (
 from demi.servers.databases import DATABASES
 from demi.servers.images import data_of, image_name, program_in, server_of, source_in
 from demi.servers.toml_targets import TargetFile
-from demi.webapp.config import RULES, SETUP, WORKER, lines_of_setting
+from demi.webapp.config import SETUP, WORKER, lines_of_setting
 from demi.webapp.loading import is_sql_hook
 from demi.webapp.multiprocess.deployment import (
     DatabaseNode,
@@ -249,9 +248,8 @@ class _Compose:
         said = [f"{', '.join(idle)}: not started, because {reason}"] * bool(idle)
 
         def deployment_of(config: Mapping[str, Any]) -> Deployment:
-            """Return the deployment for some settings. Older traces were recorded with one service."""
-            services = (asked, *others) if config[RULES] >= COMMON_RULES else (asked,)
-            return _with_options(build(services), config)
+            """Return the deployment for some settings."""
+            return _with_options(build((asked, *others)), config)
 
         name = self._config.content.get("name") or self._path.resolve().parent.name
         made = deployment_target(str(name), deployment_of, self._folder)

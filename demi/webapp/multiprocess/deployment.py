@@ -26,10 +26,9 @@ from demi.core.world import World
 from demi.importers.api_document import read_api_document
 from demi.interpose.processes.programs.launch import missing
 from demi.interpose.processes.programs.program import Server, split_command
-from demi.racing.rules import GRADED_RULES
 from demi.servers.data_folders import Data
 from demi.servers.databases import DATABASES, DatabaseAddress, database_kind
-from demi.webapp.config import CLIENTS, OPTIONAL_SETTINGS, RULES, SETTINGS, SINCE
+from demi.webapp.config import CLIENTS, OPTIONAL_SETTINGS, SETTINGS, SINCE
 from demi.webapp.loading import is_shell_hook, is_sql_hook
 from demi.webapp.multiprocess.effects import EFFECTS, add_effects_node
 from demi.webapp.multiprocess.environment import programs_in, sockets_in
@@ -101,8 +100,6 @@ class Deployment:
     """Why the application does not run inside demi, if that is not a database server."""
     is_guess: bool = False
     """Whether only the project's drivers suggest these databases. A search first tries without them."""
-    has_effects_node: bool = False
-    """Whether a further node stubs outside services and reads the application's SQLite files."""
 
     @property
     def services(self) -> tuple[str, ...]:
@@ -213,15 +210,14 @@ class Deployment:
             stored = self.databases[name]
             words = database_kind(stored.kind).asking(f"{{{name}}}", stored.port, stored.data)
             nodes[looks_into(name)] = Server(words, shows={"rows": r"^\{.*\}$"})
-        if self.has_effects_node:
-            nodes = add_effects_node(nodes, self.service, [*self.servers], self.databases)
-            stores.append(EFFECTS)
+        nodes = add_effects_node(nodes, self.service, [*self.servers], self.databases)
+        stores.append(EFFECTS)
         made = processes_in(
             self.folder, "stack", nodes, None, "ordered", {}, one_machine=self.one_machine
         )
         made.input(*clients, request=[PLACEHOLDER_REQUEST])(ask)
-        if stores:  # an input is declared once, for all nodes that take it
-            made.input(*map(looks_into, stores), line=[""])(look)
+        # An input is declared once, for all nodes that take it.
+        made.input(*map(looks_into, stores), line=[""])(look)
         if runners := [
             name for name in (ROUTES, SETUP_NODE) if name in nodes and name not in self.servers
         ]:
@@ -257,10 +253,6 @@ def deployment_target(
         settings: Further settings besides `api`, `login` and `skip`.
     """
 
-    def deployment_of(config: Config) -> Deployment:
-        """Return the deployment for a configuration, with an effects node under the graded rules."""
-        return replace(stack_of(config), has_effects_node=config[RULES] >= GRADED_RULES)
-
     def look_in(draw: object, names: object, number: int) -> list[External]:
         """Return a placeholder request as the only generated input."""
         return [External(Kind.INJECT, (CLIENTS[0],), "ask", {"request": PLACEHOLDER_REQUEST})]
@@ -275,7 +267,7 @@ def deployment_target(
     return Target(
         name,
         "a service and its databases",
-        make=lambda config: deployment_of(config).world(config),
+        make=lambda config: stack_of(config).world(config),
         invariants=lambda config: [RecordedSerialCheck(config)],
         profile=lambda config: profile,
         defaults={**SETTINGS, **settings},
@@ -287,7 +279,7 @@ def deployment_target(
             lambda config, seed, runs: "",
         ),
         pipeline="deviations",
-        started=lambda config: _documented(deployment_of(config), config),
+        started=lambda config: _documented(stack_of(config), config),
     )
 
 

@@ -16,7 +16,6 @@ from demi.scheduler.execute import Recording, Subject
 from demi.scheduler.outcome import ExitReason, Outcome
 from demi.scheduler.strategies.switch import Switch
 from demi.trace.model import Trace
-from demi.webapp.config import RULES
 from demi.webapp.faults import (
     NO_FAULT,
     asking_for,
@@ -86,7 +85,7 @@ class FaultTrial:
         config = {**racer.config, ORDERS: json.dumps(recorded, separators=(",", ":"))}
         with Subject(racer.target, config) as subject:
             recording = Recording(subject)
-            fresh = ProcessBackend(racer.system.deployment, subject, racer.config[RULES], recording)
+            fresh = ProcessBackend(racer.system.deployment, subject, recording)
             fresh.rows = dict(racer.system.rows)
             fresh.start()
             try:

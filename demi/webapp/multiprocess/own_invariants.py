@@ -15,7 +15,6 @@ from demi.scheduler.execute import Recording, Subject
 from demi.scheduler.outcome import ExitReason, Outcome
 from demi.scheduler.strategies.switch import Switch
 from demi.trace.model import Trace
-from demi.webapp.config import RULES
 from demi.webapp.multiprocess.backend import NoAnswerError, ProcessBackend
 from demi.webapp.multiprocess.builder import StoredDataInvariant
 from demi.webapp.multiprocess.crash_story import tell_crash
@@ -98,7 +97,7 @@ class InvariantSearch:
         }
         with Subject(self.target, {**self.config, ORDERS: json.dumps(recorded)}) as subject:
             recording = Recording(subject)
-            fresh = ProcessBackend(self.system.deployment, subject, self.config[RULES], recording)
+            fresh = ProcessBackend(self.system.deployment, subject, recording)
             fresh.rows = dict(stores)
             fresh.start()
             with suppress(NoAnswerError):

@@ -28,14 +28,9 @@ class PendingRequest:
             if not moment and len(self._journal.events) > self._start + index:
                 self._moments[index] = now
 
-    def result(self, session: HttpSession, setup_position: int | None, rules: int) -> HttpResult:
+    def result(self, session: HttpSession, setup_position: int | None) -> HttpResult:
         """Return the request's response, with the times at which it was sent and answered."""
         exchange = self._journal.events[self._start : self._start + 1 + self.is_answered]
         return client_result(
-            session,
-            self._request,
-            exchange,
-            self._moments,
-            setup_position=setup_position,
-            rules=rules,
+            session, self._request, exchange, self._moments, setup_position=setup_position
         )

@@ -21,7 +21,6 @@ from demi.history.serial import PLAIN, Order, Scenario, SerialRun, ServiceRun
 from demi.racing.accepted import AcceptedList
 from demi.racing.anomaly import Grade
 from demi.racing.checker import Finding, RaceChecker
-from demi.racing.rules import COMMON_RULES
 from demi.racing.schedules import Schedule, Step
 from demi.racing.search import Suspect
 from demi.scheduler.execute import Recording, Subject
@@ -29,7 +28,6 @@ from demi.scheduler.outcome import ExitReason, Outcome
 from demi.scheduler.replay import follow, replay_cold
 from demi.scheduler.strategies.switch import Switch
 from demi.trace.model import CHOSEN, Trace
-from demi.webapp.config import RULES
 from demi.webapp.multiprocess.backend import ProcessBackend
 from demi.webapp.multiprocess.recorded import ORDERS, clues_as_data
 
@@ -61,14 +59,14 @@ class ProcessRacer:
         self.system = system
         self._accepted = accepted
         self.checker = self._make_checker(system.serial)
-        self.finds_sources = config[RULES] >= COMMON_RULES
+        self.finds_sources = True
         """False if no run is compared with sequential ones."""
         self._ways: dict[int, Sequence[tuple[int, str]]] = {}
         """For each request, the node and label of its messages when it was last run without a stop."""
 
     def _make_checker(self, run: SerialRun) -> RaceChecker:
         """Create a checker that compares runs with those of `run` and reports its notices to the world."""
-        checker = RaceChecker(run, self.config[RULES], self._accepted)
+        checker = RaceChecker(run, self._accepted)
         checker.notify = self.system.world.notices.add
         return checker
 
@@ -186,7 +184,7 @@ class ProcessRacer:
     ) -> Trace | None:
         """Return the trace of a run from a fresh start, if it shows a violation and replays."""
         recording = Recording(subject)
-        fresh = ProcessBackend(self.system.deployment, subject, self.config[RULES], recording)
+        fresh = ProcessBackend(self.system.deployment, subject, recording)
         fresh.rows = {name: self.system.rows[name] for name in stores}
         fresh.start()
         try:

@@ -27,9 +27,8 @@ from demi.history.serial_invariant import Serial
 from demi.history.serial_runs import SequentialRunNotRecorded
 from demi.importers.http_session import HttpSession
 from demi.racing.checker import RaceChecker
-from demi.racing.rules import GRADED_RULES
 from demi.webapp.accepted import load_accepted
-from demi.webapp.config import CLIENTS, RULES
+from demi.webapp.config import CLIENTS
 from demi.webapp.faults import check_fault, split_effects, with_effects
 from demi.webapp.multiprocess.task_queues import is_bookkeeping_key
 from demi.webapp.results import describe_request, positions_of, table_results, with_location
@@ -43,15 +42,14 @@ def looks_into(database: str) -> str:
     return f"{database}-rows"
 
 
-def state_results(shown: Mapping[str, Any], rules: int = GRADED_RULES) -> list[HttpResult]:
+def state_results(shown: Mapping[str, Any]) -> list[HttpResult]:
     """Convert the queried contents of one data store to one `HttpResult` per table or outgoing
     destination.
     """
-    if rules >= GRADED_RULES:  # a query prints null for an empty table
-        shown = {name: rows or [] for name, rows in shown.items()}
-        if REDIS_KEYS in shown:
-            kept = [row for row in shown[REDIS_KEYS] if not is_bookkeeping_key(row["key"])]
-            shown = {**shown, REDIS_KEYS: kept}
+    shown = {name: rows or [] for name, rows in shown.items()}  # A query prints null for no rows.
+    if REDIS_KEYS in shown:
+        kept = [row for row in shown[REDIS_KEYS] if not is_bookkeeping_key(row["key"])]
+        shown = {**shown, REDIS_KEYS: kept}
     tables = {name: rows for name, rows in shown.items() if not name.startswith(OUTGOING)}
     effects = (HttpResult(name, 200, shown[name]) for name in sorted(shown.keys() - tables.keys()))
     return [*table_results(tables), *effects]
@@ -64,7 +62,6 @@ def client_result(
     moments: Sequence[int],
     *,
     setup_position: int | None,
-    rules: int,
 ) -> HttpResult:
     """Return the result of a request from the two events in its client's history.
 
@@ -74,7 +71,6 @@ def client_result(
         exchange: The event of sending it, and that of its response if there was one.
         moments: When these happened; 0 for never.
         setup_position: The position of a setup request, and None for any other.
-        rules: The version of the rules.
     """
     sent = dict(exchange[0].value) if exchange and exchange[0].type == INVOKE else {}
     text = describe_request(*(str(sent.get(name, "")) for name in ("method", "path", "body")))
@@ -82,7 +78,7 @@ def client_result(
         return HttpResult(request["operation"], 0, None, moments[0], 0, text)
     status, headers, content = exchange[1].value
     body = session.record_response(request, status, dict(headers), content.encode(), setup_position)
-    body = with_location(body, dict(headers)) if rules >= GRADED_RULES else body
+    body = with_location(body, dict(headers))
     return HttpResult(request["operation"], status, body, moments[0], moments[1], text)
 
 
@@ -110,13 +106,12 @@ class RecordedSerialCheck:
         self._scenario = Scenario.of(recorded.get("program", {}))
         self._clients = CLIENTS[: recorded.get("clients", 0)]
         self._stores = recorded.get("databases", ())
-        self._rules = config[RULES]
         self._clues = recorded.get("clues", {})
         self._headline = recorded.get("finding", "")
         evidence = recorded.get("gave", {})
         self._faulty = recorded.get("faulty")
         self._accepted = load_accepted(Path.cwd())
-        self._checker = RaceChecker(None, self._rules, self._accepted, evidence)
+        self._checker = RaceChecker(None, self._accepted, evidence)
         # The recorded run began with a fresh start, like the sequential ones, and lasts about as long.
         clocks = [ServiceRun.of(data).clock for runs in evidence.values() for data in runs.values()]
         self._clock = min(filter(None, clocks), default=None)
@@ -139,9 +134,7 @@ class RecordedSerialCheck:
         run = self._read_responses(histories, moments) if all(shown) else None
         if run is None:
             return (count, moments), None
-        state = [
-            result for text in shown for result in state_results(json.loads(text), self._rules)
-        ]
+        state = [result for text in shown for result in state_results(json.loads(text))]
         run = _with_clues(replace(run, then=(*run.then, *state)), self._clues)
         try:
             if self._faulty:
@@ -185,9 +178,7 @@ class RecordedSerialCheck:
             pair = slice(2 * index, 2 * index + 2)
             exchange = histories[client][pair]
             times = moments[client][pair]
-            return client_result(
-                session, request, exchange, times, setup_position=position, rules=self._rules
-            )
+            return client_result(session, request, exchange, times, setup_position=position)
 
         positions = positions_of(scenario.first)
         setup = [

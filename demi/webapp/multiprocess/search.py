@@ -30,7 +30,7 @@ from demi.scheduler.outcome import ExitReason
 from demi.scheduler.workers import TaskEngine, Workers
 from demi.trace.model import Trace
 from demi.webapp.accepted import load_accepted
-from demi.webapp.config import RULES, WITH
+from demi.webapp.config import WITH
 from demi.webapp.faults import has_fault
 from demi.webapp.funnel import FunnelRecorder, describe_start
 from demi.webapp.multiprocess.addresses import AddressLearner, kinds_in
@@ -101,9 +101,7 @@ class ServiceHunt:
         assert target.started is not None
         self._deployment: Deployment = target.started(config)
         started = self._deployment.started
-        self._system = ProcessBackend(
-            self._deployment, Subject(started, configure(started)), config[RULES]
-        )
+        self._system = ProcessBackend(self._deployment, Subject(started, configure(started)))
         self._accepted = load_accepted(Path.cwd())
         self._racer = ProcessRacer(target, self._config, self._system, self._accepted)
         self._checker = self._racer.checker
@@ -117,7 +115,7 @@ class ServiceHunt:
         ]
         own = [entry for entry in checked if isinstance(entry, StoredDataInvariant)]
         self._checks_serial = len(own) < len(checked) or not own
-        self._racer.finds_sources &= self._checks_serial
+        self._racer.finds_sources = self._checks_serial
         self._own = InvariantSearch(target, self._config, self._system, self._racer, own)
         self._own_traces: list[Trace] = []
         self._faults_seen: set[str] = set()

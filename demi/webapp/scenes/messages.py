@@ -42,9 +42,8 @@ FIRST_REFUSAL_STATUS = 400
 FIRST_ERROR_STATUS = 500
 FAULTS, TASKS, CLIENTS = OPTIONAL_CHECKS = "faults", "tasks", "clients"
 """What `--demi-races-without` can leave out."""
-ROUTES_ONLY = 1
-WITH_EFFECTS = 2
-"""The versions of what is captured in a test. The first knows no tasks, mocks or procedures."""
+RECORDER_VERSION = 2
+"""The version of what counts as a request of a test, by which a trace numbers its requests."""
 DEFAULT_RUNS = 24
 DEFAULT_EXHAUSTIVE_RUNS = 400
 IDEMPOTENCY_KEY = "idempotency key"

@@ -14,7 +14,6 @@ from demi.history.report_rows import CAVEAT, DATABASE, Row
 from demi.history.serial import TABLE, HttpResult, Order, Raised, Scenario, ServiceRun, Statement
 from demi.racing.cause import DATABASE_LOCKED, Cause
 from demi.racing.report import curl_command, request_rows
-from demi.racing.rules import REFUSAL_RULES
 from demi.webapp.results import outgoing_results
 from demi.webapp.scenes.execution import RunRecord
 from demi.webapp.scenes.messages import IDEMPOTENCY_KEY, Request, Response
@@ -46,11 +45,9 @@ class PairOutcomes:
         start: StartState,
         requests: Sequence[Request],
         sequential: Callable[[Order, int], RunRecord],
-        rules: int = REFUSAL_RULES,
     ) -> None:
         self._scene = scene
         self._start = start
-        self._rules = rules
         self._requests = requests
         self._sequential = sequential
         self._latest = RunRecord({}, [], {})
@@ -88,7 +85,7 @@ class PairOutcomes:
             operation = self._requests[index].operation
             asked = f"{REQUEST_NODES[index]}: {operation}"
             answered = 3 - finished.index(index)
-            body = _content_of(response) if self._rules >= REFUSAL_RULES else response.body
+            body = _content_of(response)
             results[index] = HttpResult(operation, response.status, body, 1, answered, asked)
         state = []
         references = {}

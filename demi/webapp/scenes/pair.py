@@ -16,9 +16,9 @@ from demi.core.target import Config, Profile, Target
 from demi.history.serial import Scenario, ServiceRun
 from demi.racing.accepted import AcceptedList
 from demi.racing.checker import INVARIANT, CapturedRequests, Finding, RaceChecker
-from demi.racing.rules import GRADED_RULES, REFUSAL_RULES
+from demi.webapp.config import RULES, TEST_REQUEST_RULES
 from demi.webapp.scenes.execution import MAX_STATEMENTS, Execution, RunRecord
-from demi.webapp.scenes.messages import COMMAND, ROUTES_ONLY, TARGET_NAME, WITH_EFFECTS, Request
+from demi.webapp.scenes.messages import COMMAND, RECORDER_VERSION, TARGET_NAME, Request
 from demi.webapp.scenes.outcomes import PairOutcomes
 from demi.webapp.scenes.partners import Partner
 from demi.webapp.scenes.scene import Scene, StartState
@@ -27,13 +27,13 @@ from demi.webapp.scenes.world import REQUEST_NODES, SceneWorld
 TARGET_DOC = "Two requests of a project's own tests, as `pytest --demi-races` found them racing."
 INVARIANT_DOC = "two concurrent requests end as they do in one of their sequential orders"
 SINCE = {
-    "rules": GRADED_RULES,
-    "capture": ROUTES_ONLY,
+    RULES: 2,
+    "capture": 1,
     "second_client": "",
     "fault": "",
     "django_settings": "",
 }
-"""The values of the settings that older traces lack."""
+"""What a trace means that lacks one of these settings."""
 
 
 class PairConfig(msgspec.Struct):
@@ -56,8 +56,9 @@ class PairConfig(msgspec.Struct):
     """The script that runs the test, if that is not pytest."""
     finding: str = ""
     """If the run shows several defects, the headline of the one that the trace is about."""
-    rules: int = REFUSAL_RULES
-    capture: int = WITH_EFFECTS
+    rules: int = TEST_REQUEST_RULES
+    capture: int = RECORDER_VERSION
+    """These two only state how the trace was recorded."""
     second_client: str = ""
     """If B is A as a second client sends it, whether that has a new `session` or is a new `user`."""
     fault: str = ""
@@ -144,12 +145,12 @@ class Pair:
             partner_request=partner.donor.observed.number,
             partner_credentials=partner.credentials,
         )
-        self.outcomes = PairOutcomes(scene, start, self.requests, self.sequential, config.rules)
+        self.outcomes = PairOutcomes(scene, start, self.requests, self.sequential)
         self.scenario = self.outcomes.scenario
         captured = CapturedRequests(
             REQUEST_NODES, self.outcomes.remarks, config.second_client, self.outcomes.asks_row_locks
         )
-        self.checker = _PairChecker(self.outcomes.serial, config.rules, accepted, captured=captured)
+        self.checker = _PairChecker(self.outcomes.serial, accepted, captured=captured)
         self.checker.condition = _condition(*self.requests)
         self._sequential: dict[tuple[tuple[int, ...], int], RunRecord] = {}
         self.target = Target(

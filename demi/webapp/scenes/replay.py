@@ -19,7 +19,6 @@ from demi.core.errors import TargetError
 from demi.core.invariant import Invariant
 from demi.core.target import Config, Target
 from demi.databases.model import SceneError
-from demi.racing.rules import COMMON_RULES
 from demi.webapp.accepted import load_accepted
 from demi.webapp.scenes.fault_runs import FaultRuns
 from demi.webapp.scenes.fault_world import FaultWorld, fault_invariants, read_fault
@@ -66,7 +65,6 @@ class PausedTest:
         self._owner = os.getpid()
         self._config = config
         self._copies = Copies()
-        self._copies.guesses_tables = config.rules < COMMON_RULES
         self._scene: Scene | None = None
         self._channel, theirs = Channel.pair()
         self._output = tempfile.TemporaryFile()  # noqa: SIM115 - it lives as long as the process
@@ -76,8 +74,7 @@ class PausedTest:
         self._process = subprocess.Popen(
             command,
             cwd=runner.folder if runner else None,
-            env=variables
-            | {REPLAY_VARIABLE: json.dumps([theirs.fileno(), wanted, config.capture])},
+            env=variables | {REPLAY_VARIABLE: json.dumps([theirs.fileno(), wanted])},
             pass_fds=[theirs.fileno()],
             stdin=subprocess.DEVNULL,
             stdout=self._output,

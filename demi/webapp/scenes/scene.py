@@ -32,8 +32,6 @@ class Copies:
         self.folder = self._scratch.path
         self._copies: dict[str, tuple[DatabaseCopy, object]] = {}
         self._made = 0
-        self.guesses_tables = False
-        """Statements are described as they were when an old trace was recorded."""
 
     def _ensure_copy(self, snapshot: Snapshot) -> DatabaseCopy:
         """Return the copy for a snapshot, making a new one if necessary."""
@@ -52,7 +50,6 @@ class Copies:
             copy = RedisCopy(snapshot, path, program)
         else:
             copy = PostgresCopy(snapshot) if address.engine == POSTGRES else MysqlCopy(snapshot)
-        copy.guesses_tables = self.guesses_tables
         self._copies[address.key] = copy, (snapshot.schema, snapshot.objects)
         return copy
 

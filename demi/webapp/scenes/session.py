@@ -29,7 +29,6 @@ from demi.webapp.scenes.handover import has_receiver, seconds_spent
 from demi.webapp.scenes.kept_databases import CREATION_MODULE, protect_kept_databases
 from demi.webapp.scenes.messages import (
     REPLAY_VARIABLE,
-    WITH_EFFECTS,
     Channel,
     RaceOptions,
     SceneReport,
@@ -55,10 +54,9 @@ def _install_hooks(recorder: Recorder, root: str) -> None:
         "sqlalchemy.orm.session": sqlalchemy_hooks.hook_sessions,
         "redis.connection": hook_redis,
         "redis.asyncio.connection": hook_redis,
+        "django.core.mail.backends.locmem": hook_mail,
     }
-    if recorder.version >= WITH_EFFECTS:
-        hooks |= QueueHooks(recorder, root).by_module() | mocks.by_module() | signers.by_module()
-        hooks["django.core.mail.backends.locmem"] = hook_mail
+    hooks |= QueueHooks(recorder, root).by_module() | mocks.by_module() | signers.by_module()
     if recorder.wanted is not None:
         hooks[CREATION_MODULE] = protect_kept_databases
     ImportHooks(
@@ -98,7 +96,7 @@ class RaceSession:
         self.is_replay = bool(replay)
         self.recorder = Recorder(options)
         if replay:
-            descriptor, wanted, self.recorder.version = json.loads(replay)
+            descriptor, wanted = json.loads(replay)
             os.set_inheritable(descriptor, False)
             self.recorder.scheduler = Channel(descriptor)
             self.recorder.wanted = [(test, number) for test, number in wanted]

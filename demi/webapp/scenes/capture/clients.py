@@ -18,7 +18,7 @@ from demi.webapp.scenes.capture.procedures import MalformedDocumentError, find_p
 from demi.webapp.scenes.capture.recorder import Recorder
 from demi.webapp.scenes.capture.routes import RouteNames
 from demi.webapp.scenes.capture.tracking import TRACKER
-from demi.webapp.scenes.messages import ROUTES_ONLY, Answer, Observation, Request
+from demi.webapp.scenes.messages import Answer, Observation, Request
 
 ANSWER_BYTES_MAX = 20_000
 """A longer response is not searched for the ids that later requests of its test use."""
@@ -169,8 +169,6 @@ class ClientHooks:
 
     def _name_procedure(self, request: Request) -> str:
         """Add to a request's operation what it calls at its URL. Return why it cannot be raced, if so."""
-        if self._recorder.version == ROUTES_ONLY:
-            return ""
         try:
             request.protocol, name = find_procedure(request)
         except MalformedDocumentError as error:

@@ -30,7 +30,6 @@ from demi.webapp.scenes.messages import (
     SIGN,
     SKIPPED,
     TASKS,
-    WITH_EFFECTS,
     Channel,
     Observation,
     RaceOptions,
@@ -86,17 +85,11 @@ class Recorder:
         self._bodies: defaultdict[str, set[frozenset[str]]] = defaultdict(set)
         self._latest_client: Sender | None = None
         """Sends HTTP requests in the scene of a task, which has no client of its own."""
-        self.version = WITH_EFFECTS
         self.before_test: Callable[[], None] = lambda: None
         self.changes: Changes | None = None
         """If given, only the requests that these can affect are raced."""
         self._test_file = ""
         self._has_given_up = False
-
-    @property
-    def takes_tasks(self) -> bool:
-        """Whether tasks count as requests. They keep their numbers even if they are not raced."""
-        return self.version >= WITH_EFFECTS
 
     @property
     def is_listening(self) -> bool:

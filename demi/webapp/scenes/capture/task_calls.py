@@ -18,7 +18,7 @@ def observing(
     recorder: Recorder, task: Task, arguments: Sequence[object], options: Mapping[str, object]
 ) -> Iterator[None]:
     """Return a context in which a test runs a task. Inside a request or another task it does nothing."""
-    if not recorder.is_listening or not recorder.takes_tasks:
+    if not recorder.is_listening:
         yield
         return
     request = Request(task.operation, task.method)
