@@ -6,6 +6,7 @@ helper stay apart. Any other finding is identified by its fingerprint.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
 from typing import NamedTuple
 
@@ -24,7 +25,8 @@ class Identity(NamedTuple):
         group: The name of the racing line, if the fingerprint names something else.
         tables: The racing tables whose rows differ, by which those releases told races apart.
         is_flaky: Whether a test passes under the default schedule, or None if that is not known.
-        former: The fingerprints that earlier releases gave it, which a baseline may have.
+        later_names: For an entry of a baseline, the translation of its fingerprint; see `former_names.py`.
+        is_of_workload: Whether a workload's checker has reported it. Only such findings have later names.
     """
 
     fingerprint: str
@@ -33,7 +35,8 @@ class Identity(NamedTuple):
     group: str = ""
     tables: tuple[str, ...] = ()
     is_flaky: bool | None = None
-    former: tuple[str, ...] = ()
+    later_names: tuple[str, ...] = ()
+    is_of_workload: bool = False
 
     def covers(self, other: Identity) -> bool:
         """Return whether another finding is this one, and is neither more severe nor wrong in more places."""
@@ -58,7 +61,10 @@ class Identity(NamedTuple):
     def has_line_of(self, other: Identity) -> bool:
         """Return whether two findings have the same name. That of a race is its source line."""
         names = {self.fingerprint, self.group} - {""}
-        return not names.isdisjoint((other.fingerprint, other.group, *other.former))
+        if not names.isdisjoint((other.fingerprint, other.group)):
+            return True
+        is_renamed = any(re.fullmatch(name, other.fingerprint) for name in self.later_names)
+        return other.is_of_workload and is_renamed
 
 
 def identify(violation: Violation) -> Identity:
@@ -67,8 +73,10 @@ def identify(violation: Violation) -> Identity:
     if behaviour is None:
         # The group of a flaky test names its held lines, which other tests may share.
         group = violation.group if violation.detail.rank else ""
-        fingerprint, *former = violation.fingerprints
-        return Identity(fingerprint, violation.severity, group=group, former=tuple(former))
+        is_of_workload = violation.detail.evidence is not None
+        return Identity(
+            violation.fingerprint, violation.severity, group=group, is_of_workload=is_of_workload
+        )
     return Identity(
         violation.fingerprint, violation.severity, behaviour, violation.group, behaviour.tables
     )

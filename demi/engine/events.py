@@ -12,7 +12,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, TypeAlias
 
 from demi.core.errors import DemiError
-from demi.core.invariant import Violation, same_bug, worst_first
+from demi.core.invariant import Violation, list_names_of_read, worst_first
+from demi.fuzzer.clusters.wrong_reads import is_named
 
 if TYPE_CHECKING:
     from demi.engine.prepare import HuntJob, PreparedHunt
@@ -99,7 +100,9 @@ class MinimizedViolation:
         if minimized is None or worst_first(minimized)[0] > worst_first(original)[0]:
             return original
         grade = minimized.detail
-        if same_bug(original.fingerprint, minimized.fingerprint) and grade.former_key is not None:
+        if minimized.fingerprint in list_names_of_read(original.fingerprint) and is_named(
+            minimized
+        ):
             # A minimized wrong read has been followed anew, and may have got another name.
             renamed = replace(original.detail, key=grade.key, advice=grade.advice)
             original = replace(original, detail=renamed)

@@ -16,7 +16,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from demi.core.errors import DemiError, UsageError
-from demi.core.invariant import list_names_of_read
 from demi.engine.events import FindingMatch, Listener, Notice
 from demi.engine.ledger import Ledger, current_commit, store_finding, timestamp
 from demi.engine.loading.references import rebase_target_path
@@ -223,9 +222,7 @@ class HuntStore:
         def read(store: Store) -> list[Finding]:
             hunt_id = self._ensure_hunt(store)
             target = self._purpose.target
-            # One bug's reads get several names, since not every run shows what became of the value.
-            names = *violation.fingerprints, *list_names_of_read(violation.fingerprint)
-            return findings_of_symptom(store, hunt_id, target, names, self._programs)
+            return findings_of_symptom(store, hunt_id, target, violation, self._programs)
 
         found = [finding for finding in self._use(read) or () if not finding.seemed_fixed]
         for finding in found:

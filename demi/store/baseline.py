@@ -15,6 +15,7 @@ from typing import Any, NamedTuple
 
 from demi.core.atomic_write import write
 from demi.core.errors import UsageError
+from demi.core.former_names import translate
 from demi.core.identity import Identity, is_covered
 from demi.core.invariant import Behaviour, Severity
 from demi.core.toml_files import TomlFile
@@ -23,6 +24,9 @@ FILE_NAME = "demi-baseline.toml"
 VERSION = 3
 """A file without a version has version 1, whose races are identified by their source line. Version 3 adds
 the key `flaky`. A file without that key is written as version 2, which earlier releases can read."""
+_ASSUMED_RELEASE = (0, 8)
+"""A baseline does not say which release has written it. With the names of an earlier one, the entry of a
+cycle of transactions would hide every lost append."""
 _HEADING = """\
 # The findings that were known when `--baseline` was last given. They fail no command of demi.
 # Remove an entry once its defect is fixed.
@@ -125,7 +129,8 @@ class Baseline:
             identity = finding.identity
             # An entry without `flaky` would still cover such a test once it always fails.
             is_vague = identity.is_flaky and any(
-                entry.identity == identity._replace(is_flaky=None, group="")
+                entry.identity._replace(later_names=())
+                == identity._replace(is_flaky=None, group="")
                 for entry in self.entries
             )
             if not current.covers(identity) or current.is_outdated_for(identity) or is_vague:
@@ -204,5 +209,6 @@ def _read_entry(table: Mapping[str, Any], location: str) -> KnownFinding:
         behaviour,
         tables=names["tables"],
         is_flaky=True if table.get("flaky") is True else None,
+        later_names=translate(table["fingerprint"], _ASSUMED_RELEASE),
     )
     return KnownFinding(identity, str(table.get("test", "")))

@@ -425,7 +425,7 @@ def decode(lines: Iterable[bytes], name: str) -> Trace:
                 remedy="remove what follows",
             )
         elif "verdict" in data:
-            footer = read_footer(data, where, len(entries))
+            footer = read_footer(data, where, header, len(entries))
         else:
             entry = read_entry(data, known, where)
             if entry.id in seen:

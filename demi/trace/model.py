@@ -21,6 +21,7 @@ from demi.core.events import (
     parse_id,
     valid_recorded_name,
 )
+from demi.core.former_names import parse_release, translate
 from demi.core.invariant import Verdict, Violation, violation_from_json
 from demi.trace.clusters.stored_cues import cue_from_json
 
@@ -592,7 +593,7 @@ def _as_list(value: object) -> list[object]:
     return value if type(value) is list else [None]
 
 
-def read_footer(data: dict[str, Any], where: str, steps: int) -> Footer:
+def read_footer(data: dict[str, Any], where: str, header: RunHeader, steps: int) -> Footer:
     """Validate the last line of a trace that has `steps` events."""
     try:
         verdict = Verdict(data["verdict"])
@@ -609,6 +610,9 @@ def read_footer(data: dict[str, Any], where: str, steps: int) -> Footer:
         )
     raw = data.get("violation")
     violation = _read_violation(raw, steps, where) if raw else None
+    if violation is not None:
+        names = translate(violation.fingerprint, parse_release(header.tool))
+        violation = replace(violation, later_names=names)
     extra = {k: v for k, v in data.items() if k not in FOOTER_KEYS}
     return Footer(verdict, data.get("reason", ""), counted, violation, extra)
 

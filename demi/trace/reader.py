@@ -141,7 +141,7 @@ class TraceFile:
         try:
             data = read_object(self._line(last), where)
             if "verdict" in data:
-                footer = read_footer(data, where, last - 1)
+                footer = read_footer(data, where, self.header, last - 1)
                 self.footer = mask_footer(self._masker, footer) if self._masker else footer
         except TraceError:
             return  # shown as a line that cannot be read

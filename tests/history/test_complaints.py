@@ -2,9 +2,6 @@
 
 import pytest
 
-from demi.core.identity import Identity, identify
-from demi.core.invariant import Detail, Severity, Violation, violation_from_json, violation_to_json
-from demi.engine.prepare import is_expected
 from demi.history.workloads.complaints import MAX_NAME_CHARACTERS, name_complaint
 
 SOURCE = """
@@ -39,12 +36,3 @@ def test_long_sentences_stay_apart():
 
 def test_a_complaint_is_not_taken_for_a_hang():
     assert not name_complaint("the workers hang", "").endswith("hang")
-
-
-def test_the_former_fingerprint_is_still_expected_and_known():
-    violation = Violation("check", Detail((), "it is lost", "it-is-lost", former_key=""), 0)
-    stored = violation_from_json(violation_to_json(violation))
-    assert stored.fingerprints == ("check/it-is-lost", "check")
-    assert is_expected("check", stored)
-    assert Identity("check", Severity.FAILURE).covers(identify(stored))
-    assert not Identity("check/it-is-late", Severity.FAILURE).covers(identify(stored))

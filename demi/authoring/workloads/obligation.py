@@ -54,9 +54,6 @@ class RecoveryObligation(Obligation):
 
 @dataclass(frozen=True, slots=True)
 class LostRegisterWrites(RecoveryObligation):
-    """Reports under the name of the registers' invariant, as releases did that ended at the wrong read."""
+    """Reports under the name of the registers' invariant, which the first wrong read has violated."""
 
     label = LOST_WRITES
-
-    def name_former_key(self, owed: Detail) -> str | None:
-        return owed.former_key

@@ -18,23 +18,22 @@ def name_wrong_read(violation: Violation, state: str) -> Violation:
     named = replace(
         detail,
         key=f"{detail.key}/{STALE_READ if is_stale else WRONG_READ}",
-        former_key=detail.key,
         advice="\n".join(filter(None, [detail.advice, _STALE_ADVICE if is_stale else ""])),
     )
     return replace(violation, detail=named)
 
 
 def is_named(violation: Violation) -> bool:
-    return violation.detail.key.endswith(_ENDINGS) and violation.detail.former_key is not None
+    return violation.detail.key.endswith(_ENDINGS)
 
 
 def without_name(violation: Violation) -> Violation:
     """Return a violation as a replay shows it."""
     detail = violation.detail
-    if not is_named(violation) or detail.former_key is None:
+    if not is_named(violation):
         return violation
     advice = detail.advice.removesuffix(_STALE_ADVICE).rstrip("\n")
-    plain = replace(detail, key=detail.former_key, former_key=None, advice=advice)
+    plain = replace(detail, key=detail.key.rpartition("/")[0], advice=advice)
     return replace(violation, detail=plain)
 
 

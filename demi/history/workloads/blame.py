@@ -6,7 +6,7 @@ from collections.abc import Callable
 from dataclasses import replace
 
 from demi.core.clusters.client_lines import OK
-from demi.core.clusters.evidence import OUTAGE
+from demi.core.clusters.evidence import LAST_CALL, OUTAGE
 from demi.core.clusters.operations import Call
 from demi.core.invariant import Detail
 from demi.core.locations import WORKLOAD_CLIENT
@@ -57,7 +57,6 @@ class FreshResults:
             nodes=(WORKLOAD_CLIENT, server),
             text=f"the client of {server} {what}",
             key=key,
-            former_key=found.key if found.former_key is None else found.former_key,
             rows=(*found.rows, ("fresh", str(calls[-1]), OK if key == CLIENT_STUCK else "has it")),
             advice=_ADVICE,
         )
@@ -65,5 +64,6 @@ class FreshResults:
 
 def _name_missing(found: Detail) -> str:
     assert found.evidence is not None
-    is_of_value = found.evidence.values and found.former_key is None
+    is_own_sentence = any(label == LAST_CALL for label, _, _ in found.rows)
+    is_of_value = found.evidence.values and not is_own_sentence
     return str(found.evidence.values[0]) if is_of_value else found.text

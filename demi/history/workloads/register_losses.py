@@ -9,9 +9,6 @@ from demi.core.invariant import MISSING_ON_A_SERVER, NEVER_READ, READ_THEN_LOST,
 from demi.history.workloads.deadlines import Debt
 from demi.history.workloads.old_values import MissingValue, MissingValues
 
-FORMER_KEY = "register"
-"""Up to release 0.9.0, a lost write ended its run as a wrong read with this key."""
-
 
 class RegisterLosses:
     """The missing values of one run, with the calls that show them.
@@ -87,5 +84,4 @@ class RegisterLosses:
             key,
             rows=tuple(rows),
             evidence=cite(MISSING, read, [write], [value]),
-            former_key=FORMER_KEY,
         )

@@ -40,15 +40,7 @@ def describe_anomaly(
     last = max(cited, key=lambda call: call.ended)
     evidence = cite(ISOLATION, last, cited, (one for one in report.values if isinstance(one, int)))
     servers = tuple(dict.fromkeys(call.server for call in cited))
-    former_key = None if report.name == anomaly.name else anomaly.name
-    return Detail(
-        servers,
-        report.title,
-        report.name,
-        rows=report.rows,
-        evidence=evidence,
-        former_key=former_key,
-    )
+    return Detail(servers, report.title, report.name, rows=report.rows, evidence=evidence)
 
 
 class TransactionChecker(Checker):
