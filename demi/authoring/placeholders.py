@@ -77,7 +77,7 @@ def _find_python_fields(file: str, text: object) -> set[str]:
     if not (file.endswith(".py") and isinstance(text, str)):
         return set()
     try:
-        tree = ast.parse(text)
+        tree = ast.parse(text.encode())
     except (SyntaxError, ValueError):
         return set()
     fields = set()

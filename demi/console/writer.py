@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import shutil
 import sys
@@ -189,6 +190,10 @@ class JsonWriter:
         text = msgspec.json.encode(data).decode()
         if self.masker.may_change(text):
             text = msgspec.json.encode(self.masker.data(msgspec.json.decode(text))).decode()
+        if not text.isascii() and getattr(self._out, "encoding", None) not in (None, "utf-8"):
+            text = json.dumps(
+                json.loads(text), separators=(",", ":")
+            )  # Any locale can print escapes.
         self._out.write(text + "\n")
         self._out.flush()
 

@@ -1,13 +1,12 @@
-"""Read the user's text files in any ordinary encoding, with or without a byte-order mark.
+"""Read the user's text files, which are UTF-8 with or without a byte-order mark.
 
-Editors, PowerShell and spreadsheets do the same things to every file format, so decoding and line
-splitting are handled once, here. Lines end only at CR and LF, and not at the other characters that
-`str.splitlines` recognizes, which can occur inside values.
+Lines end only at CR and LF, and not at the other characters that `str.splitlines` recognizes, which can
+occur inside values.
 """
 
 from __future__ import annotations
 
-import codecs
+import io
 import os
 from collections.abc import Iterator
 from pathlib import Path
@@ -16,74 +15,41 @@ from demi.core.errors import DemiError, TraceError
 
 BYTES_MAX = 1 << 30  # parsing holds several copies of a file in memory
 GZIP_MAGIC = b"\x1f\x8b"
-_BYTE_ORDER_MARKS = (  # UTF-32 comes first, because its mark starts with that of UTF-16
-    (codecs.BOM_UTF8, "utf-8"),
-    (codecs.BOM_UTF32_LE, "utf-32-le"),
-    (codecs.BOM_UTF32_BE, "utf-32-be"),
-    (codecs.BOM_UTF16_LE, "utf-16-le"),
-    (codecs.BOM_UTF16_BE, "utf-16-be"),
-)
-_FALLBACK_ENCODING = "windows-1252"  # the most common encoding other than UTF-8
-
-
-def decode_text(data: bytes) -> tuple[str, str]:
-    """Decode a file's bytes, and return the text and a description of any encoding problem.
-
-    Bytes that are invalid in the detected encoding are read as Windows-1252.
-    """
-    mark, encoding = next(
-        (known for known in _BYTE_ORDER_MARKS if data.startswith(known[0])),
-        (b"", _guess_encoding(data)),
-    )
-    problem = ""
-    try:
-        text = data[len(mark) :].decode(encoding)
-    except UnicodeDecodeError as error:
-        if encoding == "utf-8":
-            before = data[: len(mark) + error.start]
-            line = before.count(b"\n") + 1
-            byte = data[len(mark) + error.start]
-            problem = f"the file is not valid UTF-8: line {line} contains the byte 0x{byte:02x}"
-        else:
-            problem = f"not {encoding.upper()} in every part"
-        text = data[len(mark) :].decode(encoding, "demi-western")
-    return (text.replace("\r\n", "\n").replace("\r", "\n") if "\r" in text else text), problem
-
-
-def _guess_encoding(data: bytes) -> str:
-    """Guess the encoding of a file without a mark. In UTF-16, every second byte of ASCII text is zero."""
-    head = data[:200]
-    if len(head) >= 4 and not len(data) % 2 and b"\0" in head:
-        for name, zeros in (("utf-16-le", head[1::2]), ("utf-16-be", head[::2])):
-            if zeros.count(0) > len(zeros) * 3 // 4:
-                return name
-    return "utf-8"
-
-
-def _decode_as_windows_1252(error: UnicodeError) -> tuple[str, int]:
-    """Decode invalid UTF-8 bytes as Windows-1252; this is a codec error handler."""
-    if not isinstance(error, UnicodeDecodeError):
-        raise error
-    part = error.object[error.start : error.end]
-    return part.decode(_FALLBACK_ENCODING, "replace"), error.end
-
-
-codecs.register_error("demi-western", _decode_as_windows_1252)
+SAVE_AS_UTF_8 = "save the file as UTF-8, or convert it with iconv -f ITS_ENCODING -t UTF-8"
 
 
 def read_text(path: Path, kind: type[DemiError] = TraceError) -> str:
-    """Return the text of a file. Raises an error of type `kind` if it cannot be read or decoded."""
-    text, problem = read_loosely(path, kind)
-    if problem:
-        raise kind(problem, where=os.path.relpath(path), remedy="save the file as UTF-8")
-    return text
+    """Return the text of a file, which may be gzipped. Raises `kind` if it cannot be read or is not UTF-8."""
+    data = _read_bytes(path, kind)
+    if problem := find_wrong_encoding(data):
+        line, what = problem
+        raise kind(what, where=f"{os.path.relpath(path)}:{line}", remedy=SAVE_AS_UTF_8)
+    return io.TextIOWrapper(io.BytesIO(data), "utf-8-sig").read()
 
 
-def read_loosely(path: Path, kind: type[DemiError] = TraceError) -> tuple[str, str]:
-    """Read a text file, which may be gzipped. Return its text and a description of any encoding problem.
+def skim_text(path: Path, kind: type[DemiError]) -> str:
+    """Return the text of any file of a project, only to search it for words. Raises `kind`.
 
-    Raises an error of type `kind` if the file cannot be read.
+    The user has not given that file to demi, so a byte that is not UTF-8 is no error.
     """
+    return _read_bytes(path, kind).decode("utf-8-sig", "replace")
+
+
+def find_wrong_encoding(data: bytes) -> tuple[int, str] | None:
+    """Return the first line that shows that some bytes are not UTF-8 text, and a sentence that says so."""
+    # Without its mark, UTF-16 is often valid UTF-8. Its first character then has a zero byte.
+    if b"\0" in data[:4]:
+        return 1, "the file's encoding is not UTF-8: it has zero bytes, as UTF-16 does"
+    try:
+        data.decode()
+    except UnicodeDecodeError as error:
+        line = data.count(b"\n", 0, error.start) + 1
+        return line, f"the file's encoding is not UTF-8: it has the byte 0x{data[error.start]:02x}"
+    return None
+
+
+def _read_bytes(path: Path, kind: type[DemiError]) -> bytes:
+    """Return the content of a file, decompressed if it is gzipped. Raises `kind` if it cannot be read."""
     data = b""
     try:
         with path.open("rb") as raw:
@@ -100,13 +66,12 @@ def read_loosely(path: Path, kind: type[DemiError] = TraceError) -> tuple[str, s
             where=str(path),
             remedy="split the file into smaller ones",
         )
-    return decode_text(data)
+    return data
 
 
 def _decompress(data: bytes) -> bytes:
     """Decompress gzip data, up to the size limit. Raises ValueError if it is corrupt."""
     import gzip  # imported lazily to keep start-up fast
-    import io
     import zlib
 
     try:

@@ -57,7 +57,7 @@ def find_suspects(target: Target) -> list[str]:
     found: list[str] = []
     for path in _source_files(target):
         try:
-            tree = ast.parse(path.read_text("utf-8"), str(path))
+            tree = ast.parse(path.read_bytes(), str(path))
         except (OSError, SyntaxError, ValueError):
             continue
         shown = os.path.relpath(path)
@@ -82,7 +82,13 @@ def _source_files(target: Target) -> list[Path]:
     homes |= {Path(made).resolve()} if made else set()
     packages = {file.parent for file in homes if (file.parent / "__init__.py").is_file()}
     near = {file for file in modules if any(file.is_relative_to(value) for value in packages)}
-    return [*sorted(homes), *sorted(near - homes)]
+    return [file for file in (*sorted(homes), *sorted(near - homes)) if not _is_of_demi(file)]
+
+
+def _is_of_demi(file: Path) -> bool:
+    """Return whether a file is one of demi's own, such as that of a builder, and of no built-in target."""
+    package = Path(__file__).resolve().parents[1]
+    return file.is_relative_to(package) and not file.is_relative_to(package / "targets")
 
 
 def _is_target_or_builder(value: object, target: Target) -> bool:

@@ -65,11 +65,12 @@ def local_names(
     unless each of them has run the function that owns it, and so has its own.
     """
     import symtable
+    import tokenize
 
     if not path.endswith(".py"):
         return None
     try:
-        with open(path, encoding="utf-8") as file:
+        with tokenize.open(path) as file:
             table = symtable.symtable(file.read(), path, "exec")
     except (OSError, SyntaxError, ValueError):
         return frozenset()

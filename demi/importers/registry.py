@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from pathlib import Path
 
 from demi.core.errors import TraceError
 from demi.core.target import find
-from demi.core.text_files import read_loosely
+from demi.core.text_files import read_text
 from demi.importers.har import read_har
 from demi.importers.json_formats import no_json, read_chrome, read_jaeger, read_otlp
 from demi.importers.log_formats import read_jepsen, read_maelstrom, read_shiviz
@@ -55,16 +55,13 @@ def read_recording(path: Path, form: str = "") -> tuple[Trace, ImportedRecording
 
     An empty `form` detects the format. Raises TraceError if no format can read the file.
     """
-    text, odd = read_loosely(path)
+    text = read_text(path)
     chosen = form or _form_of(text, path)
     try:
         recording = find_format(chosen).read(text)
     except TraceError as error:
         where = f"{path}, {error.where}".rstrip(", ")
         raise TraceError(error.what, where=where, remedy=error.remedy) from None
-    if odd:
-        notes = (f"{odd}; read as Windows-1252", *recording.notes)
-        recording = replace(recording, notes=notes)
     name = re.sub(r"[^\w.\-]", "_", path.name.removesuffix(".gz")).rpartition(".")[0] or "recording"
     return as_trace(recording, name, chosen), recording, chosen
 

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from demi.core.errors import UsageError
-from demi.core.text_files import decode_text
+from demi.core.text_files import skim_text
 from demi.engine.loading.applications import COMPOSE_SUFFIXES
 from demi.engine.loading.loader import LoadedTarget
 from demi.interpose.processes.programs.containers import NEVER_MOUNTED
@@ -162,7 +162,7 @@ def _mentioned(source: Path, beside: Path) -> set[Path]:
     """
     if not (is_target_file(source.name) and source.is_file()):
         return set()
-    text, _ = decode_text(source.read_bytes())
+    text = skim_text(source, UsageError)
     words = set(re.findall(r"[\w./+-]+", text))
     if re.search(r"\bimage\s*=", text):  # `Server.images` has this default.
         words.add("images.tar")

@@ -9,6 +9,7 @@ error instead of a crash. Reading validates every field, and never unpickles or 
 
 from __future__ import annotations
 
+import codecs
 import gzip
 import hashlib
 import io
@@ -28,6 +29,7 @@ import msgspec
 from demi.core.atomic_write import finish, make_folder, staging_paths
 from demi.core.errors import TraceError, UsageError
 from demi.core.invariant import violation_to_json
+from demi.core.text_files import GZIP_MAGIC
 from demi.trace.foreign import HEAD_BYTES, refusal
 from demi.trace.locations import LOCATIONS
 from demi.trace.model import (
@@ -64,9 +66,6 @@ GZIP_FREE_BYTES = 64 << 20  # below this no ratio is suspicious
 
 GZIP_RATIO_MAX = 200  # guards against gzip bombs; traces compress 5 to 40 times
 
-UTF8_MARK = b"\xef\xbb\xbf"
-
-GZIP_MAGIC = b"\x1f\x8b"
 
 BATCH = 64  # encoding events in batches takes half the time
 
@@ -389,10 +388,9 @@ def _is_complete_json(line: bytes) -> bool:
     return True
 
 
-def first_line(line: bytes, others: Iterable[bytes], name: str) -> RunHeader:
+def first_line(line: bytes, others: Iterable[bytes], name: str, number: int = 1) -> RunHeader:
     """Parse the header. If the file is not a trace, the TraceError says what it is instead."""
-    where = f"{name}:1"
-    line = line.removeprefix(UTF8_MARK)  # added by some Windows editors
+    where = f"{name}:{number}"
     try:
         return read_header(read_object(line, where), where)
     except TraceError as error:
@@ -409,14 +407,15 @@ def decode(lines: Iterable[bytes], name: str) -> Trace:
     entries: list[Entry] = []
     seen: set[str] = set()
     known: frozenset[str] = frozenset()
-    for number, line in enumerate(lines, 1):
+    for number, raw in enumerate(lines, 1):
         where = f"{name}:{number}"
+        line = raw.removeprefix(codecs.BOM_UTF8) if number == 1 else raw
+        if not line or line.isspace():
+            continue
         if header is None:
-            header = first_line(line, lines, name)
+            header = first_line(line, lines, name, number)
             known = frozenset(header.nodes)
             continue
-        if footer is not None and not line.strip():
-            continue  # an editor has added an empty line
         data = read_object(line, where)
         if footer is not None:
             raise TraceError(

@@ -11,10 +11,20 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 
 from demi.core.errors import TraceError
+from demi.core.text_files import SAVE_AS_UTF_8
 
 HEAD_BYTES = 4096  # enough to recognize any of these formats
 HISTORY = "check-history"
 IMPORT = "import"
+HISTORY_FORMATS = (
+    "demi check-history reads JSON with one object for each event, Jepsen's EDN and logs, and Porcupine's"
+    " operations; docs/targets/histories.md describes them"
+)
+_NAME = r'"?[\w .#/()-]*"?'
+_TABLE = (
+    rf"([^{{\n]*\n){{0,8}}?{_NAME}(?P<bar>[,;\t|]){_NAME}((?P=bar){_NAME})+\r?\n\s*[^\n]*(?P=bar)"
+)
+"""After a few rows of titles, the names of at least three columns, and a row with the same separator."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,6 +37,7 @@ class ForeignKind:
         reader: The command that reads it, if there is one.
         exported: Whether demi exports this format.
         form: The format's name for `demi import`, if it has one.
+        remedy: What to do with such a file, if that does not follow from the above.
     """
 
     name: str
@@ -34,13 +45,18 @@ class ForeignKind:
     reader: str = ""
     exported: bool = False
     form: str = ""
+    remedy: str = ""
 
     def refusal(self, name: str, wanted: str) -> TraceError:
         """Return the error for the file `name` of this kind, where a `wanted` file was expected."""
-        remedy = _REMEDY_BY_READER.get(self.reader) or (
-            "demi cannot read this format; pass a trace that demi recorded (.jsonl)"
-            if self.exported
-            else "demi cannot read this format; for client histories, use demi check-history"
+        remedy = (
+            self.remedy
+            or _REMEDY_BY_READER.get(self.reader)
+            or (
+                "demi cannot read this format; pass a trace that demi recorded (.jsonl)"
+                if self.exported
+                else "demi cannot read this format; for client histories, use demi check-history"
+            )
         )
         error = TraceError(f"{self.name}, not {wanted}", where=name, remedy=remedy)
         error.reader = self.reader
@@ -106,6 +122,7 @@ _KINDS = (
     ForeignKind(
         "a Python program", r'(#!|\s*("""|import |from \w[\w.]* import |def |class |@\w))', "fuzz"
     ),
+    ForeignKind("a table (such as CSV)", _TABLE, remedy=f"convert it; {HISTORY_FORMATS}"),
 )
 _REMEDY_BY_READER = {
     HISTORY: "check it with demi check-history",
@@ -122,7 +139,7 @@ def kind_of(text: str) -> ForeignKind | None:
 
 def is_trace(text: str) -> bool:
     """Return whether a file that starts with this text is a demi trace."""
-    return text.startswith('{"demi":')
+    return re.match(r'\s*\{"demi":', text) is not None
 
 
 def refusal(head: Iterable[bytes], name: str, fault: TraceError) -> TraceError:
@@ -142,6 +159,9 @@ def refusal(head: Iterable[bytes], name: str, fault: TraceError) -> TraceError:
     if kind is not None:
         return kind.refusal(name, "a trace")
     what = fault.what if "demi trace" in fault.what else f"not a demi trace: {fault.what}"
-    return TraceError(
-        what, where=fault.where, remedy="pass a trace; demi fuzz saves them as traces/*.jsonl"
-    )
+    remedy = "pass a trace; demi fuzz saves them as traces/*.jsonl"
+    if fault.remedy == SAVE_AS_UTF_8:
+        return TraceError(
+            fault.what, where=fault.where, remedy=f"{SAVE_AS_UTF_8}, if it is a trace"
+        )
+    return TraceError(what, where=fault.where, remedy=remedy)

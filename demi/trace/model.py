@@ -23,6 +23,7 @@ from demi.core.events import (
 )
 from demi.core.former_names import parse_release, translate
 from demi.core.invariant import Verdict, Violation, violation_from_json
+from demi.core.text_files import SAVE_AS_UTF_8, find_wrong_encoding
 from demi.trace.clusters.stored_cues import cue_from_json
 
 VERSION = 1
@@ -442,6 +443,8 @@ def read_object(line: bytes, where: str) -> dict[str, Any]:
     try:
         data = _decode(line)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+        if problem := find_wrong_encoding(line):
+            raise TraceError(problem[1], where=where, remedy=SAVE_AS_UTF_8) from error
         raise TraceError(f"not JSON: {error}", where=where, remedy=_CORRUPT_REMEDY) from error
     if not isinstance(data, dict):
         raise TraceError("a line must be a JSON object", where=where, remedy=_CORRUPT_REMEDY)

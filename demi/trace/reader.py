@@ -7,6 +7,7 @@ not validate the whole file: a broken line becomes an entry that says so.
 
 from __future__ import annotations
 
+import codecs
 import gzip
 import os
 import tempfile
@@ -18,9 +19,9 @@ from typing import IO
 
 from demi.core.errors import TraceError
 from demi.core.secrets import Masker
+from demi.core.text_files import GZIP_MAGIC
 from demi.trace.codec import (
     GZIP_FREE_BYTES,
-    GZIP_MAGIC,
     GZIP_RATIO_MAX,
     first_line,
     unreadable_trace_error,
@@ -51,12 +52,15 @@ class TraceFile:
         self._masker: Masker | None = None
         try:
             self._file = _open_uncompressed(path)
+            self._file.seek(0)
+            if self._file.read(len(codecs.BOM_UTF8)) == codecs.BOM_UTF8:
+                self._starts[0] = len(codecs.BOM_UTF8)
             self._scan()
         except (OSError, zlib.error, EOFError) as error:
             raise unreadable_trace_error(path, error) from error
-        self._file.seek(0)
+        self._file.seek(self._starts[0])
         head = self._file.read(HEAD_BYTES)
-        if not head:
+        if not head.strip():
             raise TraceError("the file is empty, so it is not a trace", where=str(path))
         line = self._line(0) if len(self._starts) > 1 else head
         self.header = first_line(line, [head[len(line) :]], str(path))
@@ -119,21 +123,19 @@ class TraceFile:
         return len(self._starts) > before
 
     def _scan(self) -> None:
-        """Index the offsets of the lines that were added since the last scan."""
-        starts = self._starts
-        base = self._starts[-1]
-        self._file.seek(base)
-        while chunk := self._file.read(CHUNK):
-            offset = chunk.find(b"\n")
-            while offset >= 0:
-                starts.append(base + offset + 1)
-                offset = chunk.find(b"\n", offset + 1)
-            base += len(chunk)
+        """Index the lines that were added since the last scan. An empty one counts as part of the next."""
+        end = self._starts[-1]
+        self._file.seek(end)
+        is_empty = True
+        while piece := self._file.readline(CHUNK):
+            end += len(piece)
+            is_empty = is_empty and piece.isspace()
+            if piece.endswith(b"\n") and not is_empty:
+                self._starts.append(end)
+                is_empty = True
 
     def _find_footer(self) -> None:
         """Read the footer from the last line, if the trace has a valid one."""
-        while len(self._starts) > 2 and not self._line(len(self._starts) - 2).strip():
-            self._starts.pop()  # an empty line
         last = len(self._starts) - 2
         if last < 1 or self.footer is not None:
             return

@@ -1,4 +1,4 @@
-"""A file says the same however it was saved, or what is odd about it."""
+"""A file in UTF-8 says the same however it was saved, and any other is refused for its encoding."""
 
 from __future__ import annotations
 
@@ -8,36 +8,39 @@ from pathlib import Path
 import pytest
 
 from demi.core.errors import TargetError, TraceError
-from demi.core.text_files import BYTES_MAX, decode_text, lines_of, read_loosely, read_text
+from demi.core.text_files import BYTES_MAX, lines_of, read_text, skim_text
 from demi.core.yaml_files import read_yaml
 
 TEXT = "Zürich 東京\n\u2028 and \x0b stay\n"
 
 
-@pytest.mark.parametrize(
-    "encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "utf-32"]
-)
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 @pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
-def test_every_encoding_and_line_end_gives_the_same_text(encoding: str, end: str) -> None:
-    text = TEXT + "plain ASCII for the rest of it\n" * 9
-    assert decode_text(text.replace("\n", end).encode(encoding)) == (text, "")
+def test_a_mark_and_the_line_ends_change_no_text(tmp_path: Path, encoding: str, end: str) -> None:
+    (tmp_path / "a").write_bytes(TEXT.replace("\n", end).encode(encoding))
+    assert read_text(tmp_path / "a") == TEXT
 
 
-def test_what_is_no_utf_8_is_read_and_said(tmp_path: Path) -> None:
+@pytest.mark.parametrize(
+    ("encoding", "line"),
+    [("windows-1252", 2), ("utf-16", 1), ("utf-16-le", 1), ("utf-16-be", 1), ("utf-32", 1)],
+)
+def test_another_encoding_is_named_as_the_cause(tmp_path: Path, encoding: str, line: int) -> None:
     path = tmp_path / "a.env"
-    path.write_bytes("one\nK\xf6ln – 5 €\n".encode("windows-1252"))
-    assert read_loosely(path) == (
-        "one\nKöln – 5 €\n",
-        "the file is not valid UTF-8: line 2 contains the byte 0xf6",
-    )
-    with pytest.raises(
-        TargetError, match=r"a\.env: the file is not valid UTF-8: line 2.*save the file as UTF-8"
-    ):
+    path.write_bytes("one\nKöln\n".encode(encoding))
+    with pytest.raises(TargetError, match="encoding is not UTF-8") as raised:
         read_text(path, TargetError)
+    assert raised.value.where.endswith(f"a.env:{line}")
+    assert "save the file as UTF-8" in raised.value.remedy
+
+
+def test_any_file_of_a_project_can_be_searched_for_words(tmp_path: Path) -> None:
+    (tmp_path / "a.java").write_bytes("// Köln\nimport redis".encode("latin-1"))
+    assert "import redis" in skim_text(tmp_path / "a.java", TargetError)
 
 
 def test_packed_and_missing_files(tmp_path: Path) -> None:
-    (tmp_path / "a.gz").write_bytes(gzip.compress(TEXT.encode("utf-16")))
+    (tmp_path / "a.gz").write_bytes(gzip.compress(TEXT.encode("utf-8-sig")))
     assert read_text(tmp_path / "a.gz") == TEXT
     with pytest.raises(TraceError, match="No such file"):
         read_text(tmp_path / "b")

@@ -87,12 +87,11 @@ def check_history(
       demi check-history recorded.har --service app.main:app
     """
     from demi.console.history_check import HistoryCheck, detect_model
-    from demi.console.messages import notice
-    from demi.core.text_files import read_loosely
+    from demi.core.text_files import read_text
     from demi.engine.loading.settings import seconds
     from demi.history.operations import pair
     from demi.history.readers import read_history_file
-    from demi.trace.foreign import is_trace
+    from demi.trace.foreign import HISTORY_FORMATS, is_trace
 
     session: CommandSession = context.obj
     try:
@@ -103,11 +102,7 @@ def check_history(
         ) from None
     if order not in ("", "file", "time"):
         raise UsageError(f"unknown order {order!r}", where="--order", remedy="known: file, time")
-    text, encoding_problem = read_loosely(file)
-    if encoding_problem:
-        session.writer.note(
-            notice("note", f"{file}: {encoding_problem}; read as Windows-1252", "warn")
-        )
+    text = read_text(file)
     if service:
         from demi.console.har_check import check_service
 
@@ -123,7 +118,7 @@ def check_history(
     operations = pair(history.as_written.events)
     if not operations:
         _reject_other_kind(text, file)
-        raise TraceError("the history holds no operation", where=str(file))
+        raise TraceError("the history holds no operation", where=str(file), remedy=HISTORY_FORMATS)
     chosen = model or detect_model(operations)
     session.writer.note(
         Message(

@@ -22,12 +22,15 @@ from demi.core.errors import (
     suggest_keyword,
 )
 from demi.core.project_environment import advise_on_missing_package, use_project_packages
+from demi.core.text_files import SAVE_AS_UTF_8
 from demi.interpose.python.process_setup import ImportLimit
 
 if TYPE_CHECKING:
     from importlib.metadata import EntryPoint
 
 ENTRY_POINT_GROUP = "demi.targets"
+_WRONG_ENCODING = re.compile(r"source code.* null bytes|\(unicode error\) 'utf-8' codec")
+"""What Python's compiler says of a file in UTF-16, and of one in an encoding that it does not declare."""
 
 
 def installed_targets() -> Mapping[str, EntryPoint]:
@@ -92,7 +95,7 @@ def explain_import_error(error: BaseException, spec: str) -> TargetError:
         if is_user_file(frame.filename)
     ]
     location = f", {frames[-1]}" if frames else ""
-    if isinstance(error, SyntaxError):
+    if isinstance(error, SyntaxError) and error.filename:
         location = f", {os.path.basename(error.filename or '')}:{error.lineno}"
     remedy = suggest_keyword(error) or "correct the target's code"
     if isinstance(error, ModuleNotFoundError):
@@ -103,6 +106,8 @@ def explain_import_error(error: BaseException, spec: str) -> TargetError:
             remedy = "import from demi itself: import demi"
         else:
             remedy = advise_on_missing_package(Path.cwd()) or MISSING
+    elif isinstance(error, SyntaxError | ValueError) and _WRONG_ENCODING.search(str(error)):
+        remedy = f"the encoding of a source file is not UTF-8; {SAVE_AS_UTF_8}"
     elif variable := _find_missing_variable(error):
         remedy = f"it may need the variable {variable}: {variable}=... demi fuzz {spec}"
     text = f"cannot import the target: {type(error).__name__}: {error}"

@@ -127,7 +127,7 @@ def _find_unreached(path: str, file: FileReach) -> Iterator[UnreachedFunction]:
 
 def _find_thresholds(path: str, file: FileReach, folder: Path) -> Iterator[Threshold]:
     try:
-        text = (folder / path).read_text("utf-8", "replace")
+        text = (folder / path).read_text("utf-8-sig", "replace")
     except OSError:
         return
     source = text.split("\n")

@@ -38,7 +38,7 @@ from demi.interpose.threads.stdlib.hidden_locks import hold_cached_properties
 # Of C, above nothing that is intercepted: the Python form is used.
 ABSENT = ("_queue", "_uuid", "_asyncio")
 _NETWORK = ("socket", "select", "selectors", "asyncio")  # `_socket` has a type that others import
-_IMPORT = re.compile(rf"^(import|from) ({'|'.join(_NETWORK)})\b".encode(), re.MULTILINE)
+_IMPORT = re.compile(f"^(?:\ufeff)?(import|from) ({'|'.join(_NETWORK)})\\b".encode(), re.MULTILINE)
 _INSTALLED = tuple(sysconfig.get_path(name) for name in ("purelib", "platlib"))
 _SUFFIXES = tuple(importlib.machinery.EXTENSION_SUFFIXES)
 _SHARED: set[str] = set()

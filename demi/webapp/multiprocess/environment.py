@@ -14,7 +14,7 @@ from functools import cache
 from pathlib import Path
 
 from demi.core.errors import TargetError
-from demi.core.text_files import read_loosely
+from demi.core.text_files import read_text, skim_text
 from demi.servers.databases import DatabaseAddress, database_kind
 from demi.servers.dotenv import read_variables
 from demi.webapp.multiprocess.project import find_root
@@ -169,7 +169,7 @@ def _kinds(addresses: Sequence[str]) -> set[str]:
 @cache
 def texts_of(folder: Path) -> str:
     """Return the concatenated text of a project's source and configuration files, top-level ones first."""
-    return "\n".join(read_loosely(path, TargetError)[0] for path in _files(folder))
+    return "\n".join(skim_text(path, TargetError) for path in _files(folder))
 
 
 def programs_in(folder: Path) -> tuple[str, ...]:
@@ -204,7 +204,7 @@ def _written(folder: Path) -> dict[str, str]:
     for name in (".env", *EXAMPLES):
         path = (find_root(folder) if name == ".env" else folder) / name
         if path.is_file():
-            text = read_loosely(path, TargetError)[0]
+            text = read_text(path, TargetError)
             return read_variables(text, os.path.relpath(path), TargetError, os.environ)
     return {}
 

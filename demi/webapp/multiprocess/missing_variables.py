@@ -15,7 +15,7 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 
 from demi.core.errors import TargetError
-from demi.core.text_files import read_loosely
+from demi.core.text_files import skim_text
 from demi.webapp.exceptions import find_variable_in
 from demi.webapp.multiprocess.deployment import Deployment
 from demi.webapp.multiprocess.environment import OF_SHELLS, texts_of
@@ -66,7 +66,7 @@ def _not_passed(names: Iterable[str], deployment: Deployment) -> list[str]:
 
 def _read(file: Path) -> str:
     """Return the text of a source file."""
-    return read_loosely(file, TargetError)[0]
+    return skim_text(file, TargetError)
 
 
 def _locate(module: str, folder: Path) -> Path | None:

@@ -25,7 +25,7 @@ def find_atomic_requests(root: Path) -> str:
         for path in sorted(Path(folder, file) for file in files):
             name = path.relative_to(root).as_posix()
             if _SETTINGS_FILE.search(name) and not _TESTS.search(name) and os.access(path, os.R_OK):
-                text = path.read_text("utf-8", "replace")
+                text = path.read_text("utf-8-sig", "replace")
                 if found := _ATOMIC.search(text):
                     return f"{name}:{text.count(chr(10), 0, found.start()) + 1}"
     return ""

@@ -9,7 +9,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from demi.core.errors import DemiError, TargetError, UsageError, nearest
-from demi.core.text_files import read_loosely
+from demi.core.text_files import read_text, skim_text
 from demi.databases.model import MYSQL, POSTGRES, REDIS
 from demi.servers.databases import DatabaseAddress
 from demi.servers.dotenv import read_variables
@@ -30,12 +30,10 @@ def project_variables(folder: Path) -> dict[str, str]:
     """Return the variables of a project's `.env` files and of the shell."""
     found: dict[str, str] = {}
     for path in filter(Path.is_file, map(folder.joinpath, _ENV_FILES)):
-        with suppress(
-            DemiError
-        ):  # The project's own reader may know a syntax that demi's does not.
-            found |= read_variables(
-                read_loosely(path, TargetError)[0], path.name, TargetError, os.environ
-            )
+        text = read_text(path, TargetError)
+        # The project's own reader may know a syntax that demi's does not.
+        with suppress(DemiError):
+            found |= read_variables(text, path.name, TargetError, os.environ)
     return found | dict(os.environ)
 
 
@@ -45,7 +43,7 @@ def guess_sql_server(folder: Path, known: Mapping[str, str]) -> str:
     if address is not None and address.kind in ("postgres", "mariadb"):
         return address.kind
     paths = filter(Path.is_file, map(folder.joinpath, _MANIFESTS))
-    text = " ".join(read_loosely(path, TargetError)[0] for path in paths).lower()
+    text = " ".join(skim_text(path, TargetError) for path in paths).lower()
     has_postgres = re.search(r"postgre|postgis|psycopg|\b(pg|pgx|pq)\b", text)
     return "mariadb" if re.search("mysql|mariadb", text) and not has_postgres else "postgres"
 

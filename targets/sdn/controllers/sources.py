@@ -29,7 +29,7 @@ def check_python_3(path: Path, remedy: str = "") -> None:
             ast.parse(path.read_bytes())
     except SyntaxError as error:
         where = line_of(str(path), error.lineno or 1)
-        if isinstance(error, TabError) or _PYTHON_2.search(path.read_text("utf-8", "replace")):
+        if isinstance(error, TabError) or _PYTHON_2.search(path.read_text("utf-8-sig", "replace")):
             raise TargetError(
                 f"{path.name} is written for Python 2, and demi runs Python 3: {error.msg}",
                 where=where,
@@ -55,7 +55,7 @@ def own_sources(paths: Iterable[Path]) -> dict[Path, str]:
     while pending:
         path = pending.pop()
         if path not in texts and path.is_file():
-            texts[path] = path.read_text("utf-8", "replace")
+            texts[path] = path.read_text("utf-8-sig", "replace")
             names = re.findall(r"^\s*(?:from|import)\s+(\w+)", texts[path], re.MULTILINE)
             pending += [path.with_name(f"{name}.py") for name in names]
     return texts

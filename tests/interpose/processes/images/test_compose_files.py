@@ -10,8 +10,9 @@ import pytest
 from needs import require
 
 import demi
+from demi.core.errors import DemiError
 from demi.core.events import Kind
-from demi.core.text_files import read_loosely
+from demi.core.text_files import skim_text
 from demi.scheduler.execute import Subject
 from demi.webapp.multiprocess.compose import read_compose
 
@@ -199,7 +200,11 @@ def test_no_file_holds_a_secret_and_a_finding_is_gone_with_a_newer_image(
     shown = cli("--show-secrets", "--json", "view", "1")[1]
     assert "*** *** ***@db *** /certs/own.pem" in shown
     written = [path for path in tmp_path.glob(".demi/**/*") if path.is_file()]
-    texts = [found, shown, *(read_loosely(path)[0] for path in (*written, tmp_path / "page.html"))]
+    texts = [
+        found,
+        shown,
+        *(skim_text(path, DemiError) for path in (*written, tmp_path / "page.html")),
+    ]
     assert any("app>db:***" in text and "ff2a2a2a2a2a2a" in text for text in texts)
     for secret in secrets:
         assert not any(secret in text or secret.encode().hex() in text for text in texts), secret
@@ -273,8 +278,7 @@ def test_services_have_their_fixed_addresses_and_answer_pings(write, save, tmp_p
     assert lines.keys() >= {"172.20.0.2 0", "192.168.7.7 0", "127.0.0.1 0"}
 
 
-@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "utf-16-be"])
-def test_files_from_windows_may_use_anchors_extends_include_and_profiles(save, tmp_path, encoding):
+def test_files_from_windows_may_use_anchors_extends_include_and_profiles(save, tmp_path):
     files = {
         "compose.yaml": """
             include: [part/more.yaml]
@@ -301,5 +305,5 @@ def test_files_from_windows_may_use_anchors_extends_include_and_profiles(save, t
     (tmp_path / "part").mkdir()
     (tmp_path / "part/data").write_text("given")
     for name, text in files.items():
-        (tmp_path / name).write_text(dedent(text), encoding, newline="\r\n")
+        (tmp_path / name).write_text(dedent(text), "utf-8-sig", newline="\r\n")
     assert run(tmp_path / "compose.yaml").keys() == {"first süß. given", "third süß. given"}

@@ -47,7 +47,7 @@ def project(base, tmp_path):
         "volumes": ["..:/code", "${PWD}/my conf:/conf", "../../shared:/shared"],
     }
     part = {"services": {"app": app}, "secrets": {"key": {"file": "${KEY}"}}}
-    (folder / "part/more.yaml").write_text(json.dumps(part), "utf-16")
+    (folder / "part/more.yaml").write_text(json.dumps(part), "utf-8-sig")
     ours = {"images": "images.tar", "inputs": {"poke": {"to": ["app"], "run": "poke"}}}
     (folder / "compose.yaml").write_text(
         json.dumps({"include": ["part/more.yaml"], "x-demi": ours})
