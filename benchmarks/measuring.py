@@ -8,12 +8,9 @@ from __future__ import annotations
 import ctypes
 import os
 from contextlib import suppress
-from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
 
-RELEASED = {"etcd_kv": "demi.targets.etcd.released", "nats_cluster": "demi.targets.nats.released"}
-"""These targets have another workload today. Both versions are measured with the earlier one."""
 SET_CHILD_SUBREAPER, CLONE_PARENT, CLONE_THREAD = 36, 0x8000, 0x10000
 
 
@@ -54,8 +51,6 @@ def load(name: str) -> Any:
     from demi.engine.loading.loader import load_target
     from demi.engine.loading.settings import read_configuration
 
-    if name in RELEASED and find_spec(RELEASED[name]):
-        name = f"{RELEASED[name]}:target"
     if not name.startswith("raft*"):
         return load_target(name, read_configuration(Path.cwd())).target
     import demi

@@ -124,11 +124,6 @@ class Roles:
             for name, program in self._programs.items()
         }
 
-    def durable_servers(self) -> dict[str, Server]:
-        """Return the servers of scripts, which keep their data also in traces in which others do not."""
-        servers = self.servers if self.scripts else {}
-        return {name: replace(server, keeps_data=True) for name, server in servers.items()}
-
     def readiness(self) -> list[Readiness]:
         """Return the checks that the servers, and then the other programs, become ready."""
         clients = dict.fromkeys((*self.late, *self.scripts))

@@ -176,10 +176,10 @@ class LocalRun:
                         yield path, run
 
     def _switch_to(self, run: Trace) -> None:
-        """Make a run the current one, with a new world if it has other rules or settings."""
+        """Make a run the current one, with a new world if it has other settings."""
         old = self.trace.header
         new = run.header
-        if old.machine != new.machine or new.config not in (old.config, self.subject.config):
+        if new.config not in (old.config, self.subject.config):
             self.subject.__exit__()
             self.subject = make_recorded_subject(as_recorded(self._loaded.target, new), run, {})
         # Workers build their own worlds from the target.

@@ -43,19 +43,18 @@ class Shadow:
         root: Where the changes are stored. It lies inside `run` and is made when needed.
         run: The real path of the folder that the programs may really change.
         alias: Another path by which the programs see that folder.
-        is_crude: Selects the behaviour of `Rules.shares_outside_files`.
 
     Attributes:
         on_copy: Is told each path that has been made to mirror the real files, and whether its content
             does so too or only its name. These are no writes of a program, so no power loss undoes them.
         fresh_copies: The virtual paths that have been copied since the caller last cleared this, each
-            with whether its content was. None selects the behaviour of `Rules.shows_private_copies`.
+            with whether its content was. It is None until programs run in the view, whose descriptors
+            and hard links have to follow a copy.
     """
 
-    def __init__(self, root: str, run: str, alias: str = "", *, is_crude: bool = False) -> None:
+    def __init__(self, root: str, run: str, alias: str = "") -> None:
         self.on_copy: Callable[[str, bool], None] | None = None
         self.fresh_copies: dict[str, bool] | None = None
-        self._is_crude = is_crude
         self._root = root
         self._lower = ""  # the folder that stands for `/`, if that is not the host's
         self._run = run
@@ -213,11 +212,11 @@ class Shadow:
             if name == "..":
                 if not os.path.isdir(self._physical(current or "/")):
                     return f"{current}/below", passed_shadow  # which fails with the same error
-                passed_shadow |= not self._is_crude and self._is_shadowed(current or "/")
+                passed_shadow |= self._is_shadowed(current or "/")
                 current = current.rpartition("/")[0]
                 continue
             candidate = f"{current}/{name}"
-            is_init = candidate == "/proc/1" and not self._is_crude  # never that of the host
+            is_init = candidate == "/proc/1"  # never that of the host
             if is_init or candidate in ("/proc/self", "/proc/thread-self"):
                 candidate = f"/proc/{pid}"
             physical = self._physical(candidate)
@@ -247,7 +246,7 @@ class Shadow:
             exists = os.path.lexists(self._lower + path)
             if not os.path.isdir(self._lower + parent) or (exists and access is Access.CREATE):
                 return  # The call fails without changing anything.
-            is_for_services = parent in _SERVICE_FOLDERS and not (exists or self._is_crude)
+            is_for_services = parent in _SERVICE_FOLDERS and not exists
             may_create = is_for_services or os.access(self._lower + parent, os.W_OK)
             if not (may_create or (exists and _is_changeable(self._lower + path))):
                 return  # So does this one, as it would without demi.
@@ -303,7 +302,7 @@ class Shadow:
         if os.path.isdir(self._root + folder):
             return
         os.makedirs(self._root + folder)
-        if folder in _SHARED_FOLDERS and not self._is_crude:
+        if folder in _SHARED_FOLDERS:
             os.chmod(self._root + folder, 0o1777)
         self._note_copy(folder, with_content=False)
 

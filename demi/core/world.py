@@ -50,8 +50,8 @@ class Capabilities:
     given: str = ""
     """Which orders inside a node are fixed rather than searched, as a phrase for verdicts."""
     machine: int = 1
-    """The version of the simulated machine. If a trace has another one, its state digests and its
-    counts of enabled events are not compared during a replay."""
+    """The version of the simulated machine. A trace that states a lower one was recorded under other
+    rules."""
     fatal_lines: bool = False
     """Some lines of output count as a crash, so a run checks something even without invariants."""
     loop_threads: bool = False

@@ -55,7 +55,6 @@ from demi.dpor.resume import (
     load_shares,
     load_states,
     load_tasks,
-    on_saved_machine,
     rules_of_saved,
     save,
     save_shares,
@@ -234,7 +233,7 @@ def explore(
             known_inputs(program, prefix),
         )
     setup = Setup(
-        on_saved_machine(subject, resume),
+        subject,
         program,
         bounds,
         tuple(prefix),
@@ -438,7 +437,7 @@ def explore_processes(
     if bounds.delays is not None:
         raise UsageError("a search with a bound on delays runs in a single process")
 
-    subject = on_saved_machine(make(), resume)
+    subject = make()
     setup_of = partial(
         Setup,
         program=program,
@@ -452,10 +451,6 @@ def explore_processes(
         rules=rules_of_saved(resume),
     )
 
-    def make_as_saved() -> Subject:
-        """Build a subject on the machine of the saved search, if there is one."""
-        return on_saved_machine(make(), resume)
-
     tally = ExecutionTally()
     space = Space(setup_of(subject))
     before = Part()
@@ -464,7 +459,7 @@ def explore_processes(
         check(resume, space, "source")
         before, left = load_tasks(resume, space)
     whole, left = explore_parallel(
-        make_as_saved,
+        make,
         setup_of,
         workers=workers,
         keep=keep,

@@ -25,8 +25,6 @@ from demi.dpor.result import EVERY_MOMENT, Result, Saved, has_history
 from demi.dpor.state_stack import FIRST_RULES, RULES, Space, start_over_error
 from demi.dpor.tally import SearchEnd
 from demi.interpose.payload import to_json
-from demi.machine.rules import NEWEST, use_machine
-from demi.scheduler.execute import Subject
 from demi.scheduler.record import Taken
 
 VERSION = 2
@@ -69,14 +67,6 @@ def rules_of_saved(saved: Saved | None) -> int:
             remedy="use the version of demi that saved it, or start over",
         )
     return int(rules)
-
-
-def on_saved_machine(subject: Subject, saved: Saved | None) -> Subject:
-    """Let a subject simulate the version of the machine on which a saved search began, and return it."""
-    machine = 0 if saved is None else saved.get("machine", 1)
-    if isinstance(machine, int) and 0 < machine <= NEWEST.machine:
-        use_machine(subject.world, machine)
-    return subject
 
 
 def can_resume(walk: object) -> bool:

@@ -445,9 +445,7 @@ def _build_recorded_subject(
     target: Target, trace: Trace, settings: Mapping[str, object] | None = None
 ) -> Subject:
     """Build the world of a trace. If `settings` are given, they replace all recorded ones."""
-    from demi.scheduler.execute import with_recorded_framing
 
-    target = with_recorded_framing(target, trace)
     if settings is None:
         return _build_subject(target, configure_recorded(target, trace.header.config))
     newer = {key: value for key, value in target.since.items() if key not in trace.header.config}

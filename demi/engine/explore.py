@@ -322,9 +322,7 @@ def run_exploration(
 ) -> Result:
     """Explore a job within bounds."""
     from demi.dpor.explore import explore, explore_processes
-    from demi.dpor.resume import on_saved_machine
 
-    on_saved_machine(job.subject, procedure.checkpoint)  # It also records what workers find.
     common: dict[str, Any] = {
         "bounds": bounds,
         "seconds": procedure.seconds,

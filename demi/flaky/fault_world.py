@@ -100,7 +100,7 @@ class FaultWorld(SuiteWorld):
             self._starts_early = False
             super()._start_cold(seed)
 
-    def _launch(self, host: ProcessNode, command: Command, startup: StartupState | None) -> Process:
+    def _launch(self, host: ProcessNode, command: Command, startup: StartupState) -> Process:
         if self._has_agent(host.index):
             folder = f"{self.workspace.seen_as}/{NODE}"
             agents = self._servers[0].files

@@ -271,7 +271,7 @@ class SuiteWorld(ProcessWorld):
         return TargetError(what, where=said, remedy=remedy)
 
     def _prepare(self, node: int, folder: Path, fresh: bool) -> None:
-        if not node and not self.rules.tests_have_plain_machine:
+        if not node:
             self._host.processors = _PROCESSORS
             self._host.file_times = FileTimes()
             if self.program.harness is Harness.PYTHON:
@@ -281,11 +281,10 @@ class SuiteWorld(ProcessWorld):
             has_lines = partial(_is_under_test, self.program, self.project)
             self.holds = self._host.holds = NodeHolds(self._host, self.project, has_lines)
             self.holds.is_in_target = False
-            self.holds.keeps_one_processor = not self.rules.tests_have_plain_machine
             is_listing = self.program.harness is Harness.LISTING
             self.holds.chosen_runner = 0 if is_listing else self.program.runner or 1
 
-    def _launch(self, host: ProcessNode, command: Command, startup: StartupState | None) -> Process:
+    def _launch(self, host: ProcessNode, command: Command, startup: StartupState) -> Process:
         """Start the program in the project's folder, and keep it at the gate until the servers are ready."""
         if host is not self._host:
             return super()._launch(host, command, startup)
@@ -359,10 +358,9 @@ class SuiteWorld(ProcessWorld):
     def _prepare_go(self, traps: GoroutineTraps, run: RunInput) -> None:
         """Give a Go program the random numbers of its run, and watch its test."""
         traps.watch_test()
-        if not self.rules.go_keeps_random_numbers:
-            self.holds.may_skip_idle_rounds = len(self.names) == 1
-            if run.chance:
-                traps.generators.reseed_library(Stream(run.chance))
+        self.holds.may_skip_idle_rounds = len(self.names) == 1
+        if run.chance:
+            traps.generators.reseed_library(Stream(run.chance))
         if run.seed:
             traps.generators.reseed_select(Stream(run.seed))
 

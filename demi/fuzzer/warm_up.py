@@ -134,7 +134,7 @@ def start_of(subject: Subject, observer: Observer | None = None) -> Start:
     measures it in a trial run, which `observer` sees.
     """
     world = subject.world
-    if not supports(world, SupportsBranching) or subject.target.machine:
+    if not supports(world, SupportsBranching) or subject.target.is_recorded:
         return Start()
     if subject.world in _failed_starts:
         raise copy(_failed_starts[subject.world])

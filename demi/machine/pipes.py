@@ -15,7 +15,6 @@ from errno import EAGAIN, EBADF, EPIPE
 from demi.machine.tcp import ERR, HUP, IN, OUT
 
 PAGE = 4096
-ENDLESS = 1 << 62  # pages
 
 
 class Pipe:

@@ -139,7 +139,6 @@ class UnixSocket:
         self.kind = kind
         self.state = CLOSED
         self.shut = self.error = self.used = 0
-        self.most = SEND_BUFFER
         self.gone = False
         self.local = ""
         self.peer: UnixSocket | None = None
@@ -291,11 +290,11 @@ class UnixSocket:
             return -ENOTCONN
         named = name is not None and self.kind == DATAGRAM
         there = self.names.get(name or "") if named else self.peer
-        if len(data) > self.most - 32:
+        if len(data) > SEND_BUFFER - 32:
             return -EMSGSIZE
         if self.error or self.shut & WRITE:
             return -(self.blame() or EPIPE)
-        if self.used >= self.most:
+        if self.used >= SEND_BUFFER:
             return -EAGAIN
         if there is None and not named:
             return -ENOTCONN
@@ -320,8 +319,8 @@ class UnixSocket:
             return -ENOTCONN
         if self.shut & WRITE or there.shut & READ:
             return -EPIPE
-        most = min(self.most // 2 - 64, _PLAIN + _PAGES)
-        while done < len(data) and self.used < self.most:
+        most = min(SEND_BUFFER // 2 - 64, _PLAIN + _PAGES)
+        while done < len(data) and self.used < SEND_BUFFER:
             part = data[done : done + most]
             self._puts(there, part, cost(len(part), _PLAIN), with_it)
             done = done + len(part)
@@ -389,7 +388,7 @@ class UnixSocket:
     @property
     def writable(self) -> bool:
         """Whether poll(2) considers the socket writable: at most a quarter of its buffer is used."""
-        return self.state != LISTEN and 4 * (self.used + 1) <= self.most
+        return self.state != LISTEN and 4 * (self.used + 1) <= SEND_BUFFER
 
     @property
     def remote(self) -> str:

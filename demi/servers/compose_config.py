@@ -24,8 +24,7 @@ from demi.core.text_files import read_text
 from demi.core.yaml_files import TaggedValue, read_yaml
 from demi.interpose.processes.programs.health_checks import TRUE_WORDS
 from demi.interpose.processes.programs.program import split_command
-from demi.machine.rules import NEWEST, Rules
-from demi.servers.compose_merge import RESET, merge_fields, merge_values
+from demi.servers.compose_merge import RESET, merge_values
 from demi.servers.dotenv import VariableError, filled, layered, read_variables
 
 Table = Mapping[str, Any]
@@ -68,7 +67,6 @@ class VariableFile(NamedTuple):
     is_needed: bool
     where: str
     is_raw: bool
-    prefers_own: bool
 
 
 class Definition(NamedTuple):
@@ -132,7 +130,6 @@ def read_config(
     path: Path,
     ours: str = "",
     shell: Mapping[str, str] = os.environ,
-    legacy: Rules = NEWEST,
     without: Collection[str] = (),
 ) -> Config:
     """Read a Compose file with its includes, override file and `.env`; raise TargetError with file and
@@ -145,40 +142,35 @@ def read_config(
         without: Further services that are left out, and so not read.
     """
     defaults = {"PWD": str(path.parent.resolve())}
-    variables = layered(_with_files(shell, [path.parent / ".env"], legacy), defaults)
-    reader = _Reader(variables, legacy)
+    variables = layered(_with_files(shell, [path.parent / ".env"]), defaults)
+    reader = _Reader(variables)
     content = reader.document(path)[0]
-    if not legacy.misreads_compose:
-        name = filled(str(content.get("name") or ""), variables) or path.resolve().parent.name
-        defaults["COMPOSE_PROJECT_NAME"] = re.sub(r"[^a-z0-9_-]", "", name.lower())
+    name = filled(str(content.get("name") or ""), variables) or path.resolve().parent.name
+    defaults["COMPOSE_PROJECT_NAME"] = re.sub(r"[^a-z0-9_-]", "", name.lower())
     named = (content.get(ours) or {}).get("without") or []
     reader.without = {*without, *map(str, _as_list(named))}
-    found = _read_project(reader, _files_of(path, variables, legacy), ())
+    found = _read_project(reader, _files_of(path, variables), ())
     found.content, found.tree = reader.document(path)
     found.files.add(path.parent / ".env")
     _choose(found, (content.get(ours) or {}).get("servers") or {})
     return found
 
 
-def _with_files(
-    known: Mapping[str, str], files: Sequence[Path], legacy: Rules
-) -> Mapping[str, str]:
+def _with_files(known: Mapping[str, str], files: Sequence[Path]) -> Mapping[str, str]:
     """Return some variables, and behind them those of the files that exist."""
     own: dict[str, str] = {}
     for file in filter(Path.is_file, files):
         text = read_text(file, TargetError)
         where = os.path.relpath(file)
-        own |= read_variables(
-            text, where, TargetError, layered(known, own), legacy.misreads_compose
-        )
+        own |= read_variables(text, where, TargetError, layered(known, own))
     return layered(known, own)
 
 
-def _files_of(path: Path, variables: Mapping[str, str], legacy: Rules) -> list[Path]:
+def _files_of(path: Path, variables: Mapping[str, str]) -> list[Path]:
     """Return the files that Compose merges when it is started without `--file` beside a main file."""
     if path.name not in MAIN:
         return [path]
-    if not legacy.misreads_compose and (names := variables.get("COMPOSE_FILE")):
+    if names := variables.get("COMPOSE_FILE"):
         listed = [
             path.parent / one for one in names.split(variables.get("COMPOSE_PATH_SEPARATOR") or ":")
         ]
@@ -205,9 +197,7 @@ def _read_project(reader: _Reader, paths: Sequence[Path], above: tuple[Path, ...
                 if given.tag == RESET:
                     continue
             service = ComposeService() if name in reader.without else reader.service(path, name)
-            found.services[name] = merged(
-                found.services.get(name, ComposeService()), service, reader.legacy
-            )
+            found.services[name] = merged(found.services.get(name, ComposeService()), service)
     found.files |= reader.documents.keys()
     return found
 
@@ -217,37 +207,30 @@ def _include(
 ) -> None:
     """Add the services of one entry of `include`, which is a project of its own."""
     options = entry if isinstance(entry, dict) else {"path": entry}
-    legacy = outer.legacy
 
     def read_paths(key: str) -> list[Path]:
         names = _as_list(options.get(key))
         return [outer.folders[path] / filled(str(name), outer.variables) for name in names]
 
-    if legacy.misreads_compose:
-        projects = [
-            read_config(one, "", outer.variables, legacy, outer.without)
-            for one in read_paths("path")
-        ]
-    elif paths := read_paths("path"):
-        folder = next(iter(read_paths("project_directory")), paths[0].parent)
-        for file in read_paths("env_file"):
-            read_text(file, TargetError)  # This reports a missing file.
-        files = read_paths("env_file") or [folder / ".env"]
-        reader = _Reader(_with_files(outer.variables, files, legacy), legacy)
-        reader.without = outer.without
-        reader.folders[paths[0]] = folder
-        found.files.update(files)
-        projects = [_read_project(reader, paths, above)]
-    else:
+    paths = read_paths("path")
+    if not paths:
         raise TargetError("an entry of include has no path", where=os.path.relpath(path))
-    for inner in projects:
-        for service in inner.services.values():
-            service.variables = service.variables or inner.variables
-        found.services.update(inner.services)
-        found.left_out |= inner.left_out
-        found.notes += inner.notes
-        found.files |= inner.files
-        found.definitions.update(inner.definitions)
+    folder = next(iter(read_paths("project_directory")), paths[0].parent)
+    for file in read_paths("env_file"):
+        read_text(file, TargetError)  # This reports a missing file.
+    files = read_paths("env_file") or [folder / ".env"]
+    reader = _Reader(_with_files(outer.variables, files))
+    reader.without = outer.without
+    reader.folders[paths[0]] = folder
+    found.files.update(files)
+    inner = _read_project(reader, paths, above)
+    for service in inner.services.values():
+        service.variables = service.variables or inner.variables
+    found.services.update(inner.services)
+    found.left_out |= inner.left_out
+    found.notes += inner.notes
+    found.files |= inner.files
+    found.definitions.update(inner.definitions)
 
 
 def _as_list(given: Any) -> list[Any]:
@@ -276,9 +259,8 @@ def _choose(found: Config, wanted: Table) -> None:
 class _Reader:
     """Parses Compose files and their services, substituting variables and resolving `extends`."""
 
-    def __init__(self, variables: Mapping[str, str], legacy: Rules) -> None:
+    def __init__(self, variables: Mapping[str, str]) -> None:
         self.variables = variables
-        self.legacy = legacy
         self.folders: dict[Path, Path] = {}
         """For each file of the project, the folder from which its relative paths start."""
         self.documents: dict[Path, tuple[Table, object]] = {}
@@ -309,8 +291,7 @@ class _Reader:
                 )
             self._know(content, _TOP, path, tree)
             self.left_out |= {name for name in _TOP[4:] if name in content}
-            volumes = () if self.legacy.ignores_volume_options else ("volumes",)
-            for section in ("configs", "secrets", "networks", *volumes):
+            for section in ("configs", "secrets", "networks", "volumes"):
                 if isinstance(entries := content.get(section), dict):
                     self._define(section, entries, self.folders.get(path, path.parent))
             found = self.documents[path] = content, tree
@@ -327,7 +308,7 @@ class _Reader:
 
     def _define(self, section: str, entries: Table, folder: Path) -> None:
         for key, given in entries.items():
-            known = None if self.legacy.misreads_compose else self.definitions.get((section, key))
+            known = self.definitions.get((section, key))
             fields = merge_values(known.fields if known else None, given)
             self.definitions[section, key] = Definition(folder, self.variables, fields)
 
@@ -365,9 +346,7 @@ class _Reader:
         base = folder / other["file"] if other.get("file") else path
         if (base, other.get("service")) in (*below, (path, name)):
             raise own.wrong(f"the service {name} extends itself", "", "extends")
-        return merged(
-            self.service(base, str(other.get("service")), (*below, (path, name))), own, self.legacy
-        )
+        return merged(self.service(base, str(other.get("service")), (*below, (path, name))), own)
 
     def _read(self, own: ComposeService, name: str, value: Any, folder: Path) -> Any:
         """Normalize the value of a service's field, substituting variables and resolving paths."""
@@ -386,23 +365,19 @@ class _Reader:
             )
             raise own.wrong(str(error), remedy, name) from None
         if name in ("command", "entrypoint"):
-            return None if value is None else _split_words(value, self.legacy)
+            return None if value is None else _split_words(value)
         if name == "environment":
             return dict(_pairs(value))
-        if name == "healthcheck" and self.legacy.misreads_compose and isinstance(value, dict):
-            return {key: bool(part) if key == "disable" else part for key, part in value.items()}
         if name == "env_file":
             files = [
                 {"path": one} if isinstance(one, str) else one for one in _as_list(value) if one
             ]
-            is_old = self.legacy.misreads_compose
             return [
                 VariableFile(
                     folder / one["path"],
                     is_true(one.get("required", True)),
                     own.places[name],
-                    is_raw=one.get("format") == "raw" and not is_old,
-                    prefers_own=is_old,
+                    is_raw=one.get("format") == "raw",
                 )
                 for one in files
             ]
@@ -461,9 +436,9 @@ def is_true(value: object) -> bool:
     return str(value).lower() in TRUE_WORDS
 
 
-def _split_words(command: Any, legacy: Rules) -> list[str]:
+def _split_words(command: Any) -> list[str]:
     """Split a command as Compose does, for which a backslash in double quotes escapes any character."""
-    if legacy.misreads_compose or not isinstance(command, str):
+    if not isinstance(command, str):
         return split_command(command)
 
     def unescape(part: re.Match[str]) -> str:
@@ -472,9 +447,9 @@ def _split_words(command: Any, legacy: Rules) -> list[str]:
     return split_command(_QUOTED.sub(unescape, command))
 
 
-def merged(base: ComposeService, over: ComposeService, legacy: Rules) -> ComposeService:
+def merged(base: ComposeService, over: ComposeService) -> ComposeService:
     """Return a service with the fields of another merged into it."""
-    fields = merge_fields(base.fields, over.fields, legacy)
+    fields = merge_values(base.fields, over.fields)
     unresolved = base.unresolved | over.unresolved
     return ComposeService(fields, base.places | over.places, unresolved, base.variables)
 
@@ -497,10 +472,8 @@ def environment_of(service: ComposeService, variables: Mapping[str, str]) -> dic
                 re.findall(r"^[ \t]*([^\s#=]+)=(.*)$", read_text(file.path, TargetError), re.M)
             )
         else:
-            known = layered(found, variables) if file.prefers_own else layered(variables, found)
-            found |= read_variables(
-                read_text(file.path, TargetError), where, TargetError, known, file.prefers_own
-            )
+            known = layered(variables, found)
+            found |= read_variables(read_text(file.path, TargetError), where, TargetError, known)
     for name, value in (service.fields.get("environment") or {}).items():
         said = variables.get(name) if value is None else value
         if said is None:

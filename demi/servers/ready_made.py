@@ -119,9 +119,8 @@ if [ "$ERL_AFLAGS" ]; then
 {few_plugins}fi
 exec "$0"
 """
-"""demi sets ERL_AFLAGS except when it replays a trace of an earlier release, which needs the old start.
-`HOME` is made absolute because the script of conda-forge changes to a folder that only its owner may write.
-"""
+"""`HOME` is made absolute because the script of conda-forge changes to a folder that only its owner may
+write."""
 _FEW_PLUGINS = """    [ -d plugins ] || (mkdir plugins && ln -s {folders} plugins)
     export RABBITMQ_PLUGINS_DIR=$PWD/plugins ERL_AFLAGS="$ERL_AFLAGS -env ERL_LIBS $PWD/plugins"
 """

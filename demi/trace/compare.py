@@ -5,8 +5,7 @@ new key in a message, or a timer whose function was renamed. Everything that the
 be unchanged.
 
 A state digest covers everything that the world knows about a node. It is therefore only compared if
-the node exposes no new fields and the version of the simulated machine is the recorded one.
-Otherwise the recorded fields are compared directly.
+the node exposes no new fields. Otherwise the recorded fields are compared directly.
 
 Two traces from the same code are compared exactly (`first_difference`), because there any addition
 is a sign of nondeterminism.
@@ -86,16 +85,11 @@ class ExactComparison:
 class Comparison:
     """Compares a replay with a stored trace, event by event, and tolerates additions.
 
-    `entries` are those of the trace, and are only read if something looks new. `machine` is the
-    version of the simulated machine that runs the replay.
+    `entries` are those of the trace, and are only read if something looks new.
     """
 
-    def __init__(self, header: RunHeader, entries: Iterable[Entry], machine: int = 1) -> None:
-        """Prepare to compare a replay with a stored header and entries. `machine` is the version of the
-        simulated machine that the replay uses.
-        """
+    def __init__(self, header: RunHeader, entries: Iterable[Entry]) -> None:
         self._boot = header.boot
-        self._same_machine = header.machine == machine
         self._entries = entries
         self._extended_nodes: set[str] = set()  # the nodes that expose fields that the trace lacks
         self._current_ids: dict[str, str] = {}  # the current id of each renamed timer
@@ -163,11 +157,9 @@ class Comparison:
             return self._match_renamed_timers(want.armed, got.armed)
         if part == "fail":
             return _is_same_exception(want.fail, got.fail)
-        if part == "en":
-            return not self._same_machine
         if part == "st":
             node = got.name.node
-            known = self._same_machine and node not in self._extended_nodes
+            known = node not in self._extended_nodes
             return not want.st or (not known and self._fields_match(node, want.delta, got.delta))
         return False
 

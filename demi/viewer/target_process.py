@@ -118,8 +118,7 @@ class ReplayServer:
         if driver is None or len(driver.entries) >= step:
             driver = Driver(subject, source.header.seed)
             entries = (source.entry(index) for index in range(len(source)))
-            machine = subject.world.capabilities.machine
-            self._comparison = Comparison(source.header, entries, machine)
+            self._comparison = Comparison(source.header, entries)
         comparison = self._comparison
         self._driver = None  # unless all goes well
         while len(driver.entries) < step - 1:

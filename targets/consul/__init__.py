@@ -9,7 +9,6 @@ from __future__ import annotations
 from demi.authoring.workloads.builder import replicated
 from demi.core.target import Bug
 from demi.interpose.processes.programs.program import Server
-from demi.targets.released import with_released_workload
 
 SERVERS = ("n1", "n2", "n3")
 _JOIN = " ".join(f"-retry-join={{{name}}}" for name in SERVERS)
@@ -35,7 +34,7 @@ BUGS = [
         "Linearizability",
     )
 ]
-_builder = replicated(
+target = replicated(
     "consul",
     NODES,
     write="operations.py:write",
@@ -43,5 +42,4 @@ _builder = replicated(
     settings={"read": "consistent"},
     allowed={"read": ("consistent", "default", "stale")},
     bugs=BUGS,
-)
-target = with_released_workload(_builder, __name__)
+).target

@@ -21,7 +21,6 @@ from demi.core.invariant import View
 from demi.core.target import Bug
 from demi.interpose.processes.programs.program import Server
 from demi.targets.etcd.peers import Peers
-from demi.targets.released import with_released_workload
 
 SERVERS = ("n1", "n2", "n3")
 _CLUSTER = ",".join(f"{name}=http://{{{name}}}:2380" for name in SERVERS)
@@ -110,7 +109,7 @@ KEY_BUGS = [
         "Linearizability",
     )
 ]
-_keys = replicated(
+keys = replicated(
     "etcd_kv",
     NODES,
     write="operations.py:write",
@@ -118,5 +117,4 @@ _keys = replicated(
     framing={2380: Peers()},
     settings={"serializable": False},
     bugs=KEY_BUGS,
-)
-keys = with_released_workload(_keys, __name__)
+).target

@@ -125,7 +125,7 @@ class Offsets(Batches):
 
     def draw_key(self, turn: Round) -> str:
         """Two new keys are in use at a time, so that nodes also race to create one."""
-        if not is_like_maelstrom(turn) or turn.is_probe or turn.random() >= NEW_LOG_SHARE:
+        if turn.is_probe or turn.random() >= NEW_LOG_SHARE:
             return turn.choice(LOGS)
         first = FIRST_NEW_LOG + self._new_log_sends // SENDS_PER_NEW_LOG
         self._new_log_sends += 1
@@ -183,7 +183,7 @@ class SharedValues(Knowledge):
                     self._keys[value].add(key)
 
     def draw(self, turn: Round, key: str) -> int:
-        if not is_like_maelstrom(turn) or turn.is_probe:
+        if turn.is_probe:
             return turn.new_value()
         recent = [value for value, keys in self._keys.items() if key not in keys][-3:]
         is_shared = bool(recent) and turn.random() < SHARED_VALUE_SHARE
@@ -215,20 +215,15 @@ class AnyRegisters(RegisterKeys):
         self.do_work = True
 
 
-def is_like_maelstrom(turn: Round) -> bool:
-    """Return whether keys and values vary as Maelstrom's do, which they do not in old traces."""
-    return bool(schedule_of(turn).plan.get("model", 0) >= 6)
-
-
 def draw_value(turn: Round) -> int:
     """Return a new value, or first 0, which a node can mistake for a missing field."""
     value = turn.new_value()
-    return 0 if value == FIRST_VALUE and is_like_maelstrom(turn) else value
+    return 0 if value == FIRST_VALUE else value
 
 
 def draw_repeated_value(turn: Round, key: str) -> int | None:
     """Now and then, return a value that a key has had. Maelstrom's `lin-kv` has only five in all."""
-    if not is_like_maelstrom(turn) or turn.is_probe:
+    if turn.is_probe:
         return None
     recent = [*schedule_of(turn).recall(EarlierValues).by_key[key]][-3:]
     return turn.choice(recent) if recent and turn.random() < REPEATED_SHARE else None
@@ -282,7 +277,7 @@ def generate_increments(turn: Round, deltas: Sequence[int] = (1, 2, 3, 4)) -> St
     if turn.request != WRITE:
         yield turn.call("read")
     if schedule_of(turn).recall(Sums).may_write(turn):
-        yield turn.call("add", turn.choice((*deltas, 0) if is_like_maelstrom(turn) else deltas))
+        yield turn.call("add", turn.choice((*deltas, 0)))
 
 
 def generate_deltas(turn: Round) -> Steps:

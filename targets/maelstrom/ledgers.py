@@ -48,10 +48,9 @@ class _Nodes(Ledger):
     in_bursts = ""
     """The write that the clients leave out until the nodes have caught up, if there is one."""
 
-    def __init__(self, servers: Sequence[str], promises: Promises, model: int = 2) -> None:
+    def __init__(self, servers: Sequence[str], promises: Promises) -> None:
         super().__init__(servers)
         self.promises = promises
-        self.model = model
         self._failed: dict[str, Call] = {}
         """The last call of each operation that has been tried, but has never succeeded."""
         self._succeeded: set[str] = set()
@@ -103,7 +102,7 @@ class _Nodes(Ledger):
 
     def find_standstill(self) -> Detail | None:
         """As in Maelstrom, each kind of operation must also succeed once, on any node."""
-        if self.model == 1 or not self._failed:
+        if not self._failed:
             return None
         last = self._failed[min(self._failed)]
         rows = (("last", str(last), last.outcome),)
@@ -126,8 +125,8 @@ class _Reusing(_Nodes):
 
     checker_class: Any
 
-    def __init__(self, servers: Sequence[str], promises: Promises, model: int = 2) -> None:
-        super().__init__(servers, promises, model)
+    def __init__(self, servers: Sequence[str], promises: Promises) -> None:
+        super().__init__(servers, promises)
         self.checker = self.checker_class(servers, promises)
         self.checker.operations = self.operations
         self.owed = self.checker.owed
@@ -178,8 +177,8 @@ class UniqueIds(_Nodes):
     operations = ("generate",)
     invariant = "unique_ids"
 
-    def __init__(self, servers: Sequence[str], promises: Promises, model: int = 2) -> None:
-        super().__init__(servers, promises, model)
+    def __init__(self, servers: Sequence[str], promises: Promises) -> None:
+        super().__init__(servers, promises)
         self._first: dict[str, Call] = {}
 
     def judge(self, call: Call) -> Detail | None:
@@ -232,8 +231,8 @@ class Counter(_Nodes):
     operations = "add", "read"
     in_bursts = "add"
 
-    def __init__(self, servers: Sequence[str], promises: Promises, model: int = 2) -> None:
-        super().__init__(servers, promises, model)
+    def __init__(self, servers: Sequence[str], promises: Promises) -> None:
+        super().__init__(servers, promises)
         self._additions: list[Call] = []
         self._wrong: dict[str, Detail] = {}
 
@@ -268,7 +267,7 @@ class Counter(_Nodes):
             expected = f"{lowest}" if lowest == highest else f"between {lowest} and {highest}"
             text = f"{read.server} reads {read.result}, but the additions sum to {expected}"
             key = "too low" if read.result < lowest else "too high"
-        elif read.result not in sums and self.model > 1:
+        elif read.result not in sums:
             text = f"{read.server} reads {read.result}, which is the sum of no possible additions"
             key = "no sum"
         else:
@@ -290,8 +289,8 @@ class Kafka(_Nodes):
     consumer = "poll"
     in_bursts = "send"
 
-    def __init__(self, servers: Sequence[str], promises: Promises, model: int = 2) -> None:
-        super().__init__(servers, promises, model)
+    def __init__(self, servers: Sequence[str], promises: Promises) -> None:
+        super().__init__(servers, promises)
         self._sends: dict[tuple[str, int], Call] = {}
         """By key and message, since other keys may have the same message."""
         self._messages: dict[tuple[str, int], int] = {}
@@ -445,8 +444,8 @@ class RegisterTransactions(_Nodes):
     invariant = TransactionChecker.invariant
     workload = RW_REGISTER
 
-    def __init__(self, servers: Sequence[str], promises: Promises, model: int = 2) -> None:
-        super().__init__(servers, promises, model)
+    def __init__(self, servers: Sequence[str], promises: Promises) -> None:
+        super().__init__(servers, promises)
         self._events: list[history.ClientEvent] = []
         self._transactions: dict[int, Call] = {}
 
@@ -458,7 +457,7 @@ class RegisterTransactions(_Nodes):
         self._record(call, EVENT_TYPES[call.status], call.result)
         transactions = history.pair(self._events)
         anomalies = find_anomalies(transactions, self.promises.level, self.workload)
-        if not anomalies and self.model >= 6 and self.workload == RW_REGISTER:
+        if not anomalies and self.workload == RW_REGISTER:
             level = self.promises.level
             is_weakest = level == UNCOMMITTED
             anomalies = (

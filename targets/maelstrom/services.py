@@ -2,20 +2,16 @@
 
 It imports only the standard library. Under demi, its random numbers come from the seed of the run.
 Their guarantees are described in https://github.com/jepsen-io/maelstrom, `doc/services.md`.
-Its argument is the target's model, from version 6 on.
 """
 
 import itertools
 import json
-import operator
 import random
 import sys
-from collections.abc import Callable
 from typing import Any
 
 Body = dict[str, Any]
 State = dict[str, Any]
-Comparison = Callable[[Any, Any], bool]
 NOT_SUPPORTED, MALFORMED, NO_KEY, PRECONDITION_FAILED = 10, 12, 20, 22
 KEPT_STATES = 32
 _FIELDS = {"read": ("key",), "write": ("key", "value"), "cas": ("key", "from", "to")}
@@ -30,7 +26,7 @@ def is_same_json(first: object, second: object) -> bool:
     return json.dumps(first, sort_keys=True) == json.dumps(second, sort_keys=True)
 
 
-def apply(state: State, request: Body, is_equal: Comparison = is_same_json) -> tuple[State, Body]:
+def apply(state: State, request: Body) -> tuple[State, Body]:
     """Return the state after a request, which is the same object if nothing was written, and the reply."""
     kind = request["type"]
     if kind not in _FIELDS:
@@ -44,7 +40,7 @@ def apply(state: State, request: Body, is_equal: Comparison = is_same_json) -> t
         return state, error(NO_KEY, "key does not exist")
     if kind == "read":
         return state, {"type": "read_ok", "value": state[key]}
-    if key in state and not is_equal(state[key], request["from"]):
+    if key in state and not is_same_json(state[key], request["from"]):
         return state, error(PRECONDITION_FAILED, f"the value is {json.dumps(state[key])}")
     return {**state, key: request["to"]}, {"type": "cas_ok"}
 
@@ -52,24 +48,18 @@ def apply(state: State, request: Body, is_equal: Comparison = is_same_json) -> t
 class Linearizable:
     """Every request sees all earlier ones."""
 
-    def __init__(self, is_equal: Comparison = is_same_json) -> None:
+    def __init__(self) -> None:
         self._state: State = {}
-        self._is_equal = is_equal
 
     def serve(self, client: str, request: Body) -> Body:
-        self._state, reply = apply(self._state, request, self._is_equal)
+        self._state, reply = apply(self._state, request)
         return reply
 
 
 class Sequential:
-    """A request that changes nothing may see an old state, but none older than its client has seen.
+    """A request that changes nothing may see an old state, but none older than its client has seen."""
 
-    Up to model 5, it is also a change to write the value that a key has.
-    """
-
-    def __init__(self, is_legacy: bool = False) -> None:
-        self._is_legacy = is_legacy
-        self._is_equal = operator.eq if is_legacy else is_same_json
+    def __init__(self) -> None:
         self._states: list[State] = [{}]
         self._seen: dict[str, int] = {}
 
@@ -77,9 +67,9 @@ class Sequential:
         newest = len(self._states) - 1
         index = random.randint(max(self._seen.get(client, 0), newest - KEPT_STATES), newest)
         old = self._states[index]
-        state, reply = apply(old, request, self._is_equal)
-        if state is not old and (self._is_legacy or not _keeps_value(old, state, request)):
-            state, reply = apply(self._states[-1], request, self._is_equal)
+        state, reply = apply(old, request)
+        if state is not old and not _keeps_value(old, state, request):
+            state, reply = apply(self._states[-1], request)
             if state is not self._states[-1]:
                 self._states.append(state)
             index = len(self._states) - 1
@@ -123,24 +113,6 @@ class LastWriteWins:
                 self._replicas[target][key] = self._replicas[source][key]
 
 
-class LatestWriteWins:
-    """This is `lww-kv` up to model 5, in which the write that is the last in real time always wins."""
-
-    def __init__(self) -> None:
-        self._replicas: list[State] = [{}, {}]
-        self._latest: State = {}
-
-    def serve(self, client: str, request: Body) -> Body:
-        if random.random() < 0.5:
-            self._replicas[random.randrange(2)] = dict(self._latest)
-        index = random.randrange(2)
-        state, reply = apply(self._replicas[index], request, operator.eq)
-        if state is not self._replicas[index]:
-            key = json.dumps(request["key"], sort_keys=True)
-            self._replicas[index], self._latest[key] = state, state[key]
-        return reply
-
-
 class Timestamps:
     """Hands out increasing numbers."""
 
@@ -154,11 +126,10 @@ class Timestamps:
 
 
 def main() -> None:
-    is_legacy = len(sys.argv) == 1
     services: dict[str, Any] = {
-        "lin-kv": Linearizable(operator.eq if is_legacy else is_same_json),
-        "seq-kv": Sequential(is_legacy),
-        "lww-kv": LatestWriteWins() if is_legacy else LastWriteWins(),
+        "lin-kv": Linearizable(),
+        "seq-kv": Sequential(),
+        "lww-kv": LastWriteWins(),
         "lin-tso": Timestamps(),
     }
     for line in sys.stdin:

@@ -15,7 +15,6 @@ from demi.authoring.workloads.builder import replicated
 from demi.core.target import Bug
 from demi.interpose.processes.programs.program import Server
 from demi.targets.acknowledged import acknowledged
-from demi.targets.released import with_released_workload
 
 _NO_SOCKET = ("--nounixsocket",)  # it would replace that of a real server in /tmp
 _SHOWS = {"ready": "Waiting for connections"}
@@ -39,14 +38,13 @@ target = acknowledged(
     spacing=(0, 0),
 )
 MEMBERS = ("m1", "m2", "m3")
-LOSES_WRITE = "lost_write", "a failover loses an acknowledged document", {"majority": False}
 MEMBER = Server(
     "mongod --dbpath . --bind_ip_all --replSet set"
     " --setParameter diagnosticDataCollectionEnabled=false",  # which reads how this machine is
     shows={"role": r'"newState":"([A-Z\d]+)"'},
     isolation_arguments=_NO_SOCKET,
 )
-_replica_set = replicated(
+replica_set = replicated(
     "mongodb_set",
     dict.fromkeys(MEMBERS, MEMBER),
     connect="client.py:connect",
@@ -60,6 +58,12 @@ _replica_set = replicated(
         "crash": 0.5,
     },  # A restart costs as much as the rest of a run.
     settings={"majority": False},
-    bugs=[Bug(*LOSES_WRITE, "nothing_lost")],
-)
-replica_set = with_released_workload(_replica_set, __name__)
+    bugs=[
+        Bug(
+            "lost_write",
+            "a failover loses an acknowledged document",
+            {"majority": False},
+            "nothing_lost",
+        )
+    ],
+).target

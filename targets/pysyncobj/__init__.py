@@ -20,7 +20,7 @@ from demi.core.world import World
 Draw = Callable[[int], int]
 _WEIGHTS = {"!tick": 0.6, "!election": 0.06, "crash": 0.2, "cut": 0.2, "restart": 0.3, "heal": 0.3}
 
-BATCH = 2**16  # bytes, as in the library; traces of earlier releases name no other
+BATCH = 2**16  # bytes, as in the library
 
 
 def _make(config: Config) -> World:

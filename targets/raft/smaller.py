@@ -14,7 +14,7 @@ from demi.core.world import World
 
 def names_of(config: Config) -> list[str]:
     """Return the configured node names: n1 to n`nodes`, except those in `without`."""
-    gone = config.get("without", ())  # older traces do not say
+    gone = config.get("without", ())
     names = [f"n{i}" for i in range(1, config["nodes"] + 1)]
     unknown = [name for name in gone if name not in names]
     if unknown:

@@ -146,7 +146,6 @@ def network(config: Config, controllers: Sequence[Controller], store: Store) -> 
         real_hosts=has_real_hosts(config),
         forwards=policy.reach != frozenset(),
         exceptions=config["exceptions"],
-        model=config["model"],
         buffers=config["buffers"],
         demands_delivery=not policy.allows_drops,
     )
@@ -156,7 +155,6 @@ def _invariants(config: Config) -> Sequence[Invariant]:
     """Return the network and controller invariants that the configuration enables."""
     from demi.targets.sdn.check.controllers import controller_invariants
     from demi.targets.sdn.check.echoes import BroadcastEcho
-    from demi.targets.sdn.check.fates import JUDGES_EVERY_PACKET
     from demi.targets.sdn.check.invariants import PingsAnswered, Storm, pair_invariants
     from demi.targets.sdn.profile import pinged_pairs
 
@@ -193,7 +191,7 @@ def _invariants(config: Config) -> Sequence[Invariant]:
 
         every += eventual_invariants()
     pairs = pair_invariants(policy, config["transient"], config["after"])
-    if config["echoes"] or (has_real_hosts(config) and config["model"] >= JUDGES_EVERY_PACKET):
+    if config["echoes"] or has_real_hosts(config):
         watched = [*watched, BroadcastEcho(config["echoes"], len(pinged_pairs(topology.hosts)))]
     return [*pairs, Storm(config["storm"]), *every, *watched]
 

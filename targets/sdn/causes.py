@@ -13,9 +13,6 @@ from dataclasses import dataclass, field
 
 from demi.core.events import Event
 
-COUNTS_REPEATED_HOPS = 4
-"""The first version of the model in which repeated hops make a storm."""
-
 
 @dataclass(slots=True)
 class Consequences:

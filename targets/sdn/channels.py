@@ -20,7 +20,6 @@ from demi.targets.sdn.controllers.interface import Between, Controller, Talks, T
 from demi.targets.sdn.controllers.observed import Informed
 from demi.targets.sdn.controllers.wrapped import sender_of
 from demi.targets.sdn.flight import control_link
-from demi.targets.sdn.network.switch import AS_OPEN_VSWITCH, CHECKS_GROUPS
 from demi.targets.sdn.openflow import v1_0
 from demi.targets.sdn.openflow.wire import VERSION, Malformed, NotSimulated, Type, pack, split
 from demi.targets.sdn.reading import Reading
@@ -49,7 +48,6 @@ class Channels(Reading):
         hang_ups: How often each connection has ended by itself.
         redialling: The connections that have so ended, and that their switch will open again.
         has_buffers: Whether switches buffer packets under OpenFlow 1.0.
-        model: The version of the simulated network.
         exceptions: `fail` if an exception of a controller ends the run, or `log`.
     """
 
@@ -67,7 +65,6 @@ class Channels(Reading):
     hang_ups: dict[tuple[int, int], int]
     redialling: set[tuple[int, int]]
     has_buffers: bool
-    model: int
     exceptions: str
     notices: Notices
     _rest: dict[tuple[int, int], bytes]
@@ -125,7 +122,7 @@ class Channels(Reading):
         """Close a channel that one of its ends has given up. The switch connects again after a while."""
         was_open = (node, switch) in self.open
         self.disconnect(node, switch)
-        if not was_open or self.model < AS_OPEN_VSWITCH:
+        if not was_open:
             return
         earlier = self.hang_ups.get((node, switch), 0)
         self.hang_ups[node, switch] = earlier + 1
@@ -207,7 +204,7 @@ class Channels(Reading):
         """Advance a controller's clock to `now`, by default the network's virtual time."""
         behind = (self.clock.now if now is None else now) - controller.now
         # Its sends may have taken its clock past the timer that is firing.
-        if behind > 0 or (now is not None and self.model >= AS_OPEN_VSWITCH and controller.exact):
+        if behind > 0 or (now is not None and controller.exact):
             controller.advance(max(behind, 0.0))
 
     def run(self, node: int) -> None:
@@ -232,7 +229,7 @@ class Channels(Reading):
             self._hang_up(node, self.by_dpid[dpid])
         self.clock.set(node, CLOCK, controller.deadline(), self.current)
         for trouble in controller.errors():
-            if trouble.kind == "escape" and self.model >= AS_OPEN_VSWITCH:  # It is no defect.
+            if trouble.kind == "escape":  # It is no defect.
                 raise TargetError(trouble.text, where=trouble.where, remedy=trouble.remedy)
             if trouble.kind == "exception" and self.exceptions == "log":
                 line = f"ERROR {trouble.where} raised {trouble.text}"
@@ -256,7 +253,7 @@ class Channels(Reading):
             return
         self._rest[node, switch] = rest
         for message in whole:
-            if self.model > 1 and message[1] in (Type.HELLO, Type.ERROR):
+            if message[1] in (Type.HELLO, Type.ERROR):
                 self._negotiate(node, switch, message)
             translator = self.translators.get((node, switch))
             translated, mistake = translator.to_switch(message) if translator else ([message], "")
@@ -270,13 +267,13 @@ class Channels(Reading):
         version = message[0]
         is_hello = message[1] == Type.HELLO
         if is_hello and version == v1_0.VERSION:
-            if self.model >= CHECKS_GROUPS and isinstance(self.controllers[node], Informed):
+            if isinstance(self.controllers[node], Informed):
                 raise TargetError(
                     f"{self.names[node]} speaks OpenFlow 1.0, but --replay-orders and --eventual need 1.3",
                     remedy="remove that option, or let the controller offer 1.3",
                 )
             self.translators[node, switch] = v1_0.Translator(
-                self.wiring.table_size, self.model, self.has_buffers
+                self.wiring.table_size, self.has_buffers
             )
         has_refused = not is_hello and message[8:12] == bytes(4)  # HELLO_FAILED, INCOMPATIBLE
         if has_refused or (is_hello and v1_0.VERSION < version < VERSION):

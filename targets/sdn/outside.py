@@ -37,7 +37,6 @@ from demi.core.events import Event, External, remove_sorted
 from demi.core.invariant import is_quiescent
 from demi.targets.sdn.check.fates import islands
 from demi.targets.sdn.effects import DO, Args, Nodes, links
-from demi.targets.sdn.network.switch import AS_OPEN_VSWITCH
 from demi.targets.sdn.network.wiring import pair
 from demi.targets.sdn.scl.agent import Agent
 
@@ -261,9 +260,8 @@ def _may_verify(world: NetworkWorld, nodes: Nodes, args: Args) -> bool:
 
 
 def _may_migrate(world: NetworkWorld, nodes: Nodes, args: Args) -> bool:
-    """Return whether a host can move to a switch. In earlier models, that had to be another one."""
-    is_elsewhere = world.wiring.hosts[nodes[0]].at[0] != args["to"]
-    return _is_up(world, args["to"]) and (is_elsewhere or world.model >= AS_OPEN_VSWITCH)
+    """Return whether a host can move to a switch."""
+    return _is_up(world, args["to"])
 
 
 def _may_cut(world: NetworkWorld, nodes: Nodes, args: Args) -> bool:

@@ -123,11 +123,8 @@ def _has_vlan_tag(data: bytes | bytearray, offset: int = 12) -> bool:
     return len(data) >= offset + 6 and (data[offset] << 8 | data[offset + 1]) in TAGS
 
 
-def set_field(packet: Packet, index: int, value: int, is_exact: bool = False) -> Packet:
-    """Return the packet with one header field rewritten, or unchanged if it lacks that field.
-
-    Only with `is_exact` is the DSCP rewritten, and the checksum of the transport header kept right.
-    """
+def set_field(packet: Packet, index: int, value: int) -> Packet:
+    """Return the packet with one header field rewritten, or unchanged if it lacks that field."""
     if index >= len(packet.headers) or (packet.headers[index] == ABSENT and index != oxm.VLAN_PCP):
         return packet
     data = bytearray(packet.data)
@@ -141,7 +138,7 @@ def set_field(packet: Packet, index: int, value: int, is_exact: bool = False) ->
         tag = tag & 0xF000 | value & 0xFFF if index == oxm.VLAN_VID else tag & 0x1FFF | value << 13
         struct.pack_into("!H", data, 14, tag)
         return parse(bytes(data))
-    if is_exact and index == oxm.IP_DSCP:
+    if index == oxm.IP_DSCP:
         data[offset + 1] = value << 2 | data[offset + 1] & 3
         _update_checksum(data, offset)
         return parse(bytes(data))
@@ -152,7 +149,7 @@ def set_field(packet: Packet, index: int, value: int, is_exact: bool = False) ->
     data[where : where + size] = value.to_bytes(size, "big")
     if index in (oxm.IPV4_SRC, oxm.IPV4_DST):
         _update_checksum(data, offset)
-    if is_exact and packet.headers[oxm.ETH_TYPE] == IPV4 and where >= offset:
+    if packet.headers[oxm.ETH_TYPE] == IPV4 and where >= offset:
         _update_transport_checksum(data, offset)
     return parse(bytes(data))
 

@@ -17,7 +17,6 @@ from demi.core.invariant import Failure
 from demi.core.locations import Suspension
 from demi.core.world import Step, World
 from demi.interpose.network.model import timer_slot
-from demi.machine.rules import Rules
 from demi.targets.sdn.clock import CLOCK
 from demi.targets.sdn.controllers.interface import Controller, Trouble
 from demi.targets.sdn.controllers.process import ProcessController
@@ -57,10 +56,6 @@ class ProcessNetworkWorld(NetworkWorld):
     def programs(self) -> World:
         """The world of the controllers' processes, whose nodes are the first ones of this world."""
         return self._machines
-
-    def follow(self, rules: Rules) -> None:
-        self._machines.follow(rules)
-        self.capabilities = replace(self.capabilities, machine=rules.machine)
 
     def batch(self) -> AbstractContextManager[object]:
         return self._machines.batch()

@@ -22,8 +22,6 @@ USUAL = "usual"
 _OURS = "send:6 migrate:1"
 _YOURS = f"{_OURS} twice:1"  # what applications keep of a switch must survive its next connection
 _REAL = "send:2 ping:2 stream:2 connect:2 flow:2 migrate:1 cut:1"
-LOSES_CONNECTIONS = 5
-"""The first version of the model whose usual inputs close control connections."""
 _LASTING = ("cut", "port", "twice")
 STEPS = 6000
 STEPS_PER_PING = 300
@@ -133,8 +131,7 @@ def drawn_inputs(config: Config, known: Sequence[str]) -> str:
     if has_real_hosts(config):
         is_black_box = config["command"] and not has_virtual_time(config)
         usual = _REAL if is_black_box else f"{_REAL} twice:1"
-        if config["model"] >= LOSES_CONNECTIONS:
-            usual += " channel:1"
+        usual += " channel:1"
     return " ".join(word for word in usual.split() if word.partition(":")[0] in known)
 
 

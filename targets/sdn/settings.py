@@ -9,12 +9,8 @@ from demi.targets.sdn.check.policy import Policy, find_policy
 from demi.targets.sdn.network.topology import Topology, find_topology
 
 MODEL = 5
-"""The version of the simulated network. Version 1 knows neither OpenFlow 1.0 nor port-mods. Version 2
-follows the specifications, and version 3 Open vSwitch. Version 4 also sees a storm of many packets, and a
-copy of a packet that bypasses its waypoint. Version 5 judges every class of IPv4 packets and each packet that
-arrives, where earlier ones followed one datagram through the tables. It also runs a command on the simulated
-machine."""
-RUNS_COMMANDS_ON_MACHINE = 5
+"""The version of the simulated network, which traces state in the setting `model`. Increase it with each
+change that a controller or an invariant can observe."""
 SETTLE_SECONDS = 12.0
 """Enough for two rounds of the link discovery of Ryu and POX, and for POX to notice a lost link."""
 FAUCET = "faucet"
@@ -29,9 +25,8 @@ def is_faucet(config: Config) -> bool:
 
 
 def waits_for_faucet(config: Config) -> bool:
-    """Return whether faucet gets time to find its links. It got none in version 1 of the model."""
-    has_links = bool(is_faucet(config) and find_topology(config["topology"]).links)
-    return has_links and config["model"] > 1
+    """Return whether faucet gets time to find its links."""
+    return bool(is_faucet(config) and find_topology(config["topology"]).links)
 
 
 def has_real_hosts(config: Config) -> bool:
@@ -43,8 +38,7 @@ def has_real_hosts(config: Config) -> bool:
 
 def wants_machine(config: Config) -> bool:
     """Return whether the controller is a command that is meant to run on the simulated machine."""
-    is_command = bool(config["command"]) and config["controller"] == "in-process"
-    return is_command and config["model"] >= RUNS_COMMANDS_ON_MACHINE
+    return bool(config["command"]) and config["controller"] == "in-process"
 
 
 def find_machine_obstacle() -> str:

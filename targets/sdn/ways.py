@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from demi.core.invariant import Violation
 from demi.core.target import Config
 from demi.core.topology import Hop, Link, NetworkReport, Way
-from demi.targets.sdn.check.fates import JUDGES_EVERY_PACKET, Fates, Pair
+from demi.targets.sdn.check.fates import Fates, Pair
 from demi.targets.sdn.check.invariants import QUESTIONS
 from demi.targets.sdn.check.routes import Route, find_route, matched_entries
 from demi.targets.sdn.controllers.call_sites import Stack
@@ -37,7 +37,7 @@ _ENDINGS = {
 def current_fates(config: Config, world: NetworkWorld) -> Fates:
     """Return where the packets of each pair of hosts end now."""
     fates = Fates(policy_of(config, world.topology), QUESTIONS)
-    fates.update(world.wiring, world.model >= JUDGES_EVERY_PACKET)
+    fates.update(world.wiring, by_class=True)
     return fates
 
 

@@ -27,7 +27,7 @@ from demi.targets.sdn.controllers.call_sites import Stack, is_simulator_file
 from demi.targets.sdn.controllers.interface import Between, Controller, Talks
 from demi.targets.sdn.flight import DELIVER, Frame, Item
 from demi.targets.sdn.network.parts import parts_of_frame, parts_of_message
-from demi.targets.sdn.network.switch import AS_OPEN_VSWITCH, TABLE_SIZE, Effect, Switch, ToWire
+from demi.targets.sdn.network.switch import TABLE_SIZE, Effect, Switch, ToWire
 from demi.targets.sdn.network.topology import Topology
 from demi.targets.sdn.network.wiring import Host, MakeSwitch, Wiring, address_of
 from demi.targets.sdn.openflow import oxm, readable, v1_0
@@ -56,7 +56,7 @@ class NetworkWorld(Channels):
         real_hosts: Whether hosts resolve addresses, and answer pings and TCP connections.
         forwards: Whether any packet is meant to arrive.
         demands_delivery: Whether that holds for every protocol, so that the controller is no firewall.
-        buffers: Whether switches buffer packets under OpenFlow 1.0, which they always did before model 3.
+        buffers: Whether switches buffer packets under OpenFlow 1.0.
     """
 
     def __init__(
@@ -77,7 +77,6 @@ class NetworkWorld(Channels):
         real_hosts: bool = False,
         forwards: bool = True,
         exceptions: str = "fail",
-        model: int = 1,
         buffers: bool = False,
         demands_delivery: bool = False,
     ) -> None:
@@ -93,8 +92,8 @@ class NetworkWorld(Channels):
         self.names: Sequence[str] = (*owners, *topology.switches, *topology.hosts)
         self.index: dict[str, int] = {name: i for i, name in enumerate(self.names)}
         self.hosts = {mac: name for name, mac in topology.macs.items()}
-        # Among real hosts, a small address without a host is a router's. Among plain ones, stored traces
-        # name it like a host.
+        # Among real hosts, a small address without a host is a router's. Among plain ones, it is
+        # named like a host.
         self.mac_names: Hosts = self.hosts if real_hosts else {**NUMBERED, **self.hosts}
         self.by_dpid = {dpid: self.index[name] for name, dpid in topology.dpids.items()}
         talkers = [(node, it) for node, it in enumerate(controllers) if isinstance(it, Talks)]
@@ -118,8 +117,7 @@ class NetworkWorld(Channels):
         self._real_hosts = real_hosts
         self._forwards = forwards
         self.exceptions = exceptions
-        self.model = model
-        self.has_buffers = buffers or model < AS_OPEN_VSWITCH
+        self.has_buffers = buffers
         self._demands_delivery = demands_delivery
         for remark in topology.remarks:
             self.notices.add(remark)
@@ -178,7 +176,6 @@ class NetworkWorld(Channels):
             real_hosts=self._real_hosts,
             forwards=self._forwards,
             exceptions=self.exceptions,
-            model=self.model,
             buffers=self.has_buffers,
             demands_delivery=self._demands_delivery,
         )
@@ -212,8 +209,6 @@ class NetworkWorld(Channels):
         self._rest: dict[tuple[int, int], bytes] = {}
         self._last: tuple[Event, Item] | None = None
         self.probed: dict[tuple[str, int], float] = {}  # port -> when it last sent an LLDP frame
-        self.frames = 0  # data-plane deliveries since the last input, or since time passed at rest
-        self.chatter = 0  # messages of controllers to switches since the last input or timer
         self.view = NetworkView(self)
         self.outside = Inputs(self)
         if self.in_band:
@@ -234,7 +229,6 @@ class NetworkWorld(Channels):
             self._finish_handshake()
         if self._handshake:
             self._note_silence()
-        self.frames = self.chatter = 0
         self.clock.refresh()
         self.view.update(self.events)
         return step
@@ -242,9 +236,9 @@ class NetworkWorld(Channels):
     def _make_switch(
         self, make: MakeSwitch, dpid: int, ports: Mapping[int, bool], size: int
     ) -> Switch:
-        """Create a switch of this network's model."""
+        """Create a switch with the name that the topology gives it."""
         switch = make(dpid, ports, size)
-        switch.model, switch.name = self.model, self.topology.switch(dpid)
+        switch.name = self.topology.switch(dpid)
         return switch
 
     def _note_silence(self) -> None:
@@ -256,9 +250,8 @@ class NetworkWorld(Channels):
             answered = any(link in self.open and link in self._rest for link in links)
             if controller.alive and not answered and not self.parted.issuperset(links):
                 log = [f" ({line})" for line in self.current.log if " hangs up: " in line]
-                versions = "1.0 or 1.3" if self.model > 1 else "1.3"
                 self.notices.add(
-                    f"{controller.name} answers no switch: does it speak OpenFlow {versions}?"
+                    f"{controller.name} answers no switch: does it speak OpenFlow 1.0 or 1.3?"
                     f"{''.join(log[:1])}"
                 )
 
@@ -319,7 +312,6 @@ class NetworkWorld(Channels):
             self._fire(node, event)
             step.wide = True  # time is one for all
         else:
-            self.frames = self.chatter = 0
             self.outside.take(event)
             if self.in_band:
                 self.follow_cables()
@@ -428,23 +420,20 @@ class NetworkWorld(Channels):
         elif isinstance(item, bytes):
             switch = self.wiring.switches[name]
             assert switch is not None  # a crash loses what is in flight to the switch
-            self.chatter += 1
             self._has_connected |= item[1] in (Type.FLOW_MOD, Type.PACKET_OUT)
             self.causes.current.messages += 1
             self.emit(name, switch.message(item, peer, self.clock.now))
-            if item[1] == Type.PORT_MOD and switch.is_open_vswitch:
+            if item[1] == Type.PORT_MOD:
                 self.current.wide = True  # The port at the far end of its link may go up or down.
                 self.spread(self.wiring.update())
             # A translator has reported its own problems, which it passes on with another version.
             is_reported = item[0] == v1_0.VERSION and (peer, node) in self.translators
-            if switch.refusal is not None and self.model > 1 and not is_reported:
+            if switch.refusal is not None and not is_reported:
                 self.note_refusal(node, f"a {readable.label(item)}", switch.refusal)
         elif name in self.wiring.hosts:
-            self.frames += 1
             self.causes.current.hops += 1
             self._hear(self.wiring.hosts[name], item.packet)
         else:
-            self.frames += 1
             self.causes.note_arrival(name, item.port, item.packet.data)
             switch = self.wiring.switches[name]
             assert switch is not None
@@ -475,9 +464,6 @@ class NetworkWorld(Channels):
     def _fire(self, node: int, event: Event) -> None:
         """Fire a timer: run a controller's due timers, repeat a host's ping, or expire flow entries."""
         now = self.clock.fire(event)
-        self.chatter = 0
-        if not self.events or self.events[0][0] != DELIVER:
-            self.frames = 0  # what comes now is set off by time, as often as it likes
         if node < len(self.controllers):
             self._wake(node, now)
             return

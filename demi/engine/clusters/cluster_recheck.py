@@ -322,7 +322,7 @@ def recheck_cluster(
 ) -> ClusterRecheck:
     """Check a trace whose replay has not shown its violation. `recorded` is the subject of that replay."""
     # New runs follow today's rules of the machine, whichever release has recorded the trace.
-    target = replace(recorded.target, machine=0, shared_start=None)
+    target = replace(recorded.target, is_recorded=False, shared_start=None)
     with ExitStack() as resources:
         subject = resources.enter_context(Subject(target, recorded.config))
         check = _Check(subject, trace, request, progress, resources)

@@ -26,7 +26,7 @@ from demi.export.native.faults import (
     require_native_faults,
     timetable,
 )
-from demi.export.native.folder import SHARED_DISK, write_nodes, write_plan
+from demi.export.native.folder import write_nodes, write_plan
 from demi.export.native.likeness import describe_crash
 from demi.faults.clusters.point_remarks import ENDLESS_LOOP, NEVER_READY
 from demi.fuzzer.clusters.wrong_reads import without_name
@@ -63,7 +63,7 @@ def export_native(
     require_native_faults(trace)
     times: list[float] = []
     for name, server in world.servers.items():
-        is_ordered = {*server.depends_on.values()} - {STARTED} and not world.rules.ignores_services
+        is_ordered = {*server.depends_on.values()} - {STARTED}
         if server.image or is_ordered:
             what = (
                 f"runs from the image {server.image}" if server.image else "needs Compose's order"
@@ -108,8 +108,6 @@ def export_native(
             draft = Path(scratch, "native")
             draft.mkdir()
             nodes = write_nodes(draft, world.servers, world.beside, world.addresses(0))
-            for node in nodes.values() if world.rules.shares_outside_files else ():
-                node["disk"] = SHARED_DISK
             write_plan(draft, nodes, faults, ledger.promises, finding)
             draft.rename(folder)
     except (OSError, shutil.Error) as error:

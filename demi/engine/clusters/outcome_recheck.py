@@ -67,7 +67,7 @@ def recheck_outcome(
 ) -> OutcomeRecheck:
     result = OutcomeRecheck(Calibration(), is_sample=False, scenario=order.scenario)
     result.where = f"an order of the scenario {order.scenario}"
-    target = replace(recorded.target, machine=0, shared_start=None)
+    target = replace(recorded.target, is_recorded=False, shared_start=None)
     try:
         with Subject(target, recorded.config) as subject:
             saved = SavedProgress(subject, trace, request)

@@ -6,7 +6,6 @@ import time
 from collections import Counter
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager
-from dataclasses import replace
 from math import inf
 from pathlib import Path
 from typing import NamedTuple
@@ -18,7 +17,7 @@ from demi.core.errors import UsageError
 from demi.core.exercise import NEEDS_NO_WORKER, Exercise
 from demi.core.formatting import plural
 from demi.core.phase import STARTING, current_phase
-from demi.core.target import Config, Target, variable_settings
+from demi.core.target import Config, variable_settings
 from demi.dpor.tally import SearchEnd
 from demi.engine.clusters.points import PointSearch, Pool, SavedSearch, record_cause
 from demi.engine.explore import Procedure, list_versions
@@ -57,11 +56,6 @@ def _read_saved(saved: Mapping[str, object]) -> _Saved:
         what = f"the saved exploration is damaged: {error}"
         remedy = "delete it to start over"
         raise UsageError(what, where="--resume", remedy=remedy) from None
-
-
-def with_saved_machine(target: Target, saved: Mapping[str, object]) -> Target:
-    """Return a target on the machine of a saved exploration, whose survey must repeat."""
-    return replace(target, machine=_read_saved(saved).machine)
 
 
 def list_some(items: Iterable[str]) -> str:

@@ -82,7 +82,7 @@ def recheck_point(
     node = next(one.name.node for one in trace if kind_of_entry(one) in kinds.POINTS)
     result = PointRecheck(Calibration(), is_sample=request.variations > 0)
     with Subject(
-        replace(recorded.target, machine=0, shared_start=None), recorded.config
+        replace(recorded.target, is_recorded=False, shared_start=None), recorded.config
     ) as subject:
         saved = SavedProgress(subject, trace, request)
         result.discarded = saved.remark

@@ -68,7 +68,7 @@ def calibrate_scenario(
     names: dict[str, Any] = {}
     exec(f"import demi\n{source}", names)  # All that a trace has put into it is quoted.
     scenario = Scenario(SCENARIO, names[SCENARIO])
-    today = replace(target, machine=0, shared_start=None)
+    today = replace(target, is_recorded=False, shared_start=None)
 
     def fails(subject: Subject, seed: int) -> bool:
         seen = run_scenario(subject, scenario, seed).violation

@@ -47,21 +47,18 @@ def load_server_command(command: str, folder: Path) -> Target:
 
 def load_compose_file(path: Path) -> tuple[Target, str]:
     """Build the target of a Compose file, and describe the parts of the file that demi ignores."""
-    from demi.machine.rules import NEWEST, rules_of
     from demi.servers.compose_variables import SETTING, ShellVariables, parse_recorded
     from demi.webapp.multiprocess.compose import read_compose, read_stack
 
     shell = ShellVariables(os.environ)
-    legacy = NEWEST
     setting = ""
     if (header := _recorded.get()) is not None:
         setting = str(header.config.get(SETTING, ""))
         shell = parse_recorded(setting)
-        legacy = rules_of(header.machine)
-    application = read_stack(path, shell, legacy)
+    application = read_stack(path, shell)
     if application is not None:
         return application[0], application[1]
-    builder, ignored = read_compose(path, shell, legacy)
+    builder, ignored = read_compose(path, shell)
     target = builder.target
     if setting := setting or shell.format_used():
         defaults = {**target.defaults, SETTING: setting}

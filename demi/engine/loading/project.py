@@ -182,9 +182,7 @@ def make_recorded_subject(
         location: The trace's path, for error messages.
         is_lenient: The target may list the nodes in another order, which changes their addresses.
     """
-    from demi.scheduler.execute import with_recorded_framing
 
-    target = with_recorded_framing(target, trace)
     try:
         config = configure_recorded(target, trace.header.config, chosen)
     except TargetError as error:

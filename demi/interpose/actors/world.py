@@ -38,7 +38,7 @@ from demi.interpose.python.call_sites import failure_of, place_of
 DELIVER = int(Kind.DELIVER)
 _TRIGGERS = {int(Kind.TIMER): "a timer", int(Kind.INJECT): "an input"}
 MACHINES = {"causal": 2}
-"""The machine version of each network model. In version 1, a lost message counted as a cause."""
+"""The version that traces state for a network model, if it is not 1."""
 TimerCall = tuple[str, float | None]
 """The name of a timer and the seconds for which a handler armed it, or None if it cancelled it."""
 

@@ -108,8 +108,6 @@ async def _run_in_thread(
     threads = host.loop.threads
     if threads is None:
         return contextvars.copy_context().run(function, *args)
-    if host.loop.wires.rules.unbounded_pools:
-        return await threads.submit(host, function, *args)
     anyio = sys.modules["anyio"]
     borrower = object()
     limiter = limiter or sys.modules["anyio.to_thread"].current_default_thread_limiter()

@@ -51,7 +51,7 @@ def run_until_idle(host: Host) -> None:
     if loop.ready:
         now = host.clock.now
         busy = busy or BusyLoop(now)
-        if now - busy.since < MAX_BUSY_SECONDS and not loop.wires.rules.busy_loops_crash:
+        if now - busy.since < MAX_BUSY_SECONDS:
             busy.callbacks.extend(loop.ready)
             loop.ready.clear()
             busy.timer = loop.timers.arm(host, TIMER_NAME, now + busy.pause, bool, (), host.context)

@@ -341,7 +341,7 @@ class Logs(logging.Handler):
         if host is None or host.loop.dead or hasattr(record, IS_NOTED):
             return
         line = f"{record.name}: {record.getMessage()}"[:LINE_MAX]
-        error = record.exc_info[1] if record.exc_info and not host.loop.has_terse_errors else None
+        error = record.exc_info[1] if record.exc_info else None
         if error is not None:
             line = line.rstrip() + f": {type(error).__name__}: {error}"[:LINE_MAX]
         host.note(line)

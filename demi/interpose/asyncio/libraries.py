@@ -99,7 +99,7 @@ def _django_cache(module: object) -> None:
             """Return the running host's copy of the attribute. Reading the lock is a preemption point."""
             host = HOST.get()
             shared = vars(cache)[name]
-            if host is None or host.loop.dead or host.loop.wires.rules.shared_django_cache:
+            if host is None or host.loop.dead:
                 return shared
             if name == "_lock":  # every operation takes it once, and is atomic from there on
                 host_threads.pause("cache")

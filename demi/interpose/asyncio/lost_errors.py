@@ -33,7 +33,7 @@ def failed_futures(host: Host) -> list[asyncio.Future[Any]]:
 def release_failed_tasks(host: Host) -> None:
     """Stop holding the tasks that have just failed, so that asyncio reports those which nobody else holds."""
     tasks = host.unchecked
-    if len(tasks) > MAX_CHECKED_TASKS or host.loop.has_terse_errors:
+    if len(tasks) > MAX_CHECKED_TASKS:
         tasks.clear()  # They are reported by `report_lost_errors`.
         return
     host.unchecked = [task for task in tasks if not task.done()]

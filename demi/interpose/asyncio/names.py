@@ -22,7 +22,7 @@ _KINDS = {int(kind): kind for kind in socket.SocketKind}
 def numeric(name: Any, anywhere: str) -> str:
     """Return the numeric address for a name, or `anywhere` for none. Raise socket.gaierror."""
     host = HOST.get()
-    if host is not None and not host.loop.wires.rules.drops_without_reset:
+    if host is not None:
         if name in EVERYWHERE or name is None:
             return anywhere
         if type(name) is str and is_local(name):

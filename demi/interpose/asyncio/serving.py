@@ -64,9 +64,7 @@ async def serve(host: Host, app: Any) -> None:
         await runner.setup()
         await web.TCPSite(runner, "0.0.0.0", PORT).start()
         return
-    # PEP 3333 gives an application the bytes of the path as if they were Latin-1, and ASGI their text.
-    is_old = host.loop.wires.rules.misreads_paths
-    answer: Any = partial(_call_wsgi, "utf-8" if is_old else "latin1")
+    answer: Any = _call_wsgi
     if kind == ASGI:
         answer = partial(_call_asgi, await _start_lifespan(host, app))
 
@@ -87,7 +85,7 @@ async def serve(host: Host, app: Any) -> None:
             enter_request(dict(headers).get(REQUEST_HEADER))
             headers = [header for header in headers if header[0] != REQUEST_HEADER]
             method, target, _ = first.split(" ")
-            if kind == ASGI and not is_old:
+            if kind == ASGI:  # It gets the path as text, and WSGI its bytes as Latin-1 (PEP 3333).
                 target = quote(target, punctuation, "latin1")
             status, response_headers, data = await answer(app, method, target, headers, body)
             writer.write(
@@ -242,15 +240,13 @@ async def _call_asgi(
 # ---- WSGI
 
 
-async def _call_wsgi(
-    encoding: str, app: Any, method: str, target: str, headers: Any, body: bytes
-) -> Reply:
+async def _call_wsgi(app: Any, method: str, target: str, headers: Any, body: bytes) -> Reply:
     """Send one request to a WSGI application in a simulated thread, and return its response."""
     path, _, query = target.partition("?")
     environ = {
         "REQUEST_METHOD": method,
         "SCRIPT_NAME": "",
-        "PATH_INFO": unquote(path, encoding),
+        "PATH_INFO": unquote(path, "latin1"),
         "QUERY_STRING": query,
         "SERVER_NAME": "api",
         "SERVER_PORT": str(PORT),

@@ -15,7 +15,6 @@ from demi.interpose.python.patching import install, remove
 from demi.interpose.python.process_setup import SilentFinalizers, collect_during_run
 from demi.interpose.python.sqlite import PATCHES, register_hosts
 from demi.interpose.python.sqlite_files import DatabaseStore, RunDatabases, Statement
-from demi.machine.rules import Rules
 
 _ALL_PATCHES = PATCHES, threading_patches.PATCHES, thread_loop.PATCHES
 
@@ -33,9 +32,9 @@ class ThreadedHosts:
         self._store = DatabaseStore(known)
         install(*_ALL_PATCHES)
 
-    def begin(self, rules: Rules) -> host_threads.HostThreads:
+    def begin(self) -> host_threads.HostThreads:
         """Return the threads and databases of the next run."""
-        return host_threads.HostThreads(self._store.begin_run(rules))
+        return host_threads.HostThreads(self._store.begin_run())
 
     def close(self) -> None:
         """Delete the remaining files and remove the patches."""

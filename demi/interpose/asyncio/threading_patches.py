@@ -94,13 +94,6 @@ class HostRLock(BaseRLock):
         """Return the identity of the running simulated thread."""
         return _thread_key() or host_threads.identity()
 
-    def release(self, *error: object) -> None:
-        """Release the lock. Under older machine rules, a thread that does not own it may do so."""
-        host = HOST.get()
-        if self._count and host and not host.loop.dead and host.loop.wires.rules.lenient_primitives:
-            self._owner = self._current_thread()
-        super().release()
-
 
 class _LockFactoryType(type):
     """Makes a factory look like the class `threading.Lock`, which it is from Python 3.13 on."""
@@ -200,7 +193,7 @@ def pool_of(host: Host, executor: Executor) -> WorkerPool | None:
     """
     threads = threads_of(host)
     size = getattr(executor, "_max_workers", None)
-    if threads is None or size is None or host.loop.wires.rules.unbounded_pools:
+    if threads is None or size is None:
         return None
     if getattr(executor, "_shutdown", False):
         raise RuntimeError("cannot schedule new futures after shutdown")

@@ -101,7 +101,7 @@ class LoopTimer:
 
     def cancelled(self) -> bool:
         """Return whether `cancel` has been called."""
-        return self.callback is None if self.host.loop.has_terse_errors else self.is_cancelled
+        return self.is_cancelled
 
     @property  # type: ignore[misc]
     def __class__(self) -> type:

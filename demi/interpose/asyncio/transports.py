@@ -20,18 +20,6 @@ _selector_events: Any = asyncio.selector_events
 _Stream = _selector_events._SelectorSocketTransport
 
 
-class _Unnumbered(_selector_events.trsock.TransportSocket):  # type: ignore[misc]
-    """A transport's socket whose `fileno()` is -1. It reproduces version 1 of demi's simulation, for
-    traces that were recorded with it.
-    """
-
-    __slots__ = ()
-
-    def fileno(self) -> int:
-        """Return -1, since this socket has no descriptor."""
-        return -1
-
-
 class StreamTransport(_Stream):  # type: ignore[misc, valid-type]
     """The transport of a TCP connection.
 
@@ -55,10 +43,7 @@ class StreamTransport(_Stream):  # type: ignore[misc, valid-type]
         """
         # The hot paths avoid `super()`, which is slow before Python 3.12.
         self.end: Any = sock.end
-        self.silent: bool = loop.wires.rules.drops_without_reset
         _Stream.__init__(self, loop, sock, protocol, waiter, extra, server)
-        if self.silent:
-            self._extra["socket"] = _Unnumbered(sock)
 
     def set_protocol(self, protocol: object) -> None:
         """Replace the transport's protocol, and update the fast path for received data."""
@@ -125,25 +110,10 @@ class StreamTransport(_Stream):  # type: ignore[misc, valid-type]
         _Stream._call_connection_lost(self, error)
         self._read_ready_cb = None  # break a reference cycle
 
-    # ---- the behaviour of machine version 1; see `Rules.silent`
-
     def abort(self) -> None:
-        """Close the connection immediately, discarding buffered data."""
-        self.end.abrupt = self.silent
+        """Close the connection immediately, discarding buffered data. `SO_LINGER` has no effect here."""
+        self.end.abrupt = False
         super().abort()
-
-    def _read_ready__on_eof(self) -> None:
-        """Handle end of file as asyncio does. Under older simulation rules, a connection that closes here
-        drops the peer's later data without a reset.
-        """
-        if not self.silent:
-            super()._read_ready__on_eof()
-        elif self._protocol.eof_received():
-            self._loop._remove_reader(self._sock_fd)
-        elif not self._closing:
-            self.end.flush()
-            self.end.out.deaf = True
-            self.close()
 
 
 class DatagramTransport(_selector_events._SelectorDatagramTransport):  # type: ignore[misc]

@@ -48,11 +48,13 @@ from demi.interpose.python.process_setup import import_late
 from demi.interpose.python.sandbox import watch
 from demi.machine.disk import Disk, forget_descriptors
 from demi.machine.lanes import DELIVER, MODEL, LaneNet
-from demi.machine.rules import NEWEST, Rules
+from demi.machine.version import MACHINE_VERSION
 
 BOOT: Event = (int(Kind.START), -1, -1, 0)
 
 CLOCK_STEP = 0.001  # seconds; passing time is given in milliseconds
+
+DEFAULT_TIMERS = "bounded(1)"
 
 LIFE_SECONDS = 60.0
 
@@ -128,9 +130,17 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside):
             name: service.model for name, service in services.items() if service.model is not None
         }
         given = ", ".join(["one event per turn", *(f"{name} as its model" for name in self.models)])
-        self.capabilities = Capabilities(MODEL, turns=LOOP, given=given, loop_threads=threads)
-        self._timers = timers
-        self.follow(NEWEST)
+        timers = timers or DEFAULT_TIMERS
+        self._policy = parse_policy(timers)
+        self.capabilities = Capabilities(
+            MODEL,
+            timers,
+            turns=LOOP,
+            clocks=timers == "free",
+            given=given,
+            machine=MACHINE_VERSION,
+            loop_threads=threads,
+        )
         self._services = tuple(services.values())
         self._peers = [tuple(peer for peer in services if peer != name) for name in services]
         self._models = {self.index[name]: model for name, model in self.models.items()}
@@ -177,16 +187,6 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside):
             self.close()
             raise
 
-    def follow(self, rules: Rules) -> None:
-        """Select the version of the simulation's behaviour, including its default timer policy, for all
-        runs from the next reset on.
-        """
-        self.rules, timers = rules, self._timers or rules.timers
-        self._policy = parse_policy(timers)
-        self.capabilities = replace(
-            self.capabilities, timers=timers, clocks=timers == "free", machine=rules.machine
-        )
-
     def _program_modules(self) -> list[str]:
         """Return the modules that define the services and inputs."""
         functions = [*(service.main for service in self._services), *self._inputs.values()]
@@ -212,18 +212,16 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside):
         clocks = [HostClock() for _ in range(count)] if free else [HostClock()] * count
         self.clocks = clocks
         self.calls = CallTree(self.names, decode_message, self._working)
-        aged = self._policy.word == "bounded" and not self.rules.unbounded_total_delay
+        aged = self._policy.word == "bounded"
         time_of = (lambda node: clocks[node].now) if free else None
         self.net = LaneNet(self.events, self.calls.notes, time_of)
         self._exchanges = LongExchanges()
-        self._follows_exchanges = (
-            self._policy.word == "ordered" and not self.rules.exchanges_starve_timers
-        )
+        self._follows_exchanges = self._policy.word == "ordered"
         if aged:
             self.net.now = partial(getattr, clocks[0], "now")
         modeled = Modeled(self._models, self.net, self.calls, self._up, self._touch)
         self.wires = ServicePorts(
-            self.net, self.hosts.__getitem__, self._framing, self._codec, modeled, self.rules
+            self.net, self.hosts.__getitem__, self._framing, self._codec, modeled
         )
         self.wires.whole = seed % 2 == 1
         timers = Timers if self._threaded is None else self._threaded.timers
@@ -232,7 +230,7 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside):
         self.loop = self.wires.loop = make_loop(self.timers, self.wires, self.index, self.notices)
         self.loop.has_latency = self.wires.has_latency = self._latency in ("true", TRIED)
         if self._threaded is not None:
-            self.loop.threads = self._threaded.begin(self.rules)
+            self.loop.threads = self._threaded.begin()
         self._mains: list[asyncio.Task[object] | None] = [None] * count
         self._interruptions = ()
         self._turn_records = None

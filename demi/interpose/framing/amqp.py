@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Iterator
-from functools import partial
 from typing import Any
 
 from demi.interpose.framing.base import (
@@ -18,7 +17,6 @@ from demi.interpose.framing.base import (
     FramedMessage,
     FramingError,
     Pair,
-    Read,
     WireProtocol,
     json_or_text,
     make_label,
@@ -74,30 +72,22 @@ _ARGUMENTS = {
 """The leading arguments of each method: strings, numbers with a struct format, flags that share a byte, and
 `-` for two unused bytes.
 """
-_UP_TO_VERSION_6 = {**_ARGUMENTS, "basic.nack": "number:Q several:?", "basic.reject": "number:Q"}
 _WITH_CONTENT = frozenset(("basic.publish", "basic.return", "basic.deliver", "basic.get-ok"))
 
 
 class Amqp(WireProtocol):
     """AMQP 0-9-1 without TLS."""
 
-    _as_version_6 = False  # see `Rules.misreads_amqp_flags`
-
     def pair(self) -> Pair:
         """Return new decoders for the client and server directions of a connection."""
-        cut = (
-            partial(_cut, read=partial(_read, known=_UP_TO_VERSION_6))
-            if self._as_version_6
-            else _cut
-        )
-        return Buffered(cut), Buffered(cut)
+        return Buffered(_cut), Buffered(_cut)
 
     def begins(self, data: bytes, answers: bool) -> bool:
         """Return whether these first bytes are AMQP's protocol header."""
         return not answers and data.startswith(_BEGIN)
 
 
-def _cut(buffer: bytearray, read: Read | None = None) -> Iterator[Frame]:
+def _cut(buffer: bytearray) -> Iterator[Frame]:
     """Remove and yield the complete methods at the start of the buffer. Raises FramingError."""
     while buffer:
         if buffer[:4] == b"AMQP"[: len(buffer)]:  # the version that one side speaks
@@ -108,7 +98,7 @@ def _cut(buffer: bytearray, read: Read | None = None) -> Iterator[Frame]:
             return
         data = bytes(buffer[:end])
         del buffer[:end]
-        yield Frame(_label(data), FramedMessage(data, read or _read))
+        yield Frame(_label(data), FramedMessage(data, _read))
 
 
 def _frames(buffer: bytes | bytearray) -> Iterator[tuple[int, int, bytes, int]]:
@@ -162,11 +152,11 @@ def _label(data: bytes) -> str:
     return make_label(f"{name} {said['key'] or said['exchange']}".rstrip())
 
 
-def _arguments(name: str, content: bytes, known: dict[str, str] = _ARGUMENTS) -> dict[str, object]:
+def _arguments(name: str, content: bytes) -> dict[str, object]:
     """Decode the leading arguments of a method frame."""
     found: dict[str, object] = {}
     offset = 4
-    for word in known.get(name, "").split():
+    for word in _ARGUMENTS.get(name, "").split():
         argument, _, form = word.partition(":")
         if argument == "-":
             offset += 2
@@ -184,7 +174,7 @@ def _arguments(name: str, content: bytes, known: dict[str, str] = _ARGUMENTS) ->
     return found
 
 
-def _read(data: bytes, known: dict[str, str] = _ARGUMENTS) -> Any:
+def _read(data: bytes) -> Any:
     """Decode a message for display: its method's arguments and its content."""
     if data.startswith(b"AMQP"):
         return ".".join(map(str, data[5:]))
@@ -193,7 +183,7 @@ def _read(data: bytes, known: dict[str, str] = _ARGUMENTS) -> Any:
     if kind != _METHOD:
         return ""
     name = _name(content)
-    said = _arguments(name, content, known)
+    said = _arguments(name, content)
     if name in _WITH_CONTENT:
         body = b"".join(
             part for frame_type, on, part, _ in frames if frame_type == _BODY and on == channel

@@ -295,17 +295,15 @@ _ANSWERS = b"ZGW"
 class Postgres(WireProtocol):
     """PostgreSQL without TLS."""
 
-    _as_version_2 = False  # see `Rules.naive_database_labels`
-
     def pair(self) -> Pair:
         """Return new decoders for the client and server directions of a connection."""
-        talk = _ConnectionState(self._as_version_2)
+        talk = _ConnectionState()
         return _Direction(talk, False), _Direction(talk, True)
 
     def begins(self, data: bytes, answers: bool) -> bool:
         """Return whether these first bytes are a PostgreSQL start-up message."""
         size = int.from_bytes(data[:4], "big")
-        code = _code(data, self._as_version_2)
+        code = _code(data)
         return not answers and code in _UNTYPED and 8 <= size <= len(data)
 
 
@@ -318,18 +316,16 @@ class _ConnectionState:
         prepared: The SQL of the prepared statements, by their names.
     """
 
-    def __init__(self, as_version_2: bool) -> None:
-        """Start before the start-up message; `as_version_2` keeps the labels of machine version 2."""
+    def __init__(self) -> None:
         self.begun = False
         self.offers = 0
-        self.as_version_2 = as_version_2
         self.prepared: dict[bytes, str] = {}
 
 
-def _code(data: bytes | bytearray, only_3_0: bool) -> int:
+def _code(data: bytes | bytearray) -> int:
     """Return the code of a client's first message. Any minor version of protocol 3 is a start-up."""
     code = int.from_bytes(data[4:8], "big")
-    return STARTUP if code >> 16 == STARTUP >> 16 and not only_3_0 else code
+    return STARTUP if code >> 16 == STARTUP >> 16 else code
 
 
 class _Direction(Buffered):
@@ -388,7 +384,7 @@ class _Direction(Buffered):
             return 1, "tls" if buffer[0] == ord("S") else "no tls"
         if not self._answers and not talk.begun:
             size = int.from_bytes(buffer[:4], "big")
-            code = _code(buffer, talk.as_version_2)
+            code = _code(buffer)
             if len(buffer) < 8 or (code in _UNTYPED and len(buffer) < size):
                 return 0, ""
             if code not in _UNTYPED or size < 8:
@@ -414,7 +410,7 @@ class _Direction(Buffered):
             return "authentication" if "R" in parts else "ready" if "Z" in parts else "answer"
         sql = parts.get("Q") or parts.get("P", b"\0").partition(b"\0")[2]
         if sql.strip(b"\0 \n"):
-            text = _text(sql) if self._talk.as_version_2 else without_leading_comments(_text(sql))
+            text = without_leading_comments(_text(sql))
             return text.split()[0].upper()
         names = {"E": "execute", "p": "password", "X": "terminate", "S": "sync", "H": "flush"}
         return next((name for kind, name in names.items() if kind in parts), "message")

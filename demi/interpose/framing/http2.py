@@ -23,7 +23,6 @@ from importlib import import_module
 from typing import Any
 
 from demi.core.calls import GRPC
-from demi.interpose.framing import http2_headers
 from demi.interpose.framing.base import (
     VALUE_MAX,
     Frame,
@@ -76,10 +75,8 @@ class Half:
         self._body = b""
         self._messages: list[bytes] = []
 
-    def headers(self, headers: dict[str, str] | None) -> None:
-        """Record decoded headers or trailers; `headers` is None if they could not be decoded."""
-        if headers is None:
-            return
+    def headers(self, headers: dict[str, str]) -> None:
+        """Record decoded headers or trailers."""
         self._headers |= headers
         if self._call is None and ":path" in headers:
             grpc = headers.get("content-type", "").startswith("application/grpc")
@@ -215,9 +212,9 @@ class _Direction:
         """Create the splitter for the server's frames if `answers`, and otherwise for the client's."""
         self._calls = calls
         self._answers = answers
-        self._headers: Any = Decompressor() if http2_headers.DECODING.is_on else None
-        if self._headers is not None:  # what the other side allows is for the program to check
-            self._headers.max_allowed_table_size = _TABLE_MAX
+        self._headers: Any = Decompressor()
+        # What the other side allows is for the program to check.
+        self._headers.max_allowed_table_size = _TABLE_MAX
         self._buffer = bytearray()  # frames that are not complete
         self._gathered = bytearray()  # those of the message that may go on
         self._names: list[str] = []  # of the gathered frames
@@ -330,10 +327,8 @@ class _Direction:
         ended = self._half is not None and self._half.over and self._block is None
         return ended or kind in (RESET, GOAWAY)
 
-    def _decode_headers(self, block: bytes) -> dict[str, str] | None:
-        """Decode an HPACK header block, or return None for a trace that was recorded without."""
-        if self._headers is None:
-            return None
+    def _decode_headers(self, block: bytes) -> dict[str, str]:
+        """Decode an HPACK header block."""
         return {str(name): str(value) for name, value in self._headers.decode(block)}
 
     def _message(self, data: bytes) -> Frame:

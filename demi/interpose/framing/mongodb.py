@@ -46,11 +46,9 @@ _BEGINNING = datetime(1970, 1, 1, tzinfo=UTC)
 class Mongo(WireProtocol):
     """The MongoDB wire protocol, without TLS."""
 
-    _as_version_2 = False  # see `Rules.naive_database_labels`
-
     def pair(self) -> Pair:
         """Return new decoders for the client and server directions of a connection."""
-        talk = _ConnectionState(self._as_version_2)
+        talk = _ConnectionState()
         return Buffered(talk.cut), Buffered(talk.cut)
 
     def begins(self, data: bytes, answers: bool) -> bool:
@@ -64,9 +62,7 @@ class Mongo(WireProtocol):
 class _ConnectionState:
     """The state that both directions of a MongoDB connection share: commands by request id."""
 
-    def __init__(self, as_version_2: bool) -> None:
-        """Start with no open commands; `as_version_2` keeps the labels of machine version 2."""
-        self._as_version_2 = as_version_2
+    def __init__(self) -> None:
         self._asked: dict[int, str] = {}
 
     def cut(self, buffer: bytearray) -> Iterator[Frame]:
@@ -97,7 +93,7 @@ class _ConnectionState:
         command = self._asked.pop(answered, "")
         if code == _MESSAGE and data[_HEAD] & _MORE:
             self._asked[number] = command
-        unacknowledged = "writeConcernError" in said and not self._as_version_2
+        unacknowledged = "writeConcernError" in said
         return (
             "error" if unacknowledged or _is_error(said) else make_label(f"ok {command}".rstrip())
         )

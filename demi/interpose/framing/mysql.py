@@ -21,7 +21,6 @@ from demi.interpose.framing.base import (
     Buffered,
     Frame,
     FramedMessage,
-    FramingError,
     Pair,
     WireProtocol,
     make_label,
@@ -75,11 +74,9 @@ _COMMANDS = {
 class MySql(WireProtocol):
     """The wire protocol of MySQL and MariaDB, without TLS."""
 
-    _as_version_2 = False  # see `Rules.naive_database_labels`
-
     def pair(self) -> Pair:
         """Return new decoders for the client and server directions of a connection."""
-        talk = _ConnectionState(self._as_version_2)
+        talk = _ConnectionState()
         return Buffered(talk.cut_requests), Buffered(talk.cut_responses)
 
     def begins(self, data: bytes, answers: bool) -> bool:
@@ -109,19 +106,14 @@ _LOGIN = _Request(_USER, "login", False)
 class _ConnectionState:
     """The state that both directions of a MySQL connection share: the unanswered requests."""
 
-    def __init__(self, as_version_2: bool) -> None:
-        """Start by awaiting the login; `as_version_2` keeps the labels of machine version 2."""
-        self._as_version_2 = as_version_2
+    def __init__(self) -> None:
         self._short: bool | None = None  # None until the client has said what it can
         self._waiting: deque[_Request] = deque([_LOGIN])
         self._walk: _Walk | None = None  # through the answer that is not complete
         self._at = 0  # how far it came
 
     def cut_requests(self, buffer: bytearray) -> Iterator[Frame]:
-        """Yield the complete client messages in `buffer`: first the login, then commands.
-
-        Up to machine version 2, raises FramingError if the client switches to TLS.
-        """
+        """Yield the complete client messages in `buffer`: first the login, then commands."""
         while end := _packet_end(buffer, 0):
             data = bytes(buffer[:end])
             if data[3]:  # only a command begins to count
@@ -130,8 +122,6 @@ class _ConnectionState:
                     can = int.from_bytes(data[4:8], "little")
                     if not (can & _TLS and end == _HEAD + 32):
                         self._short = bool(can & _SHORT)
-                    elif self._as_version_2:
-                        raise FramingError("the MySQL connection has switched to TLS")
                     else:  # The login follows inside TLS.
                         label = "tls?"
                 del buffer[:end]
@@ -141,7 +131,7 @@ class _ConnectionState:
             command = data[_HEAD] if end > _HEAD else 0
             label = _COMMANDS.get(command, "command")
             if command in (_QUERY, _PREPARE):
-                sql = _sql(data) if self._as_version_2 else without_leading_comments(_sql(data))
+                sql = without_leading_comments(_sql(data))
                 words = sql.split(None, 1)
                 label = make_label(words[0].upper().rstrip(";")) if words else "query"
             if command not in _SILENT:

@@ -7,10 +7,9 @@ which is reported once. The asyncio, thread and process runtimes all use this mo
 
 from __future__ import annotations
 
-import copy
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import Any
 
 from demi.core.errors import TargetError, raised_at, user_line
 from demi.interpose.framing import http1
@@ -33,32 +32,19 @@ from demi.interpose.framing.messaging import JsonLines, Maelstrom, Mqtt, Nats
 from demi.interpose.framing.mongodb import Mongo
 from demi.interpose.framing.mysql import MySql
 
-FIRST: tuple[WireProtocol, ...] = (Http2(), Resp(), Nats(), Mqtt(), Postgres(), Maelstrom())
-"""The protocols that machine version 1 recognized."""
-SECOND: tuple[WireProtocol, ...] = (*FIRST, MySql(), Mongo(), Amqp())
-"""The protocols that machine version 2 recognized."""
-KNOWN: tuple[WireProtocol, ...] = (*SECOND, JsonLines())
+KNOWN: tuple[WireProtocol, ...] = (
+    Http2(),
+    Resp(),
+    Nats(),
+    Mqtt(),
+    Postgres(),
+    Maelstrom(),
+    MySql(),
+    Mongo(),
+    Amqp(),
+    JsonLines(),
+)
 """The protocols that are recognized besides HTTP/1.1; no two start with the same bytes."""
-
-_Framing = TypeVar("_Framing")
-
-
-def as_version_2(framing: _Framing) -> _Framing:
-    """Return a copy of a PostgreSQL, MySQL or MongoDB framing that labels messages as versions 1 and 2 of
-    demi's simulated machine did, for older traces. Any other framing is returned unchanged.
-    """
-    if isinstance(framing, Postgres | MySql | Mongo):
-        framing = copy.copy(framing)
-        framing._as_version_2 = True
-    return framing
-
-
-def as_version_6(framing: _Framing) -> _Framing:
-    """Do the same for an AMQP framing and the versions up to 6."""
-    if isinstance(framing, Amqp):
-        framing = copy.copy(framing)
-        framing._as_version_6 = True
-    return framing
 
 
 @dataclass(frozen=True, slots=True)

@@ -90,7 +90,7 @@ class MessageActions:
 
     def _hold(self, lane: Lane, node: int, seconds: float) -> None:
         """Stop deliveries on a lane for `seconds`, measured by the clock of `node`, if that is up."""
-        if not (self._ports.is_up(node) or self._ports.rules.delays_outlast_senders):
+        if not self._ports.is_up(node):
             return
         self._net.hold(lane, DELAY)
         self._world.later(node, seconds, partial(self._net.unhold, lane, DELAY))

@@ -23,19 +23,14 @@ from demi.core.calls import REFUSED as NOT_MADE
 from demi.core.events import DELAY, Event
 from demi.interpose.framing.base import MakeDecoder
 from demi.interpose.framing.recognize import (
-    FIRST,
     KNOWN,
-    SECOND,
     RecognizedStream,
-    as_version_2,
-    as_version_6,
     streams,
 )
 from demi.interpose.network.datagrams import DATAGRAM, UNREACHABLE
 from demi.interpose.network.echo import ECHO_PORT, answer_echo
 from demi.interpose.network.streams import OUTCOME, StreamSocket, WirePacket
 from demi.machine.lanes import CUT, Lane, LaneNet
-from demi.machine.rules import Rules
 from demi.machine.tcp import (
     ACCEPTED,
     ANYWHERE,
@@ -48,7 +43,7 @@ from demi.machine.tcp import (
     MachinePorts,
     TcpSocket,
 )
-from demi.machine.udp import find_receiver, nearest
+from demi.machine.udp import find_receiver
 
 if TYPE_CHECKING:
     from demi.interpose.framing.kafka import Kafka
@@ -83,7 +78,6 @@ class Ports:
     Attributes:
         host: Returns the node with an index if it is up, else None.
         framing: Returns the decoder for a port, or None to detect the protocol.
-        rules: The behaviour of the machine version.
         first: Whether a client connects immediately, without a message to the server.
         has_latency: Whether a client waits for the server's answer in spite of `first`.
         inside: Whether what a node sends to itself is also an event.
@@ -102,24 +96,16 @@ class Ports:
         net: LaneNet,
         host: Callable[[int], Any],
         framing: Callable[[int], MakeDecoder | None],
-        rules: Rules,
     ) -> None:
         """Create the network on top of `net`, which holds the messages in flight. `host` returns a node
         by index, or None if it is down, and `framing` returns a port's decoder factory, or None to detect
         the protocol.
         """
         self.net = net
-        self.rules = rules
         self._host = host
         self._framing = framing
-        self._known = FIRST if rules.few_protocols else SECOND if rules.json_chunks else KNOWN
+        self._known = KNOWN
         self._kafka: Kafka | None = None
-        if rules.misreads_amqp_flags:
-            self._known = tuple(map(as_version_6, self._known))
-            self._framing = lambda port: as_version_6(framing(port))
-        if rules.naive_database_labels:
-            self._known = tuple(map(as_version_2, self._known))
-            self._framing = lambda port: as_version_2(as_version_6(framing(port)))
         self._nowhere: set[str] = set()  # to which addresses datagrams went
         self._off: dict[int, dict[Lane, WirePacket]] = {}
         self._kept: dict[int, dict[int, dict[TcpSocket, None]]] = {}  # of nodes that are down
@@ -190,7 +176,7 @@ class Ports:
     def loses(self, lane: Lane) -> bool:
         """Return whether datagrams on this lane are lost because of a partition."""
         way = lane.src, lane.dst
-        if way in self.net.cut or (way in self.net.held and not self.rules.drops_without_reset):
+        if way in self.net.cut or way in self.net.held:
             self.blocked.add(way)
             return True
         return False
@@ -361,12 +347,9 @@ class Ports:
         """
         for end in [*host.machine.connections]:
             end.vanish(off)
-        if not self.rules.delays_outlast_senders:  # The timers that would end them are gone.
-            for lane in self.net.busy():
-                if lane.src == host.index:
-                    self.net.unhold(lane, DELAY)
-        if self.rules.drops_without_reset:
-            return
+        for lane in self.net.busy():
+            if lane.src == host.index:  # The timers that would end its delays are gone.
+                self.net.unhold(lane, DELAY)
         if off:
             self._off.setdefault(host.index, {})
         else:
@@ -378,7 +361,7 @@ class Ports:
         For even seeds, which includes explorations (seed 0), reads return packet-sized pieces. A
         program that handles those correctly also handles whole messages.
         """
-        if not (self.whole or self.rules.drops_without_reset):
+        if not self.whole:
             machine.packet = PACKET
         machine.used.update(self._kept.pop(node, {}))
         return machine
@@ -440,18 +423,14 @@ class Ports:
             if sock.local[0] == ANYWHERE and not sock.remote[1]:  # as most: it hears everybody
                 sock.on_datagram(packet.data, sender)
                 return True
-        sock = (
-            nearest(there)
-            if self.rules.drops_without_reset
-            else find_receiver(there, address, sender)
-        )
+        sock = find_receiver(there, address, sender)
         if sock is not None:
             sock.on_datagram(packet.data, sender)
             return True
         if address[1] == ECHO_PORT:
             answer_echo(self, host, packet)
             return True
-        if asks is not None and not self.rules.drops_without_reset:  # its machine says so (ICMP)
+        if asks is not None:  # its machine says so ICMP
             asks.unreachable(host.index)
         return False
 
@@ -466,7 +445,7 @@ class Ports:
             return False
         made: Any = host.machine.child(listener, opening.address, opening.peer)
         made.joins(opening.back, lane, opening.framing)
-        if opening.answer and (self.rules.drops_without_reset or not opening.back.deaf):
+        if opening.answer and not opening.back.deaf:
             self.net.push(opening.back, WirePacket(ACCEPTED, ACCEPTED))
         listener.wakes()
         return True

@@ -253,7 +253,7 @@ class StreamSocket(TcpSocket):
         TcpSocket.close(self)
         if asks:  # given up: the server may still accept, and is told
             self.push(WirePacket(RESET, RESET))
-        self.hears_no_more(asks or self.wires.rules.drops_without_reset)
+        self.hears_no_more(asks)
 
     def hears_no_more(self, nothing: bool = False) -> None:
         """Drop the packets in flight to a closed socket that can have no effect.
@@ -296,13 +296,12 @@ class StreamSocket(TcpSocket):
                     self.push(WirePacket(RESET, RESET))
                 if self.state == FIN_WAIT and not self.silenced:
                     self.free_at = self.ports.now() + TIME_WAIT
-        self.ends_here(False)
+        self._end_here()
 
-    def ends_here(self, deaf: bool) -> None:
-        """Mark the socket as closed and drop its incoming packets; with `deaf`, also ignore later ones."""
+    def _end_here(self) -> None:
+        """Mark the socket as closed and drop its incoming packets."""
         self.gone = True
         self.state = CLOSED
-        self.inn.deaf = deaf or self.inn.deaf
         self.net.clear(self.inn)
 
     def reset_after_cut(self) -> None:

@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Callable, Collection, Sequence
-from dataclasses import replace
 from math import inf
 from typing import Any
 from zlib import crc32
@@ -25,13 +24,11 @@ from demi.interpose.framing.message_pack import with_message_pack
 from demi.interpose.framing.recognize import decode_for_display
 from demi.interpose.network.exchanges import LongExchanges
 from demi.interpose.network.lifecycle import Lifecycle
-from demi.interpose.network.machine_v1 import SilentPorts
 from demi.interpose.network.model import Armed, TimerPolicy, may_fire
 from demi.interpose.network.nodes import NodePorts
 from demi.interpose.network.streams import WirePacket
 from demi.interpose.payload import to_json
 from demi.machine.lanes import LaneNet
-from demi.machine.rules import NEWEST, Rules
 
 DELIVER = int(Kind.DELIVER)
 TIMER = int(Kind.TIMER)
@@ -46,7 +43,6 @@ class ConnectedWorld(Lifecycle):
         links: The messages in flight.
         net: The connections.
         paused: The nodes that currently take no steps.
-        rules: The machine rules that apply from the next reset.
     """
 
     names: Sequence[str]
@@ -56,7 +52,6 @@ class ConnectedWorld(Lifecycle):
     events: list[Event]
     current: Step
     paused: set[int]
-    rules: Rules = NEWEST
     _last: tuple[Event, WirePacket] | None
     links: LaneNet
     calls: CallTree
@@ -75,11 +70,6 @@ class ConnectedWorld(Lifecycle):
     seed = 0
     _log: list[str]
     _show: Callable[[bytes], Any] = staticmethod(decode_for_display)
-
-    @property
-    def legacy(self) -> Rules:
-        """The switches for old traces, which are all false in a new run."""
-        return self.rules
 
     def enabled(self) -> Sequence[Event]:
         """Return the events that may happen now."""
@@ -110,24 +100,18 @@ class ConnectedWorld(Lifecycle):
         self._condition = ""
         self._overtakings = ()
         self._exchanges = LongExchanges()
-        self._follows_exchanges = (
-            self._policy.word == "ordered" and not self.legacy.exchanges_starve_timers
-        )
-        aged = self._policy.word == "bounded" and not self.rules.unbounded_total_delay
+        self._follows_exchanges = self._policy.word == "ordered"
+        aged = self._policy.word == "bounded"
         free = self._policy.word == "free"
         self.links = LaneNet(
             self.events,
             self.calls.notes,
             self.kernel.clocks.__getitem__ if free else None,
-            pairs=self.rules.one_queue_per_node_pair,
             now=self._seconds if aged else None,
         )
-        self.net = self.kernel.network = (
-            SilentPorts if self.rules.drops_without_reset else NodePorts
-        )(
+        self.net = self.kernel.network = NodePorts(
             self.kernel,
             self.links,
-            self.rules,
             decoder=self._decoder,
             report=self._report,
             one_machine=self._one_machine,
@@ -147,11 +131,6 @@ class ConnectedWorld(Lifecycle):
                 self.boot(node)
             logs.append(self._log[known:])
         return logs
-
-    def follow(self, rules: Rules) -> None:
-        """Simulate the version of the machine that `rules` describes, from the next reset on."""
-        self.rules = rules
-        self.capabilities = replace(self.capabilities, machine=rules.machine)
 
     def _seconds(self) -> float:
         """Return the virtual time, under timer policies where all nodes share one clock."""
@@ -261,7 +240,7 @@ class ConnectedWorld(Lifecycle):
         read = packet.read if self._show is decode_for_display else None
         try:
             said = to_json((read or self._show)(packet.data))
-            return said if self.rules.hexadecimal_message_pack else with_message_pack(said)
+            return with_message_pack(said)
         except Exception:  # a chunk, or a message of another kind
             return packet.data.hex()
 

@@ -94,19 +94,19 @@ class AssertionLog:
         with open(path, "wb"):
             os.chmod(path, 0o666)  # The program may run as another user.
 
-    def read(self, node: str, *, needs_line_feed: bool = False) -> Iterator[str]:
+    def read(self, node: str) -> Iterator[str]:
         """Take in a node's new output, and yield lines for its log. Raises TargetError if it is malformed."""
         files = self._files.get(node, {})
         for path, offset in files.items():
             size = os.stat(path).st_size if os.path.exists(path) else 0
-            if size < offset and not needs_line_feed:  # A script has overwritten the file.
+            if size < offset:  # A script has overwritten the file.
                 files[path] = 0
             if size <= files[path]:
                 continue
             with open(path, "rb") as file:
                 file.seek(files[path])
                 data = file.read()
-            complete = data[: data.rfind(b"\n") + 1] if needs_line_feed else _complete_lines(data)
+            complete = _complete_lines(data)
             files[path] += len(complete)
             for line in filter(bytes.strip, complete.splitlines()):
                 try:

@@ -79,6 +79,7 @@ from demi.interpose.python.clock import EPOCH_SECONDS
 from demi.interpose.random_stream import Stream, stream_seed
 from demi.machine.lanes import MODEL
 from demi.machine.tcp import ENDLESS, PACKET
+from demi.machine.version import MACHINE_VERSION
 
 DELIVER = int(Kind.DELIVER)
 TIMER = int(Kind.TIMER)
@@ -177,7 +178,7 @@ class ProcessWorld(ProcessInspection):
             how="processes",
             turns=CALLS,
             given="no node is preempted between two messages",
-            machine=self.rules.machine,
+            machine=MACHINE_VERSION,
             fatal_lines=any(server.fatal for server in servers.values()),
         )
         self.notices = Notices()
@@ -241,7 +242,7 @@ class ProcessWorld(ProcessInspection):
         """Clear all that the last run has left, and start the programs."""
         self.seed = seed
         self.note_silent_ports()
-        self._place = self._place or Workspace(self.legacy)
+        self._place = self._place or Workspace()
         self._calls_before_run = self.kernel.traps
         self.kernel.reset(seed)
         self._set_start_date()
@@ -288,7 +289,7 @@ class ProcessWorld(ProcessInspection):
         """Return the date at which runs begin: the given one, or one at which the certificates are valid."""
         if self._given_date is not None:
             return self._given_date
-        if self._keeps_defaults or self.legacy.opaque_tls:
+        if self._keeps_defaults:
             return EPOCH_SECONDS
         return choose_date(self._certificates)
 
@@ -333,9 +334,7 @@ class ProcessWorld(ProcessInspection):
     @property
     def shows_own_path(self) -> bool:
         """Whether this host has kept demi from showing the programs the folder that they have elsewhere."""
-        return bool(
-            self._place and self._place.shows_own_path and not self.legacy.folder_names_user
-        )
+        return bool(self._place and self._place.shows_own_path)
 
     def reseed(self, seed: int) -> None:
         """Switch to the random streams of `seed` in mid-run, so that runs which have shared their
@@ -351,8 +350,6 @@ class ProcessWorld(ProcessInspection):
 
     def _reseed_go(self, host: ProcessNode, seed: int) -> None:
         """Reseed a node's Go programs, which ask the kernel for random bytes only at their start."""
-        if self.legacy.go_keeps_random_numbers:
-            return
         for process in host.processes:
             if process.ended is None and (generators := find_generators(process)):
                 stream = Stream(stream_seed(seed, f"{host.name}/{process.number}/go"))
@@ -469,7 +466,7 @@ class ProcessWorld(ProcessInspection):
         """Decode a packet for display. A backup or a snapshot would be megabytes of hexadecimal digits."""
         said = super()._decode_packet(packet)
         data = packet.data
-        is_long = len(data) > LONG_BINARY_BYTES and not self.legacy.shows_long_binary_whole
+        is_long = len(data) > LONG_BINARY_BYTES
         return value_of(data) if is_long and said == data.hex() else said
 
     @contextmanager
@@ -780,7 +777,7 @@ class ProcessWorld(ProcessInspection):
         clock = self.kernel.clock
         step = self.current
         due = host.earliest() or 0
-        naps = 0 if self.legacy.coalesce_short_sleeps else SHORT_SLEEPS
+        naps = SHORT_SLEEPS
         until = due + SLACK
         began = clock.now
         while True:
@@ -788,7 +785,7 @@ class ProcessWorld(ProcessInspection):
             if passed is not None:
                 naps = passed.naps
                 # The clock is armed between two rounds. After the last one, nothing may be due.
-                if passed.many > (passed.rests and not self.legacy.arms_idle_clocks):
+                if passed.many > passed.rests:
                     self.wakes_at(node, clock.now)
                 due = (host.earliest() or 0) if passed.rings else due
             if passed is None or passed.rings:
@@ -825,7 +822,7 @@ class ProcessWorld(ProcessInspection):
         """
         silence = began - self._active
         interval = due - self.kernel.clock.now
-        if due > began + silence // 4 or interval > POLLS[1] or self.legacy.coalesce_short_sleeps:
+        if due > began + silence // 4 or interval > POLLS[1]:
             return False
         if interval >= POLLS[0]:
             is_polling = silence >= SILENCE
@@ -833,7 +830,6 @@ class ProcessWorld(ProcessInspection):
             is_polling = (
                 silence >= SILENT_TICKS * interval
                 and rounds_left > 0
-                and not self.legacy.merges_only_slow_ticks
                 and self._delays_something(node, interval)
             )
         if not is_polling:

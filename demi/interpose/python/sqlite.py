@@ -35,7 +35,6 @@ from demi.interpose.python.sqlite_text import (
     split_script,
     takes_write_lock,
 )
-from demi.machine.rules import Rules
 
 RETRY_SECONDS = (0.05, 0.2, 0.75, 4.0)
 """The pauses after which a locked database is tried again if no connection reports it free."""
@@ -410,7 +409,7 @@ def _run_statement(connection: Any, call: Callable[..., Any], sql: str, *args: A
     if host is None:  # a connection of a run is used after that run
         return call(sql, *args)
     databases = host.databases
-    locks = keyword == "BEGIN" and not databases.rules.atomic_begin and takes_write_lock(sql)
+    locks = keyword == "BEGIN" and takes_write_lock(sql)
     if locks or keyword not in _NOT_PREEMPTED:
         host.offer_preemption(keyword)
     if databases.watcher is not None:
@@ -419,7 +418,7 @@ def _run_statement(connection: Any, call: Callable[..., Any], sql: str, *args: A
     if keyword in _OPENING_FILES:
         call = partial(_run_redirected, connection, call)
     elif keyword == "PRAGMA" and is_busy_timeout(sql):
-        sql = _apply_busy_timeout(connection, sql, databases.rules)
+        sql = _apply_busy_timeout(connection, sql)
     changes_before = connection.total_changes
     try:
         result = _retry_while_locked(connection, host, keyword, call, sql, *args)
@@ -450,14 +449,13 @@ def _run_redirected(
         connection.setlimit(sqlite3.SQLITE_LIMIT_ATTACHED, 0)
 
 
-def _apply_busy_timeout(connection: SqliteConnection, pragma: str, rules: Rules) -> str:
+def _apply_busy_timeout(connection: SqliteConnection, pragma: str) -> str:
     """Let `PRAGMA busy_timeout` act on virtual time, and return a query for its result."""
     milliseconds = round((connection._busy_seconds or 0) * 1000)
     if sets_value(pragma):
         milliseconds = _execute_to_end(connection, pragma)  # SQLite parses the value
         _execute_to_end(connection, "PRAGMA busy_timeout = 0")
-        if not rules.ignores_busy_timeout:
-            connection._busy_seconds = milliseconds / 1000
+        connection._busy_seconds = milliseconds / 1000
     return f"SELECT {milliseconds} AS timeout"
 
 

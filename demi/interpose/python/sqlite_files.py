@@ -31,7 +31,6 @@ from demi.interpose.python.sqlite_rows import (
     read_tables,
 )
 from demi.machine.disk import Disk
-from demi.machine.rules import NEWEST, Rules
 
 MAX_DATABASE_BYTES = 64 << 20
 """Copying a larger database would take longer than the run itself."""
@@ -223,10 +222,10 @@ class DatabaseStore:
         self._remove = weakref.finalize(self, shutil.rmtree, self._folder, True)
         _open_stores.append(None)
 
-    def begin_run(self, rules: Rules = NEWEST) -> RunDatabases:
+    def begin_run(self) -> RunDatabases:
         """Return the databases of the next run."""
         folder = os.path.join(self._folder, str(next(self._run_numbers)))
-        return RunDatabases(folder, self._initial, rules)
+        return RunDatabases(folder, self._initial)
 
     def _initial(self, path: str) -> InitialDatabase | None:
         """Return what a database contains when a run starts, or None if it does not exist."""
@@ -271,10 +270,7 @@ class RunDatabases:
     folder: where the copies are made. initial: returns what the file at a real path starts with.
     """
 
-    def __init__(
-        self, folder: str, initial: Callable[[str], InitialDatabase | None], rules: Rules = NEWEST
-    ) -> None:
-        self.rules = rules
+    def __init__(self, folder: str, initial: Callable[[str], InitialDatabase | None]) -> None:
         self.waiting: list[Any] = []
         """The threads that wait for a locked database."""
         self.statements: list[Statement] = []
@@ -318,9 +314,8 @@ class RunDatabases:
         """Return the path of the run's copy of a file, making the copy on first use."""
         real_path = os.path.realpath(path)
         key = host.index, real_path
-        follows_disk = not self.rules.databases_beside_disk
         existed = (host.index, path) in self._announced or os.path.isfile(path)
-        removed = follows_disk and existed and not host.disk.kind(path)
+        removed = existed and not host.disk.kind(path)
         known = self._copies.get(key)
         if known is not None and not removed:
             self._copies[key] = known._replace(opened=known.opened or opened)
@@ -333,7 +328,7 @@ class RunDatabases:
         self._copy_count += 1
         initial = None
         written = host.disk.files.get(path)
-        if follows_disk and written is not None and written.data:  # such as a copy of a template
+        if written is not None and written.data:  # such as a copy of a template
             with open(copy, "wb") as file:
                 file.write(written.data)
         elif not removed and (initial := self._initial(real_path)) is not None:
@@ -346,7 +341,7 @@ class RunDatabases:
         path = os.path.abspath(path)
         self._announced.add((host.index, path))
         # Opening a real file would read all of it into the host's disk.
-        if self.rules.databases_beside_disk or not host.disk.kind(path):
+        if not host.disk.kind(path):
             with contextlib.suppress(OSError):
                 filesystem.held_open(path, "ab").close()
 

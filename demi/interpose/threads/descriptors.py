@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from demi.interpose.network.host import NVAL, Waitable
 from demi.interpose.threads.host import Task, ThreadHost, WaitSlot
-from demi.machine.pipes import ENDLESS, Pipe, PipeEnd
+from demi.machine.pipes import Pipe, PipeEnd
 from demi.machine.tcp import TcpSocket
 from demi.machine.unix import UnixSocket
 
@@ -63,7 +63,7 @@ class HostPair(UnixSocket):
 
 def pipe(host: ThreadHost) -> tuple[HostPipe, HostPipe]:
     """Create a pipe and return its (read end, write end)."""
-    made = Pipe(ENDLESS) if host.machine.lax else Pipe()
+    made = Pipe()
     return HostPipe(host, made, reads=True), HostPipe(host, made, reads=False)
 
 
@@ -71,8 +71,6 @@ def pair(host: ThreadHost, kind: int) -> tuple[HostPair, HostPair]:
     """Create a pair of connected sockets."""
     first = HostPair(host, kind)
     other = HostPair(host, kind)
-    if host.machine.lax:
-        first.most = other.most = ENDLESS
     first.pairs(other)
     return first, other
 

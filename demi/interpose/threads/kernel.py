@@ -242,7 +242,7 @@ class Kernel:
         """Release the thread-local data of a thread that ends. The main thread keeps its own."""
         if not task.locals or task.ident == task.host.main_ident:
             return
-        while task.locals and not self.network.rules.bare_interpreter:
+        while task.locals:
             if (storage := task.locals.pop()()) is not None:
                 storage.by_thread.pop(task.ident, {}).clear()
 

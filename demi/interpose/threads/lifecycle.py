@@ -240,7 +240,6 @@ class ThreadLifecycle(ConnectedWorld):
         self.net.begins(host)
         host.past.append("boot")
         image.reset()
-        image.exit_handlers.is_recording = not self.rules.bare_interpreter
         host.interpreter = InterpreterState(image.arguments)
         if collects_in_locks(image.program, self.seed):
             host.collector = LockedCollector(host, self.seed)

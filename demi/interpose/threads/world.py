@@ -55,6 +55,7 @@ from demi.interpose.threads.watchdog import (
 )
 from demi.machine.disk import Disk, forget_descriptors
 from demi.machine.lanes import MODEL
+from demi.machine.version import MACHINE_VERSION
 
 DELIVER = int(Kind.DELIVER)
 
@@ -133,7 +134,7 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
             clocks=timers == "free",
             given="threads switch where they wait",
             turns=STATEMENTS,
-            machine=self.rules.machine,
+            machine=MACHINE_VERSION,
         )
         self.seed = 0
         self._step_limit = step_limit
@@ -198,14 +199,13 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
         forget_descriptors()
         for host, image in zip(self.kernel.hosts, self._images, strict=True):
             host.up, host.disk = True, None if image.program.files else Disk(date)
-            host.databases = None if self.rules.bare_interpreter else self._databases
+            host.databases = self._databases
         step = self.current
         step.boot_logs = self._boot_all()
         self.kernel.is_starting = False
         self._view = None
         step.log = tuple(self._log)
-        if not self.rules.repeats_start_log:
-            self._log.clear()
+        self._log.clear()
         return step
 
     def _begin(self, event: Event) -> Step:

@@ -38,8 +38,6 @@ _TIMERS: Event = (int(Kind.TIMER), -1, -1, -1)
 _OUTSIDE: Event = (int(Kind.START), -1, -1, -1)
 
 
-SHUFFLING_MACHINE = 7
-"""In traces of earlier machines a backlog arrives oldest first, which must not count as a deviation."""
 MAX_OVERTAKERS = 256
 """In a burst of clients, most messages are overtaken by a few others, and some by up to so many. A guess."""
 _LATE = 1 << 40
@@ -149,11 +147,7 @@ class OrdinaryOrder:
         """Return whether an event lets processes get the messages that have waited for them."""
         world = self._world
         is_boot = event[1] < 0 or event[0] == Kind.START
-        if (
-            is_boot
-            or world.capabilities.how != "processes"
-            or world.capabilities.machine < SHUFFLING_MACHINE
-        ):
+        if is_boot or world.capabilities.how != "processes":
             return False
         return kind_of(world.external(event)) in RELEASING_KINDS
 

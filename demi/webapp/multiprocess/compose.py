@@ -31,7 +31,6 @@ from demi.core.target import Target
 from demi.interpose.processes.assertions import OUTPUT_FILE, OUTPUT_VARIABLE
 from demi.interpose.processes.programs.containers import with_images
 from demi.interpose.processes.programs.program import Server
-from demi.machine.rules import NEWEST, Rules
 from demi.servers.compose_config import (
     ComposeService,
     Config,
@@ -70,25 +69,21 @@ _ONCE = '"$0" "$@"; while :; do sleep 10000; done'
 _BRACES = re.compile(r"(?<!\$)\{([\w.\-]+)\}")  # a service, or something that the program is to see
 
 
-def read_compose(
-    path: Path, shell: Mapping[str, str] = os.environ, legacy: Rules = NEWEST
-) -> tuple[TargetBuilder, str]:
+def read_compose(path: Path, shell: Mapping[str, str] = os.environ) -> tuple[TargetBuilder, str]:
     """Return the target of a Compose file and a note on what was ignored; raises TargetError."""
-    return _Compose(path, shell, legacy).read()
+    return _Compose(path, shell).read()
 
 
-def read_stack(
-    path: Path, shell: Mapping[str, str] = os.environ, legacy: Rules = NEWEST
-) -> tuple[Target, str] | None:
+def read_stack(path: Path, shell: Mapping[str, str] = os.environ) -> tuple[Target, str] | None:
     """Return the web test of a Compose file's service and database, and a note on what was ignored.
 
     The service is checked against its own sequential runs, so it needs no inputs or invariants. Returns
     None if the file has an `x-demi` section or no such service.
     """
-    if read_config(path, OURS, shell, legacy).content.get(OURS):
+    if read_config(path, OURS, shell).content.get(OURS):
         return None
     # The shell's variables often name a developer's own database.
-    return _Compose(path, {}, legacy).stack()
+    return _Compose(path, {}).stack()
 
 
 def paths_named_by(path: Path) -> set[Path]:
@@ -104,11 +99,10 @@ def paths_named_by(path: Path) -> set[Path]:
 class _Compose:
     """Builds targets from one Compose file."""
 
-    def __init__(self, path: Path, shell: Mapping[str, str], legacy: Rules) -> None:
+    def __init__(self, path: Path, shell: Mapping[str, str]) -> None:
         self._path = path
         self._folder = path.parent
-        self._legacy = legacy
-        self._config: Config = read_config(path, OURS, shell, legacy)
+        self._config: Config = read_config(path, OURS, shell)
         self._ours = dict(self._config.content.get(OURS) or {})
         self._services = self._config.services
 
@@ -124,8 +118,7 @@ class _Compose:
                     f"there is no service {name}", where=where, remedy=nearest(name, self._services)
                 )
         archives = ours["images"] = self._take_list("images")
-        if archives or not self._legacy.misreads_compose:
-            more = self._expand_replicas(more)
+        more = self._expand_replicas(more)
         contained = [
             name for name in self._services if archives and image_of(config, name, self._folder)
         ]
@@ -144,7 +137,7 @@ class _Compose:
         }
         for name, service in self._services.items():
             added = (more.get(name) or {}).get("environment")
-            if isinstance(added, dict) and not self._legacy.misreads_compose:
+            if isinstance(added, dict):
                 servers[name]["environment"] = environment_of(service, config.variables) | added
         ours["servers"] = {**{name: entry or {} for name, entry in more.items()}, **servers}
         ours.setdefault("name", config.content.get("name", self._path.stem))

@@ -44,7 +44,7 @@ DEFAULTS: dict[str, object] = {
 _WHAT = ("topology", "defect", "without")
 INPUTS = ("send", "cut", "sever", "wait", "drop")
 
-_CONTROLLER = {"hub_kill": True, "hosts": "plain", "exceptions": "fail", "configs": "", "model": 2}
+_CONTROLLER = {"hub_kill": True, "hosts": "plain", "exceptions": "fail", "configs": ""}
 """The settings of `sdn` that a controller needs, and that this target does not offer."""
 
 

@@ -122,7 +122,6 @@ class BoxWorld(NetworkWorld):
             super()._deliver(node, peer, item)
             return
         assert isinstance(item, Frame)  # nothing else is on a link
-        self.frames += 1
         self.causes.current.hops += 1
         datagram = self._decode_frame(item.packet)
         if datagram is None:  # a probe, or a question for an address

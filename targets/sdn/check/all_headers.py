@@ -245,7 +245,7 @@ class _Run:
             self._found.append(("lost", why, some))
             return
         chosen = mod.buckets
-        if mod.kind == 1 and self._forwarding.skips_weightless:
+        if mod.kind == 1:
             chosen = tuple(bucket for bucket in chosen if bucket.weight)
         elif mod.kind == 3:
             live = [b for b in chosen if b.watch_port == Ports.ANY or ports.get(b.watch_port)]

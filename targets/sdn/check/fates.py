@@ -16,9 +16,6 @@ from demi.targets.sdn.network.pipeline import Forwarding
 from demi.targets.sdn.network.wiring import Host, Wiring
 from demi.targets.sdn.openflow.oxm import Match
 
-JUDGES_EVERY_PACKET = 5
-"""The first version of the model that checks every class of IPv4 packets, and each packet that arrives."""
-
 
 class Broken(NamedTuple):
     """A violation for one pair of hosts: its `role` in the fingerprint, the nodes involved and a text."""

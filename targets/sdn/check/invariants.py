@@ -13,13 +13,11 @@ from dataclasses import dataclass
 
 from demi.core.invariant import Detail, Invariant, Memory, View
 from demi.targets.sdn.arrivals import Arrival
-from demi.targets.sdn.causes import COUNTS_REPEATED_HOPS
-from demi.targets.sdn.check.fates import JUDGES_EVERY_PACKET, Broken, Fates, Pair, Question
+from demi.targets.sdn.check.fates import Broken, Fates, Pair, Question
 from demi.targets.sdn.check.policy import Policy
 from demi.targets.sdn.check.routes import describe_duration, find_route
 from demi.targets.sdn.check.transport import COMBINATIONS_MAX, class_of
 from demi.targets.sdn.check.walk import End, Fate
-from demi.targets.sdn.network.switch import AS_OPEN_VSWITCH
 from demi.targets.sdn.view import NetworkView
 
 DEAD = "dead port"  # held against a controller even where hosts are parted: the entry must go
@@ -62,7 +60,7 @@ class PairInvariant:
         """Report the first packet that has arrived against the policy."""
         world = view.world
         question = _OF_ARRIVALS.get(self.name)
-        if not question or world.model < JUDGES_EVERY_PACKET or world.outside.taken < self.after:
+        if not question or world.outside.taken < self.after:
             return None
         return next(filter(None, (question(self.policy, arrival) for arrival in arrivals)), None)
 
@@ -74,8 +72,7 @@ class PairInvariant:
         stamp = (wiring.version, view.world.tables_version())
         if stamp == memory:
             return memory, None
-        by_class = view.world.model >= JUDGES_EVERY_PACKET
-        self.fates.update(wiring, by_class)
+        self.fates.update(wiring, by_class=True)
         if not self.fates.is_complete:
             view.world.notices.add(
                 "entries for source and destination ports overlap in too many ways: each entry"
@@ -85,7 +82,7 @@ class PairInvariant:
         if found is None:
             return stamp, None
         text = f"{found.text} ({'persistent' if view.settled else 'transient'})"
-        if by_class and view.settled and self.name == "BlackHole":
+        if view.settled and self.name == "BlackHole":
             pair = self.fates.pairs[self.fates.position(self.name) or 0]
             route = find_route(pair.walker, pair, "lost", found.nodes[0])
             if route and (duration := describe_duration(wiring, route)):
@@ -245,30 +242,17 @@ class Storm:
         assert isinstance(view, NetworkView)
         world = view.world
         topology = view.world.topology
-        if world.model < AS_OPEN_VSWITCH:
-            return memory, self._check_totals(view)
         caused = world.causes.current
         # A flood may cross each link in both directions, and reach each host.
         if caused.hops > self.limit + 2 * len(topology.links) + len(topology.hosts):
             return memory, Detail((), f"one packet has made {caused.hops} hops: packets multiply")
         repeated = world.causes.repeated_hops
-        if world.model >= COUNTS_REPEATED_HOPS and repeated > self.limit:
+        if repeated > self.limit:
             return memory, Detail((), f"packets have repeated {repeated} hops: packets multiply")
         if caused.messages > CHATTER + CHATTER_EACH * len(topology.switches):
             text = f"one event has caused {caused.messages} control messages, and no end"
             return memory, Detail((view.names[0],), text, "control")
         return memory, None
-
-    def _check_totals(self, view: NetworkView) -> Detail | None:
-        """Count everything since the last input together, as earlier versions of the model did."""
-        world = view.world
-        if world.frames > self.limit:
-            text = f"{world.frames} hops since the last input: packets multiply"
-            return Detail((), text)
-        if world.chatter > CHATTER + CHATTER_EACH * len(world.topology.switches):
-            text = f"{world.chatter} control messages since the last input or timer, and no end"
-            return Detail((view.names[0],), text, "control")
-        return None
 
 
 @dataclass(slots=True)

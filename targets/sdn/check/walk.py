@@ -14,8 +14,6 @@ from demi.targets.sdn.network.wiring import Host, Port, Wiring
 from demi.targets.sdn.openflow.oxm import Headers
 
 HOPS_MAX = 400  # a path this long in a network of at most 200 switches is no path
-FOLLOWS_EACH_COPY = 4
-"""The first version of the model in which each copy of a packet has to pass its waypoint."""
 
 
 class End(NamedTuple):
@@ -146,10 +144,6 @@ class Walker:
 
     def find_bypass(self, start: Node, host: str, waypoint: str) -> tuple[str, ...]:
         """Return the switches by which a copy reaches a host without passing a waypoint, or none."""
-        fate = self.at(start)
-        switch = self._wiring.switches[start[0]]
-        if switch is not None and switch.model < FOLLOWS_EACH_COPY:
-            return fate.path if fate.reaches(host) and waypoint not in fate.path else ()
         routes: dict[Node, tuple[str, ...]] = {start: (start[0],)}
         queue = [start]
         for node in queue:

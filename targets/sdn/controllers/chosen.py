@@ -33,7 +33,6 @@ from demi.targets.sdn.controllers.reconfigured import (
     Reconfigured,
     read_configurations,
 )
-from demi.targets.sdn.network.switch import AS_OPEN_VSWITCH
 from demi.targets.sdn.network.topology import find_topology
 from demi.targets.sdn.settings import FAUCET, YAML, has_real_hosts, has_virtual_time, is_faucet
 from demi.targets.sdn.store import Store
@@ -52,7 +51,7 @@ def chosen(config: Config, store: Store) -> list[Controller]:
     path = str(configurations.path) if configurations else ""
     controllers = _create(config, store, path)
     for controller in controllers:
-        if isinstance(controller, InProcess) and config["model"] >= AS_OPEN_VSWITCH:
+        if isinstance(controller, InProcess):
             controller.send_seconds = SEND_SECONDS
     return [Reconfigured(one, configurations) if configurations else one for one in controllers]
 
@@ -150,8 +149,6 @@ def _create(config: Config, store: Store, configuration: str) -> list[Controller
         osken.in_process,
         kill=config["hub_kill"],
         goes_on=config["exceptions"] == "log",
-        interrupts=config["model"] >= AS_OPEN_VSWITCH,
-        starts_services=config["model"] >= AS_OPEN_VSWITCH,
     )
     hold: Callable[..., Controller] = inside if way == WAYS[0] else osken.black_box
     return [hold(name, [path], expand(options, name), shared) for name in names]

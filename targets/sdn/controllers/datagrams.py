@@ -13,7 +13,6 @@ from demi.interpose.network.nodes import NodeDatagrams, NodePorts
 from demi.interpose.threads.host import ThreadHost
 from demi.interpose.threads.kernel import Kernel
 from demi.machine.lanes import LaneNet
-from demi.machine.rules import NEWEST
 from demi.machine.tcp import Address
 from demi.targets.sdn.controllers.interface import Between
 
@@ -29,7 +28,7 @@ class Datagrams(NodePorts):
         """
         links = LaneNet([], [])
         links.step = Step((0, 0, 0, 0))
-        super().__init__(kernel, links, NEWEST)
+        super().__init__(kernel, links)
         self._sent: list[tuple[str, Between]] = []
 
     def drop_unroutable(self, sock: NodeDatagrams, data: bytes, address: Address) -> None:

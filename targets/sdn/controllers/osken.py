@@ -130,16 +130,13 @@ def _timeout_class(threading: Any) -> type[BaseException]:
     return Timeout
 
 
-def _patch_hub(
-    modules: Mapping[str, Any], *, kill: bool, is_ryu: bool, goes_on: bool, interrupts: bool
-) -> None:
+def _patch_hub(modules: Mapping[str, Any], *, kill: bool, is_ryu: bool, goes_on: bool) -> None:
     """Make os-ken's native hub behave like that of eventlet, in the ways that are asked for."""
     hub = modules["os_ken.lib.hub"]
     if kill:
         hub.kill = _kill
     if is_ryu:
         hub.Event = modules["threading"].Event  # The native one ignores the timeout of a wait.
-    if is_ryu and interrupts:
         hub.Timeout = _timeout_class(modules["threading"])
     if goes_on:
         hub.TaskExit = _TaskExit
@@ -152,8 +149,6 @@ def in_process(
     store: str = "",
     kill: bool = False,
     goes_on: bool = False,
-    interrupts: bool = False,
-    starts_services: bool = False,
 ) -> InProcess:
     """Create a controller that runs os-ken applications deterministically inside this process.
 
@@ -162,8 +157,6 @@ def in_process(
         store: A folder that the applications may write to.
         kill: Whether `hub.kill` really ends threads, as it does with eventlet.
         goes_on: Whether an application gets further events after one of its handlers has raised.
-        interrupts: Whether `hub.Timeout` interrupts a thread of a Ryu application, as it does with eventlet.
-        starts_services: Whether a module such as `ryu.topology.api` starts the application behind it.
     """
     paths = [_resolve_app(app) for app in apps]
     modules, own = [path.stem for path in paths], _sibling_modules(paths)
@@ -177,7 +170,7 @@ def in_process(
         controller.note_send(dpid, data)  # It does not exist yet while `prepare` runs.
 
     def prepare(modules: Mapping[str, Any]) -> None:
-        _patch_hub(modules, kill=kill, is_ryu=bool(ryu), goes_on=goes_on, interrupts=interrupts)
+        _patch_hub(modules, kill=kill, is_ryu=bool(ryu), goes_on=goes_on)
         replace_system(modules)
         watch_datapaths(modules["os_ken.controller.controller"], note_send)
 
@@ -188,7 +181,7 @@ def in_process(
         environ={
             "DEMI_OSKEN_APPS": json.dumps(modules),
             "DEMI_OSKEN_OPTIONS": json.dumps(list(options)),
-            "DEMI_OSKEN_SERVICES": "1" if ryu and starts_services else "",
+            "DEMI_OSKEN_SERVICES": "1" if ryu else "",
             "OSKEN_HUB_TYPE": "native",
         },
         stateful=(*_STATE, *own),

@@ -31,7 +31,7 @@ def answer(switch: Switch, message: Message, now: float) -> list[bytes]:
     if kind not in _ITEMS:
         raise Malformed(f"multipart request {kind}", (1, 2))  # BAD_MULTIPART
     items = _ITEMS[kind](switch, message, now)
-    bodies = in_parts(items) if switch.is_open_vswitch else [b"".join(items)]
+    bodies = in_parts(items)
     return [
         pack(
             Type.MULTIPART_REPLY, struct.pack("!HH4x", kind, MORE * (left > 1)) + body, message.xid
@@ -66,8 +66,6 @@ def _selected(switch: Switch, message: Message) -> list[tuple[int, Entry]]:
         if wanted in (TABLE_ALL, number)
         for entry in table
     ]
-    if not switch.is_open_vswitch:
-        return entries
     port, group, cookie, mask = struct.unpack_from("!II4xQQ", message.data, 20)
     match, _ = decode_match(message.data, 48)
     # It selects the entries that a deletion would.
@@ -92,9 +90,7 @@ def _flows(switch: Switch, message: Message, now: float) -> list[bytes]:
 
 def _aggregate(switch: Switch, message: Message, now: float) -> list[bytes]:
     """Encode the total counts of packets, bytes and entries (OFPMP_AGGREGATE)."""
-    entries = [entry for table in switch.forwarding.tables for entry in table]
-    if switch.is_open_vswitch:
-        entries = [entry for _, entry in _selected(switch, message)]
+    entries = [entry for _, entry in _selected(switch, message)]
     packets = sum(entry.packets for entry in entries)
     size = sum(entry.bytes for entry in entries)
     return [struct.pack("!QQI4x", packets, size, len(entries))]

@@ -76,9 +76,7 @@ class Forwarding:
         "config",
         "groups",
         "is_1_0",
-        "mutes_only_misses",
         "ports",
-        "skips_weightless",
         "tables",
         "version",
     )
@@ -92,10 +90,6 @@ class Forwarding:
         """The configuration bits of each port that a controller has modified."""
         self.is_1_0 = False
         """Whether the switch behaves as OpenFlow 1.0 specifies where that differs from 1.3."""
-        self.mutes_only_misses = False
-        """Whether NO_PACKET_IN leaves alone what an entry sends to the controller, as in Open vSwitch."""
-        self.skips_weightless = False
-        """Whether a select group never chooses a bucket of the weight 0, as in Open vSwitch."""
         self.version = 0
         self._cache: dict[Headers, Result] = {}
 
@@ -256,11 +250,10 @@ class _Run:
         """Execute an output action, including flooding and the other reserved ports."""
         ports = self.forwarding.ports
         came = self.headers[oxm.IN_PORT]
+        # As in Open vSwitch, NO_PACKET_IN leaves alone what an entry sends to the controller.
         may_be_muted = reason == NO_MATCH and self.entry is None
         if self.forwarding.forbids(came if port == Port.IN_PORT else port, NO_FORWARD) or (
-            port == Port.CONTROLLER
-            and (may_be_muted or not self.forwarding.mutes_only_misses)
-            and self.forwarding.forbids(came, NO_PACKET_IN)
+            port == Port.CONTROLLER and may_be_muted and self.forwarding.forbids(came, NO_PACKET_IN)
         ):
             self.lost.append("drop")
         elif port <= Port.MAX:
@@ -312,11 +305,10 @@ class _Run:
 
     def _select(self, mod: GroupMod) -> tuple[Bucket, ...]:
         """Choose one bucket of a select group, by weight and by the packet's addresses."""
-        least = 0 if self.forwarding.skips_weightless else 1
-        total = sum(max(least, bucket.weight) for bucket in mod.buckets)
+        total = sum(bucket.weight for bucket in mod.buckets)
         remainder = sum(max(0, self.headers[index]) for index in SELECT_FIELDS) % max(1, total)
         for bucket in mod.buckets:
-            remainder -= max(least, bucket.weight)
+            remainder -= bucket.weight
             if remainder < 0:
                 return (bucket,)
         return ()
@@ -342,11 +334,11 @@ def entering(packet: Packet, port: int) -> Headers:
     return (port, 0, *packet.headers[2:])
 
 
-def edited(packet: Packet, edits: Edits, is_exact: bool = False) -> Packet:
+def edited(packet: Packet, edits: Edits) -> Packet:
     """Return the packet with the edits applied to its bytes and its headers; see `set_field`."""
     for edit in edits:
         if edit[0] == "set":
-            packet = set_field(packet, int(edit[1]), int(edit[2]), is_exact)
+            packet = set_field(packet, int(edit[1]), int(edit[2]))
         elif edit[0] == "push_vlan":
             packet = parse(push_vlan(packet.data, int(edit[1])))
         else:

@@ -3,7 +3,7 @@
 It never acts by itself; its owner asks for the next flow entry deadline. It has no packet buffers or
 meters, and answers such requests with errors. Several controllers may be connected, and a secondary one
 may not change anything (specification 1.3.5, section 6). Where the specification leaves a choice or Open
-vSwitch departs from it, version 3 of the model follows Open vSwitch; tests compare the two.
+vSwitch departs from it, the model follows Open vSwitch; tests compare the two.
 """
 
 from __future__ import annotations
@@ -37,10 +37,6 @@ from demi.targets.sdn.packets import Packet, parse
 TABLES = 12
 ALL_TABLES = 254
 """A switch begins with the first number of tables. Like Open vSwitch, it may use the second."""
-AS_OPEN_VSWITCH = 3
-"""The first version of the model that follows Open vSwitch."""
-CHECKS_GROUPS = 4
-"""The first that checks groups, repeated instructions and VLAN ids as it does, and obeys SET_ASYNC."""
 TABLE_SIZE = 4096
 EVERYBODY = -1
 _SECONDARY = 3
@@ -86,7 +82,6 @@ class Switch:
         lost: Why packets were not output in the last call.
         matched: The flow entries that the last packet has matched.
         refusal: Why the last message was not carried out, or None.
-        model: The version of the model. From 2 on, it obeys port-mods and refuses the port NORMAL.
         name: Its name in Mininet, after which its ports are named.
         counters: Those of each port.
     """
@@ -104,21 +99,10 @@ class Switch:
         self.lost: tuple[str, ...] = ()
         self.matched: Sequence[Entry] = ()
         self.refusal: Malformed | None = None
-        self.model = 1
         self.name = f"s{dpid}"
         self.counters: defaultdict[int, PortCounters] = defaultdict(PortCounters)
         self._configuration = struct.pack("!HH", 0, 128)
         self.expiring = 0  # entries with a timeout: most switches have none
-
-    @property
-    def is_open_vswitch(self) -> bool:
-        """Whether it behaves as Open vSwitch does."""
-        return self.model >= AS_OPEN_VSWITCH
-
-    @property
-    def is_lenient(self) -> bool:
-        """Whether it accepts what the switches of older traces did; see `CHECKS_GROUPS`."""
-        return self.model < CHECKS_GROUPS
 
     def withholds(self, who: int, data: bytes) -> bool:
         """Return whether a controller's role or its SET_ASYNC keeps a message for all from it."""
@@ -132,7 +116,7 @@ class Switch:
 
     def is_shut(self, port: int) -> bool:
         """Return whether a controller has taken a port down, so that its link is down at both ends."""
-        return self.is_open_vswitch and self.forwarding.forbids(port, 0)
+        return self.forwarding.forbids(port, 0)
 
     # ---- packets
 
@@ -142,7 +126,7 @@ class Switch:
             self.lost = (f"down {port}",)
             self.matched = ()
             return []
-        if self.is_open_vswitch and not self.is_shut(port):
+        if not self.is_shut(port):
             self.counters[port].packets_in += 1
             self.counters[port].bytes_in += len(packet.data)
         headers = entering(packet, port)
@@ -152,22 +136,20 @@ class Switch:
         """Turn a pipeline result into outgoing frames and packet-in messages, and update entry counters."""
         self.lost = result.lost
         self.matched = result.entries
-        is_exact = self.is_open_vswitch
         for entry in result.entries:
             entry.used = now
             entry.packets += 1
-            entry.bytes += len(packet.data) if is_exact else 0
+            entry.bytes += len(packet.data)
         effects: list[Effect] = []
         for out in result.outputs:
-            sent = edited(packet, out.edits, is_exact) if out.edits else packet
+            sent = edited(packet, out.edits) if out.edits else packet
             effects.append(ToWire(out.port, sent))
-            if is_exact:
-                self.counters[out.port].packets_out += 1
-                self.counters[out.port].bytes_out += len(sent.data)
+            self.counters[out.port].packets_out += 1
+            self.counters[out.port].bytes_out += len(sent.data)
         for reason, table, sender, edits, metadata in result.controller:
-            data = edited(packet, edits, is_exact).data if edits else packet.data
+            data = edited(packet, edits).data if edits else packet.data
             match: Match = ((IN_PORT, port, 0xFFFFFFFF),)
-            if metadata > 0 and is_exact:
+            if metadata > 0:
                 match = (*match, (METADATA, metadata, (1 << 64) - 1))
             cookie = sender.mod.cookie if sender else (1 << 64) - 1
             told = messages.packet_in(data, match, reason=reason, table=table, cookie=cookie)
@@ -197,18 +179,16 @@ class Switch:
         if kind in _CHANGES and self.roles.get(who) == _SECONDARY:
             raise Malformed("a secondary controller may not change anything", (1, 10))
         if kind == Type.FLOW_MOD:
-            yield from self._flow_mod(
-                messages.decode_flow_mod(message, refuses_repeats=not self.is_lenient), now
-            )
+            yield from self._flow_mod(messages.decode_flow_mod(message, refuses_repeats=True), now)
         elif kind == Type.PACKET_OUT:
             yield from self._packet_out(message, now)
         elif kind == Type.GROUP_MOD:
             yield from self._group_mod(messages.decode_group_mod(message), now)
-        elif kind == Type.PORT_MOD and self.model > 1:
+        elif kind == Type.PORT_MOD:
             yield from self._port_mod(message)
-        elif kind == Type.SET_CONFIG and self.is_open_vswitch:
+        elif kind == Type.SET_CONFIG:
             self._configuration = struct.unpack_from("4s", message.data, 8)[0]
-        elif kind == Type.SET_ASYNC and not self.is_lenient:
+        elif kind == Type.SET_ASYNC:
             self.async_masks[who] = struct.unpack_from("!6I", message.data, 8)
         elif message.data == messages.AS_1_0:
             self.forwarding.is_1_0 = True
@@ -225,15 +205,13 @@ class Switch:
         elif kind == Type.BARRIER_REQUEST:
             yield ToChannel(who, pack(Type.BARRIER_REPLY, b"", xid))
         elif kind == Type.FEATURES_REQUEST:
-            tables = ALL_TABLES if self.is_open_vswitch else TABLES
-            yield ToChannel(who, messages.features_reply(self.dpid, tables, xid))
+            yield ToChannel(who, messages.features_reply(self.dpid, ALL_TABLES, xid))
         elif kind == Type.MULTIPART_REQUEST:
             yield from (ToChannel(who, part) for part in answer(self, message, now))
         elif kind == Type.ROLE_REQUEST:
             yield ToChannel(who, self._role(message, who))
         elif kind == Type.GET_CONFIG_REQUEST:
-            body = self._configuration if self.is_open_vswitch else struct.pack("!HH", 0, 0xFFFF)
-            yield ToChannel(who, pack(Type.GET_CONFIG_REPLY, body, xid))
+            yield ToChannel(who, pack(Type.GET_CONFIG_REPLY, self._configuration, xid))
         elif kind == Type.GET_ASYNC_REQUEST:
             yield ToChannel(
                 who,
@@ -253,11 +231,9 @@ class Switch:
         out = messages.decode_packet_out(message)
         if out.buffer != NO_BUFFER:
             raise Malformed("it names a buffer that holds no packet", (1, 8))  # BUFFER_UNKNOWN
-        if self.model > 1 and len(out.data) < 14:
-            problem = Malformed("it has neither a packet nor a buffer", (1, 12))  # BAD_PACKET
-            if not self.is_open_vswitch:
-                raise problem
-            self.refusal = problem  # Open vSwitch sends no error, but the user should know.
+        if len(out.data) < 14:
+            # Open vSwitch sends no error, but the user should know.
+            self.refusal = Malformed("it has neither a packet nor a buffer", (1, 12))  # BAD_PACKET
             return []
         self._check_actions(out.actions)
         self._check_groups(out.actions)
@@ -267,15 +243,14 @@ class Switch:
 
     def _check_actions(self, actions: Sequence[Action]) -> None:
         """Raise Malformed for a bad value, or NotSimulated for an output to the switch's own bridge."""
-        if not (self.is_lenient or self.forwarding.is_1_0):
+        if not self.forwarding.is_1_0:
             validation.check_values(actions)
-        if self.model > 1 and any(action[:2] == ("output", Port.NORMAL) for action in actions):
+        if any(action[:2] == ("output", Port.NORMAL) for action in actions):
             raise NotSimulated("the switch has no port NORMAL", (2, 4))  # BAD_OUT_PORT
 
     def _check_groups(self, actions: Sequence[Action]) -> None:
         """Raise Malformed if an action names a group that does not exist."""
-        if self.is_open_vswitch:
-            validation.check_groups(actions, self.forwarding.groups)
+        validation.check_groups(actions, self.forwarding.groups)
 
     def _port_mod(self, message: Message) -> Iterator[Effect]:
         """Change the configuration bits of a port, and report it if the port goes down or up."""
@@ -286,12 +261,8 @@ class Switch:
         if int.from_bytes(mac) != info.mac:
             raise Malformed(f"port {number} has another address", (7, 1))  # BAD_HW_ADDR
         self.forwarding.config[number] = info.config & ~mask | bits & mask
-        self.forwarding.mutes_only_misses = self.is_open_vswitch
         self.forwarding.changed()
-        if (
-            self.is_open_vswitch
-            and (self.forwarding.config[number] ^ info.config) & messages.PORT_DOWN
-        ):
+        if (self.forwarding.config[number] ^ info.config) & messages.PORT_DOWN:
             changed = self.info(number, self.forwarding.ports[number])
             yield ToChannel(EVERYBODY, messages.port_status(changed, messages.PORT_MODIFIED))
 
@@ -315,9 +286,8 @@ class Switch:
     def _group_mod(self, mod: messages.GroupMod, now: float) -> list[Effect]:
         """Add, modify or delete a group. The entries that use a deleted one go with it."""
         groups = self.forwarding.groups
-        if not self.is_lenient and mod.command != 2:
+        if mod.command != 2:
             validation.check_buckets(mod)
-            self.forwarding.skips_weightless = True
         if mod.command == 0 and mod.group in groups:
             raise Malformed(f"group {mod.group} exists", (6, 0))
         if mod.command == 1 and mod.group not in groups:
@@ -331,7 +301,7 @@ class Switch:
             del groups[number]
         users = [
             (table, entry)
-            for table in (self.forwarding.tables if self.is_open_vswitch else ())
+            for table in self.forwarding.tables
             for entry in table
             if any(one in gone for one in (*entry.instructions.apply, *entry.instructions.write))
         ]
@@ -341,11 +311,9 @@ class Switch:
 
     def _flow_mod(self, mod: FlowMod, now: float) -> list[Effect]:
         """Add, modify or delete flow entries, and return any flow-removed messages."""
-        count = ALL_TABLES if self.is_open_vswitch else TABLES
-        if mod.table >= count and not (mod.table == messages.TABLE_ALL and mod.command >= 3):
+        if mod.table >= ALL_TABLES and not (mod.table == messages.TABLE_ALL and mod.command >= 3):
             raise Malformed(f"no table {mod.table}", (5, 2))  # BAD_TABLE_ID
-        if self.is_open_vswitch:
-            self._prepare_flow_mod(mod)
+        self._prepare_flow_mod(mod)
         if mod.buffer != NO_BUFFER and mod.command < 3:
             raise Malformed("it names a buffer, but the switch has none", (1, 8))
         actions = (*mod.instructions.apply, *mod.instructions.write)
@@ -362,9 +330,9 @@ class Switch:
             for _, entry in found:
                 entry.instructions = mod.instructions
                 entry.mod = entry.mod._replace(instructions=mod.instructions)
-                if self.is_open_vswitch and self.forwarding.is_1_0:
+                if self.forwarding.is_1_0:
                     entry.mod = entry.mod._replace(cookie=mod.cookie)
-                elif self.is_open_vswitch and mod.flags & messages.RESET_COUNTS:
+                elif mod.flags & messages.RESET_COUNTS:
                     entry.packets = entry.bytes = 0
             if found:
                 self.forwarding.changed()
@@ -395,7 +363,7 @@ class Switch:
             self.expiring -= bool(same.mod.idle or same.mod.hard)
         entry = Entry(mod, now)
         keeps_counts = not (self.forwarding.is_1_0 or mod.flags & messages.RESET_COUNTS)
-        if same is not None and self.is_open_vswitch and keeps_counts:
+        if same is not None and keeps_counts:
             entry.packets = same.packets
             entry.bytes = same.bytes
         table.add(entry)
@@ -458,18 +426,17 @@ class Switch:
         return PortInfo(
             number,
             ((self.dpid & 0xFFFFFF) << 16) + (1 << 41) + number,
-            f"{self.name}-eth{number}" if self.is_open_vswitch else f"s{self.dpid}-{number}",
+            f"{self.name}-eth{number}",
             up and not self.is_shut(number),
             self.forwarding.config.get(number, 0),
-            messages.LIVE if self.is_open_vswitch else 0,
+            messages.LIVE,
         )
 
     def infos(self) -> tuple[PortInfo, ...]:
         """Return the descriptions of all ports, in order. Mininet leaves the port LOCAL down."""
         infos = [self.info(n, up) for n, up in sorted(self.forwarding.ports.items())]
-        if self.is_open_vswitch:
-            mac = self.info(0, False).mac
-            infos.append(PortInfo(Port.LOCAL, mac, self.name, False, messages.PORT_DOWN))
+        mac = self.info(0, False).mac
+        infos.append(PortInfo(Port.LOCAL, mac, self.name, False, messages.PORT_DOWN))
         return tuple(infos)
 
 

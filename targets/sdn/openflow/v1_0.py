@@ -13,7 +13,7 @@ from collections import deque
 from collections.abc import Iterator
 
 from demi.targets.sdn.network.multiparts import MORE, in_parts
-from demi.targets.sdn.network.switch import ALL_TABLES, AS_OPEN_VSWITCH
+from demi.targets.sdn.network.switch import ALL_TABLES
 from demi.targets.sdn.network.table import covers
 from demi.targets.sdn.openflow import messages, oxm
 from demi.targets.sdn.openflow import v1_0_structures as old
@@ -45,12 +45,11 @@ def _pack(kind: int, body: bytes, xid: int) -> bytes:
 
 
 class Translator:
-    """Translates the messages of one connection, for a version of the model."""
+    """Translates the messages of one connection."""
 
-    def __init__(self, table_size: int, model: int = 2, has_buffers: bool = True) -> None:
+    def __init__(self, table_size: int, has_buffers: bool = True) -> None:
         self._table_size = table_size
         self._has_buffers = has_buffers
-        self._is_open_vswitch = model >= AS_OPEN_VSWITCH
         self._flows = b""
         """The parts of a reply with statistics so far."""
         self._requests: dict[tuple[int, int], bytes] = {}
@@ -104,9 +103,9 @@ class Translator:
             yield pack(Type.MULTIPART_REQUEST, struct.pack("!H6x", _PORT_DESCRIPTIONS), xid)
             yield pack(kind, b"", xid)
         elif kind == Type.FLOW_MOD:
-            yield from self._flow_mod(_decode_flow_mod(data, self._is_open_vswitch), xid)
+            yield from self._flow_mod(_decode_flow_mod(data), xid)
         elif kind == Type.PACKET_OUT:
-            out = _decode_packet_out(data, self._is_open_vswitch)
+            out = _decode_packet_out(data)
             yield messages.encode_packet_out(self._unbuffer(out), xid)
         elif kind == _PORT_MOD:
             port, *rest = struct.unpack_from("!H6sIII4x", data, 8)
@@ -164,7 +163,7 @@ class Translator:
         if kind == Type.ERROR:
             body = self._error(body, xid)
         elif kind == Type.FEATURES_REPLY:
-            sizes = BUFFERS if self._has_buffers else 0, ALL_TABLES if self._is_open_vswitch else 1
+            sizes = BUFFERS if self._has_buffers else 0, ALL_TABLES
             body = body[:8] + struct.pack("!IB3xII", *sizes, _CAPABILITIES, _ACTIONS) + self._ports
         elif kind == Type.GET_CONFIG_REPLY:
             body = self._configuration
@@ -174,7 +173,7 @@ class Translator:
             match, _ = oxm.decode_match(body, 40)
             # Compared with 1.3, the table and the hard timeout are padding.
             rest = body[:11] + b"\0" + body[12:22] + b"\0\0" + body[24:40]
-            body = old.encode_match(match, self._is_open_vswitch) + rest
+            body = old.encode_match(match) + rest
         elif kind == Type.PORT_STATUS:
             body = body[:8] + old.encode_ports(body[8:])
         elif kind == Type.BARRIER_REPLY:
@@ -208,9 +207,9 @@ class Translator:
         kind = int.from_bytes(request[8:10])
         parts = list[bytes]()
         if kind == _FLOWS:
-            *parts, body = in_parts(_selected_flows(body, request, self._is_open_vswitch))
+            *parts, body = in_parts(_selected_flows(body, request))
         elif kind == _AGGREGATE:
-            flows = list(_selected_flows(body, request, self._is_open_vswitch))
+            flows = list(_selected_flows(body, request))
             packets = sum(int.from_bytes(flow[72:80]) for flow in flows)
             size = sum(int.from_bytes(flow[80:88]) for flow in flows)
             body = struct.pack("!QQI4x", packets, size, len(flows))
@@ -229,7 +228,7 @@ class Translator:
         return b"".join(earlier) + _pack(_STATS_REPLY, struct.pack("!HH", kind, 0) + body, xid)
 
 
-def _decode_flow_mod(data: bytes, has_port_0: bool) -> FlowMod:
+def _decode_flow_mod(data: bytes) -> FlowMod:
     """Decode a flow-mod (section 5.3.3). An entry without wildcards outranks all others (section 3.4)."""
     match, is_exact = old.decode_match(data, 8)
     cookie, command, idle, hard, priority, buffer, port, flags = struct.unpack_from(
@@ -244,7 +243,7 @@ def _decode_flow_mod(data: bytes, has_port_0: bool) -> FlowMod:
         0,
         EXACT_PRIORITY if is_exact else priority,
         match,
-        Instructions(old.decode_actions(data[72:], has_port_0)),
+        Instructions(old.decode_actions(data[72:])),
         cookie,
         idle=idle,
         hard=hard,
@@ -254,12 +253,12 @@ def _decode_flow_mod(data: bytes, has_port_0: bool) -> FlowMod:
     )
 
 
-def _decode_packet_out(data: bytes, has_port_0: bool) -> PacketOut:
+def _decode_packet_out(data: bytes) -> PacketOut:
     """Decode a packet-out (section 5.3.6)."""
     buffer, port, length = struct.unpack_from("!IHH", data, 8)
     if 16 + length > len(data):
         raise Malformed("the actions of a packet_out are cut short")
-    actions = old.decode_actions(data[16 : 16 + length], has_port_0)
+    actions = old.decode_actions(data[16 : 16 + length])
     return PacketOut(old.widen_port(port), actions, data[16 + length :], buffer)
 
 
@@ -280,7 +279,7 @@ def _statistics_request(data: bytes) -> bytes:
     raise Malformed(f"statistics of type {kind}", (1, 3 if kind == 0xFFFF else 2))
 
 
-def _selected_flows(flows: bytes, request: bytes, is_open_vswitch: bool) -> Iterator[bytes]:
+def _selected_flows(flows: bytes, request: bytes) -> Iterator[bytes]:
     """Yield the ofp_flow_stats of those entries of a 1.3 reply that a request's match and port select."""
     wanted, _ = old.decode_match(request, 12)
     port = old.widen_port(int.from_bytes(request[54:56]))
@@ -292,6 +291,6 @@ def _selected_flows(flows: bytes, request: bytes, is_open_vswitch: bool) -> Iter
         actions = decode_instructions(flow, end).apply
         has_port = port == Port.ANY or any(action[:2] == ("output", port) for action in actions)
         if has_port and covers(wanted, match):
-            rest = old.encode_match(match, is_open_vswitch) + flow[4:18] + bytes(6) + flow[24:48]
+            rest = old.encode_match(match) + flow[4:18] + bytes(6) + flow[24:48]
             rest += old.encode_actions(actions)
             yield struct.pack("!H2x", 4 + len(rest)) + rest

@@ -132,10 +132,10 @@ def decode_match(data: bytes, offset: int) -> tuple[Match, bool]:
     return tuple(sorted(terms)), not wildcards & _ALL_WILDCARDS
 
 
-def encode_match(match: Match, is_open_vswitch: bool = False) -> bytes:
+def encode_match(match: Match) -> bytes:
     """Encode a match that `decode_match` has returned."""
     wildcards = _ALL_WILDCARDS
-    for shift in _PREFIX_SHIFTS.values() if is_open_vswitch else ():
+    for shift in _PREFIX_SHIFTS.values():
         wildcards &= ~(31 << shift)  # It ignores 32 bits of an address, not 63.
     values = dict.fromkeys(_ORDER, 0)
     for index, value, mask in match:
@@ -150,19 +150,19 @@ def encode_match(match: Match, is_open_vswitch: bool = False) -> bytes:
     return MATCH.pack(wildcards, port, source.to_bytes(6), destination.to_bytes(6), *rest)
 
 
-def decode_actions(data: bytes, has_port_0: bool = False) -> tuple[Action, ...]:
+def decode_actions(data: bytes) -> tuple[Action, ...]:
     """Decode a list of actions. Raises Malformed. Open vSwitch accepts an output to the invalid port 0."""
     actions: list[Action] = []
     while data:
         length = int.from_bytes(data[2:4])
         if length < 8 or length % 8 or length > len(data):
             raise Malformed(f"an action of {length} bytes", _BAD_LENGTH)
-        actions += _decode_action(int.from_bytes(data[:2]), data[4:length], has_port_0)
+        actions += _decode_action(int.from_bytes(data[:2]), data[4:length])
         data = data[length:]
     return tuple(actions)
 
 
-def _decode_action(kind: int, body: bytes, has_port_0: bool) -> Iterator[Action]:
+def _decode_action(kind: int, body: bytes) -> Iterator[Action]:
     """Yield the actions of the model that one action of OpenFlow 1.0 stands for. Raises Malformed."""
     if kind == _VENDOR:
         raise Malformed("an action of a vendor", _BAD_VENDOR)
@@ -180,7 +180,7 @@ def _decode_action(kind: int, body: bytes, has_port_0: bool) -> Iterator[Action]
         yield from (("set", index, _to_model(index, value)) for index in fields)
     else:
         port = widen_port(int.from_bytes(body[:2]))
-        if not (port or has_port_0) or port == Port.ANY or Port.MAX < port < Port.IN_PORT:
+        if port == Port.ANY or Port.MAX < port < Port.IN_PORT:
             raise Malformed(f"output to port {narrow_port(port):#x}", _BAD_PORT)
         if kind == _ENQUEUE:
             yield ("queue", int.from_bytes(body[8:]))

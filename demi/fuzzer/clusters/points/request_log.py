@@ -87,7 +87,7 @@ class RequestLog:
         """One program may have several roles, but a replica listens for its peers."""
         world = self._world
         is_listening = bool(world.kernel.by_address[node].machine.listening)
-        return world.legacy.surveys_less or (is_listening and node not in self._marked)
+        return is_listening and node not in self._marked
 
     def note_send(self, thread: Thread, socket: NodeSocket) -> RequestVisit | None:
         """Return the visit that a write adds, unless it is no request or goes to a replica."""

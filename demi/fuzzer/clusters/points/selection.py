@@ -133,7 +133,7 @@ def _list_candidates(
             failing = replace(point, effect=error, assumed=not is_declared)
             goal = error, points[at], call.fitting_bytes > 0
             yield goal, candidate._replace(trial=replace(trial, point=failing))
-            may_lose_power = survey.may_lose_power and kinds.POWER_LOSS.name in declared
+            may_lose_power = kinds.POWER_LOSS.name in declared
             if call.kind == SYNC and is_declared and may_lose_power and visit.phase != FIRST_START:
                 unsaved = replace(trial, point=failing, loses_power=True)
                 yield (kinds.POWER_LOSS.name, points[at]), candidate._replace(trial=unsaved)

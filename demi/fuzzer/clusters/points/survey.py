@@ -118,7 +118,6 @@ class Survey:
         record: What its runs have tested.
         requests: Those of steady work.
         ready_made: The servers behind the workers that demi has configured.
-        may_lose_power: Whether a failed sync can be followed by a power loss.
         client_requests: Those of the clients in steady work, if there may be workers.
         brief_pauses: For how many seconds each producer is paused, so that its operation still succeeds.
         unwatched: The servers whose requests are no points, or not all of them.
@@ -138,7 +137,6 @@ class Survey:
     record: Exercise = field(default_factory=Exercise)
     requests: list[RequestVisit] = field(default_factory=list)
     ready_made: Sequence[str] = ()
-    may_lose_power: bool = True
     client_requests: list[RequestVisit] = field(default_factory=list)
     brief_pauses: dict[str, float] = field(default_factory=dict)
     unwatched: Sequence[str] = ()
@@ -251,7 +249,6 @@ class _SurveyRun(PlanStrategy):
             self._requests.visits,
             self._clients.ready_made,
         )
-        self.survey.may_lose_power = not real.legacy.crude_disk_points
         self._client_requests = RequestLog(real, self._clients)
         self.survey.client_requests = self._client_requests.visits
         self._senders = self._list_senders()
@@ -265,8 +262,6 @@ class _SurveyRun(PlanStrategy):
         """Return the nodes whose requests are noted."""
         clients = self._clients
         own = [name for name in clients.servers if name not in clients.ready_made]
-        if self._world.legacy.surveys_less:
-            return own if clients.workers else []
         if not clients.possible_workers:
             return []
         return [*(own if clients.workers else clients.possible_workers), WORKLOAD_CLIENT]
@@ -421,7 +416,7 @@ class _SurveyRun(PlanStrategy):
         if servers := self._list_having(kinds.EMPTY_DISK):
             yield "a start on an empty disk", self._restart(kinds.EMPTY_DISK, servers[-1:])
         has_upgrades = any(kinds.UPGRADE.name in own for own in self.survey.declared.values())
-        if has_upgrades and not self._world.legacy.surveys_less:
+        if has_upgrades:
             yield UPGRADE, self._upgrade()
 
     def _upgrade(self) -> Orders[None]:

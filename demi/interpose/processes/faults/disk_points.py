@@ -78,7 +78,7 @@ class DiskPoint(NodePoint):
         self._cut_write = str(call) if is_cut else ""
         if is_cut:
             return tracee.answer(write_part(thread, call.fitting_bytes))
-        if NAMES[tracee.number] in ("fsync", "fdatasync") and not node.legacy.crude_disk_points:
+        if NAMES[tracee.number] in ("fsync", "fdatasync"):
             file = f"/proc/{thread.process.pid}/fd/{number(tracee.arguments()[0])}"
             node.synced.fail(os.stat(file).st_ino, node.born)
         tracee.make("sched_yield")  # A call that has been entered can only be replaced.
@@ -87,7 +87,7 @@ class DiskPoint(NodePoint):
     def _note_arrival(self, thread: Thread, call: DiskCall, is_cut: bool) -> None:
         node = self._node
         self._stage = Stage.FAILED
-        stack = CallerReader(with_lines=not node.legacy.crude_disk_points).read(thread)
+        stack = CallerReader(with_lines=True).read(thread)
         # A new start may have other names.
         self._facts = list_facts(replace(self._point, call=call.pattern), stack[:FRAMES_SHOWN])
         remark = REACHED + self._point.describe(node.name, str(call))

@@ -66,10 +66,7 @@ class AimedFaults(ConnectionFaults):
         external = self._all[event[2]]
         if kind_of(external) in kinds.POINTS:  # On a node that is down, it awaits the restart.
             return not (parse_point(external).starts_anew and self._world.has_delivered())
-        if (
-            kind_of(external) is kinds.DISK_WORKS
-            and not self._world.legacy.blames_stops_on_disk_faults
-        ):
+        if kind_of(external) is kinds.DISK_WORKS:
             return True  # A disk can be repaired while its node is down or paused.
         if is_offline(external):
             return not self._world.alive(event[1])

@@ -47,7 +47,7 @@ def _require_one_processor(holds: NodeHolds) -> None:
     """
     traps = [process.hold_traps for process in holds.node.processes]
     counts = [one.count_processors() for one in traps if isinstance(one, GoroutineTraps)]
-    if holds.keeps_one_processor and max(counts, default=0) > 1:
+    if max(counts, default=0) > 1:
         raise TargetError(
             f"a Go program of {holds.node.name} has raised GOMAXPROCS, so no goroutine can be held",
             remedy="pass holds=True to demi.processes, or --set holds=true",

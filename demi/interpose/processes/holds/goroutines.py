@@ -81,7 +81,7 @@ class GoroutineTraps(ThreadTraps):
 
     def follow_plan(self) -> None:
         super().follow_plan()
-        if self.holds.keeps_one_processor and "runtime.GOMAXPROCS" in self.program.symbols:
+        if "runtime.GOMAXPROCS" in self.program.symbols:
             self.plant([self._address("GOMAXPROCS")])
         is_test = self.program.symbols.keys() >= {"testing.tRunner", "os.Exit"}
         if self.holds.checks_leaks and is_test and self.process is self.holds.node.main:
@@ -123,7 +123,7 @@ class GoroutineTraps(ThreadTraps):
         goroutine = go_abi.goroutine(thread.tracee)
         self._parked.append(parked._replace(goroutine=goroutine))
         reason_at = self.program.offsets.get("g.waitreason")
-        if reason_at and not self.holds.node.legacy.holds_keep_wait_reasons:
+        if reason_at:
             # With its old reason, `testing/synctest` would take it for blocked.
             self.process.put(goroutine + reason_at, 0, 1)
         go_abi.call(thread.tracee, self.process, self._address("asyncPreempt") + self.bias)

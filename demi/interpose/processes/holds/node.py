@@ -105,7 +105,6 @@ class NodeHolds:
         locate: Returns the original of a Python file, of which the node's folder may have a copy.
         has_agents: Whether the node's Python programs start an agent that listens for holds.
         is_in_target: False under `demi test`. A target counts no hang while a hold lasts.
-        keeps_one_processor: Whether a Go program stays on one processor if it asks for more.
         unresolved: The holds at Python lines that a user has named, and no thread has reached yet.
         listeners: The agents' threads that wait for a change of the plan.
         spin_loops: A place in each loop that never waits.
@@ -138,7 +137,6 @@ class NodeHolds:
         self.locate: Callable[[Thread, str], str] = _as_it_is
         self.has_agents = False
         self.is_in_target = True
-        self.keeps_one_processor = False
         self.unresolved: list[Hold] = []
         self.loaded_files: dict[str, None] = {}
         self.listeners: list[Thread] = []

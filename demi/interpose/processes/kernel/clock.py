@@ -100,7 +100,6 @@ def install(
     *,
     trapped: bool = False,
     read_cost: int = CLOCK_READ_COST_NS,
-    notices_polling: bool = True,
 ) -> int:
     """Map the clock page into a process that is stopped before its first instruction, and patch its vDSO.
 
@@ -112,7 +111,6 @@ def install(
         clocks: What each clock shows at virtual time 0.
         trapped: Whether clock reads stay system calls until `untrap`.
         read_cost: See `ProcessClock`.
-        notices_polling: Whether some reads are system calls, for `clock_polling.py`.
     """
     changes = virtual_vdso()
     if changes is None or not vdso:  # Python's agent reads the page all the same.
@@ -121,7 +119,7 @@ def install(
         _map_page(tracee, tracee.pc)
         os.pwrite(memory, code, tracee.pc)
         return 0
-    os.pwrite(memory, changes.build(read_cost, trapped, notices_polling), vdso)
+    os.pwrite(memory, changes.build(read_cost, trapped), vdso)
     write_clocks(memory, vdso + changes.table, clocks)
     return vdso + changes.table if _map_page(tracee, vdso + changes.syscall) else 0
 

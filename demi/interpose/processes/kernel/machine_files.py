@@ -19,8 +19,8 @@ _BOOT_ID = "/proc/sys/kernel/random/boot_id"
 _UUID_BYTES = 16
 _HOSTS = "/etc/hosts"
 _UUID = "/proc/sys/kernel/random/uuid"
-_OLD_DEVICE_BYTES = 65536
-"""Up to machine version 2, the random devices were a regular file of this size."""
+_SKIPPED_BYTES = 65536
+"""A node's random numbers begin so far behind its UUIDs. Another distance would change every run."""
 _MEMORY = "MemTotal: 4194304 kB\nMemFree: 2097152 kB\nMemAvailable: 2097152 kB\nSwapTotal: 0 kB\n"
 _MOUNTS = "/dev/root / ext4 rw 0 0\n"
 SAME_EVERYWHERE = {
@@ -58,7 +58,7 @@ CONSTANT_COUNTERS = {
     "/proc/self/io": "".join(f"{name}: 0\n" for name in _IO_COUNTERS),
     **{f"/proc/net/{name}": _NO_SOCKETS for name in ("tcp", "tcp6", "udp", "udp6", "unix")},
 }
-"""Files that metrics libraries expect. Since machine version 3, all their counters are zero."""
+"""Files that metrics libraries expect. All their counters are zero."""
 
 
 class Limit(NamedTuple):
@@ -135,33 +135,32 @@ def is_stable(path: str) -> bool:
     return _STABLE.match(path) is not None
 
 
-def is_jvm_counter_file(node: ProcessNode, path: str) -> bool:
+def is_jvm_counter_file(path: str) -> bool:
     """Return whether a path is where a JVM publishes its counters, which it can also do without.
 
     The file is named after the process id, which is the same in all nodes and workers. Without private
     mounts they would share it.
     """
-    return path.startswith("/tmp/hsperfdata_") and not node.network.rules.host_shows_through
+    return path.startswith("/tmp/hsperfdata_")
 
 
-def is_hidden(node: ProcessNode, path: str) -> bool:
+def is_hidden(path: str) -> bool:
     """Return whether a file of the host, for which a node has no replacement, must seem not to exist."""
     if path.startswith("/dev/"):  # Patroni, for example, would arm the host's watchdog
         return _DEVICES.match(path) is None
-    if is_jvm_counter_file(node, path):
+    if is_jvm_counter_file(path):
         return True
-    if node.network.rules.host_shows_through or not path.startswith("/proc/"):
+    if not path.startswith("/proc/"):
         return False
     if _PROCESS_COUNTERS.match(path):
         return True
     return not (path == "/proc/" or is_stable(path) or _OF_A_PROCESS.match(path))
 
 
-def _draw_uuid(stream: Stream, *, version_4: bool) -> str:
-    """Return a line with a UUID drawn from a node's random stream."""
+def _draw_uuid(stream: Stream) -> str:
+    """Return a line with a UUID of version 4, drawn from a node's random stream."""
     digits = f"{stream.getrandbits(128):032x}"
-    if version_4:
-        digits = f"{digits[:12]}4{digits[13:16]}8{digits[17:]}"
+    digits = f"{digits[:12]}4{digits[13:16]}8{digits[17:]}"
     return f"{digits[:8]}-{digits[8:12]}-{digits[12:16]}-{digits[16:20]}-{digits[20:]}\n"
 
 
@@ -185,18 +184,17 @@ def _format_hosts(addresses: Iterable[tuple[str, str]]) -> str:
 
 def describe_machine(node: ProcessNode, folder: Path, addresses: Iterable[tuple[str, str]]) -> None:
     """Make a node open files in `folder` in place of the host's. Each is written on its first use."""
-    is_old = node.network.rules.host_shows_through
     texts = {
         **SAME_EVERYWHERE,
-        **({} if is_old else CONSTANT_COUNTERS),
+        **CONSTANT_COUNTERS,
         **(_processor_files(node.processors) if node.processors > 1 else {}),
-        **(_SERVER_FILES if node.has_server_settings else {}),
+        **(_SERVER_FILES if node.is_packaged else {}),
         _HOSTS: _format_hosts(addresses),
         "/etc/hostname": f"{node.called}\n",
-        **({"/proc/sys/kernel/hostname": f"{node.called}\n"} if node.has_server_settings else {}),
+        **({"/proc/sys/kernel/hostname": f"{node.called}\n"} if node.is_packaged else {}),
     }
     # These numbers are drawn at their first use, so that most starts do not depend on the seed.
-    node.reserve_random(2 * _UUID_BYTES + _OLD_DEVICE_BYTES)
+    node.reserve_random(2 * _UUID_BYTES + _SKIPPED_BYTES)
     written: dict[str, str] = {}
     has_folder = False
 
@@ -212,21 +210,18 @@ def describe_machine(node: ProcessNode, folder: Path, addresses: Iterable[tuple[
         """Return the file to open in place of a system file, writing it on first use; None if there
         is none.
         """
-        if path in (_UUID, _BOOT_ID, *(RANDOM_DEVICES if is_old else ())) and _UUID not in texts:
+        if path in (_UUID, _BOOT_ID) and _UUID not in texts:
             for name in (_UUID, _BOOT_ID):
-                texts[name] = _draw_uuid(node.reserved_random, version_4=not is_old)
-        if path == _UUID and path in written and not is_old:
+                texts[name] = _draw_uuid(node.reserved_random)
+        if path == _UUID and path in written:
             # A program that still has it open keeps the earlier value.
             Path(written.pop(path)).unlink()
-            texts[path] = _draw_uuid(node.random, version_4=True)
+            texts[path] = _draw_uuid(node.random)
         if path in written:
             return written[path]
         if path in texts:
             written[path] = room(path.replace("/", "_"))
             Path(written[path]).write_text(texts[path], "utf-8")
-        elif path in RANDOM_DEVICES and is_old:
-            written.update(dict.fromkeys(RANDOM_DEVICES, room(path.replace("/", "_"))))
-            Path(written[path]).write_bytes(node.reserved_random.randbytes(_OLD_DEVICE_BYTES))
         return written.get(path)
 
     def rewrite_hosts(addresses: Iterable[tuple[str, str]]) -> None:

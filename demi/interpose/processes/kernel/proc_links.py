@@ -122,7 +122,7 @@ def spell_plainly(own: Process, path: str, *, follow: bool) -> str | None:
 def path_on_host(own: Process, physical: str) -> str:
     """Return what a program with private files calls a path that the kernel reports."""
     node: Any = own.host
-    if node.shadow is None or node.legacy.shows_private_copies:
+    if node.shadow is None:
         return physical
     if own.root is not None:
         return path_in_image(own, physical) or physical

@@ -154,7 +154,6 @@ class Process:
         self.threads: dict[int, Thread] = {}  # by real thread id
         self.files: dict[int, OpenFileDescription] = {}
         self.closed_by_exec: set[int] = set()
-        self.has_input = True  # see `is_closed`
         self.low: set[int] = set()  # low descriptors that are trapped; see `syscalls/numbers.py`
         self.synchronous: frozenset[int] = parent.synchronous if parent is not None else frozenset()
         """The descriptors whose writes are trapped, since they have been opened with `O_DSYNC`."""
@@ -291,18 +290,8 @@ class Process:
         if close_by_exec:
             self.closed_by_exec.add(number)
 
-    def is_closed(self, descriptor: int) -> bool:
-        """Return whether this is a standard input that the program closed but the kernel still has open."""
-        node: Any = self.host
-        return (
-            not (descriptor or self.has_input or 0 in self.files)
-            and node.network.rules.descriptors_from_512
-        )
-
     def close(self, descriptor: int) -> None:
         """Close a simulated descriptor, and with the last one, the object behind it."""
-        if not descriptor:
-            self.has_input = False
         self.closed_by_exec.discard(descriptor)
         opened = self.files.pop(descriptor, None)
         self.masks = None
@@ -471,9 +460,8 @@ class Thread:
 
     def block_on(self, opened: OpenFileDescription, name: str) -> None:
         """Make the thread wait in the call `name` until a blocking descriptor changes."""
-        node: Any = self.owner
         self.name = name
-        self.blocked = not node.network.rules.rereads_blocking_mode
+        self.blocked = True
         self.wait_for([opened.pollable])
 
     def wait_for(self, pollables: Iterable[Any]) -> None:

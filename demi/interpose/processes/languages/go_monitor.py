@@ -30,28 +30,23 @@ def is_of_go(process: Process) -> bool:
     return False
 
 
-def note_sleep(node: ProcessNode, thread: Thread, duration: int) -> None:
+def note_sleep(thread: Thread, duration: int) -> None:
     """Recognize Go's monitor thread by the `duration`, in nanoseconds, of its first sleep."""
     process = thread.process
-    if (
-        duration != _FIRST_SLEEP_NS
-        or process.monitor is not None
-        or node.network.rules.wake_idle_go_sysmon
-    ):
+    if duration != _FIRST_SLEEP_NS or process.monitor is not None:
         return
     if is_of_go(process):
         process.monitor = thread
 
 
-def note_parking(node: ProcessNode, monitor: Thread) -> None:
+def note_parking(monitor: Thread) -> None:
     """Note that a monitor has begun a timed wait on a futex.
 
     It parks like that only while no thread holds a processor. A thread that is blocked now, as in a read of
     the standard input, has therefore handed over its work, and needs no monitor until its call returns.
     """
-    if not node.network.rules.monitors_blocked_readers:
-        for thread in monitor.process.threads.values():
-            thread.rests |= thread.waits and thread.name in CALLING
+    for thread in monitor.process.threads.values():
+        thread.rests |= thread.waits and thread.name in CALLING
 
 
 def time_monitors(node: ProcessNode) -> bool:

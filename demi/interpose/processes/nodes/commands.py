@@ -18,7 +18,6 @@ from demi.interpose.processes.kernel.node import ProcessNode
 from demi.interpose.processes.kernel.process import Process, Thread
 from demi.interpose.processes.nodes.disks import NodeDisks
 from demi.interpose.processes.output import line_buffering, maelstrom
-from demi.interpose.processes.programs import legacy
 from demi.interpose.processes.programs.containers import (
     IN_IMAGE,
     Containers,
@@ -62,24 +61,17 @@ class NodeCommands(NodeDisks):
         host = self.kernel.hosts[node]
         server = self._release_of(node)
         assert self._place is not None
-        if self._containers and server.image and not self.legacy.tmpfs_lies_on_disk:
+        if self._containers and server.image:
             self._containers.empty_memory(host)
         added = [*server.isolation_arguments]
-        if added and legacy.omits_isolation_arguments(self.legacy, self._place, host.name):
-            added = []
-        if (
-            isinstance(server, DataServer)
-            and (server.keeps_data or not self.legacy.volatile_without_script)
-            and not self.legacy.volatile_servers
-        ):
+        if isinstance(server, DataServer):
             added[:0] = server.durable_arguments
         host.main = self._start(node, [*server.words, *added])
         self._give_input(host, host.main)
         if server.maelstrom:
             neighbours = server.maelstrom == "topology"
             host.machine.datagrams[0] = {InputLines(host): None}
-            first_id = 0 if self.legacy.maelstrom_as_documented else 1
-            host.stdin.out(maelstrom.first_lines(host.name, self.names, neighbours, first_id))
+            host.stdin.out(maelstrom.first_lines(host.name, self.names, neighbours))
 
     def _require_upgrade(self, node: int) -> None:
         """Raise TargetError if the program is missing that a node would run after its upgrade."""
@@ -120,26 +112,21 @@ class NodeCommands(NodeDisks):
         if self._containers and words and (server.image or words[0] == IN_IMAGE):
             return self._start_in_image(host, self._containers, words)
         copy_files(words, folder, self._beside)
-        if not self.legacy.overlooks_class_paths:
-            copy_files(list_class_path(with_shell_words(words), self._beside), folder, self._beside)
-        if not self.legacy.overlooks_script_imports:
-            copy_files(
-                list_script_files(with_shell_words(words), self._beside), folder, self._beside
-            )
-        if not self.legacy.host_shows_through:
-            link_node_modules(words, folder, self._beside)
-            named = words if self.legacy.shells_hide_packages else with_shell_words(words)
-            copy_packages(named, folder, self._beside)
+        named = with_shell_words(words)
+        copy_files(list_class_path(named, self._beside), folder, self._beside)
+        copy_files(list_script_files(named, self._beside), folder, self._beside)
+        link_node_modules(words, folder, self._beside)
+        copy_packages(named, folder, self._beside)
         place = self._place
         command = self._build_command(host, words)
         if self._has_private_files(host):
             host.shadow = self._view_of(host)
             command = replace(command, writable=str(place.path))
-            if host.runs_workload and self.actions and not self.legacy.actions_see_own_files:
+            if host.runs_workload and self.actions:
                 host.choose_view = partial(self._choose_view, host, host.shadow)
         command = with_traps(command, host)
         with self.kernel.core:
-            startup = None if self.legacy.random_from_start else StartupState(host, self.seed)
+            startup = StartupState(host, self.seed)
             process = self._launch(host, command, startup)
         host.own = (f"{place.seen_as}/", f"{place.path}/", "/dev/", "/proc/", *place.layered)
         host.listed = place.listed
@@ -157,21 +144,18 @@ class NodeCommands(NodeDisks):
         }
         if host.assertions is not None:
             environment[OUTPUT_VARIABLE] = OUTPUT_PATH
-            if not self.legacy.reads_only_sdk_output:
-                environment.pop(FOLDER_VARIABLE, None)
-        is_current = not self.legacy.host_shows_through
-        user_namespace = place.spaces.user_namespace if is_current else -1
-        fills_after_at = not self.legacy.ignores_nodes_after_at
+            environment.pop(FOLDER_VARIABLE, None)
+        user_namespace = place.spaces.user_namespace
         folder = place.path / host.name
         addresses = self.addresses(host.index)
         return replace(
-            command_of(words, folder, addresses, environment, is_current, fills_after_at),
+            command_of(words, folder, addresses, environment),
             seen_as=str(place.seen_as),
             layers=user_namespace < 0,  # There, an overlay could not copy the files of root.
             user_namespace=user_namespace,
             space=place.spaces.of(host.name),
             user=server.user,
-            has_usual_stack=host.has_server_settings,
+            has_usual_stack=host.is_packaged,
             folders=self._make_folders(host.index),
         )
 
@@ -180,7 +164,7 @@ class NodeCommands(NodeDisks):
     ) -> Process:
         """Create a process in a node's own container, or in the one that `in-image` names."""
         assert self._place is not None
-        words = [expand_argument(word, self.addresses(host.index), True) for word in words]
+        words = [expand_argument(word, self.addresses(host.index)) for word in words]
         self._make_folders(host.index)
         entry = (
             containers.entry_of(host, words)
@@ -207,7 +191,7 @@ class NodeCommands(NodeDisks):
         return process
 
     def _has_private_files(self, host: ProcessNode) -> bool:
-        is_replica = host.name in self.replicas and not self.legacy.replicas_write_outside
+        is_replica = host.name in self.replicas
         is_wanted = self._servers[host.index].private_files or is_replica or host.runs_workload
         return is_wanted and "file" not in allowed()
 
@@ -219,10 +203,8 @@ class NodeCommands(NodeDisks):
         # Programs on one machine share their view. A node without a program only runs commands that
         # look at the application, which must leave no trace.
         name_on_one_machine = "" if server.command else host.name
-        if self.legacy.shares_outside_files:
-            return place.shadow(name_on_one_machine, is_crude=True)
         shared = server.shared_folders
-        if host.runs_workload and not self.legacy.actions_see_own_files:
+        if host.runs_workload:
             shared = sorted(
                 {path for one in self._servers if not one.image for path in one.shared_folders}
             )
@@ -230,7 +212,7 @@ class NodeCommands(NodeDisks):
             view = place.shadow(name_on_one_machine)
         else:
             view = attach_private_copies(host, place, shared)
-        if view.fresh_copies is None and not self.legacy.shows_private_copies:
+        if view.fresh_copies is None:
             view.fresh_copies = {}
         return view
 
@@ -264,18 +246,17 @@ class NodeCommands(NodeDisks):
             folders["TMPDIR"] = f"{host.name}.tmp"
         if host.assertions is not None:
             folders[FOLDER_VARIABLE] = f"{host.name}.output"
-        legacy.drop_later_folders(self.legacy, folders)
         for name in folders.values():
             if not (path := self._place.path / name).exists():
                 path.mkdir()
                 path.chmod(0o1777)  # The program may run as another user.
-        if "TMPDIR" in folders and not self.legacy.shares_outside_files:
+        if "TMPDIR" in folders:
             host.synced.include(str(self._place.path / folders["TMPDIR"]), TEMPORARY)
         if host.assertions is not None and FOLDER_VARIABLE in folders:
             host.assertions.watch_folder(host.name, self._place.path / folders[FOLDER_VARIABLE])
         return folders
 
-    def _launch(self, host: ProcessNode, command: Command, startup: StartupState | None) -> Process:
+    def _launch(self, host: ProcessNode, command: Command, startup: StartupState) -> Process:
         """Launch a command as a new traced process of a node."""
         assert self._place is not None
         pid, memory = launch(command, stops.open_memory, host.time.descriptor)

@@ -7,7 +7,6 @@ from pathlib import Path
 
 from demi.confinement.policy import is_inside
 from demi.confinement.shadow import is_device
-from demi.interpose.processes.faults.keepalive import start_probes
 from demi.interpose.processes.kernel.node import ProcessNode
 from demi.interpose.processes.nodes.state import ProcessState
 from demi.interpose.processes.programs.node_disk import (
@@ -41,11 +40,10 @@ class NodeDisks(ProcessState):
     def _write_files(self, node: int) -> None:
         """Create a node's folder, with the files that it first starts with."""
         folder = self.folder_of(self.names[node])
-        reads_shell = not self.legacy.overlooks_files_in_shell
         if self._servers[node].image:  # Its files lie in its container.
             folder.mkdir()
             return
-        write_files(self._servers[node], folder, self._beside, self.addresses(node), reads_shell)
+        write_files(self._servers[node], folder, self._beside, self.addresses(node))
 
     def folder_of(self, node: str) -> Path:
         """Return the real path of a node's folder on the host."""
@@ -105,16 +103,10 @@ class NodeDisks(ProcessState):
         """Stop a node without a word to its peers, and take from its disk what was not synced."""
         assert host.saves_syncs
         self._write_back(host)
-        probing = []
-        if self._has_tcp_timers:
-            for end in host.machine.connections:
-                if not end.lost:
-                    self.tcp_timers.forget(end)
-        elif not self.legacy.sends_no_keepalives:
-            probing = start_probes(host, self.kernel.hosts)
+        for end in host.machine.connections:
+            if not end.lost:
+                self.tcp_timers.forget(end)
         self.stop(host.index, off=True)
-        for other in probing:
-            self.wakes_at(other.index, other.earliest())
         self.update_tcp_timers()
         forget_inodes()
         if loses_names and host.synced.drop_unsafe_names():
@@ -132,8 +124,6 @@ class NodeDisks(ProcessState):
 
     def _lose_memory(self, host: ProcessNode) -> None:
         """Empty the folders that Linux keeps in memory. A container does so whenever it starts."""
-        if self.legacy.tmpfs_lies_on_disk:
-            return
         server = self._servers[host.index]
         if host.shadow is None or server.image or OUTSIDE not in host.synced.folders.values():
             return
@@ -143,8 +133,6 @@ class NodeDisks(ProcessState):
 
     def _report_spared_files(self, host: ProcessNode) -> None:
         """Say so if a node has written files that lie on no disk, and more so if it has no others."""
-        if self.legacy.spares_shared_volumes:
-            return
         disks = [*host.synced.folders, *self._volumes]
         folders = {
             host.in_real_folder(folder)
@@ -174,7 +162,7 @@ class NodeDisks(ProcessState):
         host.synced = self._track_syncs(host)
 
     def _track_syncs(self, host: ProcessNode) -> SyncedFiles:
-        return SyncedFiles(str(self.folder_of(host.name)), self._seconds(), self.legacy.crude_disk)
+        return SyncedFiles(str(self.folder_of(host.name)), self._seconds())
 
     def _write_back(self, host: ProcessNode) -> None:
         """Let a node's disk catch up with what its kernel has written back by now."""

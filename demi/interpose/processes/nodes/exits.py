@@ -49,9 +49,7 @@ class NodeExits(NodeCommands):
         output = self.outputs[host.index]
         is_member = self.services.standing_of(host) is Standing.MEMBER
         is_at_point = host.point is not None and host.point.excuses_exit
-        is_at_disk_fault = host.has_met_disk_fault and not (
-            self.legacy.blames_stops_on_disk_faults or self._servers[host.index].ends
-        )
+        is_at_disk_fault = host.has_met_disk_fault and not self._servers[host.index].ends
         has_shut_down = self.services.has_shut_down(host) and not output.fatal
         if is_member and not (is_at_point or is_at_disk_fault or has_shut_down):
             return False
@@ -80,20 +78,20 @@ class NodeExits(NodeCommands):
     def _quote_exit(self, host: ProcessNode) -> str:
         """Return the output that says why a node's program has ended."""
         output = self.outputs[host.index]
-        if output.fatal and not self.legacy.buries_fatal_lines:
+        if output.fatal:
             # The line comes first, since a report shortens this text. What follows it may be its details.
             following = output.lines[output.lines.index(output.fatal_line) :]
             return fatal_output(self._redactor.data(following))
         # Secrets are masked before one can be cut in two.
         lines = self._redactor.data([*self.outputs[host.index].lines])
         is_starting = self.current.event[0] == Kind.START or (
-            (host.has_server_settings or host.runs_workload) and not self.has_had_fault
+            (host.is_packaged or host.runs_workload) and not self.has_had_fault
         )
         if is_starting:
             return error_output(lines)
-        if host.has_server_settings:  # The errors of earlier steps are mostly those of the faults.
+        if host.is_packaged:  # The errors of earlier steps are mostly those of the faults.
             return error_output(lines, max(0, len(lines) - len(self._log)))
-        return exit_output(lines)  # Older traces have recorded these words.
+        return exit_output(lines)
 
     def _handle_exit(self, node: int) -> None:
         """Handle the exit or fatal output of a node's program: a normal end, a start-up error, or a crash."""
@@ -127,7 +125,7 @@ class NodeExits(NodeCommands):
                     where=mask_text(f"{program}: {without_colours(last)}", server.environment),
                     remedy=remedy,
                 )
-            if causes and not self.legacy.blames_refused_programs:
+            if causes:
                 raise UnsupportedFeatureError(
                     f"the program of {host.name} ended ({format_exit(ended)}) after asking for"
                     f" {', '.join(causes)}, which demi does not provide",
@@ -149,7 +147,7 @@ class NodeExits(NodeCommands):
 
     def _hides_panic(self, host: ProcessNode, ended: str) -> bool:
         """Return whether a restart would hide a panic. Many services panic until their database is up."""
-        if self.legacy.restarts_hide_panics or self._compose is None:
+        if self._compose is None:
             return False
         if ended == _SUCCESS or self._servers[host.index].restart == "no":
             return False

@@ -137,7 +137,7 @@ class ProcessState(ConnectedWorld):
     _compose: ComposeRuntime | None = None
     _containers: Containers | None = None
     has_had_fault: bool
-    _has_tcp_timers: bool
+    _is_intercepted: bool
     tries_holds = False
     """Whether only a search has asked for those, so that what needs a hold is a possible violation."""
     _place: Workspace | None
@@ -276,7 +276,7 @@ class ProcessState(ConnectedWorld):
 
     def update_tcp_timers(self) -> None:
         """Arm or cancel the TCP timers of all nodes, after a link or a machine has gone or come back."""
-        if not (self._has_tcp_timers and self.tcp_timers.is_needed):
+        if not (self._is_intercepted and self.tcp_timers.is_needed):
             return
         for host in self.kernel.hosts:
             before = host.earliest()

@@ -49,12 +49,12 @@ class Addressed(NamedTuple):
     data: FramedMessage
 
 
-def read_line(line: str, needs_type: bool = False) -> Addressed | None:
+def read_line(line: str) -> Addressed | None:
     """Parse a printed line as a Maelstrom message, or return None if it is not one."""
     try:
         said = json.loads(line)
         to, body = said["dest"], said["body"]
-        label = body["type"] if needs_type else body.get("type", "message")
+        label = body.get("type", "message")
     except (AttributeError, ValueError, KeyError, TypeError):
         return None
     return Addressed(str(to), str(label), FramedMessage(f"{line}\n".encode(), json_or_text))
@@ -102,16 +102,16 @@ ANSWERS = "init_ok", "topology_ok"
 """The replies to the initial messages, which are addressed to no real node."""
 
 
-def first_lines(name: str, names: Sequence[str], neighbours: bool, first_id: int = 1) -> bytes:
+def first_lines(name: str, names: Sequence[str], neighbours: bool) -> bytes:
     """Return the `init` message for a node, and with `neighbours` its `topology`; empty for a client."""
     nodes = [name for name in names if _NODE.fullmatch(name)]
     if name not in nodes:
         return b""
     bodies: list[dict[str, object]] = [
-        {"type": "init", "msg_id": first_id, "node_id": name, "node_ids": nodes}
+        {"type": "init", "msg_id": 1, "node_id": name, "node_ids": nodes}
     ]
     if neighbours:
-        bodies.append({"type": "topology", "msg_id": first_id + 1, "topology": grid(nodes)})
+        bodies.append({"type": "topology", "msg_id": 2, "topology": grid(nodes)})
     said = [{"src": "c0", "dest": name, "body": body} for body in bodies]
     return b"".join(json.dumps(message).encode() + b"\n" for message in said)
 

@@ -37,32 +37,30 @@ _ASKS = POLLS | numbers_of("wait4", "waitid")
 
 def end_turn(node: ProcessNode, thread: Thread, extra_calls: int) -> bool:
     """Queue or suspend a thread that has used up its turn. Return False to let it make one more call."""
-    legacy = node.legacy
     turns = thread.full_turns - SUSPICIOUS_TURNS
     cost = _TURN_NS << min(max(turns, 0) // _TURNS_PER_DOUBLING, _MAX_TURN_DOUBLINGS)
     if node.holds and thread.full_turns:  # It may be polling for what a held thread is to do.
         node.holds.ring(node.time.now)
     is_importing = node.is_timeless(thread.process) and len(thread.process.threads) == 1
-    if turns < 0 or legacy.endless_polling or is_importing:
+    if turns < 0 or is_importing:
         node.ready(thread)
-    elif _reads_nothing(thread, only_connections=legacy.free_system_calls):
+    elif _reads_nothing(thread):
         _suspend(node, thread, _FIRST_DELAY_NS << min(turns, _MAX_DOUBLINGS))
-    elif thread.tracee.number in _ASKS and not legacy.free_system_calls:
+    elif thread.tracee.number in _ASKS:
         _suspend(node, thread, cost)  # An event loop asks between any two pieces of work, too.
     elif extra_calls < MAX_LOOP_CALLS:
         return False
     elif turns >= _TURNS_IN_ONE_STEP and _may_starve_others(node):
         _suspend(node, thread, cost)
     else:
-        if not legacy.free_system_calls:
-            _pass_time(node, cost)
+        _pass_time(node, cost)
         node.ready(thread)
     thread.full_turns += 1
     return True
 
 
 def _may_starve_others(node: ProcessNode) -> bool:
-    return len(node.network.kernel.hosts) > 1 and not node.legacy.loops_never_yield
+    return len(node.network.kernel.hosts) > 1
 
 
 def _suspend(node: ProcessNode, thread: Thread, nanoseconds: int) -> None:
@@ -84,7 +82,7 @@ def _pass_time(node: ProcessNode, nanoseconds: int) -> None:
         node.expire()
 
 
-def _reads_nothing(thread: Thread, *, only_connections: bool) -> bool:
+def _reads_nothing(thread: Thread) -> bool:
     """Return whether a thread's trapped call reads from a simulated descriptor that has nothing for it."""
     tracee = thread.tracee
     opened = thread.process.files.get(tracee.argument(0))
@@ -92,7 +90,7 @@ def _reads_nothing(thread: Thread, *, only_connections: bool) -> bool:
         return False
     if tracee.number in _READS and isinstance(opened.pollable, NodeSocket):
         return not opened.pollable.buffer
-    return not only_connections and tracee.number in _RECEIVES and not opened.pollable.bits & IN
+    return tracee.number in _RECEIVES and not opened.pollable.bits & IN
 
 
 def _wake() -> None:

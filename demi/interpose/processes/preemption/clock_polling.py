@@ -22,8 +22,6 @@ million, which are four virtual seconds."""
 
 def sleeps_before_read(node: ProcessNode, thread: Thread) -> bool:
     """Return True if a thread has to wait before it gets the time, and arrange for it to wake."""
-    if node.legacy.loops_never_yield:
-        return False
     now = node.time.now
     cost = node.time.read_cost
     period = (now + cost) // CLOCK_PERIOD_NS
@@ -36,7 +34,7 @@ def sleeps_before_read(node: ProcessNode, thread: Thread) -> bool:
             if thread.clock_reads > START_READS or not _is_starting(thread):
                 read_ns = min(thread.clock_reads // _READS_PER_NS, _MAX_READ_NS)
                 node.sleep(thread, now + reads * read_ns)
-            elif not node.legacy.lone_spins_delay_others and node.delays_others(node):
+            elif node.delays_others(node):
                 node.sleep(thread, now + cost)
         else:
             thread.clock_reads = 0

@@ -25,8 +25,6 @@ _MAX_DOUBLINGS = 4
 
 def pause_if_due(node: ProcessNode) -> bool:
     """Leave the ready threads of a busy node for a later step, and return True if this one must end."""
-    if node.legacy.loops_never_yield:
-        return False
     # Between steps, a checkpoint expects every thread to be in a call that waits.
     if node.ended or not all(thread.waits for thread in node.queue):
         return False

@@ -301,18 +301,14 @@ class Containers:
             finally:
                 os.umask(mask)
             self._add_mounts(host, self.roots[name], server)
-            if not host.legacy.shows_private_copies:
-                self.roots[name].fresh_copies = {}
+            self.roots[name].fresh_copies = {}
         return self.roots[name]
 
     def _add_mounts(self, host: ProcessNode, root: ImageRoot, server: Server) -> None:
         """Let the volumes of a new container behave as file systems of their own."""
-        if not host.legacy.ignores_mount_points:
-            usual = "/dev", "/proc", _SHARED_MEMORY, *MACHINE_FILES
-            root.read_only = dict.fromkeys((*usual, *root.volumes), False)
-            root.read_only |= dict.fromkeys(map(root.resolve, server.read_only), True)
-        if host.legacy.spares_shared_volumes:
-            return
+        usual = "/dev", "/proc", _SHARED_MEMORY, *MACHINE_FILES
+        root.read_only = dict.fromkeys((*usual, *root.volumes), False)
+        root.read_only |= dict.fromkeys(map(root.resolve, server.read_only), True)
         for path, source in server.volumes.items():
             folder = root.find(path)
             if source.startswith(SHARED_VOLUME) and folder not in self.volumes:

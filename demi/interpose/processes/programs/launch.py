@@ -180,28 +180,6 @@ def _require_own_processor(path: str) -> None:
         )
 
 
-def make_space(command: Command, begins: Callable[[int], None]) -> None:
-    """Create the mount namespace of a node that has not started a program yet.
-
-    `begins(pid)` is called with a temporary process in that namespace, unless mounts are not allowed.
-    """
-    place = os.path.dirname(command.folder)
-    for layers in (True, False):
-        with closing(_LaunchResources()) as kept:
-            mounts = own_mounts(place, command.seen_as, layers, kept.put)
-            pid, _made = ptrace.begin_process(
-                [*mounts, (NUMBERS["kill"], ptrace.OWN, signal.SIGSTOP)]
-            )
-            status = os.waitpid(pid, ptrace.WALL | os.WUNTRACED)[1]
-            done = os.WIFSTOPPED(status)
-            if done:
-                begins(pid)
-                os.kill(pid, signal.SIGKILL)
-                ptrace.reap(pid)
-        if done:
-            return
-
-
 def _wait_for_stop(pid: int) -> int:
     """Wait until a process stops or ends, and return its wait status."""
     return os.waitpid(pid, ptrace.WALL)[1]

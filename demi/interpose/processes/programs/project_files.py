@@ -266,7 +266,6 @@ def write_files(
     folder: Path,
     beside: Path,
     addresses: Mapping[str, str],
-    reads_shell: bool = True,
 ) -> None:
     """Create a node's folder with the server's files, and those in `beside` that its command names."""
     folder.mkdir()
@@ -282,12 +281,11 @@ def write_files(
             raise TargetError(f"cannot copy the folder {server.folder!r}: {error}"[:300]) from None
     for release in server.releases:
         copy_files(release.words, folder, beside)
-    if reads_shell:
-        for release in server.releases:
-            copy_files(_files_of_shell(release.words, beside), folder, beside)
-        for word in server.words if WORKLOAD_FILE in server.files else ():
-            if word.endswith(".py") and not word.startswith("/") and os.path.isfile(beside / word):
-                copy_files(_files_named_in(beside, word), folder, beside)
+    for release in server.releases:
+        copy_files(_files_of_shell(release.words, beside), folder, beside)
+    for word in server.words if WORKLOAD_FILE in server.files else ():
+        if word.endswith(".py") and not word.startswith("/") and os.path.isfile(beside / word):
+            copy_files(_files_named_in(beside, word), folder, beside)
     for name, text in server.files.items():
         path = folder / name
         if not path.resolve().is_relative_to(folder.resolve()):

@@ -10,30 +10,26 @@ import os
 import struct
 from collections.abc import Sequence
 
-from demi.interpose.processes.kernel.node import ProcessNode
 from demi.interpose.processes.kernel.process import Thread
 from demi.linux.paths import link_target
 
-_FIXED_COMPILERS = "-XX:-UseDynamicNumberOfCompilerThreads"
 _OPTIONS = {
     # Busy waiting is useless while one thread runs at a time.
     "beam.smp": ("-sbwt", "none", "-sbwtdcpu", "none", "-sbwtdio", "none"),
     "java": (
         "-XX:TieredStopAtLevel=1",  # The optimizing compiler costs more than it saves in a run.
         "-XX:-UsePerfData",  # Its sampler would wake twenty times in a second.
-        _FIXED_COMPILERS,  # It would read the free memory after each method.
+        "-XX:-UseDynamicNumberOfCompilerThreads",  # It would read the free memory after each method.
     ),
 }
 _WORD = 8
 
 
-def add_runtime_options(node: ProcessNode, thread: Thread) -> None:
+def add_runtime_options(thread: Thread) -> None:
     """Add the options of a known runtime to a program that has not executed any instruction yet."""
     # The name of the process would not do, since a wrapper script may have it too.
     program = os.path.basename(link_target(f"/proc/{thread.process.pid}/exe"))
     options: Sequence[str] = _OPTIONS.get(program, ())
-    if node.legacy.tunes_only_packaged_runtimes:
-        options = [one for one in options if node.has_server_settings and one != _FIXED_COMPILERS]
     if options:
         _insert_arguments(thread, options)
 

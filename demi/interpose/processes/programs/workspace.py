@@ -26,7 +26,6 @@ from demi.interpose.processes.programs.mounts import (
     upper_layers,
 )
 from demi.interpose.processes.programs.program import SYSTEM_PATH
-from demi.machine.rules import NEWEST, Rules
 
 PLACES = 100
 """The number of worlds that one user can have at the same time."""
@@ -49,19 +48,18 @@ def own_folder(parent: str) -> Path:
     return folder
 
 
-def _pad(parent: Path, name: str, legacy: Rules) -> Path:
+def _pad(parent: Path, name: str) -> Path:
     """Return a path that is as long as `COMMON_FOLDER`, for the hosts on which programs see it instead."""
-    width = 0 if legacy.folder_names_user else len(COMMON_FOLDER) - len(f"{parent}/")
+    width = len(COMMON_FOLDER) - len(f"{parent}/")
     return parent / name.rjust(width, "0")
 
 
-def _choose_mount_point(own: Path, legacy: Rules) -> Path:
-    if not legacy.folder_names_user and can_make_common_folder():
+def _choose_mount_point(own: Path) -> Path:
+    if can_make_common_folder():
         return Path(COMMON_FOLDER)
-    if not legacy.host_shows_through:
-        with suppress(OSError, TargetError):
-            own = own_folder("/tmp")  # It only gets an empty folder to mount on.
-    point = _pad(own, "run", legacy)
+    with suppress(OSError, TargetError):
+        own = own_folder("/tmp")  # It only gets an empty folder to mount on.
+    point = _pad(own, "run")
     point.mkdir(exist_ok=True)
     return point
 
@@ -79,7 +77,7 @@ class Workspace:
         listed: For some of those, the folder whose entries a program gets when it lists them.
     """
 
-    def __init__(self, legacy: Rules = NEWEST) -> None:
+    def __init__(self) -> None:
         """Lock and empty the first free numbered folder in the temporary directory. Raise TargetError if
         all are in use.
         """
@@ -90,7 +88,7 @@ class Workspace:
         self._unchecked_steps = 0
         self.shows_own_path = False
         base = own_folder(tempfile.gettempdir())
-        self.seen_as = _choose_mount_point(base, legacy)
+        self.seen_as = _choose_mount_point(base)
         for place in range(PLACES):
             self._lock = os.open(
                 base / f"{place:02}.lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600
@@ -100,7 +98,7 @@ class Workspace:
             except BlockingIOError:
                 os.close(self._lock)
                 continue
-            self.path = _pad(base, f"{place:02}", legacy)
+            self.path = _pad(base, f"{place:02}")
             remove_tree(self.path)
             # Servers of other users may enter; the parent keeps everybody else out.
             self.path.mkdir(0o711)
@@ -140,12 +138,12 @@ class Workspace:
         if at_once or self._unchecked_steps < 0:
             self.check_room()
 
-    def shadow(self, name: str, *, is_crude: bool = False) -> Shadow:
+    def shadow(self, name: str) -> Shadow:
         """Return the copy-on-write view of this name, which lasts until the folder is emptied."""
         if name not in self._shadows:
             run = os.path.realpath(self.path)
             alias = os.path.realpath(self.seen_as)
-            self._shadows[name] = Shadow(self.shadow_folder(name), run, alias, is_crude=is_crude)
+            self._shadows[name] = Shadow(self.shadow_folder(name), run, alias)
         return self._shadows[name]
 
     def remove_shadow(self, name: str) -> None:

@@ -36,7 +36,6 @@ _CURRENT = 2
 _WAITS = 3
 _NAMES = "", "sleep", "epoll", "futex"  # the calls in which a thread can wait there
 _IDLES = {False: 0, True: 1, None: 2}
-_UNKNOWN_SLEEPS = 2
 _NEVER = (1 << 63) - 1
 _MIN_USEFUL_ANSWERS = 3  # So many answers pay for filling the table.
 # After this many runs with fewer answers, the loop is skipped this many times.
@@ -140,7 +139,7 @@ class Loop:
                 syscall_buffer.quiet_epoll(process),
                 bool(process.sites),
                 _IDLES[thread.idles],
-                _kind_of_sleeps(node, thread),
+                node.may_nap(thread),
                 deadline,
                 thread.nap,
                 0,
@@ -226,24 +225,16 @@ class Loop:
             node.ready(thread)
 
 
-def _kind_of_sleeps(node: ProcessNode, thread: Thread) -> int:
-    """Return whether a thread's short sleeps are naps, or `_UNKNOWN_SLEEPS` if Python must find that out."""
-    if node.network.rules.all_threads_nap:
-        return True if thread.idles is False else _UNKNOWN_SLEEPS
-    return node.may_nap(thread)
-
-
 def _first_alarm(node: ProcessNode, until: int) -> int:
     """Return the earliest time at which something is due that only Python can handle."""
     times = [alarm.at for alarm in node.alarms if alarm.at is not None]
-    if node.stalled and not node.network.rules.overlooks_ends_of_stalls:
+    if node.stalled:
         times += [
             end for end, _ in node.stalled
         ]  # The first round after it logs that, and ends the step.
-    if not node.network.rules.skips_overdue_naps:
-        # A nap that is left out of the table ends, too, if the clock is already beyond `until`.
-        naps = [thread.deadline or 0 for thread in node.sleepers if thread.nap]
-        times += [deadline for deadline in naps if deadline > until]
+    # A nap that is left out of the table ends, too, if the clock is already beyond `until`.
+    naps = [thread.deadline or 0 for thread in node.sleepers if thread.nap]
+    times += [deadline for deadline in naps if deadline > until]
     return min(times, default=_NEVER)
 
 

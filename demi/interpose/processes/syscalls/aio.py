@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 from demi.interpose.processes.kernel.node import EventCounter
 from demi.interpose.processes.kernel.process import Process, Thread
-from demi.interpose.processes.syscalls.basic import Handler, absent, node_of, number, read_time
+from demi.interpose.processes.syscalls.basic import Handler, node_of, number, read_time
 from demi.interpose.processes.syscalls.syncs import fsync, is_synchronous, save_write
 from demi.linux.constants import (
     IOCB_CMD_FDSYNC,
@@ -54,8 +54,6 @@ class _Request(NamedTuple):
 
 def io_setup(thread: Thread, capacity: int, address: int, *_: int) -> int:
     """Create a context. Its id is the address of a page of zeros, in which libaio finds no ring to read."""
-    if node_of(thread).network.rules.lacks_native_aio:
-        return absent(thread)
     process = thread.process
     if number(capacity) <= 0 or any(process.read(address, 8)):
         return -errno.EINVAL
@@ -143,8 +141,7 @@ def _carry_out(thread: Thread, request: _Request) -> int:
         return -error
     call = (_WRITES if is_write else _READS)[request.operation]
     result = thread.tracee.make(call, request.fd, request.buffer, request.size, request.offset, 0)
-    may_sync = is_write and not node_of(thread).legacy.syncs_whole_files
-    if _syncs(request) or (may_sync and is_synchronous(thread.process, request.fd)):
+    if _syncs(request) or (is_write and is_synchronous(thread.process, request.fd)):
         return save_write(thread, request.fd, request.offset, result)
     return result
 

@@ -109,7 +109,7 @@ def nanosleep(thread: Thread, address: int, *_: int) -> int | None:
     if thread.expired:
         return 0
     duration = read_time(thread, address)
-    note_sleep(node_of(thread), thread, duration)
+    note_sleep(thread, duration)
     return _sleep(thread, duration)
 
 
@@ -144,7 +144,7 @@ def sched_yield(thread: Thread, *_: int) -> int | None:
     if thread.deadline is not None:
         thread.yielded = node.time.now
         return _sleep(thread, SHORT)
-    if not (thread.expired or node.legacy.coalesce_short_sleeps):
+    if not thread.expired:
         thread.yields = thread.yields + 1 if node.time.now - thread.yielded < _YIELD_GAP_NS else 0
         thread.yielded = node.time.now
         if thread.yields > _MAX_YIELDS:
@@ -355,7 +355,7 @@ def getcpu(thread: Thread, core: int, place: int, *_: int) -> int:
 
 def rseq(thread: Thread, *_: int) -> int:
     """Refuse restartable sequences, through which the C library would learn the real core."""
-    return PASS if node_of(thread).legacy.host_shows_through else -errno.ENOSYS
+    return -errno.ENOSYS
 
 
 def getrandom(thread: Thread, address: int, size: int, flags: int, *_: int) -> int:

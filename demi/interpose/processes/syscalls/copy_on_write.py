@@ -59,10 +59,8 @@ _OPENS = "open", "openat", "creat"
 
 def with_traps(command: Command, node: ProcessNode) -> Command:
     """Return a copy of a command that also stops at the calls which its node's view of the files changes."""
-    if node.legacy.shows_hosts_init and not (command.writable or node.containers):
-        return command
     calls = UNCOUNTED if node.containers else _WITH_PATHS  # Any process may enter an image.
-    if command.writable and not node.legacy.shows_private_copies:
+    if command.writable:
         calls |= _WITH_PRIVATE_FILES
     return replace(command, second_filter=seccomp.compile_uniform(calls, SECCOMP_RET_TRACE))
 
@@ -89,7 +87,7 @@ def pass_uncounted(thread: Thread) -> int:
     name = NAMES[tracee.number]
     arguments = tracee.arguments()
     is_simulated = name in _CHANGES_RIGHTS and number(arguments[0]) in thread.process.files
-    if is_simulated and not node_of(thread).legacy.changes_rights_of_placeholders:
+    if is_simulated:
         return tracee.answer(0)
     handler: Handler = read_link if name in _READS_LINK else _pass
     result = _answer(thread, name, handler, arguments)
@@ -117,11 +115,8 @@ def _answer(thread: Thread, name: str, handler: Handler, arguments: Sequence[int
         return image_calls.answer(thread, name, handler, arguments)
     if name == "getcwd":
         return image_calls.getcwd(thread, *arguments)
-    is_old = node.legacy.shows_hosts_init
-    if is_old and name == "execveat":
-        return handler(thread, *arguments)
     try:
-        plain = {} if is_old else _through_process_folders(thread, name, arguments)
+        plain = _through_process_folders(thread, name, arguments)
     except OSError as error:
         return -(error.errno or errno.ENOENT)
     if node.shadow is not None:
@@ -195,14 +190,14 @@ def _answer_redirected(  # noqa: PLR0912 - each kind of path has a short branch
         if path.access is not Access.READ:
             changed_files[path.argument] = found or os.path.normpath(os.path.join(start, text))
     _date_files(node, name, [*changed_files.values()])
-    if physical and not node.legacy.renames_across_mounts:
+    if physical:
         physical |= _through_one_mount(node, changed_files)
     node.changed |= bool(physical)
     return _answer_with(thread, name, handler, arguments, physical)
 
 
 def _starts_at_removed_file(thread: Thread, fd: int, start: str) -> bool:
-    if not start.endswith(" (deleted)") or node_of(thread).legacy.shows_private_copies:
+    if not start.endswith(" (deleted)"):
         return False
     return os.path.isfile(f"/proc/{thread.process.pid}/fd/{fd}")
 
@@ -278,7 +273,7 @@ def _execute(
     """
     node = node_of(thread)
     process = thread.process
-    if position == 0 and node.shadow is not None and not node.legacy.shows_private_copies:
+    if position == 0 and node.shadow is not None:
         # The kernel would tell the interpreter of a script the physical path.
         with suppress(OSError):
             path, argv = process.text(arguments[0]), image_exec.read_vector(process, arguments[1])

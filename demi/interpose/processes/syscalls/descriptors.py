@@ -74,13 +74,11 @@ _OTHER_MODE = 0o000600
 
 def close(thread: Thread, fd: int, *_: int) -> int:
     """Answer `close` for simulated descriptors, and pass real ones to the kernel."""
-    if thread.process.is_closed(number(fd)):
-        return -errno.EBADF
     if number(fd) not in thread.process.files:
         return PASS
     note_closing(thread, fd)
     thread.process.close(number(fd))
-    return PASS if of_files(thread, number(fd)) else 0
+    return PASS if of_files(number(fd)) else 0
 
 
 def close_range(thread: Thread, first: int, last: int, flags: int, *_: int) -> int:
@@ -93,7 +91,7 @@ def close_range(thread: Thread, first: int, last: int, flags: int, *_: int) -> i
         else:
             process.close(fd)
     last &= 0xFFFFFFFF
-    if not first <= PAGE_FD <= last or node_of(thread).legacy.closes_clock_page:
+    if not first <= PAGE_FD <= last:
         return PASS
     for low, high in ((first, PAGE_FD - 1), (PAGE_FD + 1, last)):
         if low <= high:
@@ -127,9 +125,8 @@ def dup3(thread: Thread, fd: int, to: int, flags: int = 0, *_: int) -> int:
     if to in process.files:
         process.close(to)
     if opened is None:  # A real file takes the number.
-        process.has_input = process.has_input or not to
         return duplicate_real(thread, fd)
-    if of_files(thread, to) and (result := take(thread, to, flags)) < 0:
+    if of_files(to) and (result := take(thread, to, flags)) < 0:
         return result
     opened.links += 1
     process.put_at(to, opened, close_by_exec=bool(flags & O_CLOEXEC))
@@ -149,8 +146,6 @@ def fcntl(thread: Thread, fd: int, command: int, argument: int, *_: int) -> int 
     opened = process.files.get(fd)
     if command in (F_DUPFD, F_DUPFD_CLOEXEC):
         return _duplicate(thread, fd, argument, O_CLOEXEC if command == F_DUPFD_CLOEXEC else 0)
-    if process.is_closed(fd):
-        return -errno.EBADF
     if opened is None:
         if command in LOCK_QUERIES:
             return who_has(thread, fd, command, argument)
@@ -161,7 +156,7 @@ def fcntl(thread: Thread, fd: int, command: int, argument: int, *_: int) -> int 
         process.closed_by_exec.discard(fd)
         if argument & FD_CLOEXEC:
             process.closed_by_exec.add(fd)
-        return PASS if of_files(thread, fd) else 0
+        return PASS if of_files(fd) else 0
     if command == F_GETFL:
         return opened.flags
     if command == F_SETFL:
@@ -256,8 +251,6 @@ def statfs(thread: Thread, what: int, address: int, *_: int) -> int:
 def fstat(thread: Thread, fd: int, address: int, *_: int) -> int:
     """Answer `fstat` for simulated descriptors and real files."""
     opened = thread.process.files.get(number(fd))
-    if thread.process.is_closed(number(fd)):
-        return -errno.EBADF
     if opened is None:
         return answer_status(thread, address, STAT, fd)
     mode = _SOCKET_MODE if isinstance(opened, Socket) else _OTHER_MODE

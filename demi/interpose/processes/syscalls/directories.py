@@ -31,11 +31,11 @@ def getdents64(thread: Thread, fd: int, address: int, capacity: int, *_: int) ->
     process = thread.process
     fd = number(fd)
     link = f"/proc/{process.pid}/fd/{fd}"
-    if node.legacy.host_shows_through or fd in process.files:
+    if fd in process.files:
         return PASS
     try:
         folder = os.readlink(link)
-        if folder == f"/proc/{process.pid}/fd" and not node.legacy.closes_clock_page:
+        if folder == f"/proc/{process.pid}/fd":
             return _list_descriptors(thread, address)
         if folder.startswith("/proc/") or not os.path.isdir(link):
             return PASS

@@ -55,10 +55,6 @@ class _TrappedCall(CallReader):
     def read_memory(self, address: int, size: int) -> bytes:
         return self._process.read(address, size)
 
-    def count_bytes(self) -> int | None:
-        is_spared = self._node.legacy.crude_disk_points and self._name in VECTOR_WRITES
-        return None if is_spared else super().count_bytes()
-
     def read_status(self, path: str) -> os.stat_result | None:
         root = self._process.root
         shadow = self._node.shadow

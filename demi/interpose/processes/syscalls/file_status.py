@@ -137,12 +137,11 @@ def answer_status(
     if process.root is not None:
         process.write(address, _status_in_image(thread, original, layout, number(folder), path))
         return 0
-    is_hidden = not node.legacy.host_shows_through
-    if is_hidden and (known := _old_statuses.get(original)) and known[1] < node.born:
+    if (known := _old_statuses.get(original)) and known[1] < node.born:
         process.write(address, known[0])
         return 0
     status = bytearray(original)
-    is_unchanged = is_hidden and _hide_file_system(thread, status, layout, folder, path)
+    is_unchanged = _hide_file_system(thread, status, layout, folder, path)
     _hide_times(thread, status, layout, folder, path)
     if is_unchanged and _KEEPS_OWN_INODES:
         seconds, nanoseconds = max(_TIME.unpack_from(original, offset) for offset in layout.times)
@@ -220,10 +219,10 @@ def _hide_file_system(
                 _own_inodes[node, device, inode] = virtual
         owner = node.network.kernel.by_address[thread.server] if thread.server else node
         is_linked = is_in_run and links and owner.synced.has_link_to(inode)
-        if is_linked and not node.legacy.counts_links_of_syncs:
+        if is_linked:
             _HALF.pack_into(status, layout.links, links - 1)
     _hide_device(status, layout, virtual, mode, links)
-    if is_in_memory and not node.legacy.memory_shares_device:
+    if is_in_memory:
         status[layout.device : layout.device + 8] = _MEMORY_DEVICES[layout]
     return is_unchanged
 
@@ -247,7 +246,7 @@ def _status_in_image(
     inode = inode_of_path(
         name.rstrip("/") if name else os.path.basename(with_virtual_id(process, physical))
     )
-    has_other_names = links > 1 and not node.legacy.shows_private_copies
+    has_other_names = links > 1
     if name and (has_other_names or process.root.is_writable(physical)) and not stat.S_ISDIR(mode):
         descriptor = os.open(place, O_PATH | (os.O_NOFOLLOW if path else 0))
         inode = inode_numbers(node.synced).number(descriptor, name)
@@ -259,7 +258,7 @@ def _status_in_image(
     _hide_device(status, layout, inode, mode, links)
     if any(is_inside(name, volume) for volume in process.root.volumes):
         status[layout.device : layout.device + 8] = _VOLUME_DEVICES[layout]
-    if is_inside(name, SHARED_MEMORY) and not node.legacy.memory_shares_device:
+    if is_inside(name, SHARED_MEMORY):
         status[layout.device : layout.device + 8] = _MEMORY_DEVICES[layout]
     struct.pack_into("<II", status, layout.owner, *process.owner())
     date = _TIME.unpack_from(status, layout.modification_time)
@@ -311,8 +310,6 @@ def _virtual_inode(thread: Thread, folder: int, path: str, is_link: bool) -> tup
 
 def read_link(thread: Thread, *arguments: int) -> int:
     """Answer `readlink` or `readlinkat`, with virtual ids for the links in `/proc`."""
-    if node_of(thread).legacy.host_shows_through:
-        return PASS
     process = thread.process
     has_folder = NAMES[thread.tracee.number] == "readlinkat"
     path_address, address, capacity = arguments[has_folder : has_folder + 3]
@@ -361,16 +358,9 @@ def with_real_ids(thread: Thread, path: str) -> str:
 def _perform(thread: Thread, path_argument: int, path: str) -> int:
     """Let the kernel make the trapped call, for the real path if it names a process in `/proc`."""
     tracee = thread.tracee
-    process = thread.process
-    node = node_of(thread)
     if not path.startswith("/proc/"):
         return tracee.perform()
-    if not node.legacy.host_shows_through:
-        return _call_with_path(thread, path_argument, with_real_ids(thread, path))
-    result = tracee.perform()
-    if result != -errno.ENOENT or (real_path := translate(node, process, path)) == path:
-        return result
-    return _call_with_path(thread, path_argument, real_path)
+    return _call_with_path(thread, path_argument, with_real_ids(thread, path))
 
 
 def _call_with_path(thread: Thread, position: int, path: str) -> int:

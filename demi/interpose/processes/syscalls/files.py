@@ -108,7 +108,7 @@ def _open(thread: Thread, folder: int, path: int, flags: int, position: int) -> 
     if stream in owner.files:
         opened = owner.files[stream]
         opened.links += 1
-        return give(thread, opened, flags * (not node.legacy.descriptors_from_512))
+        return give(thread, opened, flags)
     if (of_machine := _open_machine_file(thread, asked, flags, position)) is not None:
         return of_machine
     strays = _find_strays(thread, [(folder, asked)], opens=True) if flags & _WRITES else []
@@ -137,16 +137,13 @@ def _open_real_file(thread: Thread, flags: int, strays: Sequence[str]) -> int:
     process = thread.process
     node = node_of(thread)
     full = process.opens < 0 and _is_out_of_descriptors(process)
-    is_old = node.legacy.never_delays_synced_writes
-    is_synced = flags & O_DSYNC == O_DSYNC or (full and is_old)
+    is_synced = flags & O_DSYNC == O_DSYNC
     if not (is_synced or full or strays):
         return PASS
     result = _open_above_limit(thread, flags) if full else thread.tracee.perform()
     if result >= 0:
         node.strays.update(dict.fromkeys(strays))
-        if is_synced and node.legacy.syncs_whole_files:
-            node.synced.sync_always(os.stat(f"/proc/{process.pid}/fd/{result}").st_ino)
-        if is_synced and not is_old:
+        if is_synced:
             trap_writes(thread, result)
     return result
 
@@ -168,11 +165,11 @@ def _open_machine_file(thread: Thread, path: str, flags: int, position: int) -> 
     if path == OUTPUT_PATH and node.assertions is not None:
         output = node.assertions.create_file(node.name, node.room("assertions-"))
         return _open_instead(thread, position, output)
-    if path in TCP_TABLES and not node.legacy.lists_no_sockets:
+    if path in TCP_TABLES:
         return _open_instead(thread, position, write_tcp_table(node, path))
-    if path in RANDOM_DEVICES and not node.legacy.host_shows_through:
+    if path in RANDOM_DEVICES:
         return give(thread, OpenFileDescription(RandomDevice(node), flags & os.O_ACCMODE), flags)
-    return -errno.ENOENT if is_hidden(node, path) and node.substitute(path) is None else None
+    return -errno.ENOENT if is_hidden(path) and node.substitute(path) is None else None
 
 
 def _resolve_path(node: ProcessNode, process: Process, path: str) -> str:
@@ -211,7 +208,7 @@ def _find_substitute(node: ProcessNode, process: Process, asked: str, flags: int
     if not flags & (_WRITES | O_PATH):
         if asked.rstrip("/") == "/proc":
             return list_processes(node)
-        if asked.endswith(".pyc") and not (node.legacy.host_shows_through or process.root):
+        if asked.endswith(".pyc") and not process.root:
             return cached_bytecode(node, process, asked)
         if listed := node.listed.get(asked.rstrip("/")):
             return listed
@@ -222,7 +219,7 @@ def _find_substitute(node: ProcessNode, process: Process, asked: str, flags: int
 
 def _without_private_paths(node: ProcessNode, process: Process, maps: str) -> str | None:
     """Return a file in place of `/proc/PID/maps`, if that names a private copy."""
-    if node.shadow is None or node.shadow.is_empty or node.legacy.shows_private_copies:
+    if node.shadow is None or node.shadow.is_empty:
         return None
     owner = maps.split("/")[2]
     root = os.fsencode(node.shadow.locate_copy("/"))
@@ -262,9 +259,6 @@ def _find_strays(
             node.written_folders.add(os.path.dirname(path))
         if node.containers:
             node.containers.note_change(thread.server or node.name, path)
-    if node.legacy.notes_failed_writes:
-        node.strays.update(dict.fromkeys(found))
-        return []
     return found
 
 
@@ -274,7 +268,7 @@ def _learn_from_file(thread: Thread, folder: int, path: str) -> None:
     node = node_of(thread)
     if path.endswith(CERTIFICATE_SUFFIXES):
         _note_certificates(thread, _absolute_path(process, folder, path))
-    elif (jar := _KAFKA_JAR.search(path)) and not node.legacy.kafka_in_chunks:
+    elif jar := _KAFKA_JAR.search(path):
         with suppress(OSError), opened_path(process, _absolute_path(process, folder, path)) as file:
             node.network.note_kafka_jar(jar[0], f"/proc/self/fd/{file}")
 
@@ -282,10 +276,9 @@ def _learn_from_file(thread: Thread, folder: int, path: str) -> None:
 def _note_certificates(thread: Thread, path: str) -> None:
     """Remember when the certificates in a file that a program opens are valid."""
     node = node_of(thread)
-    if not node.legacy.ignores_opened_certificates:
-        root = f"/proc/{thread.process.pid}/root"
-        now = node.offset(CLOCK_REALTIME) + node.time.now
-        node.certificates |= opened_certificates(path, root, node.start_date, now // 10**9)
+    root = f"/proc/{thread.process.pid}/root"
+    now = node.offset(CLOCK_REALTIME) + node.time.now
+    node.certificates |= opened_certificates(path, root, node.start_date, now // 10**9)
 
 
 def _folder_path(process: Process, folder: int) -> str:
@@ -313,7 +306,7 @@ def _make_change_handler(name: str) -> Handler:
             (AT_FDCWD if folder is None else arguments[folder], text(arguments[path]))
             for folder, path in named
         ]
-        if any(is_jvm_counter_file(node, name) for _, name in changed):
+        if any(is_jvm_counter_file(name) for _, name in changed):
             return -errno.EACCES
         strays = _find_strays(thread, changed)
         forget_inodes()

@@ -96,9 +96,7 @@ def _locate_argument(
     is_pretended = "chown" in name or (
         name.endswith("setxattr") and read_text(process, arguments[1]).startswith("security.")
     )
-    if folder != AT_FDCWD and not (
-        text.startswith("/") or node_of(thread).legacy.shows_private_copies
-    ):
+    if folder != AT_FDCWD and not (text.startswith("/")):
         _check_start(process, folder, needs_folder=bool(text))
     if not text:
         if path.access is not Access.CHANGE or path.folder is None or name in _OPENS:

@@ -21,7 +21,7 @@ _LIMIT = struct.Struct("<qq")  # soft and hard
 def _answer(thread: Thread, what: int, new: int, old: int) -> int:
     """Read and set a simulated limit, or return `PASS` for a real one."""
     process = thread.process
-    if node_of(thread).has_server_settings and what in SERVER_LIMITS:
+    if node_of(thread).is_packaged and what in SERVER_LIMITS:
         usual = SERVER_LIMITS[what].value
         before = process.limits.get(what, _LIMIT.pack(usual, usual))
         if new:

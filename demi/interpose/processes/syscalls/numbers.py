@@ -11,7 +11,6 @@ from __future__ import annotations
 import struct
 
 from demi.interpose.processes.kernel.process import OpenFileDescription, Thread
-from demi.interpose.processes.syscalls.basic import node_of
 from demi.interpose.processes.tracer.seccomp import FIRST_FD, filter_of
 from demi.linux import bpf
 from demi.linux.calls import NUMBERS
@@ -32,9 +31,9 @@ _MAX_LOW_DESCRIPTORS = (
 )  # More simulated descriptors get high numbers, to leave room for files.
 
 
-def of_files(thread: Thread, fd: int) -> bool:
+def of_files(fd: int) -> bool:
     """Return whether a descriptor number is in the range that the kernel also uses for real files."""
-    return 0 < fd < FIRST_FD or (not fd and not node_of(thread).legacy.descriptors_from_512)
+    return 0 <= fd < FIRST_FD
 
 
 def give(thread: Thread, opened: OpenFileDescription, flags: int = 0, least: int = 0) -> int:
@@ -45,11 +44,7 @@ def give(thread: Thread, opened: OpenFileDescription, flags: int = 0, least: int
     process = thread.process
     flags = flags & O_CLOEXEC
     fd = -1
-    if (
-        least < FIRST_FD
-        and len(process.files) < _MAX_LOW_DESCRIPTORS
-        and not node_of(thread).legacy.descriptors_from_512
-    ):
+    if least < FIRST_FD and len(process.files) < _MAX_LOW_DESCRIPTORS:
         fd = thread.tracee.make("eventfd2", 0, flags)
         if 0 <= fd < least:
             fd = _move_descriptor(thread, "fcntl", fd, F_DUPFD_CLOEXEC if flags else F_DUPFD, least)
@@ -84,13 +79,12 @@ def _move_descriptor(thread: Thread, call: str, fd: int, *arguments: int) -> int
 def _trap(thread: Thread, fd: int) -> int:
     """Install a seccomp filter that traps calls on this descriptor; return a negative errno on failure."""
     process = thread.process
-    size = 1 if node_of(thread).legacy.descriptors_from_512 else _BLOCK
-    first = fd - fd % size
+    first = fd - fd % _BLOCK
     if fd <= _STDERR or fd in process.low:
         return 0
-    result = _add_filter(thread, filter_of(first, first + size - 1))
+    result = _add_filter(thread, filter_of(first, first + _BLOCK - 1))
     if not result:
-        process.low.update(range(max(first, _STDERR + 1), first + size))
+        process.low.update(range(max(first, _STDERR + 1), first + _BLOCK))
         process.masks = None
     return result
 
@@ -100,9 +94,7 @@ def trap_writes(thread: Thread, fd: int) -> None:
     process = thread.process
     if fd in process.synchronous:
         return
-    positions = dict.fromkeys(WRITES, 0)
-    if not node_of(thread).legacy.syncs_whole_files:
-        positions |= {"dup": 0, "fcntl": 0, "copy_file_range": 2}
+    positions = dict.fromkeys(WRITES, 0) | {"dup": 0, "fcntl": 0, "copy_file_range": 2}
     program = [bpf.instruction(bpf.LOAD, bpf.NUMBER)]
     for name, position in positions.items():
         program += [

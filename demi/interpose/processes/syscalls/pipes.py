@@ -15,7 +15,7 @@ from demi.interpose.processes.syscalls.basic import Handler, node_of
 from demi.interpose.processes.syscalls.numbers import give
 from demi.interpose.processes.tracer.processor import abi
 from demi.linux.constants import O_ACCMODE, O_NONBLOCK
-from demi.machine.pipes import ENDLESS, Pipe, PipeEnd
+from demi.machine.pipes import Pipe, PipeEnd
 
 _FIFOS = "fifos"  # the key of a node's named pipes, which outlive its restarts
 
@@ -37,16 +37,11 @@ class NodePipe(PipeEnd):
             waiter.woken(about)
 
 
-def new_pipe(node: ProcessNode) -> Pipe:
-    """Create an empty pipe with the capacity that the node's machine version gives it."""
-    return Pipe(ENDLESS) if node.network.rules.drops_without_reset else Pipe()
-
-
 class ProcessInput:
     """The pipe through which demi writes to a program's standard input."""
 
     def __init__(self, node: ProcessNode) -> None:
-        self._pipe = new_pipe(node)
+        self._pipe = Pipe()
         self.reader = OpenFileDescription(
             NodePipe(node, self._pipe, reads=True, writes=False), os.O_RDONLY
         )
@@ -69,7 +64,7 @@ def pipe2(thread: Thread, address: int, flags: int = 0, *_: int) -> int:
     if flags & abi.O_DIRECT:
         node.lacks["a pipe of packets"] = None
         return -errno.EINVAL
-    pipe = new_pipe(node)
+    pipe = Pipe()
     for index in (0, 1):
         end = NodePipe(node, pipe, reads=not index, writes=bool(index))
         opened = OpenFileDescription(end, index | flags & O_NONBLOCK)
@@ -97,7 +92,7 @@ def fifo(node: ProcessNode, name: str | None) -> Pipe | None:
     """Return the pipe behind a file, or None if the file is not a named pipe."""
     if name not in node.durable[_FIFOS]:
         return None
-    return node.named_pipes.setdefault(name, new_pipe(node))  # type: ignore[no-any-return]
+    return node.named_pipes.setdefault(name, Pipe())  # type: ignore[no-any-return]
 
 
 def open_fifo(thread: Thread, pipe: Pipe, flags: int) -> int | None:

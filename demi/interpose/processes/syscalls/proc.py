@@ -58,7 +58,7 @@ def translate(node: ProcessNode, own: Process, path: str) -> str:
         return path
     rest = path[found.end() :]
     wanted = own
-    if found[1] == str(_FIRST) and not node.network.rules.shows_hosts_init:
+    if found[1] == str(_FIRST):
         is_simulated = f"/proc/self{rest}" in SAME_EVERYWHERE
         wanted = own if is_simulated or node.main is None else node.main
     elif found[1] != "self":

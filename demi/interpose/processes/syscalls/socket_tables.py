@@ -52,7 +52,7 @@ def socket_link(node: ProcessNode, own: Process, path: str) -> str:
     reserves the number, and would show as something else.
     """
     found = _DESCRIPTOR.fullmatch(path)
-    if found is None or node.network.rules.lists_no_sockets:
+    if found is None:
         return ""
     wanted = own.number if found[1] == "self" else int(found[1])
     for process in node.processes:

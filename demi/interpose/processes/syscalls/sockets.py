@@ -242,7 +242,7 @@ def socket(thread: Thread, family: int, kind: int, protocol: int, *_: int) -> in
     if code := refuse_socket(thread, family, plain, protocol):
         return code
     node = node_of(thread)
-    if family == AF_UNIX and not node.legacy.libc_asks_nscd and is_for_nscd(thread, kind):
+    if family == AF_UNIX and is_for_nscd(thread, kind):
         return -errno.EAFNOSUPPORT
     pollable: Any
     if family == AF_UNIX:
@@ -329,8 +329,7 @@ def accept(
     name = ("", made.remote) if isinstance(listener, NodeUnix) else made.remote
     write_address(thread.process, address, size_at, opened.form, name)
     socket = Socket(made, flags, opened.family, opened.kind)
-    if not node_of(thread).network.rules.lacks_tcp_timers:
-        socket.options = {key: opened.options[key] for key in _INHERITED if key in opened.options}
+    socket.options = {key: opened.options[key] for key in _INHERITED if key in opened.options}
     return give(thread, socket, flags)
 
 
@@ -369,7 +368,7 @@ def _connect(thread: Thread, opened: Socket, end: Any, address: Any) -> int | No
         _report_unreached(thread, address)
     elif code == -errno.ETIMEDOUT:
         _report_unreached(thread, address)
-    asks = thread.may_wait(opened) or end.ports.lax
+    asks = thread.may_wait(opened)
     if code in (-errno.EINPROGRESS, -errno.EALREADY) and asks and end.state != SYN_SENT:
         code = end.connect(address)
     if code not in (-errno.EINPROGRESS, -errno.EALREADY) or not thread.may_wait(opened):
@@ -402,7 +401,7 @@ def _waits_after_refusals(thread: Thread) -> bool:
     A refusal takes no virtual time, so without that its peer would never restart.
     """
     node = node_of(thread)
-    if thread.expired or node.network.rules.free_system_calls:
+    if thread.expired:
         return False
     if thread.deadline is None and node.time.now - thread.refused > _RETRY_GAP_NS:
         thread.refusals = 0
@@ -477,12 +476,9 @@ def setsockopt(
     value = thread.process.read(address, number(size))
     if code := refuse_option(thread, level, option, any(value)):
         return code
-    if node_of(thread).network.rules.host_shows_through:
-        if (level, option) == _ONLY_IPV6 and opened.family == AF_INET:
-            return 0
-    elif code := _check_option(opened, level, option, value):
+    if code := _check_option(opened, level, option, value):
         return code
-    elif (level, option) in _SWITCHES:
+    if (level, option) in _SWITCHES:
         value = int(any(value[:4])).to_bytes(4, "little")
     opened.options[level, option] = value
     if level == SOL_SOCKET and option in _SO_RCVTIMEO + _SO_SNDTIMEO and len(value) >= 16:
@@ -510,7 +506,7 @@ def getsockopt(
     opened = found(thread, fd)
     if opened is None:
         return no_socket(thread, fd)
-    if not (_has_level(opened, level) or node_of(thread).network.rules.host_shows_through):
+    if not _has_level(opened, level):
         return -errno.ENOPROTOOPT if opened.family == AF_INET6 else -errno.EOPNOTSUPP
     value = opened.options.get((level, option), bytes(4))
     if level == SOL_SOCKET:

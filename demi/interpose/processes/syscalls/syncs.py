@@ -30,7 +30,7 @@ def fsync(thread: Thread, fd: int, *_: int) -> int:
     """Answer `fsync` by saving the file's state for a later power loss, or fail if the disk is faulty."""
     node = node_of(thread)
     opened = thread.process.files.get(number(fd))
-    if opened and not (isinstance(opened.pollable, ProcessOutput) or node.legacy.syncs_whole_files):
+    if opened and not isinstance(opened.pollable, ProcessOutput):
         return -errno.EINVAL
     place = f"/proc/{thread.process.pid}/fd/{number(fd)}"
     try:
@@ -74,8 +74,6 @@ def write_file(thread: Thread, fd: int, offset: int = -1) -> int | None:
         return PASS
     if node.waits_for_disk(thread):
         return None
-    if node.legacy.syncs_whole_files:
-        return PASS
     return -node.meet_disk_fault() or save_write(thread, fd, offset, thread.tracee.perform())
 
 
@@ -108,8 +106,6 @@ def save_write(thread: Thread, fd: int, offset: int, result: int, *, appends: bo
     """Save the range of a synchronous write that has returned `result`, and return the call's result."""
     node = node_of(thread)
     pid = thread.process.pid
-    if node.legacy.syncs_whole_files:
-        return result if result < 0 else fsync(thread, fd) or result
     if result > 0 and node.saves_syncs:
         link = f"/proc/{pid}/fd/{number(fd)}"
         status = os.stat(link)
@@ -125,7 +121,7 @@ def save_write(thread: Thread, fd: int, offset: int, result: int, *, appends: bo
 
 def duplicate_real(thread: Thread, fd: int) -> int:
     """Leave a `dup` to the kernel. The writes through the duplicate of a synchronous file must stop, too."""
-    if node_of(thread).legacy.syncs_whole_files or not is_synchronous(thread.process, fd):
+    if not is_synchronous(thread.process, fd):
         return PASS
     if (result := thread.tracee.perform()) >= 0:
         trap_writes(thread, result)
@@ -157,14 +153,10 @@ def msync(thread: Thread, address: int, size: int, flags: int, *_: int) -> int |
         return None
     if node.meet_disk_fault(errno.EIO):
         return -errno.EIO
-    having = "" if node.legacy.syncs_whole_files else SHARED
-    for mapping in mapped(thread.process.pid, having) if node.saves_syncs else ():
+    for mapping in mapped(thread.process.pid, SHARED) if node.saves_syncs else ():
         start = max(address, mapping.first)
         end = min(address + size, mapping.last)
-        if node.legacy.syncs_whole_files:
-            if mapping.first <= address < mapping.last:
-                node.synced.sync(mapping.inode)
-        elif start < end and mapping.rights.endswith("s"):
+        if start < end and mapping.rights.endswith("s"):
             shift = mapping.offset - mapping.first
             disk = node.find_disk(mapping.path)
             disk.sync_range(mapping.inode, start + shift, end + shift, with_size=True)

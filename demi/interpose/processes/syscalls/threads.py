@@ -107,7 +107,6 @@ def _create_task(
             opened.links += 1
             process.files[descriptor] = opened
             process.is_worker &= not getattr(opened.pollable, "joined", False)
-        process.has_input = parent.has_input
         parent.childless = False
         shares = event == PTRACE_EVENT_VFORK or flags & CLONE_VM
         process.sites = parent.sites if shares else {**parent.sites}
@@ -263,7 +262,7 @@ def _is_idle_wait(thread: Thread, operation: int, duration: int) -> bool:
         - node.offset(CLOCK_REALTIME if operation & FUTEX_CLOCK_REALTIME else CLOCK_MONOTONIC)
         - node.time.now
     )
-    return left > _JVM_EXIT_NS or node.legacy.jvm_waits_at_exit
+    return left > _JVM_EXIT_NS
 
 
 def futex(
@@ -329,7 +328,7 @@ def _wait(
     thread.name = "futex"
     process.last_futex = address
     if timeout and thread is process.monitor:
-        note_parking(node, thread)
+        note_parking(thread)
     return None
 
 

@@ -52,7 +52,7 @@ from demi.linux.constants import (
 from demi.machine.pipes import PAGE, PipeEnd
 from demi.machine.tcp import TcpSocket
 from demi.machine.udp import LARGEST, UdpSocket
-from demi.machine.unix import STREAM, Received
+from demi.machine.unix import SEND_BUFFER, STREAM, Received
 
 _WORD = struct.Struct("<Q")
 _HEADER = struct.Struct(
@@ -334,7 +334,7 @@ def _find_most_room(pollable: object) -> int | None:
     if isinstance(pollable, TcpSocket):
         return pollable.room
     if isinstance(pollable, NodeUnix) and pollable.kind == STREAM:
-        return 2 * pollable.most
+        return 2 * SEND_BUFFER
     return None
 
 
@@ -369,7 +369,7 @@ def _read(thread: Thread, fd: int, buffers: Buffers) -> int | None:
     """Read from a simulated descriptor into buffers, or pass a real one to the kernel."""
     opened = _open_file_of(thread, fd)
     if opened is None:
-        return -errno.EBADF if thread.process.is_closed(number(fd)) else PASS
+        return PASS
     if opened.flags & O_ACCMODE == os.O_WRONLY:
         return -errno.EBADF
     return receive(thread, opened, buffers, 0)[0]
@@ -515,7 +515,7 @@ def sendfile(thread: Thread, out: int, source: int, offset: int, size: int, *_: 
     process = thread.process
     tracee = thread.tracee
     if to is None and _open_file_of(thread, source) is None:
-        return PASS if node_of(thread).legacy.syncs_whole_files else write_file(thread, out)
+        return write_file(thread, out)
     if to is None or _open_file_of(thread, source) is not None:
         return -errno.EINVAL
     if offset:

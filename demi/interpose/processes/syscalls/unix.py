@@ -34,8 +34,6 @@ from demi.linux.constants import AT_FDCWD, O_PATH
 from demi.linux.traits import Access
 from demi.machine.unix import UnixSocket
 
-_ENDLESS = 1 << 62
-
 
 class NodeUnix(UnixSocket):
     """A simulated Unix socket that wakes the threads waiting for it.
@@ -54,8 +52,6 @@ class NodeUnix(UnixSocket):
         self.owner = owner
         self.tells = False
         self.watch: list[Thread] = []
-        if node.network.rules.drops_without_reset:
-            self.most = _ENDLESS
 
     def changed(self, about: int = 0) -> None:
         """Wake everything that waits for this socket. `about` names the poll bits that have changed."""
@@ -69,7 +65,6 @@ class NodeUnix(UnixSocket):
     def like(self) -> NodeUnix:
         """Create another Unix socket of the same kind, owner and settings."""
         made = NodeUnix(self.host, self.kind, self.owner)
-        made.most = self.most
         made.tells = self.tells
         return made
 
@@ -145,8 +140,7 @@ def opened_path(process: Process, path: str, flags: int = 0) -> Iterator[int]:
 
 def _plain(process: Process, path: str, *, follow: bool) -> str:
     """Return a socket's path as `copy_on_write.py` would pass it on if it were an argument of the call."""
-    node: Any = process.host
-    if process.root is not None or node.network.rules.shows_hosts_init:
+    if process.root is not None:
         return path
     absolute = os.path.join(path_of_descriptor(process, AT_FDCWD), path)
     return spell_plainly(process, absolute, follow=follow) or path
@@ -161,7 +155,7 @@ def _physical(process: Process, path: str, access: Access, *, follow: bool) -> s
             resolve_in_image(process, root.virtual(path) or path, follow=follow), access
         )
     node: Any = process.host
-    if (found := PROCESS_FOLDER.match(path)) and not node.network.rules.shows_hosts_init:
+    if found := PROCESS_FOLDER.match(path):
         named = find_process(process, found[1])
         return f"/proc/{named.pid}{path[found.end() :]}" if named else NOWHERE
     shadow: Shadow | None = node.shadow

@@ -62,11 +62,11 @@ class VirtualVdso:
             if name in stubs:
                 struct.pack_into("<QQ", self._image, position + 8, stubs[name], _STUB_BYTES)
 
-    def build(self, read_cost: int, is_trapped: bool, notices_polling: bool = True) -> bytearray:
+    def build(self, read_cost: int, is_trapped: bool) -> bytearray:
         """Return the vDSO up to `table`. If it `is_trapped`, reads of the time are system calls."""
         image = self._image.copy()
         struct.pack_into("<I", image, self._read_cost, read_cost)
-        struct.pack_into("<I", image, self._watched_cost, read_cost if notices_polling else 0)
+        struct.pack_into("<I", image, self._watched_cost, read_cost)
         for stub, call in self._calls.items() if is_trapped else ():
             image[stub : stub + len(call)] = call
         return image

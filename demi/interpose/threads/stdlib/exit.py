@@ -14,23 +14,17 @@ from demi.interpose.threads.host import here
 
 
 class ExitHandlers:
-    """The functions that a node has registered with `atexit`.
-
-    Attributes:
-        is_recording: Whether functions are kept, and with them the objects that they refer to.
-    """
+    """The functions that a node has registered with `atexit`."""
 
     def __init__(self) -> None:
-        self.is_recording = True
         self._handlers: list[tuple[partial[object], str]] = []  # with the module that was imported
 
     def register(
         self, function: Callable[..., object], /, *args: object, **kwargs: object
     ) -> object:
         """Implement `atexit.register`."""
-        if self.is_recording:
-            module = next(iter(importing_modules()), "")
-            self._handlers.append((partial(function, *args, **kwargs), module))
+        module = next(iter(importing_modules()), "")
+        self._handlers.append((partial(function, *args, **kwargs), module))
         return function
 
     def unregister(self, function: object) -> None:

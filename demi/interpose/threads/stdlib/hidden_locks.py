@@ -38,7 +38,7 @@ class HiddenLock:
             return
         if self.owner is not task:
             if not self._is_free():
-                if collecting or kernel().network.rules.bare_interpreter:
+                if collecting:
                     return
                 self._wait(task)
             self.owner = task

@@ -231,8 +231,7 @@ def _exit(code: int = 134) -> None:  # the default is for `abort`: 128 + SIGABRT
 def _getpid() -> int:
     """Return the process id of the running node's program, which changes at each restart."""
     host = here()
-    is_restarted = host.epoch and not kernel().network.rules.reuses_process_ids
-    return FIRST_PID + host.index + (host.epoch * _PIDS_PER_LIFE if is_restarted else 0)
+    return FIRST_PID + host.index + host.epoch * _PIDS_PER_LIFE
 
 
 def _kill(pid: int, number: int) -> None:

@@ -46,13 +46,13 @@ def signals_itself(number: int, *, to: int | None = None) -> None:
         kernel().wake(waits[0])
         return
     handler = _handler_of(number)
-    if handler is real_signal.default_int_handler and not _is_bare():
+    if handler is real_signal.default_int_handler and kernel().network is not None:
         handler = _raise_keyboard_interrupt
     if callable(handler) and not isinstance(handler, real_signal.Handlers):
         main = host.main_thread()
         if main is None and handler is _raise_keyboard_interrupt:
             end_program(f"signal {int(number)}")
-        elif main is None or main is CURRENT.task or host.machine.lax:
+        elif main is None or main is CURRENT.task:
             handler(number, None)
         else:
             wakes = to is None or to == main.ident
@@ -61,15 +61,9 @@ def signals_itself(number: int, *, to: int | None = None) -> None:
         end_program(f"signal {int(number)}")
 
 
-def _is_bare() -> bool:
-    """Return whether the run has the rules under which SIGINT has no handler by default."""
-    network = kernel().network
-    return network is None or bool(network.rules.bare_interpreter)
-
-
 def _handler_of(number: int) -> Any:
     """Implement `signal.getsignal`."""
-    has_default = number == real_signal.SIGINT and not _is_bare()
+    has_default = number == real_signal.SIGINT and kernel().network is not None
     default = real_signal.default_int_handler if has_default else real_signal.SIG_DFL
     return here().handlers.get(int(number), default)
 
@@ -143,14 +137,12 @@ def _alarm() -> AlarmClock:
 
 def _set_alarm(seconds: int) -> int:
     """Implement `signal.alarm`."""
-    if here().machine.lax:
-        return 0
     return math.ceil(_alarm().set(seconds, 0.0)[0])
 
 
 def _set_timer(which: int, seconds: float, interval: float = 0.0) -> tuple[float, float]:
     """Implement `signal.setitimer`. Timers of CPU time never expire, as programs use none."""
-    if which != real_signal.ITIMER_REAL or here().machine.lax:
+    if which != real_signal.ITIMER_REAL:
         return 0.0, 0.0
     if seconds < 0 or interval < 0:
         raise real_signal.ItimerError(22, "Invalid argument")

@@ -366,7 +366,7 @@ class _AsyncRaiser:
             return int(self._real(ident, exception))
         number = getattr(ident, "value", ident)
         task = next((task for task in running.host.tasks if task.ident == number), None)
-        if task is None or kernel().network.rules.bare_interpreter:
+        if task is None:
             return 0
         # A null pointer withdraws the exception, and is the only `py_object` that is false.
         error = getattr(exception, "value", exception) if exception else None

@@ -10,7 +10,7 @@ typedef unsigned long long bits;
 
 enum { FLOOD = 50000 };
 enum { NOT_IDLE, IDLE, UNKNOWN_IDLE };
-enum { TIMEOUTS, NAPS, UNKNOWN_SLEEPS };
+enum { TIMEOUTS, NAPS };
 enum { RESTS, ASKS, STOPS, RINGS };                 /* what `run` returns */
 enum { UNTOUCHED, QUEUED, CURRENT, WAITS };         /* states of a thread */
 enum { SLEEP = 1, EPOLL, FUTEX };                   /* calls in which it waits */
@@ -97,7 +97,6 @@ static inline word answer(struct table *table, struct thread *thread) {
         if (thread->expired) return 0;
         if (!read_time(thread, number == SYS_nanosleep ? regs[RDI] : regs[RDX], &duration)) return LEFT;
         if (duration <= 0) return 0;
-        if (thread->sleeps == UNKNOWN_SLEEPS) return LEFT;
         thread->kind = SLEEP;
         thread->deadline = now + duration;
         thread->naps = thread->sleeps == NAPS && duration <= NAP;
@@ -191,8 +190,7 @@ static inline int turn(struct table *table, struct thread *thread) {
         page[PAGE_ANSWERED / 8] = 0;
         page[PAGE_WAITS_LEFT / 8] = table->naps;
         page[PAGE_QUIET_UNTIL / 8] = quiet_until(table, thread, 0);
-        page[PAGE_QUIET_UNTIL_NAP / 8] =
-            thread->sleeps == UNKNOWN_SLEEPS ? 0 : quiet_until(table, thread, thread->sleeps == NAPS);
+        page[PAGE_QUIET_UNTIL_NAP / 8] = quiet_until(table, thread, thread->sleeps == NAPS);
         page[PAGE_THREAD_ID / 8] = thread->number;
         status = resume(thread);
         calls = TURN - page[PAGE_CALLS_LEFT / 8];
