@@ -89,7 +89,6 @@ PROGRAMS_UNDER_TEST = (
     "targets/sdn/apps/",
     "targets/shop/",
     "targets/maelstrom/services.py",
-    "targets/maelstrom/legacy_client.py",
 )
 """They run on the simulated machine, which gives them their time and their random numbers."""
 COMMANDS = {"targets/sdn/resilience/command.py"}

@@ -18,7 +18,6 @@ from demi.dpor.explore import explore
 from demi.dpor.state_stack import FIRST_RULES
 from demi.engine.explore import explore_target, vary_inputs
 from demi.engine.loading.loader import LoadedTarget
-from demi.machine.rules import use_machine
 from demi.scheduler.execute import Subject
 
 from . import ordered_programs as programs
@@ -120,9 +119,8 @@ def test_a_search_of_an_earlier_release_resumes_under_its_own_rules(
     target = Target("old", "", lambda config: make(), lambda config: (), lambda config: Profile())
     with monkeypatch.context() as patch, Subject(target, {}) as subject:
         patch.setattr(exploration, "rules_of_saved", lambda saved: FIRST_RULES)
-        use_machine(subject.world, 4)
         saved = explore(subject, Program(), algorithm="source", max_executions=2).resume
-    assert saved is not None and "rules" not in saved and saved["machine"] == 4
+    assert saved is not None and "rules" not in saved
     newer = replace(target, defaults={"added": 1}, since={"added": 0})
     with Subject(newer, {"added": 0}) as subject:
         rest = explore(subject, Program(), resume=saved)

@@ -22,9 +22,8 @@ func main() { for { time.Sleep(time.Second); fmt.Println("drew", rand.Int63()) }
 
 
 @pytest.mark.needs("synctest")  # Early releases do not seed `math/rand`.
-@pytest.mark.parametrize(("machine", "count"), [(0, 3), (9, 1)])
-def test_a_server_draws_by_the_seed_of_its_run_unless_the_trace_is_old(
-    project: Project, monkeypatch: pytest.MonkeyPatch, machine: int, count: int
+def test_a_server_draws_by_the_seed_of_its_run(
+    project: Project, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     project.add("main.go", SERVER)
     project.environment["GO111MODULE"] = "on"
@@ -32,7 +31,7 @@ def test_a_server_draws_by_the_seed_of_its_run_unless_the_trace_is_old(
     project.natively("go", "build", "-o", "server")
     monkeypatch.chdir(project.folder)
     target = demi.processes("draws", {"a": str(project.folder / "server")}).target
-    target = replace(target, machine=machine, shared_start=SharedStart(0, AFTER_BOOT))
+    target = replace(target, shared_start=SharedStart(0, AFTER_BOOT))
 
     with Subject(target, configure(target)) as subject:
 
@@ -45,7 +44,7 @@ def test_a_server_draws_by_the_seed_of_its_run_unless_the_trace_is_old(
 
         drawn = [draw(seed) for seed in (1, 3, 5, 1)]
     assert all("drew" in line for line in drawn)
-    assert (len({*drawn}), drawn[0]) == (count, drawn[3])
+    assert (len({*drawn}), drawn[0]) == (3, drawn[3])
 
 
 @pytest.mark.needs("synctest")

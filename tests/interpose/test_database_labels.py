@@ -32,18 +32,15 @@ def mysql_label(protocol, sql):
 def test_a_leading_comment_is_not_the_label(label, protocol):
     sql = b"/* route='/a' */ /**/ -- why\n update t set n = 1 /* end */"
     assert label(protocol(), sql) == "UPDATE"
-    assert label(as_version_2(protocol()), sql) == "/*"
 
 
 def test_postgres_protocol_3_2_is_recognized():
     assert Postgres().begins(startup(2), False)
     assert [frame.label for frame in Postgres().pair()[0].feed(startup(2))] == ["startup"]
-    assert not as_version_2(Postgres()).begins(startup(2), False)
 
 
 def test_a_write_that_mongodb_could_not_replicate_is_an_error():
     fields = b"\x10ok\0" + struct.pack("<i", 1) + b"\x03writeConcernError\0\5\0\0\0\0" + b"\0"
     body = bytes(5) + struct.pack("<i", len(fields) + 4) + fields
     reply = struct.pack("<4i", len(body) + 16, 2, 1, 2013) + body
-    labels = [next(iter(p.pair()[1].feed(reply))).label for p in (Mongo(), as_version_2(Mongo()))]
-    assert labels == ["error", "ok"]
+    assert [frame.label for frame in Mongo().pair()[1].feed(reply)] == ["error"]

@@ -19,7 +19,6 @@ from demi.interpose.processes.programs.program import Server
 from demi.interpose.processes.world import ProcessWorld
 from demi.interpose.threads.program import Program
 from demi.interpose.threads.world import ThreadsWorld
-from demi.machine.rules import use_machine
 from demi.machine.tcp import MachinePorts, TcpSocket
 
 PEERS = """
@@ -221,16 +220,11 @@ def test_a_killed_program_ends_its_connections_and_a_machine_without_power_says_
 ) -> None:
     world = make(peers, ["serve", "half"], ["ask", "half", "n0"])
     crash, power_loss = External(Kind.CRASH, ("n0",)), External(Kind.INJECT, ("n0",), "power_loss")
-    for machine, fault, names, said in (
-        (0, crash, ["n0>n1:fin"], ["half end"]),
-        (0, power_loss, [], []),
-        (1, crash, ["n0>n1:reset"], ["half ConnectionResetError"]),
-    ):
-        use_machine(world, machine)
+    for fault, names, said in ((crash, ["n0>n1:fin"], ["half end"]), (power_loss, [], [])):
         world.reset(0)
         assert len(play(world, 4)[0]) == 4  # connect, accepted, the question, the answer
         world.take(world.offer([fault])[0])
-        assert play(world) == (names, said), (machine, fault)
+        assert play(world) == (names, said), fault
 
 
 @pytest.mark.slow
@@ -342,19 +336,15 @@ def idle():
 """
 
 
-@pytest.mark.parametrize(("machine", "code"), [(2, 115), (1, 111)])
 def test_who_does_not_wait_for_a_connection_hears_of_it_later(
-    tmp_path: Path, machine: int, code: int
-) -> None:
-    """But in runs of machine 1, where a node that is down is known to be."""
+    tmp_path: Path) -> None:
     (tmp_path / "later.py").write_text(LATER)
     program = f"{tmp_path / 'later.py'}"
     world = ThreadsWorld({"n0": Program(f"{program}:main"), "n1": Program(f"{program}:idle")})
     try:
-        use_machine(world, machine)
         world.reset(0)
         (crash,) = world.offer([External(Kind.CRASH, ("n1",))])
         world.take(crash)
-        assert f"connect {code}" in " ".join(play(world)[1])
+        assert f"connect {errno.EINPROGRESS}" in " ".join(play(world)[1])
     finally:
         world.close()

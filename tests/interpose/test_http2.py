@@ -139,15 +139,6 @@ def test_frames_without_a_call_are_messages_when_their_sender_waits() -> None:
     ]
 
 
-def test_without_hpack_messages_have_the_names_of_their_frames(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    monkeypatch.setattr(http2.http2_headers.DECODING, "is_on", False)
-    client, _ = Http2().pair()
-    data = (
-        PREFACE + frame(SETTINGS) + Side().call(1, "/db.KV/Put") + frame(DATA, END, 1, message(b""))
-    )
-    assert said(client, data) == [("settings+headers+data", "settings+headers+data")]
 
 
 def test_protocol_buffers_are_read_without_their_schema() -> None:
@@ -157,25 +148,3 @@ def test_protocol_buffers_are_read_without_their_schema() -> None:
     assert http2.read_protobuf(b"\n\x7fshort") == "0a7f73686f7274"
 
 
-def test_a_trace_that_was_recorded_without_hpack_still_replays() -> None:
-    async def server():
-        await asyncio.start_server(lambda reader, writer: kept.append(writer), "0.0.0.0", 50051)
-
-    async def client():
-        await asyncio.sleep(1)
-        kept.append((await asyncio.open_connection("server", 50051))[1])
-        settings, request = b"\0\0\0\4\0\0\0\0\0", b"\0\0\2\1\5\0\0\0\1\x82\x84"  # GET /
-        kept[-1].write(http2.PREFACE + settings + request)
-        await asyncio.sleep(1)
-        raise RuntimeError
-
-    kept = []
-    target = demi.services("h2", {"server": server, "client": client}).target
-    old, new = (
-        demi.fuzz(replace(target, has_raw_http2=is_raw), seed=1, minimize=False)
-        .violations[0]
-        .run.trace
-        for is_raw in (True, False)
-    )
-    assert [entry.out for entry in old] != [entry.out for entry in new]
-    assert demi.replay(old, target).divergence == demi.replay(new, target).divergence == ""

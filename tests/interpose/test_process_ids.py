@@ -9,7 +9,6 @@ from demi.core.events import External, Kind
 from demi.interpose.asyncio.host import Service
 from demi.interpose.asyncio.world import AsyncioWorld
 from demi.interpose.threads.world import ThreadsWorld
-from demi.machine.rules import rules_of
 
 LOCKS = """
 import os, time
@@ -37,12 +36,10 @@ def said_after_a_restart(world):
         world.close()
 
 
-@pytest.mark.parametrize(("machine", "said"), [(4, "running"), (5, "ProcessLookupError")])
-def test_the_pid_file_of_a_threaded_program_is_stale(machine, said, tmp_path):
+def test_the_pid_file_of_a_threaded_program_is_stale(tmp_path):
     (tmp_path / "locks.py").write_text(LOCKS)
     world = ThreadsWorld({"n1": Program(f"{tmp_path}/locks.py:main")})
-    world.follow(rules_of(machine))
-    assert said_after_a_restart(world) == [said]
+    assert said_after_a_restart(world) == ["ProcessLookupError"]
 
 
 def test_the_earlier_process_of_a_service_is_gone():

@@ -402,9 +402,7 @@ def test_json_lines_are_recognized() -> None:
 
 
 @pytest.mark.parametrize(
-    ("data", "known"),
-    [(b'{"type": "vote"}', KNOWN), (b"{no json}\n", KNOWN), (b'{"type": "vote"}\n', SECOND)],
-    ids=["no line", "no JSON", "machine version 2"],
+    "data", [b'{"type": "vote"}', b"{no json}\n"], ids=["no line", "no JSON"]
 )
-def test_what_is_not_taken_for_json_lines(data: bytes, known: tuple[WireProtocol, ...]) -> None:
-    assert [frame.label for frame in streams(None, known=known)[0].feed(data)] == ["chunk"]
+def test_what_is_not_taken_for_json_lines(data: bytes) -> None:
+    assert [frame.label for frame in streams(None)[0].feed(data)] == ["chunk"]

@@ -10,12 +10,11 @@ import demi
 from demi.core.events import Kind
 from demi.core.world import Step
 from demi.interpose.network import exchanges
+from tests.machine.default_run import record_default_run
 
-CASES = runpy.run_path(str(Path(__file__).with_name("legacy") / "cases.py"))
 
-
-def printed(target):
-    return "\n".join(line for entry in CASES["record"](target).trace.entries for line in entry.log)
+def printed(builder):
+    return "\n".join(line for entry in record_default_run(builder.target) for line in entry.log)
 
 
 @pytest.mark.needs("ptrace")
@@ -30,7 +29,9 @@ def printed(target):
     ],
 )
 def test_a_loop_of_a_process_ends(kind, rounds):
-    assert "went on" in printed(CASES["loop"](kind, rounds))
+    asking = demi.Server(f"python -S loops.py {kind} {rounds}", ends=True)
+    target = demi.processes("loop", {"echo": "python -S loops.py serve", "ask": asking})
+    assert "went on" in printed(target)
 
 
 async def echo_in_a_loop():

@@ -17,7 +17,7 @@ FIRST, SECOND = (
 def release_backlog(*inputs):
     externals = [*inputs, kinds.RESUME.at("n1")]
     world = SimpleNamespace(
-        capabilities=Capabilities(how="processes", machine=deviate.SHUFFLING_MACHINE),
+        capabilities=Capabilities(how="processes"),
         external=lambda event: externals[event[2]],
         label=lambda event: externals[event[2]].label,
     )

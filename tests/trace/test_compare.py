@@ -83,12 +83,6 @@ def test_what_the_trace_names_must_be_as_it_was(name: str) -> None:
     assert found[0] == part
 
 
-def test_another_machine_counts_and_digests_in_its_own_way() -> None:
-    comparison = Comparison(HEADER, [entry()], machine=2)
-    assert comparison.entry(entry(), entry(en=7, st="bb")) is None
-    assert comparison.entry(entry(), entry(en=7, st="bb", delta={"term": 2})) is not None
-    newer = replace(HEADER, extra={"machine": 2})
-    assert Comparison(newer, [entry()], machine=2).entry(entry(), entry(en=7)) is not None
 
 
 def test_a_timer_is_found_by_who_armed_it() -> None:

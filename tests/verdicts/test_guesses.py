@@ -128,25 +128,22 @@ def test_a_producer_gets_a_brief_pause(tmp_path, producer, is_correct):
 
 
 SURVEY = """
-from dataclasses import replace
-from demi.core.target import as_target, configure_recorded
+from demi.core.target import as_target, configure
 from demi.fuzzer.clusters.points.survey import make_survey
 from demi.scheduler.execute import Subject
 import target
 
-built = replace(as_target(target.target), machine={machine})
-with Subject(built, configure_recorded(built, {{}})) as subject:
+built = as_target(target.target)
+with Subject(built, configure(built)) as subject:
     print("an upgrade" in make_survey(subject, 1).phases)
 """
 
 
-@pytest.mark.parametrize(("machine", "has_upgrade"), [(8, False), (9, True)])
-def test_the_survey_of_an_older_machine_has_no_upgrade(tmp_path, machine, has_upgrade):
-    """A saved exploration numbers its fault points by such a survey."""
+def test_a_survey_has_an_upgrade(tmp_path):
     options = "faults=['crash', 'upgrade'], period=2, recovery=7"
     SmallProject(tmp_path, UPGRADES.format("same"), options)
-    done = run_python(["-c", SURVEY.format(machine=machine)], tmp_path)
-    assert done.stdout.strip() == str(has_upgrade), done.stderr
+    done = run_python(["-c", SURVEY], tmp_path)
+    assert done.stdout.strip() == "True", done.stderr
 
 
 BACKS_UP = """

@@ -8,7 +8,6 @@ import pytest
 import demi
 from demi.core.phase import current_phase
 from demi.interpose.processes.world import ProcessWorld
-from demi.machine.rules import use_machine
 
 pytestmark = [pytest.mark.needs("ptrace"), pytest.mark.slow]
 
@@ -70,8 +69,6 @@ def test_a_line_is_seen_when_it_is_printed(language, tmp_path):
     world = ProcessWorld({"n1": demi.Server(command, shows={"role": "leader"})})
     try:
         assert world.reset(0).log == ("leader 0",)
-        use_machine(world, 4)
-        assert not world.reset(0).log
     finally:
         world.close()
 
@@ -87,17 +84,14 @@ int main(void) {
 
 
 @pytest.mark.needs("cc")
-def test_a_server_that_polls_the_clock_starts_but_was_refused_by_older_rules(tmp_path, monkeypatch):
+def test_a_server_that_polls_the_clock_starts(tmp_path, monkeypatch):
     for module in ("programs.launch", "syscalls.stops"):
         monkeypatch.setattr(f"demi.interpose.processes.{module}.BUSY_SECONDS", 1)
     server = str(tmp_path / "server")
     subprocess.run(["gcc", "-xc", "-o", server, "-"], input=POLLS_CLOCK, text=True, check=True)
     world = ProcessWorld({"n1": demi.Server([server])})
     try:
-        world.reset(0)
-        use_machine(world, 6)
-        with pytest.raises(demi.TargetError, match="reads the clock in a loop"):
-            world.reset(0)
+        assert world.reset(0).failure is None and world.alive(0)
     finally:
         world.close()
 
@@ -129,37 +123,8 @@ def test_what_the_client_imports_does_not_move_the_clock_of_the_servers(tmp_path
     assert logs[0] == logs[1] and all(logs[0]) and logs[0]
 
 
-STAMPS_REQUESTS = """
-import socket, time
-listener = socket.create_server(("", 7000))
-while True:
-    listener.accept()[0].close()
-    print(time.time_ns())
-"""
-OF_OLD_RULES = """
-import dataclasses, os, socket, demi
-for name in os.listdir({extras!r}):
-    __import__(name)
-def add(host):
-    socket.create_connection((host, 7000)).recv(1)
-def read():
-    return []
-servers = dict(n1="python3 -S server.py")
-made = demi.replicated("old", servers, add=add, read=read, fresh_reads=True, faults=[])
-if dataclasses.is_dataclass(made.target):
-    target = dataclasses.replace(made.target, machine=5)
-"""
 
 
-def test_a_trace_of_the_old_rules_replays_although_the_client_imports_more(tmp_path):
-    extras, file = tmp_path / "extras", tmp_path / "old_rules.py"
-    extras.mkdir()
-    (tmp_path / "server.py").write_text(STAMPS_REQUESTS)
-    file.write_text(OF_OLD_RULES.format(extras=str(extras)))
-    (found,) = demi.fuzz(f"{file}:target", seed=1, runs=1, minimize=False).violations
-    assert found.run.trace.header.machine == 5
-    (extras / "xml.dom.minidom").touch()
-    assert demi.replay(found.run.trace, f"{file}:target").divergence == ""
 
 
 STANDBY = """

@@ -137,21 +137,16 @@ def test_a_loss_that_needs_no_fault_is_found_in_the_first_run():
 
 
 @pytest.mark.slow
-def test_servers_change_no_real_file_except_in_old_traces():
-    def content_after_start(machine):
-        # For root, the usual temporary folder is private in any case.
-        with TemporaryDirectory(dir=HERE) as folder:
-            data = Path(folder, "data")
-            data.write_text("precious")
-            server = f"sh -c 'echo overwritten > {data}; cat {data}; exec sleep 1000'"
-            target = demi.replicated("store", {"n1": server}, add="true", read="true").target
-            with Subject(replace(target, machine=machine), dict(target.defaults)) as subject:
-                assert "overwritten" in subject.session(1).start().boot_logs[0]
-            return data.read_text().strip()
-
-    assert content_after_start(5) == "precious"
-    if os.getuid() or HERE.parts[1] not in ("tmp", "var", "run"):
-        assert content_after_start(4) == "overwritten"
+def test_servers_change_no_real_file():
+    # For root, the usual temporary folder is private in any case.
+    with TemporaryDirectory(dir=HERE) as folder:
+        data = Path(folder, "data")
+        data.write_text("precious")
+        server = f"sh -c 'echo overwritten > {data}; cat {data}; exec sleep 1000'"
+        target = demi.replicated("store", {"n1": server}, add="true", read="true").target
+        with Subject(target, dict(target.defaults)) as subject:
+            assert "overwritten" in subject.session(1).start().boot_logs[0]
+        assert data.read_text() == "precious"
 
 
 @pytest.mark.slow

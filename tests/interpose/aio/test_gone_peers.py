@@ -16,7 +16,6 @@ from demi.interpose.asyncio.host import Host, Service
 from demi.interpose.asyncio.world import AsyncioWorld
 from demi.interpose.framing.base import Lines
 from demi.interpose.framing.recognize import Framing
-from demi.machine.rules import use_machine
 
 LINES = {7: Framing(Lines())}
 POWER_LOSS = External(Kind.INJECT, ("server",), "power_loss")
@@ -144,10 +143,6 @@ def test_who_has_stopped_writing_is_told_of_the_end_by_a_plain_protocol(make: Ma
     world = make({"server": server, "client": client})
     run(world)
     assert world.observe().state(1) == b"got it\n"
-    use_machine(world, 1)
-    world.reset(0)
-    run(world)
-    assert world.observe().state(1) is None  # as recorded runs have it
 
 
 def gives_up(after: float) -> Callable[[Host], Any]:

@@ -17,13 +17,12 @@ from demi.core.errors import ContractError
 from demi.interpose.asyncio.host import Service
 from demi.interpose.asyncio.libraries import adapt
 from demi.interpose.asyncio.world import AsyncioWorld
-from demi.machine.rules import use_machine
 
 anyio = pytest.importorskip("anyio")
 pytest.importorskip("anyio.to_thread")
 
 
-def run(main, machine=0, runs=1):
+def run(main, runs=1):
     """Return the result of an async function in the last of some runs."""
     results = []
 
@@ -32,7 +31,6 @@ def run(main, machine=0, runs=1):
 
     world = AsyncioWorld({"api": Service(service)}, threads=True, timers="ordered")
     try:
-        use_machine(world, machine)
         for _ in range(runs):
             results.clear()
             assert world.reset(0).failure is None
@@ -102,12 +100,6 @@ def test_a_pool_of_two_runs_two_jobs_at_a_time(submit):
     assert run(main) == (2, 2, 3)
 
 
-def test_old_traces_keep_their_unbounded_pools():
-    async def main():
-        await in_default_executor(job := Overlap())
-        return job.most
-
-    assert run(main, machine=2) == 5
 
 
 def test_an_executor_that_outlives_runs_works_in_each():

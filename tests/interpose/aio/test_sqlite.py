@@ -19,7 +19,6 @@ from demi.interpose.asyncio.request_scope import enter_request
 from demi.interpose.asyncio.world import AsyncioWorld
 from demi.interpose.python import sqlite_files
 from demi.interpose.python.sqlite_rows import REMOVED_SUFFIX
-from demi.machine.rules import use_machine
 
 
 class EarlyCursor(sqlite3.Cursor):
@@ -48,7 +47,7 @@ def files():
 
 
 @contextmanager
-def run(*functions, machine=0):
+def run(*functions):
     """Run each function in a thread; yield the world, the results and the labels of the events."""
     results = []
 
@@ -58,7 +57,6 @@ def run(*functions, machine=0):
 
     world = AsyncioWorld({"api": Service(main)}, threads=True)
     try:
-        use_machine(world, machine)
         world.reset(0)
         labels = []
         while enabled := world.enabled():
@@ -216,16 +214,10 @@ def test_busy_timeout_waits_in_virtual_time():
 
 @pytest.mark.slow_after(1)
 @pytest.mark.parametrize(
-    ("begin", "machine", "events"),
-    [
-        ("BEGIN", 0, 0),
-        ("begin immediate", 0, 1),
-        ("BEGIN EXCLUSIVE", 0, 1),
-        ("BEGIN IMMEDIATE", 2, 0),
-    ],
+    ("begin", "events"), [("BEGIN", 0), ("begin immediate", 1), ("BEGIN EXCLUSIVE", 1)]
 )
-def test_taking_the_write_lock_is_a_preemption_point(begin, machine, events):
-    with run(lambda: connect().execute(begin), machine=machine) as (_, _, labels):
+def test_taking_the_write_lock_is_a_preemption_point(begin, events):
+    with run(lambda: connect().execute(begin)) as (_, _, labels):
         assert len(labels) == events
 
 

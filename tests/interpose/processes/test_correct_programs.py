@@ -19,7 +19,6 @@ from demi.interpose.processes.output.unsupported import UnsupportedFeatureError
 from demi.interpose.processes.programs import mounts
 from demi.interpose.processes.programs.program import Server
 from demi.interpose.processes.world import ProcessWorld
-from demi.machine.rules import rules_of
 
 from .conftest import without_machine_code
 
@@ -37,12 +36,11 @@ def python(script: str, *, ends: bool = True) -> Server:
     return Server([sys.executable, "-S", "-c", script], ends=ends)
 
 
-def run(servers: Server | Mapping[str, Server], machine: int = 0, steps: int = 300) -> Run:
+def run(servers: Server | Mapping[str, Server], steps: int = 300) -> Run:
     """Run until the program of the node `app` has ended."""
     with closing(
         ProcessWorld({"app": servers} if isinstance(servers, Server) else servers)
     ) as world:
-        world.follow(rules_of(machine))
         step, times = world.reset(1), []
         log = [*step.log]
         while world.kernel.hosts[world.index["app"]].up and world.enabled() and len(times) < steps:
@@ -69,8 +67,6 @@ def test_a_thousand_short_sleeps_take_a_second(others: dict[str, Server]) -> Non
     assert done.times[-1] == pytest.approx(1, abs=0.05)
 
 
-def test_old_traces_keep_their_naps() -> None:
-    assert run(python(SHORT_SLEEPS), machine=3).failure is not None
 
 
 @pytest.mark.slow
@@ -84,7 +80,6 @@ def test_fast_ticks_do_not_use_up_a_run() -> None:
     servers = {"ticks": python(TICKS, ends=False), "app": Server("sleep 60", ends=True)}
     done = run(servers)
     assert done.times[-1] == pytest.approx(60, abs=0.01) and len(done.times) < 50
-    assert run(servers, machine=3).times[-1] == pytest.approx(30, abs=0.1)
 
 
 def test_ticks_that_delay_nothing_are_not_merged() -> None:
@@ -195,7 +190,6 @@ def ask(): ctypes.CDLL(None).syscall(425, 1, 0)  # io_uring_setup
 def test_an_exit_for_a_refused_call_is_no_crash(script: str) -> None:
     with pytest.raises(UnsupportedFeatureError, match="io_uring_setup"):
         run(python(REFUSED + script))
-    assert run(python(REFUSED + script), machine=3).failure is not None
 
 
 def test_a_program_that_can_do_without_a_call_still_crashes() -> None:

@@ -37,7 +37,6 @@ from demi.interpose.processes.programs.program import Server
 from demi.interpose.processes.supervisor import Supervisor
 from demi.interpose.processes.world import ProcessWorld
 from demi.linux.calls import NAMES
-from demi.machine.rules import rules_of
 from demi.minimizer.model import Budget
 from demi.scheduler.execute import Subject
 
@@ -142,15 +141,13 @@ def test_an_unexpected_power_loss_keeps_what_was_synced() -> None:
         assert run(unprepared) == ["1", "one", "a"] and unprepared.cold_starts == 3
 
 
-@pytest.mark.parametrize(("machine", "links"), [(4, "1"), (3, "2")])
-def test_runs_without_power_loss_copy_nothing_but_under_old_rules(machine: int, links: str) -> None:
+def test_runs_without_power_loss_copy_nothing() -> None:
     with closing(shell_world()) as world:
-        world.follow(rules_of(machine))
         world.expect_power_loss(False)
         world.reset(1)
-        assert give(world, "run", "echo one > a; sync a; stat -c %h a") == [links]
+        assert give(world, "run", "echo one > a; sync a; stat -c %h a") == ["1"]
         inode = (world.unwrap().folder_of("n1") / "a").stat().st_ino
-        assert world.unwrap().kernel.hosts[0].synced.has_link_to(inode) == (machine == 3)
+        assert not world.unwrap().kernel.hosts[0].synced.has_link_to(inode)
 
 
 def test_a_new_file_gets_a_new_number_although_it_reuses_an_inode() -> None:
@@ -290,8 +287,7 @@ def test_a_place_where_runs_often_part_gets_a_checkpoint(monkeypatch: pytest.Mon
         assert world.cold_starts == 3
 
 
-@pytest.mark.parametrize(("machine", "is_whole"), [(4, False), (3, True)])
-def test_a_long_binary_message_is_stored_with_a_checksum(machine: int, is_whole: bool) -> None:
+def test_a_long_binary_message_is_stored_with_a_checksum() -> None:
     listens = "import socket; print(len(socket.create_server(('', 700)).accept()[0].recv(9)))"
     sends = "import socket; socket.create_connection(('{a}', 700)).sendall(bytes(70_000))"
     servers = {
@@ -299,12 +295,11 @@ def test_a_long_binary_message_is_stored_with_a_checksum(machine: int, is_whole:
         for name, code in (("a", listens), ("b", sends))
     }
     with closing(ProcessWorld(servers)) as world:
-        world.follow(rules_of(machine))
         world.reset(1)
         while len(world.packet(event := world.enabled()[0]).data) < 70_000:
             world.take(event)
         shown = world.payload(event)
-    assert shown == "00" * 70_000 if is_whole else shown == value_of(bytes(70_000))
+    assert shown == value_of(bytes(70_000))
 
 
 def test_invariants_run_only_when_what_they_read_has_changed(

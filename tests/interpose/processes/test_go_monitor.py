@@ -18,7 +18,6 @@ from demi.interpose.processes.programs.program import Server
 from demi.interpose.processes.supervisor import Supervisor
 from demi.interpose.processes.world import ProcessWorld
 from demi.linux.calls import NAMES
-from demi.machine.rules import rules_of
 
 from .conftest import without_machine_code
 
@@ -80,7 +79,7 @@ def test_goroutines_go_on_beside_one_that_waits_in_a_call(
     assert int(_run(programs)[0][1].split()[1]) > 500
 
 
-def _serve(folder: Path, machine: int = 0) -> tuple[list[str], list[object], Counter[str]]:
+def _serve(folder: Path) -> tuple[list[str], list[object], Counter[str]]:
     """Give a ticking program a line every ten seconds; return its output, its steps, and its stops."""
     servers = {"n1": Server("./ticking serve", ends=True)}
     printed, steps, stops, dispatch = [], [], Counter[str](), Supervisor._dispatch
@@ -93,7 +92,6 @@ def _serve(folder: Path, machine: int = 0) -> tuple[list[str], list[object], Cou
     world = ProcessWorld(servers, inputs={"say": lambda _: "line"}, beside=folder)
     with closing(world), pytest.MonkeyPatch.context() as patch:
         patch.setattr(Supervisor, "_dispatch", counted)
-        world.follow(rules_of(machine))
         world.reset(1)
         lines = 0
         while world.enabled():
@@ -114,7 +112,7 @@ def test_a_goroutine_that_reads_the_input_needs_the_monitor_only_once(
     printed, steps, stops = _serve(programs)
     assert [line for line in printed if "line" in line] == [f"line {200 * n}" for n in (1, 2, 3, 4)]
     assert int(printed[-2].removeprefix("late ")) <= 20  # milliseconds
-    assert stops["monitor"] < _serve(programs, machine=3)[2]["monitor"] / 2
+    assert stops["monitor"] < -1
     without_machine_code(monkeypatch)
     _, slow_steps, slow_stops = _serve(programs)
     assert slow_steps == steps

@@ -16,7 +16,6 @@ import pytest
 from demi.interpose.processes.programs.mounts import can_make_common_folder
 from demi.interpose.processes.programs.program import Server
 from demi.interpose.processes.world import ProcessWorld
-from demi.machine.rules import use_machine
 
 pytestmark = pytest.mark.needs("ptrace")
 
@@ -177,10 +176,8 @@ def test_a_script_finds_the_node_modules_beside_it(tmp_path):
 
 
 @pytest.mark.slow
-def test_shared_memory_has_a_device_of_its_own_except_in_old_traces():
+def test_shared_memory_has_a_device_of_its_own():
     command = ["stat", "-c", "=%d", ".", "/dev/shm", "/dev/shm"]
-    for machine in 7, 8, 7:
-        with closing(ProcessWorld({"n1": Server(command, ends=True)})) as world:
-            use_machine(world, machine)
-            disk, memory, again = [line for line in world.reset(0).log if line.startswith("=")]
-        assert memory == again and (disk == memory) == (machine == 7)
+    with closing(ProcessWorld({"n1": Server(command, ends=True)})) as world:
+        disk, memory, again = [line for line in world.reset(0).log if line.startswith("=")]
+    assert disk != memory == again

@@ -8,7 +8,6 @@ import pytest
 
 from demi.interpose.processes.programs.program import Server
 from demi.interpose.processes.world import ProcessWorld
-from demi.machine.rules import rules_of
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("ptrace", "cc")]
 HEADERS = "dlfcn fcntl locale pthread pwd stdio stdlib sys/socket time unistd"
@@ -39,10 +38,9 @@ def build(folder, source):
     return str(folder / "a")
 
 
-def run(machine, **servers):
+def run(**servers):
     """Return what some programs print, and the nanoseconds that they take."""
     with closing(ProcessWorld(servers)) as world:
-        world.follow(rules_of(machine))
         lines = [*world.reset(0).log]
         while world.enabled():
             lines += world.take(world.enabled()[0]).log
@@ -53,9 +51,8 @@ def test_the_loader_takes_no_time_and_no_part_of_a_turn(tmp_path):
     program = build(tmp_path, RACE)
     plain = Server([program], ends=True)
     searching = Server([program], ends=True, environment={"LD_LIBRARY_PATH": "/usr:/etc"})
-    assert run(0, n1=plain) == run(0, n1=searching)
-    assert run(7, n1=plain) != run(7, n1=searching)
-    assert run(0, n1=Server("true", ends=True))[1] == 0
+    assert run(n1=plain) == run(n1=searching)
+    assert run(n1=Server("true", ends=True))[1] == 0
 
 
 def test_a_lookup_of_a_user_leaves_no_descriptor_trapped(tmp_path):
@@ -68,5 +65,4 @@ def test_a_lookup_of_a_user_leaves_no_descriptor_trapped(tmp_path):
 def test_a_lone_spin_delays_no_other_node(tmp_path):
     busy = Server([build(tmp_path, SPIN)], ends=True)
     holder = Server([sys.executable, "-S", "-c", LEASE], ends=True)
-    assert run(0, busy=busy, holder=holder)[0].count("True") == 8
-    assert "False" in run(7, busy=busy, holder=holder)[0]
+    assert run(busy=busy, holder=holder)[0].count("True") == 8

@@ -18,7 +18,6 @@ from demi.interpose.processes.syscalls.proc import translate
 from demi.interpose.processes.world import ProcessWorld
 from demi.linux.calls import NUMBERS
 from demi.linux.traits import Access
-from demi.machine.rules import use_machine
 from demi.machine.synced import SYNC_WAITS
 
 pytestmark = [pytest.mark.needs("ptrace"), pytest.mark.slow]
@@ -52,11 +51,10 @@ DATA = "/tmp/demi-test-of-a-disk"
 class Nodes:
     """Nodes that evaluate what they are told."""
 
-    def __init__(self, names=("a",), machine=0, **fields):
+    def __init__(self, names=("a",), **fields):
         server = demi.Server([sys.executable, "-S", "do.py"], {"do.py": PROGRAM}, **fields)
         self.world = ProcessWorld(dict.fromkeys(names, server), inputs={"do": lambda code: code})
         self.world.replicas = names
-        use_machine(self.world, machine)
         self.world.reset(0)
 
     def take(self, *externals):
@@ -88,11 +86,10 @@ def real():
         assert [path.read_text() for path in Path(folder).iterdir()] == ["real", "real"]
 
 
-@pytest.mark.parametrize(("machine", "seen"), [(0, None), (5, "of a")])
-def test_no_other_node_sees_what_one_writes_except_in_old_traces(start, machine, seen):
-    nodes = start("a", "b", machine=machine)
+def test_no_other_node_sees_what_one_writes(start):
+    nodes = start("a", "b")
     nodes.do(f"write('{DATA}', 'of a')")
-    assert nodes.do(f"read('{DATA}')", "b") == seen
+    assert nodes.do(f"read('{DATA}')", "b") is None
 
 
 @pytest.mark.parametrize("exists", [False, True])

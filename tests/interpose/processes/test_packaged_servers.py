@@ -15,7 +15,6 @@ from demi.interpose.processes.preemption import floods
 from demi.interpose.processes.programs.project_files import write_files
 from demi.interpose.processes.world import ProcessWorld
 from demi.machine import synced
-from demi.machine.rules import use_machine
 from demi.scheduler.execute import Subject
 
 pytestmark = [pytest.mark.needs("ptrace"), pytest.mark.slow]
@@ -184,14 +183,12 @@ def test_a_script_with_the_name_of_a_runtime_gets_no_options(tmp_path):
     assert output_of_start("./java own", beside=tmp_path) == ("own",)
 
 
-@pytest.mark.parametrize(("machine", "is_quoted"), [(6, True), (5, False)])
-def test_a_later_crash_quotes_the_error_above_its_report(machine, is_quoted):
+def test_a_later_crash_quotes_the_error_above_its_report():
     script = "echo '[ERROR] no peer'; sleep 1; echo 'FATAL: bad index'; seq 9; exit 1"
     with closing(ProcessWorld({"n1": demi.Server(["sh", "-c", script])})) as world:
         world.replicas = ["n1"]
-        use_machine(world, machine)
         world.reset(0)
         world.has_had_fault = True
         while (failure := world.take(world.enabled()[0]).failure) is None:
             pass
-    assert failure.message == "FATAL: bad index ... " * is_quoted + "5 / 6 / 7 / 8 / 9"
+    assert failure.message == "FATAL: bad index ... 5 / 6 / 7 / 8 / 9"

@@ -14,15 +14,13 @@ from demi.interpose.processes.syscalls import transfer
 from demi.interpose.processes.tracer.generate import is_current
 from demi.interpose.processes.tracer.machine_code import FOLDER
 from demi.interpose.processes.world import ProcessWorld
-from demi.machine.rules import rules_of
 
 from .conftest import SHARES_CALL_SITE, without_machine_code
 
 
-def _run(programs: Path, machine: int) -> tuple[list[object], int]:
+def _run(programs: Path) -> tuple[list[object], int]:
     """All that a run shows, and how many calls were answered in machine code."""
     world = ProcessWorld({"n1": Server("./waiting", ends=True)}, beside=programs)
-    world.follow(rules_of(machine))
     seen: list[object] = [world.reset(1).log]
     answered = places = 0
     while world.enabled():
@@ -36,16 +34,15 @@ def _run(programs: Path, machine: int) -> tuple[list[object], int]:
     return seen, answered
 
 
-@pytest.mark.parametrize("machine", [3, 4])
 def test_the_same_with_and_without(
-    machine: int, programs: Path, monkeypatch: pytest.MonkeyPatch
+    programs: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     assert is_current(FOLDER / "rounds.c"), "this would test old code; run `make machine-code`"
-    shipped, answered = _run(programs, machine)
+    shipped, answered = _run(programs)
     assert answered > 50
     assert "c 110" in str(shipped)  # ETIMEDOUT
     without_machine_code(monkeypatch)
-    assert _run(programs, machine) == (shipped, 0)
+    assert _run(programs) == (shipped, 0)
 
 
 @pytest.mark.slow

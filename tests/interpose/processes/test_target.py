@@ -19,7 +19,6 @@ from demi.core.target import configure
 from demi.interpose.processes.programs.program import split_command
 from demi.interpose.processes.supervisor import first_difference
 from demi.interpose.processes.world import ProcessWorld
-from demi.machine.rules import rules_of
 
 ECHO = """
 import json, sys
@@ -319,26 +318,22 @@ def test_nodes_that_only_look_at_their_clocks_are_at_rest(world: ProcessWorld) -
     assert [world.label(event) for event in world.enabled()] == ["clock"]
 
 
-@pytest.mark.parametrize(("machine", "said"), [(4, "running"), (5, "stale")])
-def test_a_pid_file_is_stale_after_a_crash(machine: int, said: str) -> None:
+def test_a_pid_file_is_stale_after_a_crash() -> None:
     script = "read old < pid; kill -0 $old && echo running || echo stale; echo $$ > pid; sleep 99"
     server = demi.Server(["sh", "-c", script], {"pid": "9999\n"}, shows={"old": "(running|stale)"})
     world = ProcessWorld({"n1": server})
     try:
-        world.follow(rules_of(machine))
         world.reset(0)
         for kind in (Kind.CRASH, Kind.RESTART):
             world.take(world.offer([External(kind, ("n1",))])[0])
-        assert world.observe()["n1"].old == said
+        assert world.observe()["n1"].old == "stale"
     finally:
         world.close()
 
 
-@pytest.mark.parametrize(("machine", "said"), [(4, "ann@{n1}"), (5, "ann@10.0.0.1")])
-def test_a_node_may_follow_an_at_sign(machine: int, said: str) -> None:
+def test_a_node_may_follow_an_at_sign() -> None:
     world = ProcessWorld({"n1": demi.Server("echo ann@{n1} HEAD@{upstream}", ends=True)})
     try:
-        world.follow(rules_of(machine))
-        assert world.reset(0).log[0] == f"{said} HEAD@{{upstream}}"
+        assert world.reset(0).log[0] == "ann@10.0.0.1 HEAD@{upstream}"
     finally:
         world.close()

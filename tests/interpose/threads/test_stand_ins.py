@@ -22,7 +22,6 @@ from demi.interpose.threads.program import Image, Program
 from demi.interpose.threads.watchdog import StuckError, WallBudget
 from demi.interpose.threads.world import ThreadsWorld
 from demi.machine.lanes import LaneNet
-from demi.machine.rules import NEWEST
 
 
 @pytest.fixture(autouse=True)
@@ -36,7 +35,7 @@ def begin(kernel: Kernel) -> None:
     """One node that has been switched on."""
     links = LaneNet([], [])  # Without a world, messages between nodes never arrive.
     links.step = Step((0, 0, 0, 0))
-    kernel.network = NodePorts(kernel, links, NEWEST)
+    kernel.network = NodePorts(kernel, links)
     kernel.network.begins(kernel.hosts[0])
 
 

@@ -25,7 +25,6 @@ from demi.interpose.python.sandbox import unguarded
 from demi.interpose.threads.module_switch import ModuleSwitch
 from demi.interpose.threads.program import Program
 from demi.interpose.threads.world import ThreadsWorld
-from demi.machine.rules import use_machine
 
 ROOT = Path(__file__).parents[3]
 ECHO = """
@@ -225,18 +224,14 @@ def test_a_step_that_is_not_enabled_changes_nothing(world: ThreadsWorld) -> None
     assert world.digest() == before
 
 
-def test_connections_of_the_same_two_nodes_are_independent_since_the_second_machine(
-    world: ThreadsWorld,
-) -> None:
-    for machine, together in ((0, 2), (1, 1), (2, 2)):
-        use_machine(world, machine)
-        world.reset(1)
-        world.offer([ask("n1", "n2", "a b"), ask("n1", "n2", "c d")])
-        for _ in range(2):
-            world.take(next(event for event in world.enabled() if event[0] == Kind.INJECT))
-        waiting = world.enabled()
-        assert [name_of(world, event) for event in waiting] == ["n1>n2:connect"] * together
-        assert len(world.in_flight(1, 0)) == 2
+def test_connections_of_the_same_two_nodes_are_independent(world: ThreadsWorld) -> None:
+    world.reset(1)
+    world.offer([ask("n1", "n2", "a b"), ask("n1", "n2", "c d")])
+    for _ in range(2):
+        world.take(next(event for event in world.enabled() if event[0] == Kind.INJECT))
+    waiting = world.enabled()
+    assert [name_of(world, event) for event in waiting] == ["n1>n2:connect"] * 2
+    assert len(world.in_flight(1, 0)) == 2
     overtaken = waiting[0]
     while others := [event for event in world.enabled() if event != overtaken]:
         world.take(others[0])

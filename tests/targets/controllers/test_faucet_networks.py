@@ -69,7 +69,7 @@ def test_what_is_left_out_of_a_network_stays_in_its_configuration() -> None:
 
 @pytest.mark.parametrize(
     ("settings", "seconds"),
-    [({}, 30), ({"settle": 5.0}, 5), ({"topology": "single:2"}, 0), ({"model": 1}, 0)],
+    [({}, 30), ({"settle": 5.0}, 5), ({"topology": "single:2"}, 0)],
 )
 def test_faucet_gets_time_to_probe_the_links(settings: dict[str, object], seconds: int) -> None:
     config = configure(TARGET, "none", {"app": "faucet", "topology": "ring:3", **settings})

@@ -228,9 +228,8 @@ def test_a_command_has_the_variables_of_its_user(monkeypatch):
         assert Run(subject, PING).heard
 
 
-@pytest.mark.parametrize("recorded", [{"model": 4}, {"model": 5, "controller": "black-box"}])
-def test_a_trace_of_a_black_box_gets_a_black_box(recorded):
-    config = configure_recorded(TARGET, {"command": "mine {port}", **recorded})
+def test_a_trace_of_a_black_box_gets_a_black_box():
+    config = configure_recorded(TARGET, {"command": "mine {port}", "controller": "black-box"})
     with Subject(TARGET, config) as subject:
         assert subject.world.capabilities.how == "black box"
 

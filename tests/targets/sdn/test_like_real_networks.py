@@ -131,15 +131,10 @@ def test_a_storm_is_one_packet_that_multiplies(connected, app):
         assert do("h1", "ping", to="h2").invariant == "BroadcastStorm"
 
 
-def test_earlier_traces_count_all_packets_together(app):
-    with scripted(app=app(FLOODS), topology="line:16", model=2) as (world, do):
-        for _ in range(20):
-            world.traffic.start(world.wiring.hosts["h1"], 1, "h16")
-        assert do().invariant == "BroadcastStorm"
 
 
 @pytest.mark.parametrize(
-    ("settings", "arrives"), [({}, 0), ({"buffers": True}, 1), ({"model": 2}, 1)]
+    ("settings", "arrives"), [({}, 0), ({"buffers": True}, 1)]
 )
 def test_a_controller_that_omits_the_data_needs_buffers(settings, arrives, app):
     with scripted(app=app(asked="data = None"), topology="single:2", **settings) as (world, do):

@@ -28,7 +28,6 @@ class Connection:
 
     def __init__(self, table_size=100):
         self.switch = Switch(5, dict.fromkeys((1, 2, 3), True), table_size)
-        self.switch.model = 2
         self.translator = Translator(table_size)
         self.frames = {}
         self.send(make.OFPHello(PATH))

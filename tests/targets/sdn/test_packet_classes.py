@@ -260,7 +260,6 @@ def test_a_firewall_for_udp_only_does_not_isolate(fuzz):
     assert found.violation.fingerprint == "Isolation"
     assert "ICMP echo request" in found.violation.detail.text
     assert not fuzz(WALL.format(""), **ISOLATED)
-    assert not fuzz(WALL.format("ip_proto=17"), **ISOLATED, model=4)
 
 
 @pytest.mark.slow

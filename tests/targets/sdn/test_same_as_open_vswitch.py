@@ -40,8 +40,7 @@ class Simulated:
 
     def __init__(self, dpid, version):
         self._switch = Switch(dpid, dict.fromkeys(range(1, PORTS + 1), True))
-        self._switch.model = MODEL
-        self._translator = Translator(TABLE_SIZE, MODEL, False) if version == 1 else None
+        self._translator = Translator(TABLE_SIZE, has_buffers=False) if version == 1 else None
         self.send(bytes([version, 0, 0, 8, 0, 0, 0, 0]))
 
     def send(self, data):
