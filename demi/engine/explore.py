@@ -456,6 +456,17 @@ def config_of_saved(
     }
 
 
+STARTS_OVER = (
+    "the simulated machine has changed since this search was saved, so its runs are made again"
+)
+
+
+def is_of_earlier_machine(saved: Mapping[str, object] | None, subject: Subject) -> bool:
+    """Return whether the runs of a saved exploration were made under other rules, and so prove nothing."""
+    machine = None if saved is None else saved.get("machine", 1)
+    return isinstance(machine, int) and machine < subject.world.capabilities.machine
+
+
 def save_checkpoint(
     path: Path | None, result: Result, default_path: Path, user_set_budget: bool
 ) -> Path | None:

@@ -16,7 +16,7 @@ from demi.cli.main import perform
 from demi.core.errors import TargetError, UsageError
 from demi.dpor.tally import SearchEnd
 from demi.engine.clusters import points as engine
-from demi.engine.clusters.point_exploration import PointExploration, with_saved_machine
+from demi.engine.clusters.point_exploration import PointExploration, _read_saved
 from demi.faults import kinds
 from demi.faults.clusters.points import (
     FIRST_START,
@@ -345,9 +345,25 @@ def test_the_function_tries_the_same_points(store):
     assert (result.exit_code, result.result.algorithm) == (1, "points")
 
 
+@runs_servers
+def test_the_trials_of_an_earlier_machine_are_made_again_and_a_later_one_is_refused(store):
+    store.plant("mapped")
+    resume = "--max-executions 1 --resume rest.json --require-complete"
+    assert store.explore(resume) == 5
+    file = Path("rest.json")
+    saved = json.loads(file.read_text())
+    stale = [{"flaw": "stale"}] * 3
+    file.write_text(json.dumps({**saved, "machine": 9, "points": "others", "results": stale}))
+    assert store.explore(resume) == 5
+    results = json.loads(file.read_text())["results"]
+    assert len(results) > 3 and not any(result["flaw"] for result in results)
+    file.write_text(later := json.dumps({**saved, "machine": saved["machine"] + 1}))
+    assert store.explore(resume) == 2 and file.read_text() == later
+
+
 def test_a_later_version_of_the_saved_file_is_refused():
     with pytest.raises(UsageError, match="version 3"):
-        with_saved_machine(None, {"demi": "explore", "points": "", "version": 3})
+        _read_saved({"demi": "explore", "points": "", "version": 3})
 
 
 @runs_servers

@@ -9,7 +9,6 @@ import pytest
 from demi.interpose.framing.databases import Postgres
 from demi.interpose.framing.mongodb import Mongo
 from demi.interpose.framing.mysql import MySql
-from demi.interpose.framing.recognize import as_version_2
 
 
 def startup(minor):

@@ -336,8 +336,7 @@ def idle():
 """
 
 
-def test_who_does_not_wait_for_a_connection_hears_of_it_later(
-    tmp_path: Path) -> None:
+def test_who_does_not_wait_for_a_connection_hears_of_it_later(tmp_path: Path) -> None:
     (tmp_path / "later.py").write_text(LATER)
     program = f"{tmp_path / 'later.py'}"
     world = ThreadsWorld({"n0": Program(f"{program}:main"), "n1": Program(f"{program}:idle")})

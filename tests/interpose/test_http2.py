@@ -2,15 +2,12 @@
 
 from __future__ import annotations
 
-import asyncio
 import itertools
-from dataclasses import replace
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-import demi
 from demi.conformance import check_framing
 from demi.interpose.framing import http2
 from demi.interpose.framing.base import Decoder
@@ -139,12 +136,8 @@ def test_frames_without_a_call_are_messages_when_their_sender_waits() -> None:
     ]
 
 
-
-
 def test_protocol_buffers_are_read_without_their_schema() -> None:
     data = b"\n\1a\x12\4\n\2\xc3\xa9\x18\x96\1\x18\2\x25\1\0\0\0"
     assert http2.read_protobuf(data) == {"1": "a", "2": {"1": "é"}, "3": [150, 2], "4": 1}
     assert http2.read_protobuf(b"\xff\xff") == "ffff"
     assert http2.read_protobuf(b"\n\x7fshort") == "0a7f73686f7274"
-
-

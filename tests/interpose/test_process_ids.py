@@ -2,8 +2,6 @@
 
 import os
 
-import pytest
-
 from demi import Program
 from demi.core.events import External, Kind
 from demi.interpose.asyncio.host import Service

@@ -15,7 +15,7 @@ from demi.interpose.framing.databases import Postgres, Resp
 from demi.interpose.framing.messaging import Maelstrom, Mqtt, Nats
 from demi.interpose.framing.mongodb import Mongo
 from demi.interpose.framing.mysql import MySql
-from demi.interpose.framing.recognize import KNOWN, SECOND, Framed, decode_for_display, streams
+from demi.interpose.framing.recognize import KNOWN, Framed, decode_for_display, streams
 
 Said = list[tuple[str, object]]
 
@@ -401,8 +401,6 @@ def test_json_lines_are_recognized() -> None:
     assert cut(server, b'{"type": "ack"}\n') == [("ack", {"type": "ack"})]
 
 
-@pytest.mark.parametrize(
-    "data", [b'{"type": "vote"}', b"{no json}\n"], ids=["no line", "no JSON"]
-)
+@pytest.mark.parametrize("data", [b'{"type": "vote"}', b"{no json}\n"], ids=["no line", "no JSON"])
 def test_what_is_not_taken_for_json_lines(data: bytes) -> None:
     assert [frame.label for frame in streams(None)[0].feed(data)] == ["chunk"]

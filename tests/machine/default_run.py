@@ -12,5 +12,7 @@ def record_default_run(target):
         profile = target.profile(subject.config)
         program = Program(number(profile.prefix))
         steps = 20 if profile.steady_clients else 3000  # The client of a workload never ends.
-        outcome = execute(subject, Deviate(0, 1), 1, program=program, steps=steps, observer=recording)
+        outcome = execute(
+            subject, Deviate(0, 1), 1, program=program, steps=steps, observer=recording
+        )
         return recording.trace(outcome, 1, "deviate")

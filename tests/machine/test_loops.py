@@ -1,8 +1,6 @@
 """No loop without a pause keeps a timer, a thread or a node from running."""
 
 import asyncio
-import runpy
-from pathlib import Path
 
 import pytest
 

@@ -1,31 +1,20 @@
 """Small systems whose default schedule shows one property of the simulated machine."""
 
 import json
-import os
 import runpy
 import struct
-import subprocess
-import sys
-import tempfile
 from pathlib import Path
 
 import pytest
 
 import demi
-from demi.core.events import Program, number
-from demi.core.target import configure
-from demi.engine.api import Run
+from demi.core.service_lines import FAILING, IGNORED_SIGNAL
 from demi.engine.loading.applications import load_compose_file
 from demi.faults import kinds
-from demi.core.service_lines import FAILING, IGNORED_SIGNAL
 from tests.machine.default_run import record_default_run
-from demi.scheduler.execute import Recording, Subject, execute
-from demi.scheduler.strategies.deviate import Deviate
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("ptrace")]
 HERE = Path(__file__).parent
-
-
 
 
 def shell(script, *faults, **fields):
@@ -106,10 +95,6 @@ def volume_in_memory():
     return compose({"a": service}, volumes, images=[write_image()], servers=shown)
 
 
-
-
-
-
 def send(data, first="pass"):
     """Return a client that sends some bytes to a server which never answers."""
     client = f"import socket; {first}\n"
@@ -117,8 +102,6 @@ def send(data, first="pass"):
     server = "import socket, sys; kept = socket.create_server(('', 7000)); sys.stdin.read()"
     nodes = {"a": ["python", "-Sc", server], "b": demi.Server(["python", "-Sc", client], ends=True)}
     return demi.processes("send", nodes)
-
-
 
 
 def stop_on_full_disk():
@@ -140,7 +123,9 @@ CASES = {
         "-XX:TieredStopAtLevel=1 -XX:-UsePerfData -XX:-UseDynamicNumberOfCompilerThreads Main",
     ),
     "a private copy keeps its path": (
-        lambda: shell("mkdir /var/tmp/demi-own; cd /var/tmp/demi-own; /bin/pwd -P", private_files=True),
+        lambda: shell(
+            "mkdir /var/tmp/demi-own; cd /var/tmp/demi-own; /bin/pwd -P", private_files=True
+        ),
         "/var/tmp/demi-own",
     ),
     "a read-only mount cannot be written": (
@@ -153,7 +138,12 @@ CASES = {
     ),
     "Compose merges the variables of a service": (
         lambda: compose(
-            {"a": {"command": "sh -c 'sleep 1; echo is $$A; sleep 1'", "environment": {"A": "set"}}},
+            {
+                "a": {
+                    "command": "sh -c 'sleep 1; echo is $$A; sleep 1'",
+                    "environment": {"A": "set"},
+                }
+            },
             servers={"a": {"ends": True, "environment": {"B": "too"}}},
         ),
         "is set",
@@ -163,7 +153,9 @@ CASES = {
         "fault point reached: a gets ENOSPC from `write log`, after 4096 bytes",
     ),
     "an ignored signal is noted": (
-        lambda: shell("trap '' HUP; for _ in 1 2 3 4 5; do sleep 1; done", demi.send_signal("a", "HUP")),
+        lambda: shell(
+            "trap '' HUP; for _ in 1 2 3 4 5; do sleep 1; done", demi.send_signal("a", "HUP")
+        ),
         IGNORED_SIGNAL,
     ),
     "a server that keeps failing is noted": (crash_loop, FAILING),
@@ -173,10 +165,15 @@ LOSSES = {
         "cat log; dd if=/dev/null of=log oflag=dsync status=none; echo kept >log; sleep 5", *REBOOT
     ),
     "a synced file in memory": lambda: shell(
-        "cat /dev/shm/demi-own; echo kept >/dev/shm/demi-own; sync; sleep 5", *REBOOT, private_files=True
+        "cat /dev/shm/demi-own; echo kept >/dev/shm/demi-own; sync; sleep 5",
+        *REBOOT,
+        private_files=True,
     ),
     "a write to a shared volume": lambda: shell(
-        "cat /data/log; echo kept >/data/log; sleep 5", *REBOOT, image="tools", volumes={"/data": "volume:data"}
+        "cat /data/log; echo kept >/data/log; sleep 5",
+        *REBOOT,
+        image="tools",
+        volumes={"/data": "volume:data"},
     ),
 }
 
@@ -189,7 +186,9 @@ def in_empty_folder(monkeypatch, tmp_path):
 
 def record(builder):
     is_compose = isinstance(builder, str)
-    return record_default_run(load_compose_file(Path(builder).resolve())[0] if is_compose else builder.target)
+    return record_default_run(
+        load_compose_file(Path(builder).resolve())[0] if is_compose else builder.target
+    )
 
 
 def list_lines(builder):

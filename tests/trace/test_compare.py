@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -81,8 +80,6 @@ def test_what_the_trace_names_must_be_as_it_was(name: str) -> None:
     found = Comparison(HEADER, [recorded]).entry(recorded, entry(**changes))
     assert found is not None
     assert found[0] == part
-
-
 
 
 def test_a_timer_is_found_by_who_armed_it() -> None:

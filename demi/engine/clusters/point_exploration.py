@@ -26,6 +26,7 @@ from demi.fuzzer.clusters.points.causes import Cause, is_same_error
 from demi.fuzzer.clusters.points.point_trial import Group
 from demi.fuzzer.clusters.points.request_selection import list_undeclared
 from demi.fuzzer.clusters.points.survey import Survey
+from demi.machine.version import MACHINE_VERSION, refuse_newer_machine
 from demi.scheduler.execute import Subject, with_config
 from demi.trace.model import Trace
 
@@ -99,7 +100,14 @@ class PointExploration:
         self._procedure = procedure
         self.clients = clients
         saved = _Saved(demi="explore", seed=seed, is_varied=True)
-        self._saved = saved = _read_saved(procedure.checkpoint) if procedure.checkpoint else saved
+        saved = _read_saved(procedure.checkpoint) if procedure.checkpoint else saved
+        refuse_newer_machine(saved.machine)
+        self._resumed = 0
+        if saved.machine < MACHINE_VERSION:
+            # Its trials were listed and judged by other rules. Repeating them uses up no executions.
+            self._resumed = sum(len(search.results) for search in (saved, *saved.further))
+            saved = msgspec.structs.replace(saved, points="", results=[], further=[])
+        self._saved = saved
         self._variable = variable_settings(subject.target, subject.config, chosen)
         vary = self._variable if saved.is_varied else {}
         earlier = dict(enumerate([saved, *saved.further]))
@@ -114,7 +122,6 @@ class PointExploration:
         self.current = self.variants[0]
         self.end = SearchEnd.INTERRUPTED
         self.findings: list[PointFinding] = []
-        self._resumed = 0
         self._phase = ""
         self._evidence: Exercise | None = None
 

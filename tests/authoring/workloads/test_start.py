@@ -123,10 +123,6 @@ def test_what_the_client_imports_does_not_move_the_clock_of_the_servers(tmp_path
     assert logs[0] == logs[1] and all(logs[0]) and logs[0]
 
 
-
-
-
-
 STANDBY = """
 import dataclasses, demi
 standby = dataclasses.replace(demi.server("postgres"), files={"data/standby.signal": ""})

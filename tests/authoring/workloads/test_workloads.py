@@ -1,8 +1,6 @@
 """`demi.replicated` from the outside, on a small store with planted defects."""
 
-import os
 import sys
-from dataclasses import replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
 

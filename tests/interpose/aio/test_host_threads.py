@@ -100,8 +100,6 @@ def test_a_pool_of_two_runs_two_jobs_at_a_time(submit):
     assert run(main) == (2, 2, 3)
 
 
-
-
 def test_an_executor_that_outlives_runs_works_in_each():
     executor = ThreadPoolExecutor(1)
 

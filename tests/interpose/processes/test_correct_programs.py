@@ -67,8 +67,6 @@ def test_a_thousand_short_sleeps_take_a_second(others: dict[str, Server]) -> Non
     assert done.times[-1] == pytest.approx(1, abs=0.05)
 
 
-
-
 @pytest.mark.slow
 def test_short_sleeps_are_the_same_without_machine_code(monkeypatch: pytest.MonkeyPatch) -> None:
     done = run(python(SHORT_SLEEPS))

@@ -34,9 +34,7 @@ def _run(programs: Path) -> tuple[list[object], int]:
     return seen, answered
 
 
-def test_the_same_with_and_without(
-    programs: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_the_same_with_and_without(programs: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     assert is_current(FOLDER / "rounds.c"), "this would test old code; run `make machine-code`"
     shipped, answered = _run(programs)
     assert answered > 50

@@ -131,11 +131,7 @@ def test_a_storm_is_one_packet_that_multiplies(connected, app):
         assert do("h1", "ping", to="h2").invariant == "BroadcastStorm"
 
 
-
-
-@pytest.mark.parametrize(
-    ("settings", "arrives"), [({}, 0), ({"buffers": True}, 1)]
-)
+@pytest.mark.parametrize(("settings", "arrives"), [({}, 0), ({"buffers": True}, 1)])
 def test_a_controller_that_omits_the_data_needs_buffers(settings, arrives, app):
     with scripted(app=app(asked="data = None"), topology="single:2", **settings) as (world, do):
         assert (do("h1", "ping", to="h2"), world.traffic.delivered) == (None, arrives)

@@ -19,7 +19,6 @@ from demi.targets.sdn import packets
 from demi.targets.sdn.network.switch import TABLE_SIZE, Switch, ToChannel, ToWire
 from demi.targets.sdn.openflow.v1_0 import Translator
 from demi.targets.sdn.openflow.wire import split
-from demi.targets.sdn.settings import MODEL
 from tests.targets.sdn.open_vswitch import Bridge, OpenVSwitch
 
 ofproto_parser = pytest.importorskip("os_ken.ofproto.ofproto_parser", reason="os-ken is an extra")
