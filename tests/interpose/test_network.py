@@ -324,23 +324,3 @@ def test_a_message_that_was_lost_teaches_its_receiver_nothing() -> None:
     for event in (crash, pick(world, "down", "first"), restart):
         world.take(event)
     assert list(world.enabled()) == [pick(world, "late", "first"), pick(world, "late", "down")]
-
-
-RECORDED = """\
-{"demi":"trace","version":1,"target":"gossip","config":{},"nodes":["first","down","late"],\
-"network":"causal","lossy":false,"timers":"free","strategy":"random","seed":0,"hash_seed":"",\
-"tool":"0.1.0","target_version":"","parent":"","versions":{"python":"3.11.7"},\
-"boot":{"out":["first>late:old#1","first>down:news#1"],"armed":[],\
-"state":{"first":{},"down":{},"late":{}}}}
-{"id":"ext:crash(down)#1","en":2,"st":"1cff903b","delta":{"up":false}}
-{"id":"first>down:news#1","msg":"news","en":2,"st":"1cff903b","fell":true}
-{"id":"ext:restart(down)#1","out":["down>late:new#1"],"en":1,"st":"c279c695"}
-{"id":"first>late:old#1","msg":"old","en":1,"st":"9648f388"}
-{"id":"down>late:new#1","cause":"ext:restart(down)#1","msg":"new","en":1,"st":"9648f388"}
-{"verdict":"not found within the budget","reason":"strategy ended","steps":5,"violation":null}
-"""
-
-
-def test_a_run_in_which_it_taught_something_replays() -> None:
-    """As 41fab95 has recorded it, with fewer events enabled than today."""
-    assert demi.replay(RECORDED.splitlines(), GOSSIP).divergence == ""

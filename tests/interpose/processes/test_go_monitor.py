@@ -112,7 +112,7 @@ def test_a_goroutine_that_reads_the_input_needs_the_monitor_only_once(
     printed, steps, stops = _serve(programs)
     assert [line for line in printed if "line" in line] == [f"line {200 * n}" for n in (1, 2, 3, 4)]
     assert int(printed[-2].removeprefix("late ")) <= 20  # milliseconds
-    assert stops["monitor"] < -1
+    assert stops["monitor"] < 170  # It stops 86 times; without parking, over twice as often.
     without_machine_code(monkeypatch)
     _, slow_steps, slow_stops = _serve(programs)
     assert slow_steps == steps

@@ -98,7 +98,7 @@ def test_one_that_never_answers_leaves_a_network_that_loses_everything(
     tmp_path: Path, hold: Hold
 ) -> None:
     world = world_of(tmp_path, "threading.Event().wait()", hold)
-    assert world.notices.take() == ("c1 answers no switch: does it speak OpenFlow 1.3?",)
+    assert world.notices.take() == ("c1 answers no switch: does it speak OpenFlow 1.0 or 1.3?",)
     assert world.current.failure is None
     assert run(world) == "BlackHole/miss"
     world.close()
@@ -120,7 +120,9 @@ def test_nonsense_ends_the_channel_and_is_logged(tmp_path: Path, hold: Hold) -> 
     assert world.current.failure is None
     assert not world.open
     (told,) = world.notices.take()
-    assert told.startswith("c1 answers no switch: does it speak OpenFlow 1.3? (s1 hangs up: ")
+    assert told.startswith(
+        "c1 answers no switch: does it speak OpenFlow 1.0 or 1.3? (s1 hangs up: "
+    )
     world.close()
 
 
@@ -173,11 +175,10 @@ def test_calls_that_block_outside_of_python_are_set_aside(tmp_path: Path) -> Non
 
 def test_a_real_socket_is_refused_with_the_call_and_the_remedy(tmp_path: Path) -> None:
     real = "[k for k in object.__subclasses__() if k.__module__ == '_socket'][0]()"
-    world = world_of(tmp_path, real, held)
-    assert said(world).startswith("escape: a real socket escaped: socket(); ")
-    assert "imported too early" in said(world)
-    assert "server.talk:" in said(world)
-    world.close()
+    with pytest.raises(TargetError, match=r"a real socket escaped: socket\(\)") as raised:
+        world_of(tmp_path, real, held)
+    assert "imported too early" in raised.value.remedy
+    assert "server.talk:" in raised.value.where
 
 
 @pytest.mark.slow

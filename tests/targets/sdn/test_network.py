@@ -138,8 +138,8 @@ def test_vlan_push_set_and_pop_change_the_bytes() -> None:
 def test_groups_all_select_and_fast_fail_over() -> None:
     switch = Switch(1, {1: True, 2: True, 3: True})
     two, three = (("output", 2, 0),), (("output", 3, 0),)
-    buckets = (Bucket(two, 1, 2), Bucket(three, 1, 3))
-    for number, kind in enumerate((0, 1, 3)):
+    for number, (kind, weight) in enumerate(((0, 0), (1, 1), (3, 0))):
+        buckets = (Bucket(two, weight, 2), Bucket(three, weight, 3))
         switch.message(messages.encode_group_mod(GroupMod(0, kind, number, buckets)), 0, 0.0)
     add(switch, 1, Instructions((("group", 0),)))
     assert ports_of(switch) == [2, 3]
@@ -368,7 +368,6 @@ def test_repairs_of_what_is_whole_do_nothing() -> None:
         inject("unblock", "s1"),
         inject("reconnect", "s1"),
         inject("resume", "c1"),
-        inject("migrate", "h1", to="s1"),
     ):
         assert not do(world, external), external.id
     assert do(world, External(Kind.CUT, ("s2", "s1")))

@@ -161,13 +161,15 @@ def test_multipart_replies_are_read_by_os_ken(part: int) -> None:
     switch = Switch(5, {1: True, 2: False})
     mod = FlowMod(messages.ADD, 0, 9, make_match(in_port=1), Instructions((("output", 2, 0),)))
     switch.message(messages.encode_flow_mod(mod), 0, 0.0)
-    body = {1: b"\xff" + bytes(39), 2: b"\xff" + bytes(39), 4: b"\xff\xff\xff\xff\0\0\0\0"}
+    # Any table, port, group and cookie, and an empty match.
+    all_flows = b"\xff\0\0\0" + b"\xff" * 8 + bytes(20) + b"\0\1\0\4" + bytes(4)
+    body = {1: all_flows, 2: all_flows, 4: b"\xff\xff\xff\xff\0\0\0\0"}
     request = pack(Type.MULTIPART_REQUEST, struct.pack("!HH4x", part, 0) + body.get(part, b""), 4)
     (effect,) = switch.message(request, 0, 1.0)
     assert isinstance(effect, ToChannel)
     reply = theirs(effect.data)
     assert (reply.type, reply.xid) == (part, 4)
-    found = {0: 1, 1: 1, 2: 1, 3: 12, 4: 2, 7: 0, 13: 2}[part]
+    found = {0: 1, 1: 1, 2: 1, 3: 12, 4: 3, 7: 0, 13: 3}[part]  # The ports include LOCAL.
     assert (1 if part in (0, 2) else len(reply.body)) == found
 
 

@@ -65,8 +65,8 @@ def out(port):
 
 def test_the_features_list_the_ports():
     (reply,) = Connection().send(make.OFPFeaturesRequest(PATH))
-    assert (reply.datapath_id, reply.xid, [*reply.ports]) == (5, 9, [1, 2, 3])
-    assert reply.ports[2].name == b"s5-2"
+    assert (reply.datapath_id, reply.xid, [*reply.ports]) == (5, 9, [1, 2, 3, of.OFPP_LOCAL])
+    assert reply.ports[2].name == b"s5-eth2"
 
 
 def test_a_miss_goes_to_the_controller_even_after_all_entries_were_deleted():
@@ -97,7 +97,11 @@ def test_a_match_selects_its_packets_and_is_reported_as_it_was_sent(match, udp, 
     it.add(out(2), match=match)
     asked = it.receive(), it.receive(arp_frame(ARP_REQUEST, A, (0, B[1])))
     assert (not asked[0], not asked[1]) == (udp, arp)
-    assert it.flows()[0].match.to_jsondict() == make.OFPMatch(**match).to_jsondict()
+    sent = make.OFPMatch(**match)
+    for shift in of.OFPFW_NW_SRC_SHIFT, of.OFPFW_NW_DST_SHIFT:
+        if sent.wildcards >> shift & 32:  # Open vSwitch says that it ignores 32 bits, not 63.
+            sent.wildcards &= ~(31 << shift)
+    assert it.flows()[0].match.to_jsondict() == sent.to_jsondict()
 
 
 def test_an_exact_entry_outranks_every_wildcard():
@@ -155,11 +159,11 @@ def test_statistics_and_removals_count_packets():
     assert [flow.packet_count for flow in it.flows()] == [1, 0]
     assert [flow.idle_timeout for flow in it.flows(port=2) + it.flows(in_port=2)] == [3, 0]
     total = it.send(make.OFPAggregateStatsRequest(PATH, 0, make.OFPMatch(), 0xFF, of.OFPP_NONE))
-    assert tuple(total[0].body[0]) == (1, 0, 2)
+    assert tuple(total[0].body[0]) == (1, len(DATAGRAM), 2)
     (table,) = it.send(make.OFPTableStatsRequest(PATH, 0))[0].body
     assert (table.max_entries, table.active_count) == (100, 2)
     ports = it.send(make.OFPPortStatsRequest(PATH, 0, of.OFPP_NONE))[0].body
-    assert [port.port_no for port in ports] == [1, 2, 3]
+    assert [port.port_no for port in ports] == [1, 2, 3, of.OFPP_LOCAL]
     assert it.send(make.OFPDescStatsRequest(PATH, 0))[0].body.dp_desc == b"s5"
     assert isinstance(it.send(make.OFPBarrierRequest(PATH))[0], make.OFPBarrierReply)
     (gone,) = it.take(it.switch.expire(3))
@@ -182,7 +186,7 @@ def raw(kind, body=b"", version=1):
         (raw(of.OFPT_PACKET_OUT, bytes(8)), (of.OFPET_BAD_REQUEST, of.OFPBRC_BUFFER_UNKNOWN)),
         (raw(of.OFPT_FLOW_MOD, bytes(72)), (of.OFPET_BAD_ACTION, of.OFPBAC_BAD_LEN)),
         (
-            raw(of.OFPT_FLOW_MOD, bytes(67) + b"\x08\0\0\0\0"),
+            raw(of.OFPT_FLOW_MOD, bytes(67) + b"\x08\xff\xff\0\0"),
             (of.OFPET_BAD_ACTION, of.OFPBAC_BAD_OUT_PORT),
         ),
         (
