@@ -33,7 +33,7 @@ from demi.dpor.tally import SearchEnd
 from demi.engine.clusters.point_exploration import PointExploration, PointFinding
 from demi.engine.clusters.points import Pool, start_workers
 from demi.engine.events import MinimizedViolation
-from demi.engine.explore import STARTS_OVER, Procedure, is_of_earlier_machine
+from demi.engine.explore import Procedure
 from demi.engine.loading.loader import LoadedTarget
 from demi.engine.loading.project import load_entry_point
 from demi.engine.loading.settings import Settings
@@ -69,8 +69,6 @@ def explore_points(
     name = loaded.target.name
     began = time.monotonic()
     exploration = PointExploration(subject, chosen, settings.seed, procedure)
-    if is_of_earlier_machine(procedure.checkpoint, subject):
-        session.writer.note(notice("resume", STARTS_OVER))
     if len(exploration.clients.servers) > 1 and not exploration.clients.workers:
         session.writer.note(notice("hint", _ONE_SERVER_FIRST))
     rest = resume or Path(settings.out) / f"{name}.rest.json"

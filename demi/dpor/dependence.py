@@ -155,7 +155,6 @@ class Relation:
         clocked: Whether all nodes share one clock.
         between_timers: Whether steps of different nodes may commute although they do.
         dynamic: Whether a step's footprint depends on the state that it runs in.
-        has_seen_lock: Whether any step has begun or ended with a file lock held.
     """
 
     def __init__(
@@ -167,14 +166,11 @@ class Relation:
         budgets: frozenset[int] = frozenset(),
         watched: bool = False,
         tails: bool = False,
-        between_timers: bool = True,
-        node_parts: bool = True,
         final_inputs: bool = False,
     ) -> None:
         """Assign a bit to each resource on which steps can conflict, such as nodes, links and channels.
-        `hook` is the target's `commutes` function, `node_parts` allows the use of `SupportsNodeParts`, and
-        `final_inputs` says whether some inputs wait for all other events. The class docstring describes the
-        other arguments.
+        `hook` is the target's `commutes` function, and `final_inputs` says whether some inputs wait for all
+        other events. The class docstring describes the other arguments.
         """
         can = world.capabilities
         self._world = world
@@ -186,12 +182,10 @@ class Relation:
         kinds = {external.kind for external in externals}
         self.precise = actors(world) is not None
         self.clocked = can.timers != "free"
-        self.between_timers = (
-            between_timers and can.timers == "ordered" and supports(world, SupportsContainment)
-        )
+        self.between_timers = can.timers == "ordered" and supports(world, SupportsContainment)
         self._locks = world if self.between_timers and supports(world, SupportsFileLocks) else None
-        self._has_lock = self.has_seen_lock = False
-        self._divided = world if node_parts and supports(world, SupportsNodeParts) else None
+        self._has_lock = False
+        self._divided = world if supports(world, SupportsNodeParts) else None
         self._faults = not self.precise or any(is_delay(external) for external in externals)
         self._links = self.precise and bool(kinds & {Kind.CUT, Kind.HEAL})
         self._disturbed = self.precise and bool(kinds & {Kind.DROP, Kind.DUPLICATE})
@@ -252,7 +246,6 @@ class Relation:
         had_lock = locks.holds_file_lock(node)
         step = self._world.take(event)
         self._has_lock = had_lock or locks.holds_file_lock(node)
-        self.has_seen_lock |= self._has_lock
         return step
 
     def content(self, event: Event) -> int:

@@ -55,13 +55,12 @@ from demi.dpor.resume import (
     load_shares,
     load_states,
     load_tasks,
-    rules_of_saved,
     save,
     save_shares,
     save_states,
     save_tasks,
 )
-from demi.dpor.state_stack import RULES, Setup, Space, start_over_error
+from demi.dpor.state_stack import Setup, Space
 from demi.dpor.tally import OVER, ExecutionTally, Leaf, Report, SearchEnd, Stop
 from demi.interpose.actors.world import actors, plain_actors
 from demi.scheduler.execute import Subject
@@ -242,7 +241,6 @@ def explore(
         use_commutes,
         share,
         final_inputs,
-        rules_of_saved(resume),
     )
 
     began = time.monotonic()
@@ -260,7 +258,7 @@ def explore(
     is_resumed = resume is not None and resume.get("algorithm") == STATEFUL
     if is_resumed or algorithm == STATEFUL:
         if state_key is None:
-            _require_visible_state(subject.world, is_resumed)
+            _require_visible_state(subject.world)
         return visit("resumed" if is_resumed else "as asked", max_executions)
 
     def search(
@@ -315,11 +313,9 @@ def _with_second_pass(first: Result, second: Result) -> Result:
     return replace(first, sound=True, notes=notes, seconds=first.seconds + second.seconds)
 
 
-def _require_visible_state(world: World, is_resumed: bool) -> None:
+def _require_visible_state(world: World) -> None:
     """Raise UsageError if a stateful search would take different states of a world for the same."""
     hidden = world.hidden_state if supports(world, SupportsHiddenState) else ""
-    if hidden and is_resumed:
-        raise start_over_error(hidden)
     if hidden:
         raise UsageError(
             f"a stateful search cannot tell the states of this target apart, since it does not see {hidden}",
@@ -448,7 +444,6 @@ def explore_processes(
         use_hook=use_commutes,
         interruptions=share,
         final_inputs=final_inputs,
-        rules=rules_of_saved(resume),
     )
 
     tally = ExecutionTally()
@@ -544,7 +539,6 @@ def _search_states(
                 load_states(resume, search)
             found = search.run(keep=keep, max_states=max_states, seconds=seconds, progress=progress)
         except ClockRead:  # The search starts over, with the clocks as part of the state.
-            setup = replace(setup, rules=RULES)
             resume = None
     if not keep or len(found.violations) < keep:
         loops = tuple(search.livelocks().values())

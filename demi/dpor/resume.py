@@ -21,13 +21,15 @@ from demi.dpor.depth_first import Node, Walk
 from demi.dpor.optimal import OptimalWalk, Planned
 from demi.dpor.optimal import Saved as OptimalNode
 from demi.dpor.parallel import Part, RemainingTasks, SubtreeTask
-from demi.dpor.result import EVERY_MOMENT, Result, Saved, has_history
-from demi.dpor.state_stack import FIRST_RULES, RULES, Space, start_over_error
+from demi.dpor.result import Result, Saved
+from demi.dpor.state_stack import Space
 from demi.dpor.tally import SearchEnd
 from demi.interpose.payload import to_json
 from demi.scheduler.record import Taken
 
 VERSION = 2
+RULES = 3
+"""The version of what an exploration may skip. A saved one starts over once this has increased."""
 Searches = Walk | OptimalWalk | DelayWalk
 
 
@@ -44,7 +46,7 @@ def header(space: Space, algorithm: str) -> dict[str, object]:
         "config": to_json(setup.subject.config),
         "network": can.network,
         "timers": can.timers,
-        **({"machine": can.machine} if can.machine > 1 else {}),
+        "machine": can.machine,
         "program": [[external.id, to_json(external.args)] for external in space.externals],
         "prefix": [item.id if isinstance(item, External) else list(item) for item in setup.prefix],
         "seed": setup.seed,
@@ -52,21 +54,9 @@ def header(space: Space, algorithm: str) -> dict[str, object]:
         "bounds": str(setup.bounds),
         "global": setup.watched,
         "commutes": setup.use_hook,
-        **({"rules": setup.rules} if setup.rules > FIRST_RULES else {}),
+        "rules": RULES,
         **({"final_inputs": setup.final_inputs} if setup.final_inputs else {}),
     }
-
-
-def rules_of_saved(saved: Saved | None) -> int:
-    """Return the rules of exploration under which a search goes on. Raises UsageError for newer ones."""
-    rules = RULES if saved is None else saved.get("rules", FIRST_RULES)
-    if rules not in range(FIRST_RULES, RULES + 1):
-        raise UsageError(
-            f"cannot resume: the saved search follows the rules {rules!r}, but this demi knows only"
-            f" those up to {RULES}",
-            remedy="use the version of demi that saved it, or start over",
-        )
-    return int(rules)
 
 
 def can_resume(walk: object) -> bool:
@@ -172,18 +162,7 @@ def _encode_violations(
 def check(saved: Saved, space: Space, algorithm: str) -> None:
     """Raise UsageError, naming the first difference, if a saved search does not match this one."""
     now = header(space, algorithm)
-    if saved.get("version") != VERSION or saved.get("machine") != now.get("machine"):
-        raise UsageError(
-            f"cannot resume: the saved search has format version {_version(saved)}, but this "
-            f"demi uses version {_version(now)}",
-            remedy="start over: delete the file, or name another one",
-        )
-    if space.setup.rules < RULES and saved.get("clocks") and saved.get("timers") != "free":
-        raise start_over_error("the clock that nodes read")
-    if space.setup.rules < RULES and has_history(space.setup.subject) and not saved.get("global"):
-        if algorithm not in EVERY_MOMENT and not space.relation.is_total:
-            raise start_over_error("the order of client operations")
-        now["global"] = False  # It has skipped no order anyway.
+    saved = {"machine": 1, **saved}  # This migrates the files up to 0.10.0, which left out a 1.
     since = to_json(dict(space.setup.subject.target.since))
     config = saved.get("config")
     if isinstance(config, dict):  # Settings that are newer than the search have their old meaning.
@@ -195,12 +174,6 @@ def check(saved: Saved, space: Space, algorithm: str) -> None:
                 f"cannot resume: {name} was {saved.get(name)!r} and is {value!r}",
                 remedy="resume with the target, settings and bounds of the interrupted run, or start over",
             )
-
-
-def _version(saved: Saved) -> str:
-    """Format a saved search's version, as `2`, or as `2.3` with the version of the simulated machine."""
-    machine = f".{saved['machine']}" if "machine" in saved else ""
-    return f"{saved.get('version')}{machine}"
 
 
 def load(saved: Saved, walk: Searches) -> None:
@@ -366,8 +339,8 @@ def _encode_optimal_node(node: OptimalNode) -> list[object]:
 
 def _read_optimal_node(node: Any) -> OptimalNode:
     """Decode a node of an optimal-DPOR search."""
-    event, asleep, tree, *more = node  # Older saved searches lack the set of violating events.
-    broke = frozenset([_read_event(event) for event in more[0]] if more else ())
+    event, asleep, tree, violating = node
+    broke = frozenset([_read_event(event) for event in violating])
     return _read_event(event), _read_asleep(asleep), _read_tree(tree), broke
 
 

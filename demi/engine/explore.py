@@ -20,7 +20,7 @@ from demi.core.errors import DivergenceError, UsageError, nearest
 from demi.core.events import External, Program, number
 from demi.core.exercise import Exercise
 from demi.core.formatting import plural
-from demi.core.target import WORKLOAD_VERSION, Profile, Target, variable_settings
+from demi.core.target import Profile, variable_settings
 from demi.engine.loading.loader import LoadedTarget
 from demi.engine.loading.project import load_entry_point, make_subject
 
@@ -405,66 +405,6 @@ def record_exercise(job: ExplorationJob, bounds: Bounds, result: Result) -> Exer
     from demi.fuzzer.clusters.control import complete_evidence  # Only clusters need it.
 
     return complete_evidence(subject, subject.target.profile(subject.config), job.seed, record)
-
-
-def load_checkpoint(path: Path | None) -> dict[str, object] | None:
-    """Read the state that an earlier exploration has saved, or return None if there is no such file.
-    Raise UsageError if the file holds something else.
-    """
-    import msgspec
-
-    if path is None or not path.exists():
-        return None
-    remedy = "name another file, or delete this one to start over"
-    try:
-        saved = msgspec.json.decode(path.read_bytes())
-    except (OSError, msgspec.DecodeError) as error:
-        what = f"this is not a saved exploration: {error}"
-        raise UsageError(what, where=str(path), remedy=remedy) from None
-    if not isinstance(saved, dict) or saved.get("demi") != "explore":
-        raise UsageError("this is not a saved exploration", where=str(path), remedy=remedy)
-    return saved
-
-
-_FIRST_VERSIONS = {WORKLOAD_VERSION: 4, "model": 3}
-"""The first explorations of fault points do not state these versions of the workloads and of Maelstrom."""
-
-
-def list_versions(target: Target, config: Mapping[str, Any]) -> dict[str, int]:
-    """Return the settings that select a version of demi's clients and models."""
-    names = (name for name in _FIRST_VERSIONS if name in target.since)
-    return {name: config[name] for name in names if type(config.get(name)) is int}
-
-
-def config_of_saved(
-    target: Target, config: Mapping[str, Any], saved: Mapping[str, object] | None
-) -> dict[str, Any]:
-    """Return a configuration in which the settings that a saved exploration lacks have their old meaning."""
-    recorded = saved.get("config") if saved else None
-    stated = saved.get("versions", _FIRST_VERSIONS) if saved and "points" in saved else recorded
-    if isinstance(stated, dict):
-        versions = list_versions(target, stated).items()
-        config = {
-            **config,
-            **{name: one for name, one in versions if config[name] == target.defaults[name]},
-        }
-    if not isinstance(recorded, dict):
-        return dict(config)
-    return {
-        **config,
-        **{name: value for name, value in target.since.items() if name not in recorded},
-    }
-
-
-STARTS_OVER = (
-    "the simulated machine has changed since this search was saved, so its runs are made again"
-)
-
-
-def is_of_earlier_machine(saved: Mapping[str, object] | None, subject: Subject) -> bool:
-    """Return whether the runs of a saved exploration were made under other rules, and so prove nothing."""
-    machine = None if saved is None else saved.get("machine", 1)
-    return isinstance(machine, int) and machine < subject.world.capabilities.machine
 
 
 def save_checkpoint(

@@ -11,7 +11,7 @@ import os
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
-from functools import cached_property
+from functools import cached_property, partial
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -19,6 +19,7 @@ from demi.core.errors import DemiError, UsageError
 from demi.engine.events import FindingMatch, Listener, Notice
 from demi.engine.ledger import Ledger, current_commit, store_finding, timestamp
 from demi.engine.loading.references import rebase_target_path
+from demi.engine.saved_searches import MACHINE, has_older_rules, list_rules, list_versions
 
 if TYPE_CHECKING:
     from demi.core.clusters.guarantees import GuaranteeRow
@@ -101,7 +102,7 @@ class HuntStore:
         fields = {
             key: getattr(plan, key) for key in (*_RUN_SELECTORS, "wanted", "events_min", "each")
         }
-        if plan.strict:  # left out otherwise, so that the checkpoints of earlier releases match
+        if plan.strict:  # The stored plan has this key only if it is true.
             fields["strict"] = True
         name = self._prepared.loaded.target.name
         return Purpose(self._command, name, self._prepared.config, fields)
@@ -264,35 +265,29 @@ class HuntStore:
         from demi.scheduler.sources import versions_of
         from demi.store.database import update
 
-        data = {**to_data(state), "versions": versions_of(self._prepared.loaded.target)}
+        data = {
+            **to_data(state),
+            "versions": versions_of(self._prepared.loaded.target),
+            MACHINE: self._prepared.subject.world.capabilities.machine,
+        }
         text = msgspec.json.encode(data).decode()
         self._use(lambda store: update(store, self._ensure_hunt(store), state.runs, "", text))
 
-    def load_checkpoint(self, seed: int | None) -> tuple[int, HuntResult]:
+    def load_checkpoint(self, seed: int | None) -> tuple[int, HuntResult | None]:
         """Return the seed and the progress of the last unfinished search with these options.
 
-        Raise UsageError if there is none, or if the code has changed since.
+        The progress is None if it was made under older rules. Raise UsageError if there is no such search,
+        if it has newer rules, or if the code has changed since.
         """
         import msgspec
 
         from demi.fuzzer.checkpoint import from_data
         from demi.scheduler.sources import code_of, differences, versions_of
-        from demi.store.database import find_unfinished
+        from demi.store.database import list_unfinished
 
-        # The checkpoint of an earlier release lacks the settings that were added since.
-        target = self._prepared.loaded.target
-        given = self._purpose.config
-        newer = {name for name in target.since if given.get(name) == target.defaults.get(name)}
-        config = {name: value for name, value in given.items() if name not in newer}
-        earlier = replace(self._purpose, config=config)
-
-        def read(store: Store) -> Unfinished | None:
-            """Query the store for an unfinished search, under its current or its earlier description."""
-            return find_unfinished(store, self._purpose, seed) or find_unfinished(
-                store, earlier, seed
-            )
-
-        found = self._use(read) if self._exists else None
+        read = partial(list_unfinished, purpose=self._purpose, seed=seed)
+        unfinished = self._use(read) if self._exists else None
+        found = next(filter(self._has_same_settings, unfinished or ()), None)
         if found is None:
             raise UsageError(
                 "no search with this target and these options was interrupted or killed",
@@ -301,6 +296,11 @@ class HuntStore:
             )
         loaded = self._prepared.loaded
         data = msgspec.json.decode(found.rest)
+        # A search that states no machine, as up to release 0.10.0, may have run on any.
+        stated = list_versions(loaded.target, json.loads(found.config))
+        stated[MACHINE] = data.get(MACHINE, 1)
+        if has_older_rules(stated, list_rules(self._prepared.subject)):
+            return found.seed, None
         if found.code != code_of(loaded.target, loaded.file):
             changed = differences(data.get("versions", {}), versions_of(loaded.target))
             reason = "the target's code, Python or a library has changed since that search"
@@ -316,6 +316,14 @@ class HuntStore:
         self._hunt_id = found.campaign
         self._is_resumed = True
         return found.seed, from_data(data)
+
+    def _has_same_settings(self, search: Unfinished) -> bool:
+        """Return whether a stored search has these settings, apart from the versions of the rules."""
+        target = self._prepared.loaded.target
+        given = self._purpose.config
+        added = {name: value for name, value in target.defaults.items() if name in target.since}
+        config = {**added, **json.loads(search.config), **list_versions(target, given)}
+        return replace(self._purpose, config=config).key == self._purpose.key
 
     def save_guarantees(self, rows: Sequence[GuaranteeRow]) -> None:
         from demi.store.guarantees import save_table

@@ -107,7 +107,7 @@ class Ledger:
         self.entries.append(KnownFinding(finding, test))
 
     def baseline_advice(self) -> list[str]:
-        """Return a warning if an entry of the baseline's first version has covered a finding."""
+        """Return a warning if an entry that names only a source line has covered a race."""
         if not any(self.baseline.is_outdated_for(entry.identity) for entry in self.entries):
             return []
         return [

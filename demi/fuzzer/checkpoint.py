@@ -75,7 +75,7 @@ def from_data(data: Mapping[str, Any]) -> HuntResult:
             ),
             activity=Exercise.from_saved(data["exercise"])
             if "exercise" in data
-            else _read_former_activity(data["activity"]),
+            else _migrate_activity(data["activity"]),
         )
     except (KeyError, TypeError, ValueError, msgspec.DecodeError) as error:
         raise UsageError(
@@ -84,8 +84,8 @@ def from_data(data: Mapping[str, Any]) -> HuntResult:
         ) from None
 
 
-def _read_former_activity(activity: Mapping[str, Any]) -> Exercise:
-    """Read the statistics of a search that an earlier release has interrupted."""
+def _migrate_activity(activity: Mapping[str, Any]) -> Exercise:
+    """Convert the statistics of a search that a release up to 0.3.0 has interrupted."""
     record = Exercise(
         int(activity["runs"]),
         {(kind, name): int(count) for kind, name, count in activity["possible"]},

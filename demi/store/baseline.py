@@ -22,8 +22,7 @@ from demi.core.toml_files import TomlFile
 
 FILE_NAME = "demi-baseline.toml"
 VERSION = 3
-"""A file without a version has version 1, whose races are identified by their source line. Version 3 adds
-the key `flaky`. A file without that key is written as version 2, which earlier releases can read."""
+"""Entries need no migration: one without a behaviour, or without `flaky`, just covers more."""
 _ASSUMED_RELEASE = (0, 8)
 """A baseline does not say which release has written it. With the names of an earlier one, the entry of a
 cycle of transactions would hide every lost append."""
@@ -115,8 +114,8 @@ class Baseline:
     def extend(self, findings: Iterable[KnownFinding]) -> Baseline:
         """Write the file with further findings. Raises UsageError.
 
-        Other entries stay, since only some tests may have run. An entry of version 1 is replaced by the
-        findings that it has covered. What another command has written in the meantime is kept.
+        Other entries stay, since only some tests may have run. A race's entry without a behaviour is replaced
+        by the findings that it has covered. What another command has written in the meantime is kept.
         """
         with _locked(self.path.parent):
             current = Baseline.load(self.path.parent) if self.path.is_file() else self
@@ -137,9 +136,8 @@ class Baseline:
                 entries = [entry for entry in entries if not _replaces(finding, entry)]
                 entries.append(finding)
         entries.sort(key=KnownFinding.as_toml)
-        version = VERSION if any(entry.identity.is_flaky for entry in entries) else 2
         text = "\n".join(
-            [_HEADING.format(version=version), *(entry.as_toml() for entry in entries)]
+            [_HEADING.format(version=VERSION), *(entry.as_toml() for entry in entries)]
         )
         try:
             write(self.path, text.encode("utf-8", "replace"))

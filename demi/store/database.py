@@ -58,7 +58,7 @@ CREATE INDEX verdicts_of ON verdicts (finding);
 _NOTES_TABLE = (
     "CREATE TABLE IF NOT EXISTS notes (id INTEGER PRIMARY KEY, finding INTEGER NOT NULL"
     " REFERENCES findings ON DELETE CASCADE, text TEXT NOT NULL, at INTEGER NOT NULL)"
-)  # added without raising VERSION, since earlier releases ignore the table
+)  # This migrates a store without notes as it is opened.
 
 
 @dataclass(frozen=True, slots=True)
@@ -292,24 +292,26 @@ class Unfinished:
     runs: int
     code: str
     rest: str
+    config: str
+    """Its settings, as JSON."""
 
 
-def find_unfinished(store: Store, purpose: Purpose, seed: int | None) -> Unfinished | None:
-    """Return the latest unfinished search with this purpose and, if it is given, this seed."""
+def list_unfinished(store: Store, purpose: Purpose, seed: int | None) -> list[Unfinished]:
+    """Return the unfinished searches with this purpose, under any configuration, the latest first.
+
+    If a seed is given, they must have it.
+    """
+    command, target, _, plan = purpose.key
     rows = store.rows(
-        "SELECT id, seed, runs, code, rest FROM campaigns WHERE rest != ''"
-        " AND command = ? AND target = ? AND config = ? AND plan = ? AND (? IS NULL OR seed = ?)"
-        " ORDER BY id DESC LIMIT 1",
-        *purpose.key,
+        "SELECT id, seed, runs, code, rest, config FROM campaigns WHERE rest != ''"
+        " AND command = ? AND target = ? AND plan = ? AND (? IS NULL OR seed = ?) ORDER BY id DESC",
+        command,
+        target,
+        plan,
         seed,
         seed,
     )
-    if not rows:
-        return None
-    row = rows[0]
-    return Unfinished(
-        int(row["id"]), int(row["seed"]), int(row["runs"]), str(row["code"]), str(row["rest"])
-    )
+    return [Unfinished(*row) for row in map(tuple, rows)]
 
 
 def failing_seeds(store: Store, purpose: Purpose) -> list[tuple[int, Mapping[str, object]]]:

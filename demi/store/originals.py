@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Protocol
 
 from demi.core.atomic_write import remove
-from demi.trace.codec import digest, save
+from demi.trace.codec import digest, load, save
 from demi.trace.model import Trace
 
 MAX_ORIGINALS = 4
@@ -38,16 +38,22 @@ def folder_of(traces: Path, number: int) -> Path:
     return traces / "originals" / str(number)
 
 
-def legacy_original(finding: Finding) -> Path:
-    """Return where releases up to 0.6.0 kept the only original of a finding's present trace."""
-    return finding.trace.parent / "originals" / finding.trace.name
+def _find_unnumbered(finding: Finding) -> list[Path]:
+    """Return the one original that releases up to 0.6.0 kept, under the name of the finding's trace."""
+    path = finding.trace.parent / "originals" / finding.trace.name
+    return [path] if path.is_file() else []
+
+
+def migrate_original(finding: Finding) -> None:
+    """Copy such an original into the finding's folder, where it is still found once the trace changes."""
+    for path in _find_unnumbered(finding):
+        add_original(finding, load(path))
 
 
 def list_originals(finding: Finding) -> list[Path]:
     """Return the original runs of a finding and of those merged into it, the oldest first."""
     traces = finding.trace.parent
-    legacy = legacy_original(finding)
-    found = [legacy] if legacy.is_file() else []
+    found = _find_unnumbered(finding)
     for number in (finding.id, *finding.members):
         found += sorted(folder_of(traces, number).glob(_PATTERN))
     return found

@@ -161,6 +161,28 @@ def test_a_search_goes_on_where_it_ended(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
+def test_a_search_under_older_rules_starts_over_and_a_newer_one_is_refused(tmp_path: Path) -> None:
+    words = ("explore", LOCK, "--items", "2", "--set", "timers=ordered", "--algorithm", "source")
+    words = (*words, "--resume", "rest.json")
+    whole = summary(demi(tmp_path, *words, "--json"))
+    demi(tmp_path, *words, "--max-executions", "5")
+    rest = tmp_path / "rest.json"
+    saved = json.loads(rest.read_text())
+    for newer in {"version": 3}, {"rules": 4}, {"machine": 99}:
+        rest.write_text(json.dumps(saved | newer))
+        done = demi(tmp_path, *words)
+        assert done.returncode == 2 and "use the version of demi that saved it" in done.stderr
+        assert json.loads(rest.read_text()) == saved | newer
+    # If these counts were taken over, the answer would differ.
+    older = saved | {"rules": 2, "counts": [1000, 0, 0, 0, 0]}
+    rest.write_text(json.dumps(older))
+    done = demi(tmp_path, *words, "--json")
+    assert "older rules of demi, so it starts over" in done.stdout
+    assert (summary(done)["executions"], summary(done)["complete"]) == (whole["executions"], True)
+    assert [json.loads(path.read_text()) for path in tmp_path.glob("rest.json*")] == [older]
+
+
+@pytest.mark.slow
 def test_the_rest_of_something_else_is_refused(tmp_path: Path) -> None:
     words = ("explore", LOCK, "--items", "2", "--algorithm", "source", "--resume", "rest.json")
     demi(tmp_path, *words, "--set", "timers=ordered", "--max-executions", "5")

@@ -18,7 +18,7 @@ from demi.store.findings import event_classes, record
 from demi.trace.codec import load
 from demi.trace.model import Entry
 
-from .conftest import ENVIRONMENT, ROOT, TIMEOUT, Demi
+from .conftest import ENVIRONMENT, ROOT, TIMEOUT, Demi, Done
 
 HUNT = ("fuzz", "toy.py", "--bug", "forgetful")
 SUDDEN = '''
@@ -142,6 +142,27 @@ def test_a_killed_hunt_goes_on_to_the_same_answer(demi: Demi, at: int) -> None:
         path.read_bytes() for path in demi.traces("whole")
     ]
     assert demi(*hunt, "--resume").code == 2, "it has come to its end"
+
+
+@pytest.mark.slow
+def test_a_rest_of_older_rules_starts_over_and_one_of_newer_rules_is_refused(demi: Demi) -> None:
+    stated = (
+        "TARGET = replace(TARGET, defaults={**TARGET.defaults, 'model': 2}, since={'model': 1})"
+    )
+    demi.write("sudden.py", f"{SUDDEN}\nfrom dataclasses import replace\n{stated}\n")
+    hunt = ("fuzz", "sudden.py", "-n", 40, "-j", 1, "--seed", 1)
+    environment = {**ENVIRONMENT, "AT": "100"}
+    subprocess.run(demi.argv(*hunt), cwd=demi.folder, env=environment, check=False, timeout=TIMEOUT)
+
+    def resume_as(model: int) -> Done:
+        with open_store(demi.folder / ".demi") as store, store.change() as change:
+            change.execute("UPDATE campaigns SET config = json_set(config, '$.model', ?)", [model])
+        return demi("--json", *hunt, "--resume")
+
+    assert "version 3 of model" in resume_as(3).last("error")["what"]
+    older = resume_as(1)
+    assert "starts over" in older.out and older.last("summary")["runs"] == 40
+    assert "continuing after" in resume_as(2).out
 
 
 @pytest.mark.slow

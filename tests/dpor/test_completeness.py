@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import random
 import sys
 from functools import partial
@@ -312,29 +311,3 @@ def test_a_stateful_search_refuses_a_controller():
 def test_a_stateful_search_refuses_threads(store):
     with store(b"put") as subject, pytest.raises(UsageError, match="memory of its programs"):
         explore(subject, Program(), algorithm="stateful")
-
-
-def saved_by_earlier_rules(subject, algorithm):
-    result = explore(subject, Program(), algorithm=algorithm, max_executions=1, keep=0)
-    return json.loads(json.dumps(result.resume)) | {"rules": 2, "global": False}
-
-
-def test_a_saved_search_without_the_clock_starts_over():
-    subject = subject_of(lease((0, 2.5), (4, 7)))
-    with pytest.raises(UsageError, match="overlooked the clock"):
-        explore(subject, Program(), resume=saved_by_earlier_rules(subject, "stateful"))
-
-
-def test_a_saved_search_without_the_order_of_operations_starts_over(store):
-    with store(b"copy") as subject, pytest.raises(UsageError, match="order of client operations"):
-        explore(subject, Program(), resume=saved_by_earlier_rules(subject, "source"))
-
-
-@pytest.mark.slow
-@pytest.mark.needs("ptrace")
-def test_a_saved_search_without_file_locks_starts_over(tmp_path):
-    with (
-        subject_around(lockers(tmp_path)) as subject,
-        pytest.raises(UsageError, match="file locks"),
-    ):
-        explore(subject, Program(), resume=saved_by_earlier_rules(subject, "source"))

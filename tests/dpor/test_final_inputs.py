@@ -2,26 +2,17 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
-from pathlib import Path
-
 import pytest
 
 import demi
-from demi.core.errors import UsageError
 from demi.core.events import Program, number
-from demi.core.target import Profile, Target, as_target, configure
-from demi.dpor import explore as exploration
+from demi.core.target import Target, as_target, configure
 from demi.dpor import tally
 from demi.dpor.bounds import Bounds
 from demi.dpor.explore import explore
-from demi.dpor.state_stack import FIRST_RULES
 from demi.engine.explore import explore_target, vary_inputs
 from demi.engine.loading.loader import LoadedTarget
 from demi.scheduler.execute import Subject
-
-from . import ordered_programs as programs
-from .test_ordered_timers import FAN_OUT
 
 
 class Replica(demi.Node):
@@ -109,21 +100,3 @@ def test_the_time_limit_ends_a_run_and_the_rest_resumes(algorithm: str, monkeypa
     assert part.ended is tally.SearchEnd.SECONDS and (part.executions, part.depth) == (0, 1)
     rest = explored(replicas(), inputs, resume=part.resume)
     assert rest.complete and rest.executions == whole.executions
-
-
-@pytest.mark.slow
-def test_a_search_of_an_earlier_release_resumes_under_its_own_rules(
-    tmp_path: Path, monkeypatch
-) -> None:
-    make = programs.threads_world(tmp_path, FAN_OUT)
-    target = Target("old", "", lambda config: make(), lambda config: (), lambda config: Profile())
-    with monkeypatch.context() as patch, Subject(target, {}) as subject:
-        patch.setattr(exploration, "rules_of_saved", lambda saved: FIRST_RULES)
-        saved = explore(subject, Program(), algorithm="source", max_executions=2).resume
-    assert saved is not None and "rules" not in saved
-    newer = replace(target, defaults={"added": 1}, since={"added": 0})
-    with Subject(newer, {"added": 0}) as subject:
-        rest = explore(subject, Program(), resume=saved)
-        assert rest.complete and rest.executions == 6  # All interleavings, as that release counted.
-        with pytest.raises(UsageError):
-            explore(subject, Program(), resume={**saved, "rules": 99})

@@ -195,7 +195,7 @@ def test_another_exploration_is_refused() -> None:
     assert saved is not None
     with pytest.raises(UsageError, match="bounds was 'none' and is 'steps 3'"):
         explore(target, program, resume=saved, bounds=Bounds(steps=3))
-    with pytest.raises(UsageError, match="the saved search has format version 9"):
+    with pytest.raises(UsageError, match="version was 9 and is 2"):
         explore(target, program, resume={**saved, "version": 9})
     with pytest.raises(UsageError, match="damaged"):
         explore(target, program, resume={**saved, "stack": [[1, 2]]})
@@ -291,10 +291,10 @@ def test_an_interrupt_may_come_anywhere_between_states() -> None:
         assert pool.apply(interrupted_searches) > 5
 
 
-@pytest.mark.parametrize("changes", [{"version": 1}, {"version": 3}, {"machine": 2}], ids=str)
+@pytest.mark.parametrize("changes", [{"version": 3}, {"rules": 2}, {"machine": 2}], ids=str)
 def test_a_search_saved_by_another_demi_says_start_over(changes: dict[str, int]) -> None:
     target, program = subject(readers(4))
     saved = explore(target, program, max_executions=1).resume
     assert saved is not None
-    with pytest.raises(UsageError, match=r"this demi uses version 2 \(start over: delete the file"):
+    with pytest.raises(UsageError, match=f"cannot resume: {next(iter(changes))} was .*start over"):
         explore(target, program, resume={**saved, **changes})

@@ -105,7 +105,7 @@ def test_two_writers_of_a_baseline_lose_nothing(tmp_path: Path) -> None:
     second.extend([KnownFinding(other)])
     written = Baseline.load(tmp_path)
     assert written.covers(one) and written.covers(other)
-    assert "version = 2" in written.path.read_text()
+    assert "version = 3" in written.path.read_text()
 
 
 def test_a_flaky_test_is_new_once_it_always_fails(tmp_path: Path) -> None:

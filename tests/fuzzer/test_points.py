@@ -13,10 +13,10 @@ import pytest
 
 import demi
 from demi.cli.main import perform
-from demi.core.errors import TargetError, UsageError
+from demi.core.errors import TargetError
 from demi.dpor.tally import SearchEnd
 from demi.engine.clusters import points as engine
-from demi.engine.clusters.point_exploration import PointExploration, _read_saved
+from demi.engine.clusters.point_exploration import PointExploration
 from demi.faults import kinds
 from demi.faults.clusters.points import (
     FIRST_START,
@@ -357,13 +357,11 @@ def test_the_trials_of_an_earlier_machine_are_made_again_and_a_later_one_is_refu
     assert store.explore(resume) == 5
     results = json.loads(file.read_text())["results"]
     assert len(results) > 3 and not any(result["flaw"] for result in results)
-    file.write_text(later := json.dumps({**saved, "machine": saved["machine"] + 1}))
-    assert store.explore(resume) == 2 and file.read_text() == later
-
-
-def test_a_later_version_of_the_saved_file_is_refused():
-    with pytest.raises(UsageError, match="version 3"):
-        _read_saved({"demi": "explore", "points": "", "version": 3})
+    (original,) = Path().glob("rest.json.*.orig")
+    assert json.loads(original.read_text())["results"] == stale
+    for newer in {"machine": 99}, {"version": 3}, {"versions": {"workload_version": 99}}:
+        file.write_text(later := json.dumps(saved | newer))
+        assert store.explore(resume) == 2 and file.read_text() == later
 
 
 @runs_servers

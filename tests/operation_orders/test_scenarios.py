@@ -15,6 +15,7 @@ from demi.dpor.tally import SearchEnd, SearchProgress
 from demi.engine.clusters.outcome_exploration import OutcomeExploration, choose_method
 from demi.engine.explore import Procedure, describe_example_scenario
 from demi.engine.loading.project import Project
+from demi.engine.saved_searches import is_outdated
 from demi.operation_orders.search import Method
 from demi.render.clusters.chart.model import chart_of
 from demi.render.clusters.chart.story import tell_story
@@ -154,7 +155,12 @@ def test_ctrl_c_keeps_the_outcomes_and_the_exploration_can_be_resumed(open_targe
         first.save(tmp_path / "rest.json")
         saved = json.loads((tmp_path / "rest.json").read_text())
         second = explore(subject, "pair", checkpoint=saved)
-        for damaged in {"seed": 1}, {"program": "other"}, {"groups": 3}, {"version": 9}:
+        assert not is_outdated(saved, subject)
+        for older in {"version": 1}, {"rules": {"machine": 9}}, {"rules": {"workload_version": 6}}:
+            assert is_outdated(saved | older, subject)
+        with pytest.raises(UsageError, match="version 9 of format"):
+            is_outdated(saved | {"version": 9}, subject)
+        for damaged in {"seed": 1}, {"program": "other"}, {"groups": 3}:
             with pytest.raises(UsageError):
                 explore(subject, "pair", checkpoint=saved | damaged)
     assert (first.end, first.is_complete) == (SearchEnd.INTERRUPTED, False)

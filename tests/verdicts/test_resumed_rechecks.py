@@ -128,6 +128,10 @@ def test_only_the_sound_progress_of_the_same_program_counts(project, monkeypatch
         assert make_one_more_run() == (2, "")
         change()
         assert make_one_more_run() == (1, reason)
+    newer = Path("progress").read_bytes()
+    monkeypatch.setattr(recheck_progress, "_FORMAT", 1)
+    assert "a newer release" in recheck("progress", lambda so_far: False).discarded
+    assert Path("progress").read_bytes() == newer
 
 
 def test_ctrl_c_prints_the_state_and_the_same_command_continues(project):

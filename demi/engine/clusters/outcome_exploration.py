@@ -21,6 +21,7 @@ from demi.core.exercise import Exercise
 from demi.core.formatting import plural
 from demi.dpor.tally import SearchEnd
 from demi.engine.explore import Procedure, describe_example_scenario, has_fault_points
+from demi.engine.saved_searches import OUTCOMES_FORMAT, list_rules
 from demi.fuzzer.clusters.control import weigh_chosen_runs
 from demi.operation_orders.group import NoGroupError
 from demi.operation_orders.runner import GroupRunner, GroupSummary, StepText
@@ -35,8 +36,6 @@ from demi.trace.model import Trace
 if TYPE_CHECKING:
     from demi.dpor.bounds import Bounds
 
-VERSION = 2
-"""That of the saved file. Version 1 has not checked the final state of each run, so those are made again."""
 STRATEGY = "explore scenario"
 TICK_SECONDS = 0.2
 ASSUMPTIONS = (
@@ -114,14 +113,13 @@ class _Saved(msgspec.Struct):
     seed: int
     program: str
     groups: dict[str, _SavedGroup]
+    rules: dict[str, int] = {}
 
 
 def _read_saved(saved: Mapping[str, object]) -> _Saved:
     remedy = "name another file, or delete this one to start over"
     if "scenario" not in saved:
         what = "the saved exploration is not that of a scenario"
-    elif saved.get("version") not in (1, VERSION):
-        what = f"the saved exploration has version {saved.get('version')}, and not {VERSION}"
     else:
         try:
             converted = msgspec.convert(saved, _Saved)
@@ -441,8 +439,6 @@ class OutcomeExploration:
         return hashlib.blake2b(repr(facts).encode(), digest_size=8).hexdigest()
 
     def _resume(self, saved: _Saved) -> None:
-        if saved.version != VERSION:  # Its runs were judged by other rules, and are made again.
-            return
         if saved.seed != self._seed or saved.program != self._digest_program():
             raise _make_changed_error()
         self._saved = saved.groups
@@ -459,7 +455,8 @@ class OutcomeExploration:
         }
         program = self._digest_program()
         groups = self._saved | groups
-        saved = _Saved("explore", VERSION, self.pattern, self._seed, program, groups)
+        rules = list_rules(self._subject)
+        saved = _Saved("explore", OUTCOMES_FORMAT, self.pattern, self._seed, program, groups, rules)
         return msgspec.json.encode(saved)
 
 

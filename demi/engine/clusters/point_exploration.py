@@ -20,37 +20,31 @@ from demi.core.phase import STARTING, current_phase
 from demi.core.target import Config, variable_settings
 from demi.dpor.tally import SearchEnd
 from demi.engine.clusters.points import PointSearch, Pool, SavedSearch, record_cause
-from demi.engine.explore import Procedure, list_versions
+from demi.engine.explore import Procedure
+from demi.engine.saved_searches import POINTS_FORMAT, list_versions
 from demi.fuzzer.clusters.control import weigh_chosen_runs
 from demi.fuzzer.clusters.points.causes import Cause, is_same_error
 from demi.fuzzer.clusters.points.point_trial import Group
 from demi.fuzzer.clusters.points.request_selection import list_undeclared
 from demi.fuzzer.clusters.points.survey import Survey
-from demi.machine.version import MACHINE_VERSION, refuse_newer_machine
 from demi.scheduler.execute import Subject, with_config
 from demi.trace.model import Trace
 
-VERSION = 2
-"""That of the saved file. Version 1 does not state it, and has one search, which varies nothing."""
 ITEMS_SHOWN = 3
 
 
 class _Saved(SavedSearch, kw_only=True):
-    """The first search of an exploration, and the `further` ones. Defaults are for files that lack a key."""
+    """The first search of an exploration, and the `further` ones."""
 
     demi: str
     seed: int
-    version: int = 1
+    version: int = POINTS_FORMAT
     versions: dict[str, int] = msgspec.field(default_factory=dict)
-    machine: int = 7
-    is_varied: bool = False
+    machine: int = 0
     further: list[SavedSearch] = msgspec.field(default_factory=list)
 
 
 def _read_saved(saved: Mapping[str, object]) -> _Saved:
-    if isinstance(version := saved.get("version"), int) and version > VERSION:
-        what = f"the saved exploration has version {version}, and this demi reads up to {VERSION}"
-        raise UsageError(what, where="--resume", remedy="upgrade demi, or name another file")
     try:
         return msgspec.convert(saved, _Saved)
     except msgspec.ValidationError as error:
@@ -99,29 +93,22 @@ class PointExploration:
         self._subject = subject
         self._procedure = procedure
         self.clients = clients
-        saved = _Saved(demi="explore", seed=seed, is_varied=True)
-        saved = _read_saved(procedure.checkpoint) if procedure.checkpoint else saved
-        refuse_newer_machine(saved.machine)
-        self._resumed = 0
-        if saved.machine < MACHINE_VERSION:
-            # Its trials were listed and judged by other rules. Repeating them uses up no executions.
-            self._resumed = sum(len(search.results) for search in (saved, *saved.further))
-            saved = msgspec.structs.replace(saved, points="", results=[], further=[])
-        self._saved = saved
+        saved = _Saved(demi="explore", seed=seed)
+        self._saved = saved = _read_saved(procedure.checkpoint) if procedure.checkpoint else saved
         self._variable = variable_settings(subject.target, subject.config, chosen)
-        vary = self._variable if saved.is_varied else {}
         earlier = dict(enumerate([saved, *saved.further]))
         self.variants = [
             Variant(
-                {name: values[index % len(values)] for name, values in vary.items()},
+                {name: values[index % len(values)] for name, values in self._variable.items()},
                 PointSearch(saved.seed, earlier.get(index)),
             )
-            for index in range(max(map(len, vary.values()), default=1))
+            for index in range(max(map(len, self._variable.values()), default=1))
         ]
         self.searches = [variant.search for variant in self.variants]
         self.current = self.variants[0]
         self.end = SearchEnd.INTERRUPTED
         self.findings: list[PointFinding] = []
+        self._resumed = 0
         self._phase = ""
         self._evidence: Exercise | None = None
 
@@ -193,7 +180,6 @@ class PointExploration:
             points=first.points,
             results=first.results,
             further=further,
-            version=VERSION,
             versions=list_versions(subject.target, subject.config),
             machine=subject.world.capabilities.machine,
         )
@@ -269,9 +255,7 @@ class PointExploration:
     def list_blind_spots(self) -> list[str]:
         spots = [spot for survey in self.surveys for spot in self._list_unsurveyed(survey)]
         spots += (f"the setting {one}" for one in self.variants[1:] if one.search.survey is None)
-        if self._variable and not self._saved.is_varied:
-            spots.append("the values of vary, which the saved exploration has begun without")
-        elif len(self._variable) > 1:
+        if len(self._variable) > 1:
             spots.append("other combinations of the values of vary")
         left = Counter(
             one.group for search in self.searches for one in search.trials[len(search.results) :]

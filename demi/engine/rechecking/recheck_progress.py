@@ -27,6 +27,7 @@ Result = TypeVar("Result")
 
 _FORMAT = 2
 _DAMAGED = "their file is damaged"
+_NEWER_FORMAT = "a newer release of demi has written their file"
 _OTHER_RELEASE = "another release of demi has made them"
 _OTHER_PROGRAM = "the target or its programs have changed"
 _OTHER_TRACE = "the finding has another trace now"
@@ -38,6 +39,12 @@ class _Saved(msgspec.Struct):
     conditions: list[str]
     results: msgspec.Raw
     checksum: int = 0
+
+
+def _read_format(saved: _Saved) -> int:
+    """Return the number after the release in the first condition. Releases up to 0.9.0 wrote none."""
+    number = "".join(saved.conditions[:1]).partition(" ")[2]
+    return int(number) if number.isdecimal() else 1
 
 
 class SavedProgress:
@@ -66,13 +73,19 @@ class SavedProgress:
             _OTHER_PROGRAM: f"{installation} {settings}",
         }
         self._path = Path(request.progress)
-        if why := self._load(self._path):
+        why = self._load(self._path)
+        if why == _NEWER_FORMAT:
+            self.remark = f"this check neither continues nor saves its runs, since {why}"
+            self._path = None
+        elif why:
             self.remark = f"the saved runs of an earlier check are discarded, since {why}"
             self._write()
 
     def _load(self, path: Path) -> str:
         try:
             saved = msgspec.msgpack.decode(path.read_bytes(), type=_Saved)
+            if _read_format(saved) > _FORMAT:
+                return _NEWER_FORMAT
             for (why, today), then in zip(self._conditions.items(), saved.conditions, strict=True):
                 if today != then:
                     return why

@@ -37,6 +37,7 @@ from demi.engine.loading.budget import Budget, Limit
 from demi.engine.loading.project import load_entry_point
 from demi.engine.loading.settings import RANDOM
 from demi.engine.prepare import HuntJob, PreparedHunt, worker_count
+from demi.engine.saved_searches import STARTS_OVER
 from demi.engine.searching.findings import (
     note_ran_code,
     process_violation,
@@ -124,6 +125,8 @@ def _run_hunt(prepared: PreparedHunt, listener: Listener, may_change_seeds: bool
     if before is not None:
         text = f"continuing after {plural(before.runs, 'run')}"
         listener(Notice(text, "resumed", data={"runs": before.runs}))
+    elif mode.resume:
+        listener(Notice(STARTS_OVER, "resumed", data={"runs": 0}))
     existing_files = set(Path(settings.out).glob("*")) if mode.new_only or triage else set()
 
     def handle(event: HuntEvent) -> None:

@@ -5,8 +5,7 @@ from __future__ import annotations
 from demi.core.target import EPISODES
 from demi.store.database import Store
 from demi.store.findings import Finding, replace_trace
-from demi.store.originals import add_original, legacy_original
-from demi.trace.codec import load
+from demi.store.originals import add_original, migrate_original
 from demi.trace.model import Trace
 
 
@@ -22,8 +21,7 @@ def store_minimized(store: Store, found: Finding, source: Trace, minimized: Trac
         return False  # It would no longer say that its original must be checked.
     if replace_trace(store, found, minimized) is None:
         return False
-    if (legacy := legacy_original(found)).is_file():
-        add_original(found, load(legacy))
+    migrate_original(found)
     if is_worth_keeping(source, minimized):
         add_original(found, source)
     return True
