@@ -3,8 +3,8 @@
 Its last functions are the operations of the replica set's workload. As a program, it is
 `client.py HOSTS add VALUE` and `client.py HOSTS read`.
 
-HOSTS are the servers, with commas between them. WRITE_CONCERN in the environment says when
-a write is acknowledged.
+HOSTS are one server, or the members of a replica set with a comma between them, which `client.py HOSTS
+initiate` makes of them.  WRITE_CONCERN in the environment: when a write is acknowledged.
 """
 
 import json
@@ -88,6 +88,15 @@ class Connection:
         self.socket.close()
 
 
+def started(host: str) -> Connection:
+    """Connect to a server, retrying until it listens."""
+    while True:
+        try:
+            return Connection(host)
+        except OSError:
+            time.sleep(0.2)
+
+
 def initiated(first: Connection, hosts: list[str]) -> bool:
     """Try to initiate the replica set, and return whether it now exists."""
     listed = [{"_id": at, "host": f"{host}:27017"} for at, host in enumerate(hosts)]
@@ -145,7 +154,12 @@ def read_set(client: Connection, majority: bool) -> list[str]:
 def main(hosts: str, what: str, value: str = "") -> None:
     members = hosts.split(",")
     concern = json.loads(os.environ.get("WRITE_CONCERN", "{}"))
-    if what == "add":
+    if what == "initiate":
+        first, *_ = map(started, members)
+        while not initiated(first, members):
+            time.sleep(1)
+            first = started(members[0])
+    elif what == "add":
         insert(primary(members), value, concern)
         print("true")
     else:

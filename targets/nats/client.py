@@ -1,11 +1,12 @@
 """A client of JetStream without a library.
 
 Its functions are the operations of the cluster's workload. As a program, it is `client.py HOST add VALUE`
-and `client.py HOST read`.
+and `client.py HOST read`, and COPIES in the environment says on how many servers its stream is.
 """
 
 import base64
 import json
+import os
 import socket
 import sys
 from typing import Any
@@ -67,7 +68,7 @@ def read_set(client: Connection) -> list[str]:
 
 def main(host: str, what: str, value: str = "") -> object:
     client = Connection(host)
-    client.create_stream("s", 1)
+    client.create_stream("s", int(os.environ.get("COPIES", "1")))
     if what == "add":
         return client.ask("s", value)["seq"]
     found: list[str] = []
