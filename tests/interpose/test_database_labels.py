@@ -1,4 +1,4 @@
-"""Labels of database messages, today and in traces of machine version 2."""
+"""Labels of database messages."""
 
 from __future__ import annotations
 

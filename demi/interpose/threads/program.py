@@ -507,7 +507,7 @@ def _known_temporary_folder() -> Iterator[None]:
     settings["tempdir"] = "/tmp"
     yield
     if settings["tempdir"] == "/tmp":
-        settings["tempdir"] = None  # runs probe their own disk, as stored traces did
+        settings["tempdir"] = None  # runs probe their own disk
 
 
 def _check(program: Program) -> None:

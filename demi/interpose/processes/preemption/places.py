@@ -35,7 +35,7 @@ _WRITING_FLAGS = os.O_WRONLY | os.O_RDWR | os.O_CREAT
 _has_lines: dict[tuple[int, int, int], bool] = {}  # for each compiled program
 _DIGITS = re.compile(r"\d+")
 _NAMED_WITHOUT_PATH = "linkat", "symlink", "symlinkat"
-"""Stored traces name the places at these calls as if their first argument were a descriptor."""
+"""The places at these calls are named as if their first argument were a descriptor."""
 
 
 def is_place(thread: Thread) -> bool:
