@@ -11,14 +11,14 @@ from collections.abc import Sequence
 
 from demi.core.events import Wait
 from demi.core.exercise import FAULT, FIRST_ROUND, LATER_ROUND, Exercise
-from demi.core.target import Profile, Target, offer
+from demi.core.target import Profile, Target
 from demi.faults import kinds
+from demi.faults.declared import list_events
 from demi.faults.recognize import is_repair
 from demi.fuzzer.client_faults import Combination, FaultCombinations, in_turns
 from demi.scheduler.session import Session
-from demi.scheduler.strategies.base import Draws, Strategy
+from demi.scheduler.strategies.base import Strategy
 from demi.scheduler.strategies.client_faults import ClientFault, FaultFollower, Moment
-from demi.scheduler.strategies.long_faults import SAMPLES_PER_CHOICE
 
 WORDS = kinds.CRASH.name, kinds.CUT.name
 Place = frozenset[str]
@@ -31,15 +31,8 @@ def declared_places(
     """Return where the faults `crash` and `cut` of a target with scripts and installed servers can hit."""
     if not (profile.scripts and profile.installed_servers):
         return set()
-    below = Draws(0).below
-    return {
-        frozenset(event.nodes)
-        for choice in profile.choices
-        if choice.name in words
-        for _ in range(SAMPLES_PER_CHOICE)
-        for event in offer(choice, below, names, 0)
-        if is_repair(event)
-    }
+    events = list_events((choice for choice in profile.choices if choice.name in words), names)
+    return {frozenset(event.nodes) for event in events if is_repair(event)}
 
 
 def follow_faults(

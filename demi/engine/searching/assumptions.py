@@ -6,14 +6,14 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from demi.core.exercise import ANY_PASS
-from demi.core.target import Choice, Profile, offer
+from demi.core.target import Choice, Profile
 from demi.engine.events import Listener, Notice
 from demi.engine.prepare import HuntJob
 from demi.faults import kinds
 from demi.faults.arguments import is_assumed
+from demi.faults.declared import list_events
 from demi.faults.recognize import kind_of
 from demi.fuzzer.results import HuntResult
-from demi.scheduler.strategies.base import Draws
 
 RUNS_WITH_ASSUMPTIONS = 8
 """If none of so many runs of a workload passes, its search goes on without them. It is a guess."""
@@ -25,7 +25,7 @@ def _without_assumptions(profile: Profile, names: Sequence[str]) -> Profile | No
     """Return a profile whose faults need no assumption, or None if it would have no fault at all."""
 
     def needs_assumption(choice: Choice) -> bool:
-        events = offer(choice, Draws(0).below, names, 0)
+        events = list_events([choice], names)
         return any(is_assumed(one) or kind_of(one) in _MAY_NEED_ASSUMPTION for one in events)
 
     kept = tuple(one for one in profile.choices if not needs_assumption(one))

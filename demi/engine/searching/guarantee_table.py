@@ -17,12 +17,11 @@ from demi.core.errors import DemiError
 from demi.core.exercise import NO_CHAINS, Inconclusive
 from demi.core.formatting import plural
 from demi.core.invariant import AVAILABLE, FAILOVER, Severity
-from demi.core.target import offer
 from demi.engine.events import FindingMatch
 from demi.faults import kinds
+from demi.faults.declared import list_events
 from demi.faults.recognize import is_disturbance, kind_of
 from demi.fuzzer.clusters.run_guarantees import has_power_loss
-from demi.scheduler.strategies.base import Draws
 from demi.trace.codec import load
 
 if TYPE_CHECKING:
@@ -30,8 +29,6 @@ if TYPE_CHECKING:
     from demi.trace.model import Trace
 
 STOPPED_AT_FINDING = "the search stopped at a finding"
-SAMPLES_PER_CHOICE = 8
-"""The kinds of faults of one declaration do not depend on its servers, so few samples show them all."""
 
 
 class _Evidence(NamedTuple):
@@ -148,13 +145,7 @@ def _find_missing_declaration(finished: HuntFinished, declared: Guarantees, row:
         return f"{check} is not checked"
     if row.name in (names.FRESH_READS, names.RIGHT_RESULTS, names.REPLICAS_AGREE):
         return ""
-    below = Draws(0).below
-    events = [
-        event
-        for choice in profile.choices
-        for _ in range(SAMPLES_PER_CHOICE)
-        for event in offer(choice, below, subject.world.names, 0)
-    ]
+    events = list_events(profile.choices, subject.world.names)
     if row.name == names.POWER_LOSS and not has_power_loss(events):
         return "add power_loss to faults="
     if row.name == names.RESTART and kinds.RESTART not in map(kind_of, events):

@@ -13,10 +13,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
-from demi.core.events import External
 from demi.core.target import Choice, offer
 from demi.core.world import SupportsFunctions, World, supports
 from demi.faults.arguments import action_of, aim_stall, is_open_stall
+from demi.faults.declared import Action, list_actions, list_events
 from demi.faults.kinds import COMMAND_CHANGES, STALL, FaultKind
 from demi.faults.recognize import is_disturbance, is_repair, is_request, kind_of, kind_of_choice
 from demi.fuzzer.plan import pick_choice
@@ -37,12 +37,8 @@ FRAME_STALL_SHARE = 4
 MAX_FRAME_STALLS = 8
 """A frame of stalls takes one in so many of its node's recent functions, up to a limit. A node has many
 threads, and each stops at the first of these functions that it enters."""
-SAMPLES_PER_CHOICE = 32
 AIMING_DRAWS = 8
 """How often an input or fault is drawn to find one that concerns the episode's nodes."""
-
-Action = Sequence[External]
-"""An input, or a fault together with its repair."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,9 +78,8 @@ class EpisodeDraws:
         has_outages: bool = False,
         has_clients: bool = False,
     ) -> None:
-        """Sample the kinds of actions in `choices` to learn which are lasting faults and which nodes
-        those can hit. With `has_outages`, some faults last for minutes. With `has_clients`, the
-        cluster has work without any input.
+        """With `has_outages`, some faults last for minutes. With `has_clients`, the cluster has work
+        without any input.
         """
         self._has_outages = has_outages
         self._has_clients = has_clients
@@ -100,9 +95,8 @@ class EpisodeDraws:
         self._action_count = 0
         self._lasting_faults: list[Choice] = []
         disturbed = set[str]()
-        below = Draws(0).below
         for choice in choices:
-            actions = [offer(choice, below, world.names, 0) for _ in range(SAMPLES_PER_CHOICE)]
+            actions = list_actions(choice, world.names)
             for event in (event for action in actions for event in action):
                 if (kind := kind_of(event)) is not None and kind in COMMAND_CHANGES:
                     self.command_changes.setdefault(kind, set()).update(event.nodes)
@@ -186,13 +180,8 @@ class EpisodeDraws:
         return self._has_clients and all(is_request(one) or action_of(one) for one in action)
 
     def list_addressees(self, name: str) -> set[str]:
-        """Return the servers to which an action may be sent, which is all that its generator draws."""
-        names = self._world.names
-
-        def draw(index: int) -> str:
-            return offer(self.actions[name], lambda bound: index % bound, names, 0)[0].nodes[0]
-
-        return {*map(draw, range(len(names)))}
+        """Return the servers to which an action may be sent."""
+        return {event.nodes[0] for event in list_events([self.actions[name]], self._world.names)}
 
     def aim_action(self, name: str, server: str) -> Action:
         """Draw an administrative action, for this server if it may be sent there."""

@@ -10,12 +10,11 @@ from math import factorial, prod
 from demi.core.clusters.cues import Cue
 from demi.core.clusters.effects import UNSTATED_EFFECTS, Effects
 from demi.core.events import External, Kind, number
-from demi.core.target import Profile, offer
+from demi.core.target import Profile
 from demi.faults.clusters.load import read_listed
 from demi.faults.clusters.roles import Message, Roles
 from demi.faults.clusters.upgrades import changes_command
-from demi.scheduler.strategies.base import Draws
-from demi.scheduler.strategies.long_faults import SAMPLES_PER_CHOICE
+from demi.faults.declared import list_events
 
 FITTING_SHARE = 0.85
 """A renaming fits if it explains this share of the messages that the best one explains."""
@@ -111,13 +110,11 @@ def list_fixed(profile: Profile) -> frozenset[str]:
 
 def find_replicas(profile: Profile, names: Sequence[str]) -> tuple[tuple[str, ...], ...]:
     """Return the sets of nodes that get the same inputs, faults and clients."""
-    below = Draws(0).below
     traits: dict[str, set[str]] = {name: set() for name in names}
     for choice in profile.choices:
-        for _ in range(SAMPLES_PER_CHOICE):
-            for external in offer(choice, below, names, 0):
-                for node in external.nodes:
-                    traits[node].add(choice.name)
+        for external in list_events([choice], names):
+            for node in external.nodes:
+                traits[node].add(choice.name)
     if (clients := profile.steady_clients) is not None:
         for node in clients.servers:
             traits[node].add("has a client" if node in clients.endpoints else "has no client")

@@ -11,13 +11,13 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from demi.core.events import External
-from demi.core.target import Choice, offer
+from demi.core.target import Choice
 from demi.faults.arguments import is_assumed
 from demi.faults.clusters.upgrades import changes_command
+from demi.faults.declared import list_actions
 from demi.faults.recognize import is_disturbance, is_repair, stops_node
 from demi.scheduler.strategies.base import Draws
 
-SAMPLES_PER_CHOICE = 64
 LONG_SECONDS = 4.0, 12.0
 """A long fault outlasts the usual timeouts of heartbeats and elections."""
 
@@ -58,10 +58,10 @@ def find_long_faults(
     Each kind is listed once, or once for each direction if it has one. The seed decides what a kind
     leaves open, such as the other end of a cut, whether it is silent, or which file is damaged.
     """
-    below = Draws(seed).below
+    draws = Draws(seed)
     found: dict[str, list[LongFault]] = {name: [] for name in names}
     for choice in choices:
-        actions = (offer(choice, below, names, 0) for _ in range(SAMPLES_PER_CHOICE))
+        actions = draws.shuffled(list_actions(choice, names, seed))
         faults = [fault for action in actions if (fault := _split(choice, action))]
         for node in names:
             found[node] += _aimed_at(node, faults)

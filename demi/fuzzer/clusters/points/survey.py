@@ -17,11 +17,12 @@ from demi.core.exercise import Exercise
 from demi.core.invariant import Violation
 from demi.core.locations import WORKLOAD_CLIENT
 from demi.core.phase import set_phase
-from demi.core.target import Profile, offer
+from demi.core.target import Profile
 from demi.core.world import Step
 from demi.faults import kinds
 from demi.faults.arguments import is_assumed
 from demi.faults.clusters.points import FIRST_START
+from demi.faults.declared import list_actions
 from demi.faults.kinds import FaultKind
 from demi.faults.recognize import kind_of
 from demi.fuzzer.clusters.cluster_run import recovery_patience
@@ -50,7 +51,6 @@ from demi.scheduler.clusters.orders import FollowItems, Inject, Orders, Proceed,
 from demi.scheduler.clusters.roles import Cluster, list_fixed
 from demi.scheduler.execute import Subject, execute
 from demi.scheduler.strategies.base import Draws
-from demi.scheduler.strategies.long_faults import SAMPLES_PER_CHOICE
 
 BOOT = -1
 """The step of the calls that precede the first event."""
@@ -202,10 +202,8 @@ def make_survey(subject: Subject, seed: int, max_calls: int = 0) -> Survey | Non
 def list_declared(profile: Profile, names: Sequence[str]) -> dict[str, set[str]]:
     """Return the names of the faults that a target has for each node, without those that demi assumes."""
     declared = {name: set[str]() for name in names}
-    below = Draws(0).below
     for choice in profile.choices:
-        for _ in range(SAMPLES_PER_CHOICE):
-            events = offer(choice, below, names, 0)
+        for events in list_actions(choice, names):
             has_restart = kinds.RESTART in map(kind_of, events)
             for event in events:
                 kind = kind_of(event)
