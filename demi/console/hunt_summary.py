@@ -46,6 +46,7 @@ from demi.engine.searching.search import HuntFinished
 from demi.engine.searching.unreached import summarize_reach
 from demi.fuzzer.bounds import describe_bounds, missing_settings, races_timers
 from demi.fuzzer.plan import FuzzPlan
+from demi.fuzzer.recipe import HOLDING
 from demi.fuzzer.results import REFUSED_MAX, Advisory, HuntResult, ShareState
 from demi.fuzzer.tactics import TACTICS, Dimension
 from demi.scheduler.outcome import ExitReason
@@ -351,14 +352,15 @@ def _describe_points(share: ShareState) -> str:
 def _describe_tactics(runs: Mapping[str, int]) -> str:
     """List the tactics with their numbers of runs, if the search had disturbances to choose from."""
     names = [name for name in TACTICS if name in runs]
-    if all(TACTICS[name].dimension is Dimension.EXTRA for name in names):
+    kinds_of_run = sorted(runs.keys() - names)
+    if not kinds_of_run and all(TACTICS[name].dimension is Dimension.EXTRA for name in names):
         return ""
-    return ", ".join(f"{name} {count(runs[name])}" for name in names)
+    return ", ".join(f"{name} {count(runs[name])}" for name in (*names, *kinds_of_run))
 
 
 def _untested_races(can: Capabilities, activity: Exercise) -> str:
     """Name the races inside nodes that the runtime cannot produce, or return ""."""
-    if any(TACTICS[name].dimension is Dimension.HOLDS for name in activity.tactics):
+    if any(tactic.name in activity.tactics for tactic in HOLDING):
         return NO_RACES_IN_STATEMENTS
     if can.turns == CALLS and activity.has_interrupted:
         return NO_MEMORY_RACES

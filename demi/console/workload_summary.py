@@ -10,7 +10,7 @@ from demi.console.writer import HEAD, WIDTH, Line
 from demi.core.exercise import FAULT, NO_CLIENT_FAULTS, NO_COMPARISON, Exercise
 from demi.core.formatting import count, plural
 from demi.engine.searching.unreached import ReachSummary
-from demi.fuzzer.tactics import CHAIN
+from demi.fuzzer.clusters.run_kinds import CHAIN
 
 _VERDICT = "result", "remedy", "stopped", "nothing"
 _DETAILS = {
@@ -88,7 +88,7 @@ def _list_some(names: Sequence[str], number: int) -> str:
 
 def _has_elections(record: Exercise) -> bool:
     """Only a cluster that has had chains is known to elect. In any other, routine work may look like that."""
-    return bool(record.elections.get("seen")) and CHAIN.name in record.tactics
+    return bool(record.elections.get("seen")) and CHAIN in record.tactics
 
 
 def _describe_elections(record: Exercise) -> Iterator[Line]:

@@ -36,6 +36,7 @@ from demi.fuzzer.client_faults import FaultCount
 from demi.fuzzer.hold_plans import DELAYS, HoldPlan, HoldPlanner
 from demi.fuzzer.plan import chosen_tactics
 from demi.fuzzer.recipe import is_selected
+from demi.fuzzer.tactic_names import check_tactics
 from demi.fuzzer.tactics import TACTICS
 from demi.interpose.processes.holds.go_draws import FixedDraws
 from demi.interpose.processes.holds.goroutines import GoroutineTraps
@@ -212,6 +213,7 @@ class Result:
 def _schedules_of(plans: Iterator[HoldPlan]) -> Iterator[tuple[str, HoldSchedule]]:
     """Yield the plans whose tactics are not switched off, each as the name of that and a schedule."""
     words = chosen_tactics()
+    check_tactics(words)
     for plan in plans:
         if is_selected(words, TACTICS[plan.tactic]):
             yield plan.tactic, HoldSchedule(plan.holds, plan.seed)

@@ -38,7 +38,7 @@ from demi.scheduler.strategies.deviate import Deviate
 from demi.scheduler.strategies.novelty import RepetitionLimiter
 
 if TYPE_CHECKING:
-    from demi.fuzzer.clusters.episodes import Episodes
+    from demi.fuzzer.clusters.strategy import ClusterStrategy
 
 
 def execute_recipe(
@@ -60,10 +60,10 @@ def execute_recipe(
     """
     session = _open_session(subject, recipe, terrain.plan, inf if follows else goes_past, report)
     start = start_of(subject)
-    episodes = _make_episodes(subject, recipe, terrain.plan, session, start)
+    cluster = _make_cluster_strategy(subject, recipe, terrain.plan, session, start)
     profile = terrain.plan.profile
     try:
-        outcome = _execute(subject, recipe, terrain, observer, session, episodes)
+        outcome = _execute(subject, recipe, terrain, observer, session, cluster)
         if follows:
             on_following = _make_reporter(session, report)
             outcome = follow_recovery(subject, profile, session, outcome, on_following)
@@ -75,11 +75,11 @@ def execute_recipe(
     if has_loop_tactics(subject.world, terrain.plan):
         outcome = look_for_lost_errors(subject, session, outcome, observer)
     if not isinstance(session, ContinuingSession):
-        return _with_record(outcome, session, profile, episodes)
+        return _with_record(outcome, session, recipe, profile, cluster)
     if not follows:
         checks = session.as_outcome(outcome.violation).checks if outcome.violation else {}
-        return _with_record(replace(outcome, checks=checks), session, profile, episodes)
-    return _with_failures(outcome, session, recipe, profile, episodes)
+        return _with_record(replace(outcome, checks=checks), session, recipe, profile, cluster)
+    return _with_failures(outcome, session, recipe, profile, cluster)
 
 
 def _open_session(
@@ -88,9 +88,7 @@ def _open_session(
     clients = plan.profile.steady_clients
     if clients is None:
         return session_with_hang_limit(subject, recipe.seed)
-    # Only these runs know that the cluster has a failover.
-    failover = recipe.chain and recipe.chain.failover
-    is_assumed = recipe.is_trial or (failover and failover.has_leader)
+    is_assumed = recipe.cluster is not None and recipe.cluster.assumes_failover
     config = {**subject.config, ASSUMES_FAILOVER: "true"} if is_assumed else subject.config
     with with_config(subject, config) as checked:
         plain = session_with_hang_limit(checked, recipe.seed)
@@ -107,26 +105,17 @@ def _make_reporter(session: Session, report: Report | None) -> Callable[[Violati
     return report_unconfirmed
 
 
-def _make_episodes(
+def _make_cluster_strategy(
     subject: Subject, recipe: RunRecipe, plan: FuzzPlan, session: Session, start: Start
-) -> Episodes | None:
-    if not recipe.is_episode:
+) -> ClusterStrategy | None:
+    if recipe.cluster is None:
         return None
-    # Only clusters need these.
-    from demi.fuzzer.clusters.episodes import Episodes
-    from demi.fuzzer.clusters.failover import FailoverTrial
+    # Only clusters need it.
+    from demi.fuzzer.clusters.strategy import ClusterStrategy, follow_prefix
 
     profile = replace(plan.profile, steps=plan.steps + start.found_steps)
-    if recipe.is_trial:
-        return FailoverTrial(session, subject.target, profile, start.prefix_items)
-    return Episodes(
-        session,
-        subject.target,
-        profile,
-        start.prefix_items,
-        recipe.chain,
-        has_long_partition=recipe.has_long_partition,
-    )
+    opening = follow_prefix(subject.target, profile, start.prefix_items)
+    return ClusterStrategy(session, subject.target, profile, opening, recipe.cluster.disturb)
 
 
 def _execute(
@@ -135,7 +124,7 @@ def _execute(
     terrain: Terrain,
     observer: Observer | None,
     session: Session,
-    episodes: Episodes | None,
+    cluster: ClusterStrategy | None,
 ) -> Outcome:
     """Execute a run up to its verdict."""
     plan = terrain.plan
@@ -143,8 +132,8 @@ def _execute(
     program = recipe.program
     start = start_of(subject)
     whole_profile = plan.profile
-    if episodes is not None:
-        strategy: Strategy = episodes
+    if cluster is not None:
+        strategy: Strategy = cluster
     elif recipe.disturbance.tactic in (CONNECTION, RECOVERY):
         strategy = Deviate(0, INPUT_SPREAD_STEPS)
     else:
@@ -164,12 +153,12 @@ def _execute(
 
     def is_unfinished() -> bool:
         # Only episodes repair all faults in the end.
-        return episodes is not None and (episodes.has_script_left or has_open_obligation(session))
+        return cluster is not None and (cluster.may_overrun or has_open_obligation(session))
 
     overtime = overtime_for(subject.world, plan, program, is_unfinished)
     watching = combine_observers(observer, overtime)
     limit = StepLimit(
-        episodes if whole_profile.steady_clients else None, overtime.grant if overtime else int
+        cluster if whole_profile.steady_clients else None, overtime.grant if overtime else int
     )
     if isinstance(session, ContinuingSession):
         session.on_wrong_read = partial(_read_again, session, limit)
@@ -208,31 +197,39 @@ def _with_failures(
     session: ContinuingSession,
     recipe: RunRecipe,
     profile: Profile,
-    episodes: Episodes | None,
+    cluster: ClusterStrategy | None,
 ) -> Outcome:
     """Return the outcome of a workload's run with all its violations, and with its guarantees."""
     is_complete = outcome.violation is None
     failures = session.list_failures(outcome.violation)
     if failures:
         outcome = replace(failures[0], steps=session.steps, others=tuple(failures[1:]))
-    outcome = _with_record(outcome, session, profile, episodes)
+    outcome = _with_record(outcome, session, recipe, profile, cluster)
     record = outcome.record
     assert record is not None
     violations = [failure.violation for failure in failures if failure.violation]
     note_guarantees(record, session, session.injected, violations, is_complete=is_complete)
     if failures and session.fails_without_fault:
         record.reached.add(FAULTLESS_FAILURE)
-    if recipe.why_no_chains:
-        record.left_out[NO_CHAINS] = recipe.why_no_chains
+    if recipe.cluster is not None and recipe.cluster.why_no_chains:
+        record.left_out[NO_CHAINS] = recipe.cluster.why_no_chains
     return outcome
 
 
 def _with_record(
-    outcome: Outcome, session: Session, profile: Profile, episodes: Episodes | None
+    outcome: Outcome,
+    session: Session,
+    recipe: RunRecipe,
+    profile: Profile,
+    cluster: ClusterStrategy | None,
 ) -> Outcome:
     stopped = session.stopped_checks() if outcome.violation is None else ()
-    record = episodes.record_scenarios() if episodes and outcome.violation is None else None
-    if episodes is not None and (elections := episodes.record_elections()).elections:
+    record = None
+    if recipe.cluster is not None and outcome.violation is None:
+        from demi.fuzzer.clusters.scenario_attempt import record_scenarios
+
+        record = record_scenarios(profile, recipe.cluster.attempt)
+    if cluster is not None and (elections := cluster.record_elections()).elections:
         record = record or Exercise()
         record.add(elections)
     if profile.steady_clients or has_goals(session.invariants):

@@ -12,10 +12,11 @@ from demi.core.events import REST, External, Program
 from demi.core.target import Scenario
 from demi.faults.arguments import action_of
 from demi.faults.clusters.load import ListedOperation
-from demi.fuzzer.clusters.episodes import OneScenario
+from demi.fuzzer.clusters.cluster_run import ClusterRun
 from demi.fuzzer.clusters.scenario_operations import ClientStep
-from demi.fuzzer.clusters.scenario_run import Waiting, YieldedStep
+from demi.fuzzer.clusters.scenario_run import ScenarioFollower, Waiting, YieldedStep
 from demi.fuzzer.clusters.slow_recovery import MAX_STEPS
+from demi.fuzzer.clusters.strategy import ClusterStrategy
 from demi.fuzzer.warm_up import execute_from_start, start_of
 from demi.scheduler.clusters.orders import FollowItems, Orders, Proceed, Recover
 from demi.scheduler.execute import Choices, Subject
@@ -53,18 +54,20 @@ class NoGroupError(UsageError):
     """A scenario has no concurrent operations."""
 
 
-class _Rehearsal(OneScenario):
+class _Rehearsal:
     """Takes the steps of a scenario, and leaves out the recovery."""
 
-    obstacle = "the step limit came first"
+    def __init__(self, scenario: Scenario) -> None:
+        self._scenario = scenario
+        self._follower: ScenarioFollower | None = None
+        self.obstacle = "the step limit came first"
 
-    def orders(self) -> Orders[None]:
-        yield from (order for order in self._opening)
+    def follow(self, run: ClusterRun) -> Orders[None]:
+        self._follower = ScenarioFollower(self._scenario, run)
         # A single server has no roles to show, and more work of the steady clients could fail by itself.
-        clients = self._profile.steady_clients
+        clients = run.profile.steady_clients
         if clients is None or len(clients.servers) > 1:
-            yield from self._run.recover()
-        assert self._follower is not None
+            yield from run.recover()
         self.obstacle = yield from self._follower.take_steps()
 
     def list_steps(self) -> Sequence[YieldedStep]:
@@ -76,12 +79,13 @@ def find_group(subject: Subject, scenario: Scenario, seed: int) -> Group:
     target = subject.target
     start = start_of(subject)
     session = subject.session(seed)
-    profile = target.profile(subject.config)
+    profile = replace(target.profile(subject.config), postfix=())
     choices = Choices(subject.world)
     opening = [FollowItems(profile.prefix[start.prefix_items :], target)]
-    rehearsal = _Rehearsal(session, target, profile, scenario, opening)
+    rehearsal = _Rehearsal(scenario)
+    strategy = ClusterStrategy(session, target, profile, opening, rehearsal.follow)
     execute_from_start(
-        subject, start, rehearsal, session, program=Program(()), steps=MAX_STEPS, observer=choices
+        subject, start, strategy, session, program=Program(()), steps=MAX_STEPS, observer=choices
     )
     if session.violation is None and rehearsal.obstacle:
         raise TargetError(

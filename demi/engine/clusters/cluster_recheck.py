@@ -672,6 +672,6 @@ def _has_passed(found: TrialResult) -> bool:
 
 def _list_seed_runs(failing: Sequence[FailingRun]) -> list[tuple[str, Trial]]:
     return [
-        (f"the run of the seed {seed}", SearchRun(seed, run.config, run.predates_chains))
+        (f"the run of the seed {seed}", SearchRun(seed, run.config))
         for seed, run in {run.seed: run for run in failing}.items()
     ]

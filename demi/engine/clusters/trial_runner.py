@@ -21,7 +21,7 @@ TICK_SECONDS = 0.2
 def name_trial(trial: Trial) -> str:
     """Return a name that is the same in each check of a finding, whatever the order of its runs."""
     if isinstance(trial, SearchRun):
-        facts: object = sorted(trial.config.items()), trial.without_chains
+        facts: object = sorted(trial.config.items())
         name = f"seed {trial.seed}"
     else:
         source = trial.source

@@ -18,8 +18,16 @@ STEPS_PER_ROUND = 40
 PATIENCE_SECONDS = 60.0
 
 
-def count_bursts(run: ClusterRun, turn: int) -> int:
-    """Return how many bursts the run with this number gets."""
+def run_bursts(run: ClusterRun, turn: int) -> Orders[bool]:
+    """Return whether the run of a turn has had a burst. Half of those before faults go on into them."""
+    has_begun = False
+    for _ in range(_count_bursts(run, turn)):
+        waits = not run.profile.choices or bool(run.draws.below(2))
+        has_begun |= yield from run.overrun(_run_burst(run, waits=waits))
+    return has_begun
+
+
+def _count_bursts(run: ClusterRun, turn: int) -> int:
     clients = run.profile.steady_clients
     if clients is None or not clients.has_bursts:
         return 0
@@ -27,7 +35,7 @@ def count_bursts(run: ClusterRun, turn: int) -> int:
     return deal("bursts", weights, turn, opens=True)[0]
 
 
-def run_burst(run: ClusterRun, *, waits: bool) -> Orders[bool]:
+def _run_burst(run: ClusterRun, *, waits: bool) -> Orders[bool]:
     """Begin a burst, and go on to its end or only into it. Return whether the run had room for it."""
     room = int(LAST_EPISODE_AT * run.profile.steps) - run.session.steps
     rounds = (

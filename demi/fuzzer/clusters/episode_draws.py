@@ -75,13 +75,9 @@ class EpisodeDraws:
         world: World,
         choices: Sequence[Choice],
         draws: Draws,
-        has_outages: bool = False,
         has_clients: bool = False,
     ) -> None:
-        """With `has_outages`, some faults last for minutes. With `has_clients`, the cluster has work
-        without any input.
-        """
-        self._has_outages = has_outages
+        """With `has_clients`, the cluster has work without any input."""
         self._has_clients = has_clients
         self.inputs: list[Choice] = []
         self.actions: dict[str, Choice] = {}
@@ -110,16 +106,16 @@ class EpisodeDraws:
         # Episodes are about the nodes that get faults, and not about their clients.
         self.servers = [name for name in world.names if name in disturbed] or world.names
 
-    def draw_episode(self, leader: str) -> EpisodeParameters:
+    def draw_episode(self, leader: str, has_outages: bool) -> EpisodeParameters:
         """Draw the next burst of inputs and faults. It usually targets the `leader` and holds one
-        fault in force throughout.
+        fault in force throughout. With `has_outages`, some faults last for minutes.
         """
         draws = self._draws
         names = self.servers
         focus = leader if leader in names and draws.below(8) else draws.choice(names)
         partner = draws.choice([name for name in names if name != focus] or names)
         if self._lasting_faults and draws.below(4):
-            return self._draw_framed_episode(focus, partner)
+            return self._draw_framed_episode(focus, partner, has_outages)
         return EpisodeParameters(
             focus,
             partner,
@@ -130,7 +126,9 @@ class EpisodeDraws:
             [choice for choice in self._choices if draws.below(2)] or self._choices,
         )
 
-    def _draw_framed_episode(self, focus: str, partner: str) -> EpisodeParameters:
+    def _draw_framed_episode(
+        self, focus: str, partner: str, has_outages: bool
+    ) -> EpisodeParameters:
         """Draw an episode that holds one fault (its frame) on `focus` or `partner` throughout, while it
         repeats one or two actions.
         """
@@ -138,7 +136,7 @@ class EpisodeDraws:
         least, most = FRAME_SECONDS
         seconds = round(least + draws.unit() * (most - least), 3)
         gap = self._draw_seconds(*FRAMED_GAP_SECONDS)
-        if self._has_outages and not draws.below(3):
+        if has_outages and not draws.below(3):
             seconds = self._draw_seconds(*OUTAGE_SECONDS)
             gap = 4 * seconds  # Further faults would disturb the silence that lets timeouts expire.
         episode = EpisodeParameters(

@@ -1,11 +1,11 @@
 """Find out in a trial run whether the servers of a cluster take over from each other, and how quickly.
 
 The trial has fixed seeds, so its result depends only on the target and its settings. Each worker makes it
-before its first chain. It decides what the turns of the chains are used for:
+before its first run. It decides which kinds of run are possible (`run_kinds.py`):
 
 - A cluster with a failover gets chains.
 - A cluster that needs no leader gets some long partitions.
-- If the trial itself has met a failure, the first turn of a search repeats it as an ordinary run.
+- If the trial itself has met a failure, a search repeats it as its first run.
 """
 
 from __future__ import annotations
@@ -19,32 +19,26 @@ from demi.core.errors import DemiError
 from demi.core.events import Program
 from demi.core.invariant import FAILOVER
 from demi.core.phase import in_phase
-from demi.core.target import ASSUMES_FAILOVER, Profile, Target
+from demi.core.target import ASSUMES_FAILOVER, Profile
 from demi.core.world import World
 from demi.faults.clusters.load import WRITE
 from demi.fuzzer.clusters.chain_faults import ChainFaults, DeclaredFaults
 from demi.fuzzer.clusters.chains import (
-    ChainTurn,
     Failover,
-    count_earlier_chains,
     list_members,
     list_served_writes,
     request,
 )
-from demi.fuzzer.clusters.episodes import Episodes
+from demi.fuzzer.clusters.cluster_run import ClusterRun
 from demi.fuzzer.clusters.going_on import ContinuingSession
-from demi.fuzzer.clusters.plain_scripts import has_turn_of_actions, waits_until_ready
-from demi.fuzzer.clusters.scenario_turns import find_turn
+from demi.fuzzer.clusters.opening import waits_until_ready
+from demi.fuzzer.clusters.strategy import ClusterStrategy, follow_prefix
 from demi.fuzzer.hangs import session_with_hang_limit
-from demi.fuzzer.plan import FuzzPlan
-from demi.fuzzer.recipe import RunRecipe, is_allowed
 from demi.fuzzer.share import count_system_calls
-from demi.fuzzer.tactics import CHAIN
 from demi.fuzzer.warm_up import execute_from_start, keeping_start_rule, start_of
 from demi.scheduler.clusters.orders import ONE_STEP, Orders
 from demi.scheduler.execute import Subject
 from demi.scheduler.outcome import Observer
-from demi.scheduler.session import Session
 
 LEAST_SERVERS = 3
 """Two cannot tell a cut from a crash. A coordinator counts as a server."""
@@ -75,38 +69,11 @@ class TrialResult(NamedTuple):
 _results = WeakKeyDictionary[World, TrialResult]()
 
 
-def choose_cluster_run(
-    subject: Subject, plan: FuzzPlan, seed: int, observer: Observer | None
-) -> RunRecipe:
-    """Return the recipe of a run in episodes. `observer` sees the trial, if there is one."""
-    recipe = RunRecipe(seed, Program(), is_episode=True)
-    number = _count_chains_before(plan, seed)
-    if number is None or not is_allowed(plan, CHAIN):
-        return recipe
+def find_failover(subject: Subject, profile: Profile, observer: Observer | None) -> TrialResult:
+    """Return what the trials show. The first call makes them, and its `observer` sees them."""
     if subject.world not in _results:
-        _results[subject.world] = _make_trials(subject, plan.profile, observer)
-    result = _results[subject.world]
-    recipe = replace(recipe, why_no_chains=result.obstacle)
-    earlier = (_count_chains_before(plan, other) for other in range(plan.seed, seed))
-    if result.failing_seed is not None and all(count is None for count in earlier):
-        return replace(recipe, seed=result.failing_seed, is_trial=True)
-    if result.failover is not None:
-        return replace(recipe, chain=ChainTurn(result.failover, number))
-    return replace(recipe, has_long_partition=result.obstacle == NO_LEADER and number % 2 == 0)
-
-
-def _count_chains_before(plan: FuzzPlan, seed: int) -> int | None:
-    """Return how many lower seeds have the turn of a chain, or None if this one has none."""
-    scenario, turn = find_turn(plan.profile, seed)
-    if scenario:
-        return None
-    if CHAIN.name in plan.tactics:
-        return turn
-    clients = plan.profile.steady_clients
-    # A search has to perform each action, and only these scripts are sure to.
-    if clients and clients.actions and has_turn_of_actions(turn):
-        return None
-    return count_earlier_chains(turn)
+        _results[subject.world] = _make_trials(subject, profile, observer)
+    return _results[subject.world]
 
 
 def _make_trials(subject: Subject, profile: Profile, observer: Observer | None) -> TrialResult:
@@ -118,7 +85,7 @@ def _make_trials(subject: Subject, profile: Profile, observer: Observer | None) 
     failing_seed = assumed_seed = None
     for seed in TRIAL_SEEDS:
         try:
-            trial, failures = _make_trial(subject, profile, seed, observer)
+            trial, failures, has_ended_early = _make_trial(subject, profile, seed, observer)
         except DemiError:  # The search will meet the same error, and report it with its seed.
             return TrialResult()
         is_assumed = clients is not None and clients.failover_seconds is None
@@ -131,26 +98,29 @@ def _make_trials(subject: Subject, profile: Profile, observer: Observer | None) 
             assumed_seed = assumed_seed if trial.failover.has_leader else None
             seed_to_repeat = assumed_seed if failing_seed is None else failing_seed
             return TrialResult(trial.failover, failing_seed=seed_to_repeat)
-        if trial.obstacle == NO_LEADER or not (trial.has_campaign or trial.session.violation):
+        if trial.obstacle == NO_LEADER or not (trial.has_campaign or has_ended_early):
             break
     return TrialResult(None, trial.obstacle, failing_seed)
 
 
 def _make_trial(
     subject: Subject, profile: Profile, seed: int, observer: Observer | None
-) -> tuple[FailoverTrial, list[str]]:
-    """Return a trial that has ended, and the invariants that it has violated."""
+) -> tuple[FailoverTrial, list[str], bool]:
+    """Return a trial, the invariants that it has violated, and whether one of those has ended it."""
     with subject.with_checks({**subject.config, ASSUMES_FAILOVER: "true"}) as checked:
         session = session_with_hang_limit(checked, seed)
     if clients := profile.steady_clients:
         session = ContinuingSession(session, clients, subject.config, goes_past_all=True)
     start = start_of(subject, observer)
-    trial = FailoverTrial(session, subject.target, profile, start.prefix_items)
+    trial = FailoverTrial()
+    profile = replace(profile, postfix=())
+    opening = follow_prefix(subject.target, profile, start.prefix_items)
+    strategy = ClusterStrategy(session, subject.target, profile, opening, trial.follow)
     with keeping_start_rule(subject.world), in_phase("measuring the failover"):
         last = execute_from_start(
             subject,
             start,
-            trial,
+            strategy,
             session,
             program=Program(),
             steps=profile.steps,
@@ -158,33 +128,24 @@ def _make_trial(
         ).violation
     passed = session.passed if isinstance(session, ContinuingSession) else []
     violations = *(failure.violation for failure in passed), last
-    return trial, [violation.invariant for violation in violations if violation]
+    return trial, [violation.invariant for violation in violations if violation], last is not None
 
 
-class FailoverTrial(Episodes):
+class FailoverTrial:
     """Cuts the leader off, and waits until another server has taken over.
 
     Attributes:
         has_campaign: Whether another server has seemed to try that.
     """
 
-    def __init__(
-        self, session: Session, target: Target, profile: Profile, warm_up_items: int
-    ) -> None:
-        plain = replace(profile, postfix=(), scenarios=(), only_scenario="")
-        super().__init__(session, target, plain, warm_up_items)
-        self.session = session
+    def __init__(self) -> None:
         self.failover: Failover | None = None
         self.obstacle = ""
         self.has_campaign = False
 
-    @property
-    def has_script_left(self) -> bool:
-        return False
-
-    def _disturb(self) -> Orders[None]:
-        run = self._run
-        tracker = self.executor.recorder.tracker
+    def follow(self, run: ClusterRun) -> Orders[None]:
+        yield from run.recover()
+        tracker = run.executor.recorder.tracker
         servers = list_members(run)
         declared = DeclaredFaults(run.profile, run.world.names)
         steps = run.session.steps
@@ -202,27 +163,28 @@ class FailoverTrial(Episodes):
             return
         self.obstacle = NO_TAKEOVER
         yield from ChainFaults(run, declared, loses_power=False).begin(next(iter(ways.values())))
-        if (seconds := (yield from self._await_takeover(leader, servers))) is not None:
+        if (seconds := (yield from self._await_takeover(run, leader, servers))) is not None:
             calls_per_step = (count_system_calls(run.world) - calls) / (run.session.steps - steps)
             self.failover = Failover(seconds, max(1.0, calls_per_step), declared, has_leader)
 
-    def _await_takeover(self, leader: str, servers: list[str]) -> Orders[float | None]:
+    def _await_takeover(
+        self, run: ClusterRun, leader: str, servers: list[str]
+    ) -> Orders[float | None]:
         """Return the seconds until another server leads, or None if none does or none has to.
 
         Routine work can look like a takeover. So one counts only once its server says that it leads, or the
         others serve a write. If no step looks like one, the time of that write counts.
         """
-        run = self._run
-        tracker = self.executor.recorder.tracker
-        began = self.executor.seconds
+        tracker = run.executor.recorder.tracker
+        began = run.executor.seconds
         shows_its_leader = bool(tracker.leader_name)
         seconds_to_takeover = 0.0
         seconds_to_first_write: float | None = None
         patience_seconds = MAX_SECONDS
         yield from request(run, next(server for server in servers if server != leader), WRITE)
-        while self.executor.seconds < began + patience_seconds and (yield ONE_STEP):
-            seconds = self.executor.seconds - began
-            step = self.executor.triggers.server_step
+        while run.executor.seconds < began + patience_seconds and (yield ONE_STEP):
+            seconds = run.executor.seconds - began
+            step = run.executor.triggers.server_step
             kind = step.kind if step and step.actor != leader else None
             self.has_campaign |= kind is StepKind.CAMPAIGNS
             if kind is StepKind.TAKES_OVER:

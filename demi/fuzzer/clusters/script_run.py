@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from math import inf
 from typing import TypeVar
 
@@ -11,6 +11,7 @@ from demi.faults import kinds
 from demi.faults.recognize import kind_of
 from demi.fuzzer.clusters.cluster_run import LAST_EPISODE_AT, ClusterRun, recovery_patience
 from demi.fuzzer.clusters.plain_scripts import (
+    Faults,
     FullRestart,
     LoneAction,
     NextUpgrade,
@@ -65,12 +66,10 @@ def _victim_of(fault: LongFault) -> str:
 class ScriptRun:
     """The rest of one run's script."""
 
-    def __init__(
-        self, run: ClusterRun, parts: list[Part], faults: Mapping[str, Sequence[LongFault]]
-    ) -> None:
+    def __init__(self, run: ClusterRun, parts: Sequence[Part], faults: Faults) -> None:
         self._run = run
         self._draws = run.draws
-        self.parts = parts
+        self._parts = [*parts]
         self._faults = faults
         clients = run.profile.steady_clients
         self._servers = [name for name, own in faults.items() if own] or [*run.episodes.servers]
@@ -84,27 +83,26 @@ class ScriptRun:
     def follow(self) -> Orders[None]:
         """Yield the parts one after the other, each with its recovery."""
         self._add_isolation_of_used_server()
-        while self.parts and self._has_room():
-            match self.parts[0]:
-                case ScriptedFault() as scripted:
-                    yield from self._run_scripted_fault(scripted)
-                case LoneAction(action):
-                    yield from self._begin_admin_action(
-                        action, self._choose_node(self._draw_bool())
-                    )
-                case RollingRestart(kind):
-                    yield from self._restart_each(kind)
-                case NextUpgrade(change):
-                    yield from self._upgrade_next(change)
-                case FullRestart(kind):
-                    yield from self._restart_all(kind)
-                case StaleMajority(stop, loss):
-                    yield from self._leave_to_stale_majority(stop, loss)
-            yield from self._work(SETTLING_SECONDS)
-            del self.parts[0]
-            yield from self._run.recover()
+        while self._parts and self._has_room():
+            yield from self._run.overrun(self._follow_part(self._parts.pop(0)))
             self._add_isolation_of_used_server()
-        self.parts.clear()
+
+    def _follow_part(self, part: Part) -> Orders[None]:
+        match part:
+            case ScriptedFault():
+                yield from self._run_scripted_fault(part)
+            case LoneAction(action):
+                yield from self._begin_admin_action(action, self._choose_node(self._draw_bool()))
+            case RollingRestart(kind):
+                yield from self._restart_each(kind)
+            case NextUpgrade(change):
+                yield from self._upgrade_next(change)
+            case FullRestart(kind):
+                yield from self._restart_all(kind)
+            case StaleMajority(stop, loss):
+                yield from self._leave_to_stale_majority(stop, loss)
+        yield from self._work(SETTLING_SECONDS)
+        yield from self._run.recover()
 
     def _add_isolation_of_used_server(self) -> None:
         """In some runs, cut the server that clients use off from its peers, as soon as it is known.
@@ -114,7 +112,7 @@ class ScriptRun:
         used = self._run.executor.recorder.tracker.used
         for position, fault in enumerate(self._faults.get(used, ()) if self._isolates_used else ()):
             if _is_isolation(fault):
-                self.parts.insert(0, ScriptedFault(position, hits_leader=True))
+                self._parts.insert(0, ScriptedFault(position, hits_leader=True))
                 self._isolates_used = False
                 return
 

@@ -234,7 +234,7 @@ class _SurveyRun(PlanStrategy):
         self._max_calls = max_calls
         self.survey = Survey(list_declared(profile, world.names))
         self.phase = FIRST_START
-        self._draws = EpisodeDraws(world, profile.choices, Draws(seed), True, True)
+        self._draws = EpisodeDraws(world, profile.choices, Draws(seed), has_clients=True)
         self._step = BOOT
         self._counts = Counter[tuple[str, str]]()
         self._callers = CallerReader()

@@ -1,0 +1,220 @@
+"""List the kinds of run that a search of a cluster makes, and deal one to each seed.
+
+A kind is a generator of orders and a row of `KINDS`. One deck deals all rows whose condition holds, so each
+is spread evenly, and one that enumerates its scripts skips none. The user's scenarios take their turns first
+(`scenario_turns.py`). Bursts and background operations combine with the kinds, and have decks of their own.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+from typing import NamedTuple
+
+from demi.core.events import Program
+from demi.core.target import Profile
+from demi.faults.declared import list_events
+from demi.faults.kinds import ADMIN, COMMAND_CHANGES
+from demi.faults.recognize import kind_of
+from demi.fuzzer.clusters import plain_scripts as scripts
+from demi.fuzzer.clusters.bursts import run_bursts
+from demi.fuzzer.clusters.chains import Chain
+from demi.fuzzer.clusters.cluster_run import ClusterRun
+from demi.fuzzer.clusters.episodes import run_episodes
+from demi.fuzzer.clusters.failover import NO_LEADER, FailoverTrial, TrialResult, find_failover
+from demi.fuzzer.clusters.long_partition import hold_partition
+from demi.fuzzer.clusters.opening import (
+    await_work,
+    needs_inputs,
+    start_background,
+    waits_until_ready,
+)
+from demi.fuzzer.clusters.scenario_attempt import ScenarioAttempt
+from demi.fuzzer.clusters.scenario_turns import find_turn
+from demi.fuzzer.clusters.script_run import ScriptRun
+from demi.fuzzer.deck import deal
+from demi.fuzzer.plan import FuzzPlan
+from demi.fuzzer.recipe import ClusterRecipe, RunRecipe
+from demi.scheduler.clusters.orders import Orders
+from demi.scheduler.execute import Subject
+from demi.scheduler.outcome import Observer
+from demi.scheduler.strategies.long_faults import find_long_faults
+
+EPISODES, CHAIN, LONG_PARTITION = "episodes", "chain", "long_partition"
+TRIAL, SCENARIO = "trial", "scenario"
+"""These two runs are not dealt."""
+FAULTLESS_SECONDS = 20.0
+"""How long steady clients work in a target without inputs and faults."""
+INPUTS_FACTOR = 15
+"""Episodes get so many times their weight if all work comes from inputs. The bugs of `hashicorp_raft` need
+dense ones, so this was chosen with `benchmarks/clusters/failing_runs.py`."""
+
+
+class Means(NamedTuple):
+    """What a target and its cluster allow.
+
+    Attributes:
+        faults: Those that a plain script may hold on each node.
+    """
+
+    profile: Profile
+    faults: scripts.Faults
+    has_actions: bool
+    has_upgrades: bool
+    trial: TrialResult
+
+
+class Turn(NamedTuple):
+    """`number` counts the lower seeds with the same kind of run, and `of_all` those without a scenario."""
+
+    means: Means
+    number: int
+    of_all: int
+
+
+class RunKind(NamedTuple):
+    """A kind of run. It gets its weight's share of the runs among the kinds that are possible."""
+
+    weight: int
+    is_possible: Callable[[Means], bool]
+    disturb: Callable[[ClusterRun, Turn], Orders[None]]
+
+
+def _draw_episodes(run: ClusterRun, turn: Turn) -> Orders[None]:
+    yield from run_bursts(run, turn.of_all)
+    yield from run_episodes(run, turn.number)
+    # A script without parts may still isolate the server that clients use.
+    yield from ScriptRun(run, [], turn.means.faults).follow()
+
+
+def _follow_chain(run: ClusterRun, turn: Turn) -> Orders[None]:
+    assert turn.means.trial.failover is not None
+    yield from run.overrun(Chain(run, turn.means.trial.failover, turn.number).follow())
+
+
+def _hold_partition(run: ClusterRun, turn: Turn) -> Orders[None]:
+    yield from run.overrun(hold_partition(run))
+
+
+def _work_without_faults(run: ClusterRun, turn: Turn) -> Orders[None]:
+    has_had_burst = yield from run_bursts(run, turn.of_all)
+    if run.profile.steady_clients and not has_had_burst:
+        yield from run.work(FAULTLESS_SECONDS)
+    yield from run.recover()
+
+
+def _as_script(write: scripts.Writer) -> Callable[[ClusterRun, Turn], Orders[None]]:
+    def follow(run: ClusterRun, turn: Turn) -> Orders[None]:
+        faults = turn.means.faults
+        material = scripts.Material(faults, [*run.episodes.actions], run.episodes.command_changes)
+        yield from run_bursts(run, turn.of_all)
+        yield from ScriptRun(run, write(material, turn.number), faults).follow()
+
+    return follow
+
+
+def _has_choices(means: Means) -> bool:
+    return bool(means.profile.choices)
+
+
+def _has_failover(means: Means) -> bool:
+    return means.trial.failover is not None
+
+
+def _needs_no_leader(means: Means) -> bool:
+    return means.trial.obstacle == NO_LEADER
+
+
+def _has_long_faults(means: Means) -> bool:
+    return any(means.faults.values())
+
+
+def _can_restart(means: Means) -> bool:
+    return bool(scripts.list_restarts(means.faults))
+
+
+def _can_lose_power(means: Means) -> bool:
+    return bool(scripts.list_stale_majorities(means.faults))
+
+
+KINDS = {
+    EPISODES: RunKind(8, _has_choices, _draw_episodes),
+    CHAIN: RunKind(11, _has_failover, _follow_chain),
+    LONG_PARTITION: RunKind(4, _needs_no_leader, _hold_partition),
+    "smallest_faults": RunKind(3, _has_long_faults, _as_script(scripts.order_smallest)),
+    "leader_pairs": RunKind(1, _has_long_faults, _as_script(scripts.pair_on_leader)),
+    "any_pairs": RunKind(1, _has_long_faults, _as_script(scripts.pair_anywhere)),
+    "restarts": RunKind(1, _can_restart, _as_script(scripts.restart_cluster)),
+    "stale_majority": RunKind(2, _can_lose_power, _as_script(scripts.leave_to_stale_majority)),
+    "actions": RunKind(13, lambda means: means.has_actions, _as_script(scripts.surround_actions)),
+    "upgrades": RunKind(7, lambda means: means.has_upgrades, _as_script(scripts.roll_upgrades)),
+    "no_faults": RunKind(1, lambda means: not _has_choices(means), _work_without_faults),
+}
+"""Chains get two runs of five, which `benchmarks/clusters/mistakes.py` has chosen. Actions get a third, since
+a search has to perform each of them and only their scripts are sure to. The other weights are guesses."""
+
+
+def choose_cluster_run(
+    subject: Subject, plan: FuzzPlan, seed: int, observer: Observer | None
+) -> RunRecipe:
+    """Return the recipe of a cluster's run. `observer` sees the trial of the failover, if there is one."""
+    profile = plan.profile
+    turn = find_turn(profile, seed)
+    if turn.scenario is not None:
+        attempt = ScenarioAttempt(turn)
+        return _make_recipe(seed, ClusterRecipe(SCENARIO, attempt.follow, attempt=attempt))
+    selected = _select_kinds(plan.tactics)
+    trial = TrialResult()
+    if CHAIN in selected or LONG_PARTITION in selected:
+        trial = find_failover(subject, profile, observer)
+    if trial.failing_seed is not None and _may_repeat_trial(plan, seed):
+        repetition = ClusterRecipe(TRIAL, FailoverTrial().follow, assumes_failover=True)
+        return _make_recipe(trial.failing_seed, repetition)
+    means = find_means(profile, subject.world.names, seed, trial)
+    weights = weigh_kinds(means, subject.world.names)
+    # A selected kind that this target cannot have leaves the search as it is.
+    weights = {name: weight for name, weight in weights.items() if name in selected} or weights
+    name, number = deal("kind of run", weights, turn.number, opens=True)
+    disturb = partial(_disturb, KINDS[name], Turn(means, number, turn.number))
+    # Only these runs know that the cluster replaces a leader.
+    assumes_failover = name == CHAIN and trial.failover is not None and trial.failover.has_leader
+    return _make_recipe(seed, ClusterRecipe(name, disturb, assumes_failover, trial.obstacle))
+
+
+def find_means(profile: Profile, names: Sequence[str], seed: int, trial: TrialResult) -> Means:
+    declared = {kind_of(event) for event in list_events(profile.choices, names)}
+    # A script waits between its faults, and programs that nobody awaits may be done by then.
+    is_awaited = waits_until_ready(profile)
+    faults = find_long_faults(profile.choices, names, seed) if is_awaited else {}
+    has_upgrades = is_awaited and not declared.isdisjoint(COMMAND_CHANGES)
+    return Means(profile, faults, ADMIN in declared, has_upgrades, trial)
+
+
+def weigh_kinds(means: Means, names: Sequence[str]) -> Mapping[str, int]:
+    """Return the weight of each kind that is possible."""
+    weights = {name: kind.weight for name, kind in KINDS.items() if kind.is_possible(means)}
+    if EPISODES in weights and needs_inputs(means.profile, names):
+        weights[EPISODES] *= INPUTS_FACTOR
+    return weights
+
+
+def _select_kinds(words: Sequence[str]) -> list[str]:
+    """Return the kinds that the words of `TACTICS_VARIABLE` leave in a search."""
+    named = [name for name in KINDS if name in words]
+    return [name for name in named or KINDS if f"-{name}" not in words]
+
+
+def _may_repeat_trial(plan: FuzzPlan, seed: int) -> bool:
+    """A trial that has met a failure becomes a finding by being the search's first run."""
+    is_first = all(find_turn(plan.profile, lower).scenario for lower in range(plan.seed, seed))
+    return is_first and f"-{TRIAL}" not in plan.tactics
+
+
+def _make_recipe(seed: int, cluster: ClusterRecipe) -> RunRecipe:
+    return RunRecipe(seed, Program(), cluster=cluster)
+
+
+def _disturb(kind: RunKind, turn: Turn, run: ClusterRun) -> Orders[None]:
+    yield from await_work(run)
+    yield from start_background(run)
+    yield from kind.disturb(run, turn)
