@@ -514,7 +514,7 @@ class TargetBuilder:
         name: str,
         positions: int,
         kind: Callable[[Property], Invariant],
-        within: Callable[[Config], float] | None = None,
+        adapt: Callable[[Any, Config], Obligation] | None = None,
     ) -> Any:
         """Register `function` as a property of the given kind, or return a decorator that does so."""
 
@@ -530,9 +530,7 @@ class TargetBuilder:
                 made = kind(Property(title, doc, partial(call, given=config), place))
                 if not isinstance(made, Obligation):
                     return made
-                if within is not None:
-                    return replace(made, limit_seconds=within(config))
-                return with_hang_limit(made, config)
+                return (adapt or with_hang_limit)(made, config)
 
             self._invariants.append(make_invariant)
             return function
@@ -732,11 +730,11 @@ def check_under_setting(target: TargetBuilder, setting: str, invariant: Invarian
 def declare_obligation(
     target: TargetBuilder,
     function: Callable[[View], object],
-    within: Callable[[Config], float],
+    adapt: Callable[[Any, Config], Obligation],
     kind: Callable[[Property], Obligation],
 ) -> None:
-    """Do what `target.eventually` does, with a time limit that depends on the run's settings."""
-    target._declare_property(function, "", 1, kind, within)
+    """Do what `target.eventually` does. `adapt` gives the obligation the limits of a run's settings."""
+    target._declare_property(function, "", 1, kind, adapt)
 
 
 def _obligation_factory(

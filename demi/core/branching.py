@@ -130,3 +130,8 @@ def estimate_cold_seconds(world: World) -> float:
     """Return the wall time that the latest repeated run takes from a cold start, or 0 if that is unknown."""
     estimate = getattr(type(world), "estimate_cold_seconds", None)
     return float(estimate(world)) if estimate else 0.0
+
+
+def count_system_calls(world: World) -> int:
+    """Return the system calls of the present run, or 0 if the world does not count them."""
+    return world.count_system_calls() if supports(world, SupportsBranching) else 0

@@ -6,10 +6,10 @@ import sys
 
 from demi.core.exercise import TIMER, Exercise
 from demi.core.formatting import plural
-from demi.core.target import HANG_LIMIT
+from demi.core.target import DEFAULT_HANG_SECONDS, HANG_LIMIT
 from demi.core.world import CALLS, LOOP, STATEMENTS
 from demi.fuzzer import tactics
-from demi.fuzzer.hangs import DEFAULT_HANG_SECONDS, has_no_limit
+from demi.fuzzer.hangs import has_no_limit
 from demi.fuzzer.instrumentation import (
     build_variant,
     extended_step_limit,

@@ -60,7 +60,7 @@ from demi.core.exercise import (
 from demi.core.exercise_fields import add_counts
 from demi.core.invariant import Conditional, View
 from demi.core.log_lines import LogLineCounter
-from demi.core.target import Profile
+from demi.core.target import DEFAULT_HANG_SECONDS, Profile
 from demi.core.world import (
     RunDiagnostics,
     Step,
@@ -84,7 +84,6 @@ from demi.fuzzer.goals import (
     goal_of,
     goals_of,
 )
-from demi.fuzzer.hangs import DEFAULT_HANG_SECONDS
 from demi.history.invariants import history_of
 from demi.history.operations import FAIL, INFO, OK, ClientEvent, pair
 from demi.interpose.network.model import is_continuation

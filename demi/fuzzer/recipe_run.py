@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
 from math import inf
@@ -12,12 +12,12 @@ from demi.core.clusters.checks import has_goals, list_workload_checks
 from demi.core.errors import DemiError
 from demi.core.events import External
 from demi.core.exercise import FAULTLESS_FAILURE, NO_CHAINS, Exercise
-from demi.core.invariant import Violation
 from demi.core.target import ASSUMES_FAILOVER, Profile
+from demi.fuzzer.clusters.conclusion import StepLimit, conclude_run, take_over
 from demi.fuzzer.clusters.going_on import ContinuingSession, Report
+from demi.fuzzer.clusters.idle_workers import has_idle_workers
 from demi.fuzzer.clusters.run_guarantees import note_guarantees
-from demi.fuzzer.clusters.run_verdict import StepLimit, conclude_run, judge_run, read_again
-from demi.fuzzer.clusters.slow_recovery import follow_recovery, take_over
+from demi.fuzzer.clusters.run_verdict import judge_run
 from demi.fuzzer.hangs import has_open_obligation, look_for_hang, session_with_hang_limit
 from demi.fuzzer.lost_errors import look_for_lost_errors
 from demi.fuzzer.overtime import overtime_for
@@ -30,6 +30,7 @@ from demi.fuzzer.survey import INPUT_SPREAD_STEPS
 from demi.fuzzer.tactics import CONNECTION, RECOVERY, Terrain
 from demi.fuzzer.warm_up import Start, execute_from_start, start_of
 from demi.interpose.notices import add_notice
+from demi.scheduler.clusters.ending import read_again
 from demi.scheduler.execute import Subject, with_config
 from demi.scheduler.outcome import ExitReason, Observer, Outcome, combine_observers
 from demi.scheduler.session import Session
@@ -54,7 +55,7 @@ def execute_recipe(
     """Execute the run that `prepare_run` has described.
 
     Args:
-        follows: Go on after a violation, to see more or to see whether it lasts. A recording must not.
+        follows: Go on after a violation, to see more. A recording must not.
         goes_past: Without `follows`, the number of violations after which the run still goes on.
         report: Gets the failures of a workload while the run is under way.
     """
@@ -64,9 +65,6 @@ def execute_recipe(
     profile = terrain.plan.profile
     try:
         outcome = _execute(subject, recipe, terrain, observer, session, cluster)
-        if follows:
-            on_following = _make_reporter(session, report)
-            outcome = follow_recovery(subject, profile, session, outcome, on_following)
     except DemiError:
         # The error may be a consequence of the violation, and must not take its place.
         if not (isinstance(session, ContinuingSession) and session.passed):
@@ -77,8 +75,7 @@ def execute_recipe(
     if not isinstance(session, ContinuingSession):
         return _with_record(outcome, session, recipe, profile, cluster)
     if not follows:
-        checks = session.as_outcome(outcome.violation).checks if outcome.violation else {}
-        return _with_record(replace(outcome, checks=checks), session, recipe, profile, cluster)
+        return _with_record(session.with_checks(outcome), session, recipe, profile, cluster)
     return _with_failures(outcome, session, recipe, profile, cluster)
 
 
@@ -97,14 +94,6 @@ def _open_session(
     )
 
 
-def _make_reporter(session: Session, report: Report | None) -> Callable[[Violation], None]:
-    def report_unconfirmed(violation: Violation) -> None:
-        if report is not None and isinstance(session, ContinuingSession):
-            report(session.as_outcome(violation), False)
-
-    return report_unconfirmed
-
-
 def _make_cluster_strategy(
     subject: Subject, recipe: RunRecipe, plan: FuzzPlan, session: Session, start: Start
 ) -> ClusterStrategy | None:
@@ -115,7 +104,10 @@ def _make_cluster_strategy(
 
     profile = replace(plan.profile, steps=plan.steps + start.found_steps)
     opening = follow_prefix(subject.target, profile, start.prefix_items)
-    return ClusterStrategy(session, subject.target, profile, opening, recipe.cluster.disturb)
+    strategy = ClusterStrategy(session, subject.target, profile, opening, recipe.cluster.disturb)
+    if isinstance(session, ContinuingSession):
+        strategy.on_overdue = session.report_unconfirmed
+    return strategy
 
 
 def _execute(
@@ -176,12 +168,28 @@ def _execute(
         outcome = replace(outcome, reason=ExitReason.REPETITION)
     elif awaits_scripts and outcome.reason is ExitReason.STRATEGY:
         outcome = replace(outcome, reason=ExitReason.QUIESCENCE)
-    if whole_profile.steady_clients and outcome.violation is None:
-        outcome = replace(outcome, reason=ExitReason.STEPS) if limit.is_reached else outcome
-        used = (item.id for item in program.items if isinstance(item, External))
-        last = limit.strategy or take_over(session, (), used)
-        outcome = conclude_run(subject, whole_profile, last, outcome, observer)
+    if (clients := whole_profile.steady_clients) is not None:
+        used = [item.id for item in program.items if isinstance(item, External)]
+        outcome = _conclude(subject, session, whole_profile, limit, used, outcome, observer)
+        if outcome.costly_wait or has_idle_workers(session, clients):
+            return outcome  # Its debts remain open, and no further wait would settle them.
     return look_for_hang(subject, session, outcome, observer)
+
+
+def _conclude(
+    subject: Subject,
+    session: Session,
+    profile: Profile,
+    limit: StepLimit,
+    used_ids: Sequence[str],
+    outcome: Outcome,
+    observer: Observer | None,
+) -> Outcome:
+    strategy = limit.strategy
+    if outcome.violation is None:
+        outcome = replace(outcome, reason=ExitReason.STEPS) if limit.is_reached else outcome
+        strategy = strategy or take_over(session, profile, (), used_ids)
+    return conclude_run(subject, strategy, outcome, observer) if strategy else outcome
 
 
 def _read_again(session: ContinuingSession, limit: StepLimit) -> None:
@@ -200,8 +208,10 @@ def _with_failures(
     cluster: ClusterStrategy | None,
 ) -> Outcome:
     """Return the outcome of a workload's run with all its violations, and with its guarantees."""
-    is_complete = outcome.violation is None
-    failures = session.list_failures(outcome.violation)
+    is_complete = outcome.violation is None and not outcome.costly_wait
+    if outcome.costly_wait and (outcome.violation or session.passed):
+        add_notice(session.world, outcome.costly_wait)
+    failures = session.list_failures(outcome)
     if failures:
         outcome = replace(failures[0], steps=session.steps, others=tuple(failures[1:]))
     outcome = _with_record(outcome, session, recipe, profile, cluster)
@@ -235,7 +245,7 @@ def _with_record(
     if profile.steady_clients or has_goals(session.invariants):
         _note_remarks(session)
         record = record or Exercise()
-        record.add(judge_run(session, profile, outcome.violation))
+        record.add(judge_run(session, profile, outcome))
     return replace(outcome, stopped_checks=stopped, record=record) if stopped or record else outcome
 
 

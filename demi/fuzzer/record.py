@@ -23,11 +23,18 @@ from demi.core.clusters.going_past import list_passed
 from demi.core.errors import DivergenceError
 from demi.core.events import Event, External, Kind, Program, parse_id
 from demi.core.invariant import CRASH, Detail, Verdict, Violation
-from demi.core.target import CHECK_SETTINGS, EPISODES, HANG_LIMIT
+from demi.core.target import (
+    ASSUMED_RECOVERY,
+    CHECK_SETTINGS,
+    DEFAULT_HANG_SECONDS,
+    EPISODES,
+    HANG_LIMIT,
+    OUTAGE_LIMIT,
+)
 from demi.core.world import Step, SupportsDerivedSettings, World, supports
 from demi.faults.recognize import changes_disk
 from demi.fuzzer.clusters.wrong_reads import is_named, with_violation, without_name
-from demi.fuzzer.hangs import DEFAULT_HANG_SECONDS, needs_hang_limit
+from demi.fuzzer.hangs import needs_hang_limit
 from demi.fuzzer.instrumentation import drawn
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.recipe_run import execute_recipe
@@ -238,10 +245,15 @@ def _record_again(
     """Repeat a found run with recording, and raise DivergenceError unless it fails in the same way."""
     exact = subject.world.capabilities.exact
     goes_past = len({*list_passed(found.checks)} - {*list_passed(subject.config)})
+    # With these the run ends at its violation, and need not wait for minutes once more.
+    limits = {
+        name: one for name, one in found.checks.items() if name in (OUTAGE_LIMIT, ASSUMED_RECOVERY)
+    }
     for _ in range(1 if exact else TRIES):
-        trace = record_run(
-            subject, plan, found.number, confirms=confirms, locate=locate, goes_past=goes_past
-        )
+        with with_config(subject, dict(sorted({**subject.config, **limits}.items()))) as own:
+            trace = record_run(
+                own, plan, found.number, confirms=confirms, locate=locate, goes_past=goes_past
+            )
         seen = trace.violation
         if seen == without_name(found.violation):
             return _with_name(trace, found)

@@ -11,8 +11,6 @@ from __future__ import annotations
 from collections.abc import Callable, Generator, Iterator
 from typing import Any, NamedTuple, Self
 
-from demi.core.branching import SupportsBranching
-from demi.core.world import World, supports
 from demi.fuzzer.deck import deal
 from demi.fuzzer.results import Block, BlockTally, ShareState
 from demi.scheduler.execute import Subject
@@ -25,11 +23,6 @@ TURN_WEIGHTS = {False: 4, True: 1}
 
 Turn = Generator[None, None, Block | None]
 """It yields while it waits for a task, and returns its result, or None if it has done nothing."""
-
-
-def count_system_calls(world: World) -> int:
-    """Return the system calls of the present run, or 0 if the world does not count them."""
-    return world.count_system_calls() if supports(world, SupportsBranching) else 0
 
 
 class TurnTask(NamedTuple):

@@ -25,8 +25,8 @@ from demi.core.world import Step, batched_steps, supports
 from demi.faults import kinds
 from demi.faults.clusters.load import ListedOperation, switch_load
 from demi.faults.recognize import is_fault, is_repair
-from demi.fuzzer.clusters.run_verdict import conclude_run, judge_run
-from demi.fuzzer.clusters.slow_recovery import MAX_STEPS, follow_recovery, take_over
+from demi.fuzzer.clusters.conclusion import MAX_STEPS, conclude_run, take_over
+from demi.fuzzer.clusters.run_verdict import judge_run
 from demi.operation_orders.group import Faults, FinalStep, Group, find_group
 from demi.operation_orders.steps import WITHOUT_DATA, ClusterSteps, GroupStart, lane_of
 from demi.operation_orders.tree import (
@@ -42,6 +42,7 @@ from demi.operation_orders.tree import (
 )
 from demi.scheduler.clusters.orders import Inject
 from demi.scheduler.execute import Choices, Subject, execute
+from demi.scheduler.outcome import ExitReason, Outcome
 from demi.scheduler.record import Taken
 
 DELIVER = int(Kind.DELIVER)
@@ -78,6 +79,7 @@ class MadeRun(NamedTuple):
     schedule: Sequence[Taken]
     """The steps of the real cluster, up to a violation or else the end of the run."""
     record: Exercise
+    checks: Mapping[str, str]
     """What the run has tested. It is empty if an earlier run has had the same final state."""
 
 
@@ -111,7 +113,9 @@ class GroupRunner:
             # Equal results may hide what one order has damaged, such as a cache.
             facts = real.world.digest(), ending.results, ending.precedence
         final_state = blake2b(repr(facts).encode(), digest_size=12).hexdigest()
-        record = self._conclude(real, recovered is not None and final_state not in recovered)
+        record, checks = self._conclude(
+            real, recovered is not None and final_state not in recovered
+        )
         reasons = [run.why for run in record.unjudged]
         reasons += (
             f"the check {name} gave up: {why}" for name, why in real.session.stopped_checks()
@@ -126,31 +130,37 @@ class GroupRunner:
                 severity=found.severity,
                 cites_steady_clients=min(values, default=0) >= FIRST_VALUE,
             )
-        return MadeRun(OrderRun(tuple(states), ending), real.taken, record)
+        return MadeRun(OrderRun(tuple(states), ending), real.taken, record, checks)
 
-    def _conclude(self, real: ClusterSteps, needs_recovery: bool) -> Exercise:
+    def _conclude(
+        self, real: ClusterSteps, needs_recovery: bool
+    ) -> tuple[Exercise, Mapping[str, str]]:
+        """Return the record of a run, and the settings with which a replay ends in its violation."""
         session = real.session
         profile = self._subject.target.profile(self._subject.config)
+        outcome = Outcome(ExitReason.VIOLATION, session.steps, session.violation)
         if session.violation is None:
             if not needs_recovery:
-                return Exercise()
-            self._recover(real, profile)
-        return judge_run(session, profile, session.violation)
+                return Exercise(), {}
+            outcome = self._recover(real, profile)
+        return judge_run(session, profile, outcome), outcome.checks
 
-    def _recover(self, real: ClusterSteps, profile: Profile) -> None:
+    def _recover(self, real: ClusterSteps, profile: Profile) -> Outcome:
         """Repair all faults and let the clients read everything back."""
         subject = self._subject
         session = real.session
         later = Choices(real.world)
         used = [one.id for one in real.taken if isinstance(one, External)]
-        strategy = take_over(session, [Inject(switch_load(PROBES))], used)
+        strategy = take_over(session, profile, [Inject(switch_load(PROBES))], used)
         limit = session.steps + MAX_STEPS
         outcome = execute(
             subject, strategy, session.seed, steps=limit, observer=later, session=session
         )
-        outcome = conclude_run(subject, profile, strategy, outcome, later)
-        session.violation = follow_recovery(subject, profile, session, outcome).violation
+        outcome = conclude_run(subject, strategy, outcome, later)
         real.taken += later.taken
+        if outcome.checks:
+            del real.taken[outcome.steps :]
+        return outcome
 
 
 def _summarize(group: Group, start: str) -> GroupSummary:

@@ -40,6 +40,8 @@ class Outcome:
     """In a search: what only the run's strategy knows of what it has exercised."""
     checks: Mapping[str, str] = field(default_factory=dict)
     """In a search: the settings of `CHECK_SETTINGS` with which a replay ends in `violation`."""
+    costly_wait: str = ""
+    """What a wait has cost, if the run was given up for that reason."""
     others: tuple[Outcome, ...] = ()
     """In a search that has gone on after a violation: the later ones, each as if it had ended the run."""
 

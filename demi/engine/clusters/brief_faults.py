@@ -56,7 +56,7 @@ def _watch_brief_run(subject: Subject, trace: Trace) -> RunCode | None:
         steps = source.reproducer and with_brief_steps(source.reproducer)
         brief = replace(source, plan=with_brief_faults(source.plan), reproducer=steps)
         variation = Variation(brief, 0)
-        seen = run_trial(own, variation, follows=False).violation
+        seen = run_trial(own, variation).violation
         recorded = trace.violation
         if seen is None or recorded is None or not _is_same_text(seen, recorded):
             return None

@@ -142,7 +142,7 @@ def calibrate(
 
     def fails(number: int) -> bool:
         variation = Variation(source, number, short_waits=waits)
-        seen = run_trial(subject, variation, follows=False).violation
+        seen = run_trial(subject, variation).violation
         return seen is not None and is_same_failure(known, seen)
 
     return with_footer_key(trace, VARIATIONS, count_failures(fails, keep_going))

@@ -27,7 +27,7 @@ from demi.operation_orders.group import NoGroupError
 from demi.operation_orders.runner import GroupRunner, GroupSummary, StepText
 from demi.operation_orders.search import ALGORITHMS, Method, Outcome, OutcomeSearch
 from demi.operation_orders.tree import Guide, Node, OrderRun, OrderTree, Result
-from demi.scheduler.execute import Subject, header_of, record, usual_causes
+from demi.scheduler.execute import Subject, header_of, record, usual_causes, with_config
 from demi.scheduler.replay import record_verified
 from demi.scheduler.workers import Killed, Workers
 from demi.trace.clusters.explored import ExploredOrder, with_explored_order
@@ -78,12 +78,13 @@ class _Worker:
         if isinstance(task, _RunTask):
             made = runner.run(task.guide, task.recovered)
             return runner.summary, made.run, made.record
-        schedule = runner.run(Guide(task.path), () if task.with_recovery else None).schedule
-        if task.is_finding:
-            return record_verified(subject, schedule, self._seed, strategy=STRATEGY)
-        return record(
-            subject, schedule, self._seed, strategy=STRATEGY, locate=False, with_messages=True
-        )
+        made = runner.run(Guide(task.path), () if task.with_recovery else None)
+        with with_config(subject, dict(sorted({**subject.config, **made.checks}.items()))) as own:
+            if task.is_finding:
+                return record_verified(own, made.schedule, self._seed, strategy=STRATEGY)
+            return record(
+                own, made.schedule, self._seed, strategy=STRATEGY, locate=False, with_messages=True
+            )
 
     def _find_runner(self, name: str) -> GroupRunner:
         subject = self._subject

@@ -184,7 +184,7 @@ def separate_from_known(
     for variation in _list_variations(subject, trace):
         if time.monotonic() > end:
             break
-        seen = run_trial(subject, variation, follows=False).violation
+        seen = run_trial(subject, variation).violation
         if (
             not (seen and same_bug(wanted.fingerprint, seen.fingerprint))
             or seen.severity is not wanted.severity

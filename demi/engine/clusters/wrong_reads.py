@@ -13,10 +13,10 @@ from demi.core.errors import DemiError
 from demi.core.events import External
 from demi.core.invariant import STALE_READ, WRONG_READ
 from demi.faults.clusters.load import switch_load
+from demi.fuzzer.clusters.conclusion import MAX_STEPS, take_over
 from demi.fuzzer.clusters.going_on import ContinuingSession
-from demi.fuzzer.clusters.run_verdict import read_again
-from demi.fuzzer.clusters.slow_recovery import MAX_STEPS, take_over
 from demi.fuzzer.clusters.wrong_reads import name_wrong_read, with_violation
+from demi.scheduler.clusters.ending import read_again
 from demi.scheduler.clusters.executor import PlanExecutor
 from demi.scheduler.clusters.orders import Inject, Orders
 from demi.scheduler.execute import Subject, execute
@@ -58,12 +58,12 @@ class WrongReadNames:
         outcome = execute(subject, follower, session.seed, observer=follower, session=session)
         used = (choice.id for choice in follower.choices.taken if isinstance(choice, External))
         if outcome.violation is None:
-            strategy = take_over(session, (), used)
+            strategy = take_over(session, profile, (), used)
             # A run with listed operations has no clients that would read again by themselves.
             strategy.executor.follow(_probe(strategy.executor, session))
             limit = session.steps + MAX_STEPS
             outcome = execute(subject, strategy, session.seed, steps=limit, session=session)
-        names = (failure.violation for failure in session.list_failures(outcome.violation))
+        names = (failure.violation for failure in session.list_failures(outcome))
         is_stale = any(name and name.detail.key.endswith(STALE_READ) for name in names)
         return STALE_READ if is_stale else WRONG_READ
 

@@ -14,6 +14,7 @@ from dataclasses import replace
 from typing import NamedTuple
 from weakref import WeakKeyDictionary
 
+from demi.core.branching import count_system_calls
 from demi.core.clusters.cues import StepKind
 from demi.core.errors import DemiError
 from demi.core.events import Program
@@ -34,7 +35,6 @@ from demi.fuzzer.clusters.going_on import ContinuingSession
 from demi.fuzzer.clusters.opening import waits_until_ready
 from demi.fuzzer.clusters.strategy import ClusterStrategy, follow_prefix
 from demi.fuzzer.hangs import session_with_hang_limit
-from demi.fuzzer.share import count_system_calls
 from demi.fuzzer.warm_up import execute_from_start, keeping_start_rule, start_of
 from demi.scheduler.clusters.orders import ONE_STEP, Orders
 from demi.scheduler.execute import Subject

@@ -12,7 +12,6 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from math import inf
-from typing import Any
 
 from demi.core.clusters.checks import WorkloadCheck, list_workload_checks
 from demi.core.clusters.evidence import MAY_BE_LOST
@@ -28,9 +27,8 @@ from demi.core.invariant import (
     Violation,
     check_all,
 )
-from demi.core.target import ASSUMES_FAILOVER, GOES_PAST, OUTAGE_LIMIT, Config, SteadyClients
+from demi.core.target import ASSUMES_FAILOVER, GOES_PAST, Config, SteadyClients
 from demi.core.world import Step
-from demi.fuzzer.clusters.slow_recovery import LASTING_SECONDS, is_final_loss
 from demi.fuzzer.clusters.wrong_reads import name_wrong_read
 from demi.fuzzer.hangs import is_hang_check
 from demi.history.workloads.ledger import CLIENT_SURVIVES
@@ -75,12 +73,14 @@ class ContinuingSession(Session):
         self._report = report
         self._labels = list_passed(config)
         self._workload = next(iter(list_workload_checks(self.invariants)), None)
-        names = [check.name for check in self.invariants]
-        self._availability = names.index(AVAILABLE) if report and AVAILABLE in names else None
         self.passed: list[Outcome] = []
         self.on_wrong_read: Callable[[], None] = lambda: None
         self.fails_without_fault = False
         self.injected: list[tuple[int, External]] = []
+
+    @property
+    def has_gone_past_violation(self) -> bool:
+        return bool(self.passed)
 
     def judge(self, step: Step | None = None) -> Violation | None:
         if step is not None and step.event[0] >= FIRST_EXTERNAL:
@@ -93,8 +93,6 @@ class ContinuingSession(Session):
         is_following = bool(self.passed) and not self._goes_past_all
         if violation is None and is_following and self.is_wrong_read_explained():
             violation = self.violation = self.passed[0].violation
-        if violation is None and self._availability is not None:
-            self._report_outage(self._availability)
         return violation
 
     def _find_passable(self, violation: Violation) -> int | None:
@@ -121,8 +119,10 @@ class ContinuingSession(Session):
             return False
         if violation.detail.condition == FLOOD_CONDITION:
             return False
-        if check.name in self._clients.assumed_limits:  # `follow_recovery` may yet drop the others.
-            return is_final_loss(self, self._clients, violation) and not self._clients.workers
+        if getattr(check, "lenient_seconds", 0.0):
+            # After any other debt the run has waited for minutes, and is reported with a shorter trace.
+            is_loss = violation.detail.key.startswith(self._clients.final_keys)
+            return is_loss and not self._clients.workers
         return True
 
     def _go_past(self, violation: Violation, position: int) -> Violation | None:
@@ -151,23 +151,18 @@ class ContinuingSession(Session):
         """Return whether the value that the first wrong read has missed is back, replaced or lost."""
         return self._follow_wrong_read() != MAY_BE_LOST or LOST_WRITES in self._labels
 
-    def _report_outage(self, position: int) -> None:
-        """Say once what fails, long before the deadline has passed."""
-        check: Any = self.invariants[position]
-        memory = self.memory[position]
-        if memory is None or self._report is None:
-            return
-        # A stated limit says that slow recoveries are usual for these servers.
-        is_assumed = AVAILABLE in self._clients.assumed_limits
-        seconds = max(LASTING_SECONDS, 0.0 if is_assumed else check.limit_seconds / 2)
-        if memory.stall.seconds < seconds:
-            return
-        self._availability = None
-        _, detail = replace(check, limit_seconds=seconds).check(self.view, memory)
-        if detail is not None:
-            outage = self.as_outcome(Violation(AVAILABLE, detail, self.steps - 1))
-            checks = {**outage.checks, OUTAGE_LIMIT: f"{seconds:g}"}
-            self._report(replace(outage, checks=checks), False)
+    def report_unconfirmed(self, outage: Outcome) -> None:
+        """Say what fails, long before the deadline has passed."""
+        if self._report is not None:
+            self._report(self.with_checks(outage), False)
+
+    def with_checks(self, outcome: Outcome) -> Outcome:
+        """Add to the settings of a violation those of the present checks."""
+        if outcome.violation is None:
+            return outcome
+        return replace(
+            outcome, checks={**self.as_outcome(outcome.violation).checks, **outcome.checks}
+        )
 
     def as_outcome(self, violation: Violation) -> Outcome:
         """Return a violation of the present checks as the end of a run."""
@@ -176,11 +171,11 @@ class ContinuingSession(Session):
             checks[ASSUMES_FAILOVER] = "true"
         return Outcome(ExitReason.VIOLATION, violation.step + 1, violation, checks=checks)
 
-    def list_failures(self, last: Violation | None) -> list[Outcome]:
+    def list_failures(self, last: Outcome) -> list[Outcome]:
         """Return the failures of a run that has ended, in their order."""
         failures = [*self.passed]
-        if last is not None and all(last is not failure.violation for failure in failures):
-            failures.append(self.as_outcome(last))
+        if last.violation and all(last.violation is not failure.violation for failure in failures):
+            failures.append(self.with_checks(last))
         return [
             self._name(failure)
             for failure in failures

@@ -8,7 +8,7 @@ from __future__ import annotations
 from demi.fuzzer.clusters.chain_faults import ChainFaults, DeclaredFaults
 from demi.fuzzer.clusters.chains import list_members
 from demi.fuzzer.clusters.cluster_run import ClusterRun
-from demi.fuzzer.clusters.redelivery import WORK_SECONDS, rest_clients
+from demi.scheduler.clusters.leases import WORK_SECONDS, rest_clients
 from demi.scheduler.clusters.orders import Orders
 
 PARTITION_SECONDS = 100.0
@@ -24,9 +24,9 @@ def hold_partition(run: ClusterRun) -> Orders[None]:
     faults = ChainFaults(run, declared, loses_power=False)
     yield from faults.begin(next(iter(ways.values()), []))
     yield from run.work(WORK_SECONDS)
-    if (clients := run.profile.steady_clients) is not None:
+    if run.profile.steady_clients is not None:
         # Idle time costs far fewer steps.
-        yield from rest_clients(run.executor, clients, PARTITION_SECONDS)
+        yield from rest_clients(run.executor, PARTITION_SECONDS)
     else:
         yield from run.work(PARTITION_SECONDS)
     yield from faults.repair()

@@ -6,10 +6,12 @@ from collections.abc import Sequence
 from math import inf
 from typing import TypeVar
 
+from demi.core.clusters.checks import limit_of
 from demi.core.events import External
+from demi.core.target import DEFAULT_HANG_SECONDS
 from demi.faults import kinds
 from demi.faults.recognize import kind_of
-from demi.fuzzer.clusters.cluster_run import LAST_EPISODE_AT, ClusterRun, recovery_patience
+from demi.fuzzer.clusters.cluster_run import LAST_EPISODE_AT, ClusterRun
 from demi.fuzzer.clusters.plain_scripts import (
     Faults,
     FullRestart,
@@ -37,9 +39,6 @@ AGED_SECONDS = WRITE_BACK_SECONDS + 8.0
 """The age of a cluster at which its set-up has reached the disk, and the latest writes have not."""
 USED_SERVER_WEIGHTS = {True: 1, False: 1}
 """The shares of the runs that isolate the server that clients use, and of the others."""
-FAILOVER_SHARE = 0.25
-"""A script waits at most this share of `recovery_patience` for the clients to move to another server.
-That comes to half of the target's limit for a recovery."""
 _CUTS = kinds.CUT, kinds.SILENT_CUT
 DOWN_SECONDS = 0.0, 3.0
 """How long a server is away in a rolling restart."""
@@ -150,7 +149,7 @@ class ScriptRun:
         """Hold a fault of the used server until the clients use another, or a recovery would be overdue."""
         run = self._run
         tracker = self._run.executor.recorder.tracker
-        end = run.now() + FAILOVER_SHARE * recovery_patience(run.session)
+        end = run.now() + max(DEFAULT_HANG_SECONDS, limit_of(run.session.invariants))
         while tracker.used in (node, "") and (began := run.now()) < end:
             yield from self._work(SETTLING_SECONDS, repairs)
             if run.now() < began + SETTLING_SECONDS:  # No step is left, or nothing can happen.

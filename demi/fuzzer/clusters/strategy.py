@@ -16,6 +16,7 @@ from demi.fuzzer.clusters.cluster_run import ClusterRun
 from demi.scheduler.clusters.executor import PlanStrategy
 from demi.scheduler.clusters.orders import FollowItems, Order, Orders, Proceed
 from demi.scheduler.clusters.roles import Cluster, list_fixed, list_upgradable
+from demi.scheduler.outcome import Outcome
 from demi.scheduler.session import Session
 
 Disturbance = Callable[[ClusterRun], Orders[None]]
@@ -37,6 +38,7 @@ class ClusterStrategy(PlanStrategy):
 
     Attributes:
         run: It exists once the cluster has started.
+        on_overdue: See `OverdueWatch.on_missed`.
     """
 
     name = EPISODES
@@ -50,7 +52,7 @@ class ClusterStrategy(PlanStrategy):
         disturb: Disturbance,
         final_seconds: float = inf,
     ) -> None:
-        cluster = Cluster(list_fixed(profile), (), list_upgradable(profile), profile.effects)
+        cluster = Cluster(list_fixed(profile), (), list_upgradable(profile), profile.steady_clients)
         super().__init__(session, cluster)
         self._target = target
         self._profile = profile
@@ -58,9 +60,11 @@ class ClusterStrategy(PlanStrategy):
         self._disturb = disturb
         self._final_seconds = final_seconds
         self.run: ClusterRun | None = None
+        self.on_overdue: Callable[[Outcome], None] = lambda outcome: None
 
     def begin(self, world: World, seed: int, boot: Step) -> bool:
         super().begin(world, seed, boot)
+        self.executor.overdue.on_missed = self.on_overdue
         self.run = ClusterRun(self.executor, self._profile)
         return True
 

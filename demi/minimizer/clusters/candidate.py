@@ -17,6 +17,7 @@ from demi.core.locations import CodePoint, CodeWatch, LineQuery, SupportsCodeWat
 from demi.core.world import Step, World, supports
 from demi.faults.clusters.plan import NEVER, FaultPlan, Injection
 from demi.faults.in_force import kind_in_force
+from demi.scheduler.clusters.ending import end_run
 from demi.scheduler.clusters.executor import PlanExecutor
 from demi.scheduler.clusters.orders import (
     AwaitEvent,
@@ -242,7 +243,7 @@ class CandidateRun(Lenient):
             self.longest_stall = max(self.longest_stall, share)
             is_long = share >= self._hang_share or stall.seconds >= self._settings.any_hang_seconds
             if (is_long or stall.seconds >= self._settings.hang_seconds) and self.hang is None:
-                shortened = replace(check, limit_seconds=stall.seconds, limit_events=stall.events)
+                shortened = replace(check.with_limit(stall.seconds), limit_events=stall.events)
                 _, detail = shortened.check(session.view, session.memory[at])
                 hang = detail and Violation(check.name, detail, len(self.log) - 1)
                 if hang and (is_long or hang.fingerprint in self._settings.known_hangs):
@@ -259,6 +260,10 @@ class CandidateRun(Lenient):
             is_unshared = isinstance(order, Branch) and order.is_last
             if is_unshared and self._query is not None and supports(self._world, SupportsCodeWatch):
                 self._code_watch = self._world.watch_code(self._query)
+        # A candidate that does not wait for the recovery asks only whether it fails by a certain moment.
+        last = self._orders[-1] if self._orders else None
+        if isinstance(last, Recover) and last.patience == inf:
+            yield from end_run(self._executor)
         self.has_recovered = True
 
     def _has_served_write(self) -> bool:

@@ -10,16 +10,21 @@ from functools import partial
 from itertools import chain
 
 from demi.core.branching import leave_shared_path, mark_branch_point
+from demi.core.clusters.checks import limit_of
+from demi.core.clusters.client_lines import RENEW, RENEWAL_END
 from demi.core.clusters.cues import After, AtStep
 from demi.core.events import FIRST_EXTERNAL, Event, External, Kind, Program
 from demi.core.locations import WORKLOAD_CLIENT
+from demi.core.target import DEFAULT_HANG_SECONDS
 from demi.core.world import Step, World, due_of, now_of
 from demi.faults.clusters.actions import ActionTracker
+from demi.faults.clusters.load import make_client_order
 from demi.faults.clusters.plan_recorder import PlanRecorder, awaits_repair
 from demi.faults.clusters.points import is_under_way
 from demi.faults.clusters.roles import Message
 from demi.faults.clusters.upgrades import UpgradeOrder, changes_command
 from demi.faults.recognize import is_repair
+from demi.scheduler.clusters import wait_cost
 from demi.scheduler.clusters.orders import (
     AssignRoles,
     AwaitEvent,
@@ -31,13 +36,16 @@ from demi.scheduler.clusters.orders import (
     Orders,
     Proceed,
     Recover,
+    Renew,
     TakeSteps,
     Until,
     await_cue,
 )
+from demi.scheduler.clusters.overdue import OverdueWatch
 from demi.scheduler.clusters.roles import Cluster, RoleMap, find_renamings, rename_nodes
 from demi.scheduler.clusters.step_runner import StepRunner, StepsTaken
 from demi.scheduler.clusters.triggers import TriggerWatch
+from demi.scheduler.outcome import Outcome
 from demi.scheduler.script import NEVER, Script
 from demi.scheduler.session import Session
 from demi.scheduler.shutdown import awaits_shutdown
@@ -49,6 +57,12 @@ LEADER_SECONDS = 10.0
 """For so long, an episode that knows a leader waits for the run to show one."""
 
 _Events = Generator[Event, None, bool]
+
+
+def recovery_patience(session: Session) -> float:
+    """Return the seconds after which a cluster that has neither recovered nor hung is given up."""
+    stated = (getattr(check, "patience_seconds", 0.0) for check in session.invariants)
+    return max(2 * max(DEFAULT_HANG_SECONDS, limit_of(session.invariants)), *stated, 0.0)
 
 
 class PlanExecutor:
@@ -66,6 +80,7 @@ class PlanExecutor:
         renewed_step: The step in which the clients have last been renewed, or -1.
         is_finished: Whether all orders have been carried out.
         steps_taken: What has become of the order `FollowSteps`.
+        overdue: Knows what a run that does not recover has shown so far.
         missed_leader: The faults that were meant for the leader, and could not be aimed at it.
     """
 
@@ -75,6 +90,7 @@ class PlanExecutor:
         self.session = session
         self._world = world
         self._cluster = cluster
+        self.clients = cluster.clients
         self.recorder = PlanRecorder(
             {*world.names} - {WORKLOAD_CLIENT}, cluster.fixed, now_of(world), cluster.effects
         )
@@ -107,11 +123,20 @@ class PlanExecutor:
         self._shift = 0.0
         self._branched_at = -BRANCH_POINT_STEPS
         self._events: Iterator[Event] = iter(())
+        self.overdue = OverdueWatch(session)
+        self._is_stopped = False
+        self._costly_wait = ""
+        self._verdict: Outcome | None = None
 
     @property
     def seconds(self) -> float:
         """The virtual time."""
         return self.recorder.moment.seconds
+
+    @property
+    def patience(self) -> float:
+        """The seconds after which a cluster that has neither recovered nor hung is given up."""
+        return recovery_patience(self.session)
 
     def is_healthy(self) -> bool:
         """Return whether the target's obligations are met, and no fault point still awaits its restart."""
@@ -135,8 +160,14 @@ class PlanExecutor:
         event = self._next_in_order()
         return event is not None and self._order.is_delayed(event)
 
-    def follow(self, orders: Orders[None]) -> None:
+    def may_await_lease(self) -> bool:
+        has_workers = self.clients is not None and bool(self.clients.possible_workers)
+        return has_workers and self.overdue.misses_unread_value
+
+    def follow(self, orders: Orders[object]) -> None:
         """Make these the orders of the run."""
+        self._is_stopped = False
+        self._costly_wait = ""
         self._events = self._execute_all(orders)
 
     def interrupt(self, orders: Orders[None]) -> None:
@@ -147,6 +178,31 @@ class PlanExecutor:
         """Drop the remaining orders."""
         self._events = iter(())
         self.is_finished = True
+
+    def give_up(self, verdict: Outcome) -> None:
+        """Carry out no further order, since the servers have had all the time that they get."""
+        self._is_stopped = True
+        self._verdict = verdict
+
+    def can_end(self) -> bool:
+        """Return whether an ending could still show something, after the orders have ended."""
+        if self._verdict is not None:
+            return False
+        if not self._costly_wait:
+            return True
+        # A repair may end what was costly, but nothing may delay a violation that the run already has.
+        is_stuck = not (self.awaits_repair() or self.is_healthy())
+        return not (is_stuck or self.session.has_gone_past_violation)
+
+    def judge(self, outcome: Outcome) -> Outcome:
+        """Return the verdict on a run that has ended so."""
+        if outcome.violation is not None:
+            return self.overdue.shorten(outcome)
+        if self._verdict is not None:
+            return self._verdict
+        if self._costly_wait:
+            return replace(self.overdue.certain or outcome, costly_wait=self._costly_wait)
+        return self.overdue.missed or outcome
 
     def choose(self, last: Step | None) -> Event | None:
         """Note the last step, and return the next event, or None when the orders have ended."""
@@ -165,6 +221,7 @@ class PlanExecutor:
             self.triggers.note_step(last, self.last_message)
             if is_healthy:
                 self.last_healthy = self.seconds
+            self.overdue.note_step()
             if (fault_step := self.session.log.entry.last_fault_step) != self._fault_step:
                 self.last_disturbed = self.seconds
                 self._fault_step = fault_step
@@ -194,20 +251,22 @@ class PlanExecutor:
 
     # ---- the orders
 
-    def _execute_all(self, orders: Orders[None]) -> Iterator[Event]:
+    def _execute_all(self, orders: Orders[object]) -> Iterator[Event]:
         yield from self._execute_each(orders)
         self.is_finished = True
 
-    def _execute_each(self, orders: Orders[None]) -> Iterator[Event]:
+    def _execute_each(self, orders: Orders[object]) -> Iterator[Event]:
         with suppress(StopIteration):
             order = next(orders)
-            while True:
-                order = orders.send((yield from self._execute(order)))
+            while not self._is_stopped:
+                has_succeeded = yield from self._execute(order)
+                if not self._is_stopped:
+                    order = orders.send(has_succeeded)
 
     def _execute(self, order: Order) -> _Events:
         match order:
             case Proceed(seconds, until, is_limit):
-                return (yield from self._advance(After(self.seconds + seconds), until, is_limit))
+                return (yield from self._wait(seconds, until, is_limit))
             case Inject():
                 return (yield from self._inject(order))
             case Until(moment, is_limit):
@@ -221,10 +280,12 @@ class PlanExecutor:
                 return (yield from self._await_event(order))
             case Recover(seconds, patience):
                 self.triggers.forget()
-                yield from self._advance(After(self.seconds + seconds))
-                if not (self.is_healthy() or self.awaits_repair()):
-                    yield from self._advance(After(self.seconds + patience), self.is_healthy)
+                yield from self._wait(seconds)
+                if not (self._ends_recovery() or self.awaits_repair()):
+                    yield from self._wait(patience, self._ends_recovery)
                 return self.has_recovered()
+            case Renew():
+                return (yield from self._renew_clients())
             case AssignRoles():
                 yield from self._assign_roles(order)
             case FollowItems():
@@ -255,6 +316,50 @@ class PlanExecutor:
             if until():
                 return True
         return False
+
+    def _wait(
+        self, seconds: float, until: Callable[[], bool] = bool, is_limit: bool = False
+    ) -> _Events:
+        """Do what `_advance` does for some seconds, and stop all orders if that becomes too costly."""
+        steps = 0
+        cost: wait_cost.WaitCost | None = None
+
+        def is_over() -> bool:
+            nonlocal steps, cost
+            if until():
+                return True
+            steps += 1
+            if steps % wait_cost.STEPS_PER_LOOK == 0:
+                cost = cost or wait_cost.WaitCost(self.session, self.seconds)
+                self._costly_wait = cost.describe_excess(self.seconds, self._choose_allowance())
+                self._is_stopped = bool(self._costly_wait)
+            return self._is_stopped
+
+        if self._is_stopped:
+            return False
+        was_met = yield from self._advance(After(self.seconds + seconds), is_over, is_limit)
+        return was_met and not self._is_stopped
+
+    def _choose_allowance(self) -> wait_cost.Cost:
+        if self.session.has_gone_past_violation:
+            return wait_cost.WHILE_CERTAIN
+        is_assumed = self.clients is not None and self.clients.is_recovery_assumed
+        return wait_cost.WHILE_OPEN if is_assumed else wait_cost.UNDER_STATED_LIMIT
+
+    def _ends_recovery(self) -> bool:
+        return self.is_healthy() or self.may_await_lease()
+
+    def _renew_clients(self) -> _Events:
+        def is_renewed() -> bool:
+            return RENEWAL_END in self.last_step.log
+
+        if self.clients is None or not self.clients.can_renew:
+            return False
+        if (yield from self._inject(Inject(make_client_order(RENEW)))) and not is_renewed():
+            yield from self._wait(self.patience, is_renewed)
+        if is_renewed():
+            self.renewed_step = self.session.steps
+        return is_renewed()
 
     def _inject(self, order: Inject) -> _Events:
         external = order.external
@@ -314,10 +419,10 @@ class PlanExecutor:
         for earlier in order.cue.earlier if order.cue else ():
             yield from self._await_event(await_cue(earlier, order.seconds))
         trigger = order.trigger
-        end = After(self.seconds + self.triggers.extend_patience(trigger, order.patience))
+        patience = self.triggers.extend_patience(trigger, order.patience)
         self.triggers.begin_wait()
         has_come = partial(self.triggers.has_come, trigger, self._roles)
-        was_triggered = yield from self._advance(end, has_come)
+        was_triggered = yield from self._wait(patience, has_come)
         if order.cue is not None and was_triggered:
             seen = self.triggers.mark(trigger)
             self._roles.follow_cue(order.cue, seen.actor, seen.source)

@@ -75,10 +75,18 @@ class AwaitEvent:
 
 @dataclass(frozen=True, slots=True)
 class Recover:
-    """Go on for at least so long, and then until the cluster has recovered or `patience` is used up."""
+    """Go on for at least so long, and then until the cluster has recovered or `patience` is used up.
+
+    It also fails once a missing job may be waiting for its lease, which `leases.py` lets pass at less cost.
+    """
 
     seconds: float
     patience: float = inf
+
+
+@dataclass(frozen=True, slots=True)
+class Renew:
+    """Go on until each client has finished its round and dropped its library object, if it has one."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -124,6 +132,7 @@ Order = (
     | TakeSteps
     | AwaitEvent
     | Recover
+    | Renew
     | AssignRoles
     | FollowItems
     | FollowSteps

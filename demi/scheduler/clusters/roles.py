@@ -10,7 +10,7 @@ from math import factorial, prod
 from demi.core.clusters.cues import Cue
 from demi.core.clusters.effects import UNSTATED_EFFECTS, Effects
 from demi.core.events import External, Kind, number
-from demi.core.target import Profile
+from demi.core.target import Profile, SteadyClients
 from demi.faults.clusters.load import read_listed
 from demi.faults.clusters.roles import Message, Roles
 from demi.faults.clusters.upgrades import changes_command
@@ -33,13 +33,17 @@ class Cluster:
         fixed: The ids of the events that the target prescribes.
         replicas: The sets of nodes that may change places.
         upgradable: The servers whose upgrades keep an order; see `faults/clusters/upgrades.py`.
-        effects: What the operations of the workload do.
+        clients: Those of the workload, if the target has one.
     """
 
     fixed: frozenset[str] = frozenset()
     replicas: tuple[tuple[str, ...], ...] = ()
     upgradable: tuple[str, ...] = ()
-    effects: Effects = UNSTATED_EFFECTS
+    clients: SteadyClients | None = None
+
+    @property
+    def effects(self) -> Effects:
+        return self.clients.effects if self.clients else UNSTATED_EFFECTS
 
     def can_swap(self, first: str, second: str) -> bool:
         return any(first in nodes and second in nodes for nodes in self.replicas)
@@ -92,7 +96,7 @@ class RoleMap:
 
 def describe_cluster(profile: Profile, names: Sequence[str]) -> Cluster:
     replicas = find_replicas(profile, names)
-    return Cluster(list_fixed(profile), replicas, list_upgradable(profile), profile.effects)
+    return Cluster(list_fixed(profile), replicas, list_upgradable(profile), profile.steady_clients)
 
 
 def list_upgradable(profile: Profile) -> tuple[str, ...]:

@@ -38,7 +38,7 @@ from demi.history.clusters.reproducer import (
     classify_event,
 )
 from demi.scheduler.clusters.given_calls import RESPONSE_SECONDS, GivenCall, GivenCalls
-from demi.scheduler.clusters.orders import Branch, Inject, Orders, Proceed
+from demi.scheduler.clusters.orders import Branch, Inject, Orders, Proceed, Renew
 from demi.scheduler.clusters.roles import Cluster, RoleMap
 from demi.scheduler.clusters.triggers import TriggerWatch
 from demi.scheduler.session import Session
@@ -166,6 +166,14 @@ class StepRunner:
             return is_lost() or all(check.has_read_everything(session.view) for check in checks)
 
         yield from self._inject(switch_load(REREADS))
+        if (yield from self._await_lasting(is_lost, has_result)):
+            return True
+        # What a client's library remembers can hide the loss, as in `end_run`.
+        return (yield Renew()) and (yield from self._await_lasting(is_lost, has_result))
+
+    def _await_lasting(
+        self, is_lost: Callable[[], bool], has_result: Callable[[], bool]
+    ) -> Orders[bool]:
         end = self._executor.seconds + MAX_REREADING_SECONDS
         while (left := end - self._executor.seconds) > 0:
             if not (yield from self._proceed(left, has_result)):

@@ -17,8 +17,8 @@ from demi.core.target import SteadyClients
 from demi.core.world import Step
 from demi.faults import kinds
 from demi.faults.recognize import kind_of_entry
+from demi.fuzzer.clusters.conclusion import MAX_STEPS
 from demi.fuzzer.clusters.points.request_log import RequestLog, RequestVisit
-from demi.fuzzer.clusters.slow_recovery import MAX_STEPS
 from demi.interpose.processes.world import processes
 from demi.scheduler.clusters.executor import FixedOrders
 from demi.scheduler.clusters.orders import FollowItems, Proceed
@@ -91,7 +91,7 @@ def find_handlers(subject: Subject, trace: Trace) -> set[str]:
         session = subject.session(seed)
         orders = FollowItems(number(profile.prefix), subject.target), Proceed(HEALTHY_SECONDS)
         strategy = FixedOrders(
-            session, Cluster(list_fixed(profile), effects=profile.effects), orders
+            session, Cluster(list_fixed(profile), clients=profile.steady_clients), orders
         )
         healthy = _list_requests(subject, clients, session, strategy, MAX_STEPS)
         if not any(visit.gets_value for visit in healthy):

@@ -10,7 +10,7 @@ from itertools import islice
 from math import inf
 from typing import NamedTuple
 
-from demi.core.branching import share_start, starting_cold
+from demi.core.branching import count_system_calls, share_start, starting_cold
 from demi.core.errors import TargetError
 from demi.core.events import BACKGROUND, FIRST_EXTERNAL, Event, External, Kind, number
 from demi.core.exercise import Exercise
@@ -25,13 +25,11 @@ from demi.faults.clusters.points import FIRST_START
 from demi.faults.declared import list_actions
 from demi.faults.kinds import FaultKind
 from demi.faults.recognize import kind_of
-from demi.fuzzer.clusters.cluster_run import recovery_patience
+from demi.fuzzer.clusters.conclusion import MAX_STEPS, conclude_run
 from demi.fuzzer.clusters.episode_draws import EpisodeDraws
 from demi.fuzzer.clusters.points.request_log import RequestLog, RequestVisit
 from demi.fuzzer.clusters.run_verdict import judge_run
-from demi.fuzzer.clusters.slow_recovery import MAX_STEPS, follow_recovery
 from demi.fuzzer.clusters.trials import find_failed_call
-from demi.fuzzer.share import count_system_calls
 from demi.interpose.network.nodes import NodeSocket
 from demi.interpose.processes.faults.callers import CallerReader
 from demi.interpose.processes.kernel.node import ProcessNode
@@ -47,7 +45,8 @@ from demi.linux.disk_calls import (
     DiskCall,
 )
 from demi.scheduler.clusters.executor import PlanStrategy
-from demi.scheduler.clusters.orders import FollowItems, Inject, Orders, Proceed, Recover
+from demi.scheduler.clusters.leases import await_recovery
+from demi.scheduler.clusters.orders import FollowItems, Inject, Orders, Proceed
 from demi.scheduler.clusters.roles import Cluster, list_fixed
 from demi.scheduler.execute import Subject, execute
 from demi.scheduler.strategies.base import Draws
@@ -224,7 +223,7 @@ class _SurveyRun(PlanStrategy):
         profile = subject.target.profile(subject.config)
         world = subject.world
         super().__init__(
-            subject.session(seed), Cluster(list_fixed(profile), effects=profile.effects)
+            subject.session(seed), Cluster(list_fixed(profile), clients=profile.steady_clients)
         )
         assert profile.steady_clients is not None
         self._subject = subject
@@ -287,8 +286,9 @@ class _SurveyRun(PlanStrategy):
                 host.on_call = host.lasting_on_call = host.lasting_on_send = None
             self._note_omissions()
         self.survey.seconds = time.monotonic() - began
-        violation = follow_recovery(subject, self._profile, session, outcome).violation
-        record = self.survey.record = judge_run(session, self._profile, violation)
+        outcome = conclude_run(subject, self, outcome)
+        violation = outcome.violation
+        record = self.survey.record = judge_run(session, self._profile, outcome)
         where = f"the survey got to {self.phase}"
         record.unjudged = {run._replace(point=where) for run in record.unjudged}
         if violation is not None:
@@ -388,7 +388,7 @@ class _SurveyRun(PlanStrategy):
             self.phase = phase
             set_phase(phase)
             yield from orders
-            if phase != FIRST_START and not (yield self._recover()):
+            if phase != FIRST_START and not (yield from self._recover()):
                 return
             self.survey.phases.append(phase)
         self._is_complete = True
@@ -430,10 +430,10 @@ class _SurveyRun(PlanStrategy):
                 self._upgraded.append(server)
                 yield Inject(kinds.RESTART.at(server, group=group))
             if waiting:
-                yield self._recover()
+                yield from self._recover()
 
-    def _recover(self) -> Recover:
-        return Recover(SETTLING_SECONDS, recovery_patience(self._session))
+    def _recover(self) -> Orders[bool]:
+        return await_recovery(self.executor, SETTLING_SECONDS)
 
     def _rank(self) -> list[str]:
         """Return the servers that may crash, with the leader first, without idle spares and mere workers."""
@@ -489,7 +489,7 @@ class _SurveyRun(PlanStrategy):
         servers = self._rank() or self._clients.servers
         for server in servers[0], servers[-1]:
             yield from self._begin_action(action, server)
-            yield self._recover()
+            yield from self._recover()
         if flaw := find_failed_call(self._session, [action]):
             self.survey.left_out[self.phase] = flaw
 

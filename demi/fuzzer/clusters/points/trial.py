@@ -11,7 +11,12 @@ from enum import Enum
 from math import inf
 from typing import Any, NamedTuple
 
-from demi.core.branching import SupportsBranching, mark_branch_point, starting_cold
+from demi.core.branching import (
+    SupportsBranching,
+    count_system_calls,
+    mark_branch_point,
+    starting_cold,
+)
 from demi.core.error_lines import find_first_error
 from demi.core.errors import DemiError, TargetError
 from demi.core.events import Event, External, Kind, number
@@ -26,16 +31,13 @@ from demi.faults.clusters.point_remarks import DAMAGED_VALUE, REACHED, has_remar
 from demi.faults.clusters.points import FIRST_START, AtDiskCall, AtRequest
 from demi.faults.kinds import FaultKind
 from demi.faults.recognize import is_repair
-from demi.fuzzer.clusters.cluster_run import recovery_patience
+from demi.fuzzer.clusters.conclusion import MAX_STEPS, conclude_run
 from demi.fuzzer.clusters.points.point_trial import PointTrial
 from demi.fuzzer.clusters.points.survey import BOOT, Injections, Survey, make_survey
-from demi.fuzzer.clusters.redelivery import await_recovery, await_redelivery, rest_clients
-from demi.fuzzer.clusters.renewal import confirm_with_new_clients
 from demi.fuzzer.clusters.run_verdict import judge_run, judge_violation
-from demi.fuzzer.clusters.slow_recovery import MAX_STEPS, follow_recovery
-from demi.fuzzer.share import count_system_calls
 from demi.scheduler.clusters.executor import PlanStrategy
-from demi.scheduler.clusters.orders import Branch, FollowItems, Inject, Orders, Proceed, Recover
+from demi.scheduler.clusters.leases import await_recovery, rest_clients
+from demi.scheduler.clusters.orders import Branch, FollowItems, Inject, Orders, Proceed
 from demi.scheduler.clusters.roles import Cluster, list_fixed
 from demi.scheduler.execute import Recording, Subject, execute
 from demi.scheduler.outcome import Observer, Outcome
@@ -68,7 +70,7 @@ class TrialTask(NamedTuple):
 
     Attributes:
         seconds: The real time after which a run is given up.
-        examines: A failure also gets time for a slow recovery, a second start, and the controls.
+        examines: A failure also gets a second start, and the controls.
         lease_seconds: For how long to pause and to await a redelivery, if longer than the target says.
     """
 
@@ -138,7 +140,7 @@ def perform(
             return copy(error)  # Its traceback would keep the whole run.
     if task.trial is not None and task.trial.is_request:
         # A crash beside its step would be the same fault, so the survey is its only control.
-        return replace(_try_request(subject, task._replace(examines=True)), is_examined=True)
+        return replace(_run_trial(subject, task._replace(examines=True)), is_examined=True)
     result = first = _run_trial(subject, task)
     if task.examines and result.violation is not None:
         result = _with_controls(subject, task, result)
@@ -177,15 +179,6 @@ def _run_trial(subject: Subject, task: TrialTask) -> PointResult:
         set_phase("")
 
 
-def _try_request(subject: Subject, task: TrialTask) -> PointResult:
-    result = _run_trial(subject, task)
-    if result.violation is None or not result.lease_seconds:
-        return result
-    # Another failure came while a missing job was awaited. A run that allows for the lease ends with that.
-    lease = result.lease_seconds
-    return replace(_run_trial(subject, task._replace(lease_seconds=lease)), lease_seconds=lease)
-
-
 def _with_controls(subject: Subject, task: TrialTask, result: PointResult) -> PointResult:
     assert result.violation is not None
     for control in Control:
@@ -204,7 +197,7 @@ class _TrialRun(PlanStrategy):
     def __init__(self, subject: Subject, task: TrialTask) -> None:
         self._profile = profile = subject.target.profile(subject.config)
         super().__init__(
-            subject.session(task.seed), Cluster(list_fixed(profile), effects=profile.effects)
+            subject.session(task.seed), Cluster(list_fixed(profile), clients=profile.steady_clients)
         )
         self._subject = subject
         self._task = task
@@ -217,14 +210,20 @@ class _TrialRun(PlanStrategy):
         self._is_reached = False
         self._recovered_after = 0.0
         self._calls_before = self._steps_before = 0
-        self._flaw = "the servers neither recovered nor failed a check"
+        self._has_missed = self._is_complete = False
 
     def make(self, observer: Observer | None = None) -> Outcome:
-        session = self._session
         world = self._subject.world
         if supports(world, SupportsBranching):
             world.shared_start = None
-            world.expect_repeats(session.seed)
+            world.expect_repeats(self._session.seed)
+        outcome = self._execute(observer)
+        if self._has_missed:
+            return outcome
+        return conclude_run(self._subject, self, outcome, observer, self._lease_seconds)
+
+    def _execute(self, observer: Observer | None = None) -> Outcome:
+        session = self._session
         return execute(
             self._subject, self, session.seed, steps=MAX_STEPS, observer=observer, session=session
         )
@@ -233,36 +232,37 @@ class _TrialRun(PlanStrategy):
         session = self._session
         outcome = self.make()
         if (violation := outcome.violation) is None:
-            stopped = (f"the check {name} gave up: {why}" for name, why in session.stopped_checks())
-            if self._flaw == MISSED:
-                return PointResult(flaw=MISSED)
-            return self._judge(self._flaw or next(stopped, ""))
-        result = PointResult(violation, error=read_error(violation, session.log.entry.lines))
-        if not self._task.examines:
-            return result
-        is_lasting = follow_recovery(self._subject, self._profile, session, outcome).violation
-        self._recovered_after = session.log.now() - self.executor.last_disturbed
-        if not is_lasting:
-            return self._judge("")
-        if session.violation and session.violation.invariant != violation.invariant:
-            result = replace(result, lease_seconds=self._estimate_lease())
-        if violation.invariant in (CRASH, AVAILABLE) and violation.detail.nodes:
+            return PointResult(flaw=MISSED) if self._has_missed else self._judge(outcome)
+        error = read_error(violation, session.log.entry.lines)
+        result = PointResult(violation, error=error)
+        is_down = violation.invariant in (CRASH, AVAILABLE) and violation.detail.nodes
+        if self._task.examines and is_down:
             with suppress(DemiError):
                 return replace(result, second_start_helps=self._start_again(violation))
         return result
 
-    def _judge(self, flaw: str) -> PointResult:
-        record = judge_run(self._session, self._profile, None)
+    def _find_flaw(self, outcome: Outcome) -> str:
+        if outcome.costly_wait:
+            return outcome.costly_wait
+        if not (self._is_complete and self.executor.has_recovered()):
+            return "the servers neither recovered nor failed a check"
+        stopped = self._session.stopped_checks()
+        return next((f"the check {name} gave up: {why}" for name, why in stopped), "")
+
+    def _judge(self, outcome: Outcome) -> PointResult:
+        record = judge_run(self._session, self._profile, outcome)
         if record.lease_seconds:
             record.lease_seconds = self._lease_seconds
         return PointResult(
-            flaw=flaw, record=record.to_saved(), lease_seconds=self._estimate_lease()
+            flaw=self._find_flaw(outcome),
+            record=record.to_saved(),
+            lease_seconds=self._estimate_lease(),
         )
 
     def _estimate_lease(self) -> float:
         """Return 0 unless this trial is at a request, and the target has left its limit to demi."""
         trial = self._task.trial
-        is_open = trial is not None and trial.is_request and self._clients.assumed_limits
+        is_open = trial is not None and trial.is_request and self._clients.is_recovery_assumed
         return round(LEASE_FACTOR * self._recovered_after) if is_open else 0.0
 
     def with_cost(self, result: PointResult) -> PointResult:
@@ -285,7 +285,7 @@ class _TrialRun(PlanStrategy):
             yield Inject(kinds.CRASH.at(node, group="again"))
             yield Inject(kinds.RESTART.at(node, group="again"))
             yield from self._repair()
-            yield self._recover()
+            yield from self._recover()
 
         pending = Step((int(Kind.START), -1, -1, 0))
         pending.sent = [event for event in world.enabled() if event[0] == Kind.DELIVER]
@@ -294,7 +294,7 @@ class _TrialRun(PlanStrategy):
         self._deadline = time.monotonic() + self._task.seconds
         self.begin(world, session.seed, pending)
         self.executor.follow(orders())
-        return self.make().violation is None and self.executor.has_recovered()
+        return self._execute().violation is None and self.executor.has_recovered()
 
     def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
         if time.monotonic() > self._deadline:
@@ -315,27 +315,20 @@ class _TrialRun(PlanStrategy):
         self._calls_before = count_system_calls(self._subject.world)
         self._steps_before = self._session.steps
         if not (yield from self._disturb(trial)):
-            self._flaw = MISSED
+            self._has_missed = True
             return
         yield from self._repair()
         if not (yield from self._await_recovery()):
             return
         self._recovered_after = self.executor.seconds - self.executor.last_disturbed
-        if not (trial.is_request or (yield from self._use_again(trial))):
-            return
-        yield from await_redelivery(self.executor, self._clients, self._lease_seconds)
-        recovery = Recover(0.0, recovery_patience(self._session))
-        if not (yield from await_recovery(self.executor, self._clients, recovery)):
-            return
-        if (yield from confirm_with_new_clients(self.executor, self._clients)):
-            self._flaw = ""
+        self._is_complete = trial.is_request or (yield from self._use_again(trial))
 
     def _await_recovery(self) -> Orders[bool]:
         assert self._task.trial is not None
         # A rest suspends the deadlines, so only a pause has one under a limit that the user has stated.
         if self._task.lease_seconds or self._task.trial.is_pause_for_lease:
-            yield from rest_clients(self.executor, self._clients, self._lease_seconds)
-        return (yield from await_recovery(self.executor, self._clients, self._recover()))
+            yield from rest_clients(self.executor, self._lease_seconds)
+        return (yield from self._recover())
 
     def _repeat(self, first: int, end: int) -> Orders[None]:
         """Repeat some steps of the survey."""
@@ -391,8 +384,8 @@ class _TrialRun(PlanStrategy):
             rest = [one for one in items if not (isinstance(one, External) and one.id in done)]
             yield FollowItems(rest, self._subject.target)
 
-    def _recover(self) -> Recover:
-        return Recover(WORK_SECONDS, recovery_patience(self._session))
+    def _recover(self) -> Orders[bool]:
+        return await_recovery(self.executor, WORK_SECONDS)
 
     def _use_again(self, trial: PointTrial) -> Orders[bool]:
         """Repeat an interrupted action, and restart once more. Return True if the cluster recovers.
@@ -402,10 +395,10 @@ class _TrialRun(PlanStrategy):
         for event in self._repeated[-1:]:
             if action_of(event):
                 yield Inject(event)
-                yield self._recover()
+                yield from self._recover()
         yield from self._crash(trial.node, "restart")
         if postfix := self._profile.postfix:
-            yield self._recover()
+            yield from self._recover()
             items = number((*self._profile.prefix, *postfix))
             yield FollowItems(items[-len(postfix) :], self._subject.target)
-        return (yield self._recover())
+        return (yield from self._recover())

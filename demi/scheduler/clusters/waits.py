@@ -10,7 +10,6 @@ from collections.abc import Callable
 from dataclasses import replace
 from math import inf
 
-from demi.core.target import SteadyClients
 from demi.faults import kinds
 from demi.faults.clusters.load import set_alarm
 from demi.scheduler.clusters.executor import PlanExecutor
@@ -29,7 +28,7 @@ _DELIVERY_SECONDS = 0.05
 _ROUNDING_SECONDS = 1e-5
 
 
-def wait(executor: PlanExecutor, clients: SteadyClients | None, order: Proceed) -> Orders[bool]:
+def wait(executor: PlanExecutor, order: Proceed) -> Orders[bool]:
     """Carry out an order to proceed, also while the nodes are idle. Return whether its condition was met."""
     end = executor.seconds + order.seconds
     woken_at = -inf
@@ -40,7 +39,7 @@ def wait(executor: PlanExecutor, clients: SteadyClients | None, order: Proceed) 
             return False
         if executor.seconds > woken_at:
             woken_at = executor.seconds
-            yield from _wake(executor, clients, left)
+            yield from _wake(executor, left)
         elif not (yield from _stand_still(executor, left)):
             return False
         order = replace(order, seconds=end - executor.seconds)
@@ -66,9 +65,9 @@ def _has_idle_clock(executor: PlanExecutor) -> bool:
     return executor.session.world.capabilities.how == "processes"
 
 
-def _wake(executor: PlanExecutor, clients: SteadyClients | None, seconds: float) -> Orders[None]:
+def _wake(executor: PlanExecutor, seconds: float) -> Orders[None]:
     """End the silence, as any input does. An alarm also gives the clock a timer, and is part of no plan."""
-    if clients is None or not (yield Inject(set_alarm(seconds))):
+    if executor.clients is None or not (yield Inject(set_alarm(seconds))):
         yield from _stand_still(executor, 0.0)
 
 
@@ -80,15 +79,15 @@ def _stand_still(executor: PlanExecutor, seconds: float) -> Orders[bool]:
 
 
 def wait_for_lease(
-    executor: PlanExecutor, clients: SteadyClients, seconds: float, until: Callable[[], bool] = bool
+    executor: PlanExecutor, seconds: float, until: Callable[[], bool] = bool
 ) -> Orders[bool]:
     """Do what `wait` does, for a time that may be hours."""
     end = executor.seconds + seconds
     if seconds > LONGEST_SIMULATED_SECONDS and _has_idle_clock(executor):
         for left in range(STANDSTILLS, 0, -1):
-            if (yield from wait(executor, clients, Proceed(AWAKE_SECONDS, until))):
+            if (yield from wait(executor, Proceed(AWAKE_SECONDS, until))):
                 return True
             yield Proceed(_DELIVERY_SECONDS, is_limit=True)  # No request must time out meanwhile.
             if (idle := end - FINAL_SECONDS - executor.seconds) > 0:
                 yield from _stand_still(executor, idle / left)
-    return (yield from wait(executor, clients, Proceed(end - executor.seconds, until)))
+    return (yield from wait(executor, Proceed(end - executor.seconds, until)))
