@@ -40,7 +40,7 @@ from demi.core.errors import ContractError
 from demi.engine.loading.project import Project
 from demi.engine.loading.settings import Settings
 from demi.engine.prepare import ViolationFilter, prepare_hunt
-from demi.fuzzer.clusters.plain_scripts import choose_plain_script, find_plain_faults
+from demi.fuzzer.clusters.run_kinds import KINDS
 from demi.fuzzer.instrumentation import drawn
 from demi.fuzzer.plan import matches
 from demi.fuzzer.recipe_run import execute_recipe
@@ -71,7 +71,6 @@ CLUSTERS = (
     ),
 )
 CLUSTER_FACTOR = 15
-RANDOM_EPISODES, PLAIN_SCRIPT = "random_episodes", "plain_script"
 
 
 def cases(folder: Path, packages: Path) -> Iterator[Case]:
@@ -113,10 +112,7 @@ def measure(case: Case, seeds: int, seconds: float) -> Runs:
                 finally:
                     left -= cpu_seconds() - began
                 tactics = [recipe.variant, recipe.disturbance.tactic.name, *recipe.tactics]
-                if recipe.is_episode:
-                    faults = find_plain_faults(plan.profile, own.world.names, 0)
-                    is_plain = choose_plain_script(faults, recipe.seed)
-                    tactics = [PLAIN_SCRIPT if is_plain else RANDOM_EPISODES]
+                tactics = recipe.tactics if recipe.cluster else tactics
             runs.append((tactics, is_found))
     return runs
 
@@ -149,7 +145,7 @@ def measure_apart(case: Case, options: argparse.Namespace) -> Runs:
 def print_table(results: dict[str, Runs]) -> None:
     """Print one row for each tactic."""
     print("| Tactic | Applies to | Share of runs | Finds | Only | Best |\n" + "|---" * 6 + "|")
-    for tactic in (*TACTICS, RANDOM_EPISODES, PLAIN_SCRIPT):
+    for tactic in (*TACTICS, *KINDS):
         shares = []
         applies, finds, only, best = 0, 0, [], []
         for name, runs in results.items():

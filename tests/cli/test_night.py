@@ -98,7 +98,10 @@ def test_ctrl_c_keeps_a_run_that_is_still_followed(demi):
     edit(demi, "odd.py", "steps=120", "steps=600")
     edit(demi, "server.py", "7000", "7000 + again")
     statement = "time.sleep(1); os.kill(os.getppid(), signal.SIGINT)"
-    interrupting = signal_in(demi, "demi.fuzzer.clusters.slow_recovery", "in_phase", statement)
+    # By then the outage has been reported as unconfirmed.
+    interrupting = signal_in(
+        demi, "demi.scheduler.clusters.executor", "PlanExecutor.judge", statement
+    )
     done = interrupting("fuzz", "odd.py", "--seed", 1, "-j", 1)
     (trace,) = demi.traces()
     assert re.search(r"unconfirmed seed \d+ showed available", done.stdout), done.stdout

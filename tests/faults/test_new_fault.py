@@ -10,7 +10,7 @@ from demi.faults import kinds
 from demi.faults.kinds import FaultKind
 from demi.faults.recognize import kind_of
 from demi.fuzzer.clusters.episode_draws import EpisodeDraws
-from demi.fuzzer.clusters.plain_scripts import choose_plain_script, find_plain_faults
+from demi.fuzzer.clusters.plain_scripts import Material, ScriptedFault, order_smallest
 from demi.fuzzer.plan import generate
 from demi.interpose.processes.faults.apply import FUNCTIONS
 from demi.minimizer.clusters.groups import pair_faults
@@ -18,6 +18,7 @@ from demi.render.client_story import describe_fault
 from demi.render.timeline import story_of
 from demi.scheduler.strategies.base import Draws
 from demi.scheduler.strategies.deviate import Chosen
+from demi.scheduler.strategies.long_faults import find_long_faults
 
 SERVERS = "n1", "n2", "n3"
 
@@ -72,15 +73,15 @@ def test_episodes_hold_it_in_force(evict):
         names = SERVERS
 
     draws = EpisodeDraws(World(), cluster_profile().choices, Draws(0))
-    frames = [fault for _ in range(8) for fault in draws.draw_episode("n1").frame]
+    frames = [fault for _ in range(8) for fault in draws.draw_episode("n1", False).frame]
     assert {tuple(map(kind_of, fault)) for fault in frames} == {(evict, kinds.RESTART)}
 
 
 def test_plain_scripts_take_a_server_down_with_it(evict):
-    faults = find_plain_faults(cluster_profile(), SERVERS, 0)
+    faults = find_long_faults(cluster_profile().choices, SERVERS)
     (fault,) = faults["n1"]
     assert fault.kind == "evict" and fault.stops_node
-    assert any(choose_plain_script(faults, seed) for seed in range(8))
+    assert ScriptedFault(0, hits_leader=True) in order_smallest(Material(faults), 0)
 
 
 @pytest.mark.slow

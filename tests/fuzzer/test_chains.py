@@ -14,7 +14,6 @@ from demi.core.invariant import Severity
 from demi.core.target import configure, configure_recorded
 from demi.engine.loading.loader import load_target
 from demi.engine.loading.settings import read_configuration
-from demi.fuzzer.clusters.chains import count_earlier_chains
 from demi.fuzzer.plan import make_plan
 from demi.fuzzer.run import one_run
 from demi.minimizer.clusters.candidate import CandidateRun, CandidateSettings, injections_of
@@ -47,13 +46,6 @@ def store(built, tmp_path, monkeypatch):
     monkeypatch.setitem(ENVIRONMENT, "DEMI_TACTICS", "chain")
     shutil.copytree(built, tmp_path, dirs_exist_ok=True)
     return SmallCluster(tmp_path)
-
-
-def test_any_three_runs_in_a_row_have_a_chain_and_another_run():
-    numbers = [*map(count_earlier_chains, range(20))]
-    assert [one for one in numbers if one is not None] == [*range(8)]
-    for first in range(len(numbers) - 2):
-        assert {one is None for one in numbers[first : first + 3]} == {True, False}
 
 
 @pytest.mark.slow

@@ -4,14 +4,14 @@ import pytest
 
 import demi
 from demi.faults import kinds
-from demi.fuzzer.clusters import episodes
+from demi.fuzzer.clusters import run_kinds
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("ptrace")]
 
 
 @pytest.fixture(autouse=True)
 def short_runs(monkeypatch):
-    monkeypatch.setattr(episodes, "FAULTLESS_SECONDS", 1.0)
+    monkeypatch.setattr(run_kinds, "FAULTLESS_SECONDS", 1.0)
 
 
 def search(defects, *faults):

@@ -3,24 +3,23 @@
 import pytest
 
 import demi
+from demi.fuzzer.clusters import plain_scripts
 from demi.fuzzer.clusters.plain_scripts import (
-    RUNS_IN_A_ROW,
     FullRestart,
     LoneAction,
+    Material,
     RollingRestart,
     ScriptedFault,
     StaleMajority,
     Timing,
-    choose_plain_script,
-    find_plain_faults,
 )
 from demi.scheduler.strategies.long_faults import find_long_faults
 
 SERVERS = "n1", "n2", "n3"
 
 
-def list_scripts(faults, runs, actions=()):
-    """Return the kinds and roles in the script of each run."""
+def list_scripts(faults, write, turns, actions=()):
+    """Return the kinds and roles in the scripts of one sort."""
     servers = dict.fromkeys(SERVERS, "sleep 1")
     target = demi.replicated("store", servers, add="true", read="true", faults=faults).target
     long_faults = find_long_faults(target.profile({}).choices, (*SERVERS, "client"))
@@ -30,15 +29,14 @@ def list_scripts(faults, runs, actions=()):
         is_fault = isinstance(part, ScriptedFault) and not part.action
         return (kinds[part.fault], part.hits_leader) if is_fault else part
 
-    return [
-        [*map(describe, choose_plain_script(long_faults, seed, actions))] for seed in range(runs)
-    ]
+    return [[*map(describe, write(Material(long_faults, actions), turn))] for turn in range(turns)]
 
 
-@pytest.mark.slow
-def test_half_of_the_runs_have_a_script_but_not_the_first():
-    scripts = list_scripts(["crash", "pause"], 64)
-    assert sum(map(bool, scripts)) == 32 and not any(scripts[:RUNS_IN_A_ROW])
+def list_parts(faults, list_all):
+    servers = dict.fromkeys(SERVERS, "sleep 1")
+    target = demi.replicated("store", servers, add="true", read="true", faults=faults).target
+    scripts = list_all(find_long_faults(target.profile({}).choices, (*SERVERS, "client")))
+    return [part for script in scripts for part in script]
 
 
 def test_a_power_loss_is_a_long_fault_only_if_the_target_names_it():
@@ -55,7 +53,10 @@ def test_a_power_loss_is_a_long_fault_only_if_the_target_names_it():
 def test_the_scripts_of_different_runs_vary_what_a_kind_of_fault_leaves_open():
     servers, faults = dict.fromkeys(SERVERS, "sleep 1"), ["cut", "damage_file"]
     target = demi.replicated("store", servers, add="true", read="true", faults=faults).target
-    runs = [find_plain_faults(target.profile({}), (*SERVERS, "client"), seed) for seed in range(24)]
+    runs = [
+        find_long_faults(target.profile({}).choices, (*SERVERS, "client"), seed)
+        for seed in range(24)
+    ]
     damages, cuts = zip(*([fault.begin[0] for fault in run["n1"]] for run in runs), strict=True)
     assert {one.args["how"] for one in damages} == {"truncate", "flip", "remove"}
     assert len({one.args["choice"] for one in damages}) == len(runs)
@@ -65,7 +66,7 @@ def test_the_scripts_of_different_runs_vary_what_a_kind_of_fault_leaves_open():
 
 
 def test_a_short_search_follows_each_small_fault_with_a_failover():
-    scripts = list_scripts(["pause", "crash", "isolate"], 2 * RUNS_IN_A_ROW)
+    scripts = list_scripts(["pause", "crash", "isolate"], plain_scripts.order_smallest, 2)
     for first, second in ("pause", "crash"), ("crash", "pause"):
         assert [(first, True), (second, True), ("crash", True)] in scripts
 
@@ -73,13 +74,16 @@ def test_a_short_search_follows_each_small_fault_with_a_failover():
 @pytest.mark.parametrize("faults", [["pause"], ["cut", "isolate"], ["power_loss", "pause"]])
 def test_every_pair_of_the_declared_faults_and_roles_has_its_turn(faults):
     blows = [(kind, is_busiest) for kind in faults for is_busiest in (True, False)]
-    pairs = {tuple(script[:2]) for script in list_scripts(faults, 12 * len(blows) ** 2) if script}
+    scripts = list_scripts(faults, plain_scripts.pair_anywhere, len(blows) ** 2)
+    pairs = {tuple(script[:2]) for script in scripts}
     assert pairs >= {(first, second) for first in blows for second in blows}
     assert {kind for pair in pairs for kind, _ in pair} == {*faults}
 
 
 def test_the_lighter_default_faults_leave_the_orders_of_the_smallest_alone():
-    scripts = list_scripts({"pause": 1, "crash": 1, "terminate": 0.5}, 2 * RUNS_IN_A_ROW)
+    scripts = list_scripts(
+        {"pause": 1, "crash": 1, "terminate": 0.5}, plain_scripts.order_smallest, 2
+    )
     assert [("pause", True), ("crash", True), ("crash", True)] in scripts
 
 
@@ -92,7 +96,7 @@ def test_the_lighter_default_faults_leave_the_orders_of_the_smallest_alone():
     ],
 )
 def test_restarts_use_only_the_declared_faults(faults, rolling, full):
-    parts = [part for script in list_scripts(faults, 64) for part in script]
+    parts = list_parts(faults, plain_scripts.list_restarts)
     assert {part.kind for part in parts if isinstance(part, RollingRestart)} == rolling
     assert {part.kind for part in parts if isinstance(part, FullRestart)} == full
 
@@ -107,13 +111,14 @@ def test_restarts_use_only_the_declared_faults(faults, rolling, full):
     ],
 )
 def test_a_stale_majority_needs_a_stop_and_a_power_loss_for_every_server(faults, expected):
-    parts = [part for script in list_scripts(faults, 32) for part in script]
+    parts = list_parts(faults, plain_scripts.list_stale_majorities)
     assert {part for part in parts if isinstance(part, StaleMajority)} == expected
 
 
 def test_each_action_comes_alone_and_at_each_moment_of_a_fault():
     actions = "compact", "transfer"
-    parts = [part for script in list_scripts(["crash"], 9, actions) for part in script]
+    scripts = list_scripts(["crash"], plain_scripts.surround_actions, 3, actions)
+    parts = [part for script in scripts for part in script]
     timed = {(part.action, part.timing) for part in parts if isinstance(part, ScriptedFault)}
     assert timed == {(action, timing) for action in actions for timing in Timing}
     assert {part.action for part in parts if isinstance(part, LoneAction)} == {*actions}

@@ -15,7 +15,6 @@ from demi.engine.api import _load_trace_and_target
 from demi.export.registry import FORMATS
 from demi.export.steps import Source
 from demi.faults.clusters.plan import Injection
-from demi.fuzzer.clusters import plain_scripts
 from demi.minimizer import driver, replayers
 from demi.minimizer.clusters import steps
 from demi.minimizer.clusters.candidate import ExecutedStep, repeat_to_end
@@ -52,7 +51,7 @@ def silent():
 @pytest.fixture(scope="module")
 def storm():
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(plain_scripts, "RUN_WEIGHTS", {False: 1})
+        patch.setenv("DEMI_TACTICS", "episodes")
         return find("second_term")
 
 

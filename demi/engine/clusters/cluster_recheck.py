@@ -38,8 +38,8 @@ from demi.core.errors import DemiError
 from demi.core.events import Event
 from demi.core.exercise import SCENARIO
 from demi.core.formatting import plural
-from demi.core.invariant import AVAILABLE, Violation, worst_first
-from demi.core.target import configure_recorded
+from demi.core.invariant import AVAILABLE, HANG, Violation, worst_first
+from demi.core.target import configure_recorded, with_full_waits
 from demi.core.world import Step
 from demi.engine.clusters.trial_runner import TrialRunner, name_trial
 from demi.engine.rechecking.recheck_progress import SavedProgress
@@ -50,6 +50,7 @@ from demi.engine.rechecking.recheck_request import (
     RecheckRequest,
 )
 from demi.faults.clusters.points import find_point
+from demi.fuzzer.clusters.conclusion import conclude_run, take_over
 from demi.fuzzer.clusters.control import weigh_chosen_runs
 from demi.fuzzer.clusters.scenario_turns import first_scenario_seed
 from demi.fuzzer.clusters.trials import (
@@ -309,7 +310,30 @@ def is_repeatable(subject: Subject, trace: Trace) -> bool:
         return False
     if trace.violation is None:
         return not follower.absent
-    return _has_same_symptom(trace.violation, outcome.violation)
+    if not _has_same_symptom(trace.violation, outcome.violation):
+        return False
+    return not (_ends_in_outage(subject, trace.violation) and _recovers_later(subject, trace))
+
+
+def _ends_in_outage(subject: Subject, violation: Violation) -> bool:
+    """Return whether a trace ends before the time is up that its cluster has for the recovery."""
+    clients = subject.target.profile(subject.config).steady_clients
+    key = violation.detail.key
+    may_heal = clients is not None and key.endswith(HANG) and not key.startswith(clients.final_keys)
+    return may_heal and subject.config != with_full_waits(subject.target, subject.config)
+
+
+def _recovers_later(subject: Subject, trace: Trace) -> bool:
+    """An edit may leave all recorded events as they are, and only end the outage after them."""
+    with with_config(subject, with_full_waits(subject.target, subject.config)) as own:
+        session = own.session(trace.header.seed)
+        follower = _UntilAbsent(trace_to_candidate(trace, own.world.names), own.world)
+        with suppress(DemiError):
+            outcome = execute(own, follower, session.seed, observer=follower, session=session)
+            used = (entry.id for entry in trace if entry.is_external)
+            strategy = take_over(session, own.target.profile(own.config), (), used)
+            return conclude_run(own, strategy, outcome).violation is None
+    return False
 
 
 def recheck_cluster(
@@ -548,7 +572,8 @@ class _Check:
 
     def _read_original(self, path: str) -> FailingRun:
         trace = load(Path(path))
-        config = configure_recorded(self._subject.target, trace.header.config)
+        target = self._subject.target
+        config = with_full_waits(target, configure_recorded(target, trace.header.config))
         return read_failing_run(self._subject, trace, config)
 
     def _make_other_runs(self, runs: Sequence[tuple[str, Trial]]) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from demi.core.target import with_full_waits
 from demi.engine.clusters.cluster_recheck import (
     ClusterRecheck,
     Progress,
@@ -13,7 +14,7 @@ from demi.engine.clusters.point_recheck import recheck_point
 from demi.engine.drivers import is_cluster
 from demi.engine.rechecking.recheck_request import RecheckRequest
 from demi.faults.clusters.points import find_point
-from demi.scheduler.execute import Subject
+from demi.scheduler.execute import Subject, with_config
 from demi.trace.clusters.explored import explored_order_of
 from demi.trace.model import Trace
 
@@ -32,8 +33,9 @@ def recheck_faults(
     records_pass: bool = False,
 ) -> ClusterRecheck:
     """Check the trace of a cluster in its scenario, around its fault point, or with variations."""
-    if (order := explored_order_of(trace)) is not None:
-        return recheck_outcome(recorded, trace, order, request, progress, records_pass=records_pass)
-    if (point := find_point(trace.entries)) is not None:
-        return recheck_point(recorded, trace, point, request, progress, records_pass=records_pass)
-    return recheck_cluster(recorded, trace, request, progress, records_pass=records_pass)
+    with with_config(recorded, with_full_waits(recorded.target, recorded.config)) as own:
+        if (order := explored_order_of(trace)) is not None:
+            return recheck_outcome(own, trace, order, request, progress, records_pass=records_pass)
+        if (point := find_point(trace.entries)) is not None:
+            return recheck_point(own, trace, point, request, progress, records_pass=records_pass)
+        return recheck_cluster(own, trace, request, progress, records_pass=records_pass)

@@ -9,7 +9,6 @@ import pytest
 import demi
 from demi.core.clusters.client_lines import FIRST_VALUE
 from demi.core.exercise import MIN_RUNS_FOR_VERDICT, Gap
-from demi.fuzzer.clusters import slow_recovery
 from demi.render.clusters.chart.model import chart_of
 from demi.render.clusters.chart.story import tell_story
 
@@ -58,11 +57,12 @@ def test_a_slow_recovery_passes_if_no_limit_is_stated():
     assert not hunt.violations and hunt.activity.injected
 
 
-def test_a_value_that_was_read_and_is_on_no_server_is_not_waited_for(monkeypatch):
-    monkeypatch.delattr(slow_recovery, "execute")  # Following the recovery would need it.
+def test_a_value_that_was_read_and_is_on_no_server_is_not_waited_for():
     hunt = demi.fuzz(f"{TARGETS}:never_syncs_or_recovers", seed=4, runs=1, minimize=False)
     (found,) = hunt.violations
     assert found.violation.fingerprint == "nothing_lost/read, then lost/hang"
+    assert found.run.trace.header.config["assumed_recovery"] == "300"
+    assert found.violation.detail.evidence.seconds == 40
 
 
 def test_a_fault_of_the_server_that_clients_use_outlasts_a_late_failover():
@@ -74,10 +74,11 @@ def test_a_fault_of_the_server_that_clients_use_outlasts_a_late_failover():
     assert not twin.violations and twin.activity.injected
 
 
-def test_a_value_that_was_never_read_is_not_waited_for_if_all_servers_answer(monkeypatch):
-    monkeypatch.delattr(slow_recovery, "execute")
+def test_a_value_that_was_never_read_is_not_waited_for_if_all_servers_answer():
     (found,) = fuzz("drops_values", 1).violations
     assert found.violation.fingerprint == "nothing_lost/never read/hang"
+    assert found.run.trace.header.config["assumed_recovery"] == "300"
+    assert found.violation.detail.evidence.seconds == 40
 
 
 def test_it_is_waited_for_while_its_server_is_still_starting():

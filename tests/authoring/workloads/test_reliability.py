@@ -135,7 +135,8 @@ def test_the_word_no_is_false(prepare):
 
 def test_a_run_that_is_cut_off_before_its_recovery_has_not_passed(prepare, monkeypatch):
     monkeypatch.setattr("demi.fuzzer.hangs.MAX_EXTRA_STEPS", 0)
-    monkeypatch.setattr("demi.fuzzer.clusters.run_verdict.MAX_STEPS", 50)
+    for module in "conclusion", "run_verdict":
+        monkeypatch.setattr(f"demi.fuzzer.clusters.{module}.MAX_STEPS", 50)
     name = prepare("getcwd/case.toml", "recovery = 5", "recovery = 500")
     hunt = search(name, runs=2)
     assert verdict_of(hunt) == UNTESTED and "did not reach the deadline" in hunt.blind

@@ -6,8 +6,9 @@ import pytest
 
 import demi
 from demi.core.exercise import NOTICED, UNNOTICED, Gap
-from demi.fuzzer.clusters import episodes
-from demi.scheduler.execute import Subject, execute
+from demi.fuzzer.plan import make_plan
+from demi.fuzzer.run import one_run
+from demi.scheduler.execute import Subject
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("ptrace")]
 
@@ -55,9 +56,8 @@ def test_a_defect_is_seen(defect, workload, folder):
     faults = POWER_FAILS_DURING_A_SYNC * loses_power + SECOND_DISK_IS_REPLACED * loses_disk
     target = store(WORKLOADS[workload], folder, defect, prefix=faults).target
     with Subject(target, dict(target.defaults)) as subject:
-        session = subject.session(1)
-        strategy = episodes.Episodes(session, target, target.profile(subject.config), 0)
-        violation = execute(subject, strategy, 1, steps=3000, session=session).violation
+        plan = make_plan(target, subject.config, (), "", 3, 3000, seed=1)
+        violation = one_run(subject, plan, 0).violation
         assert violation is not None and violation.invariant not in ("available", "crash")
         assert bool(subject.world.kernel.hosts[0].unsynced) == loses_power
 

@@ -12,15 +12,17 @@ from needs import require
 
 import demi
 from demi.core.exercise import ACTION, FAULT
-from demi.fuzzer.clusters import episodes
 from demi.fuzzer.clusters.plain_scripts import (
     FullRestart,
     RollingRestart,
     ScriptedFault,
     StaleMajority,
 )
+from demi.fuzzer.clusters.script_run import ScriptRun
+from demi.fuzzer.clusters.strategy import ClusterStrategy, follow_prefix
 from demi.render.timeline import story_of
 from demi.scheduler.execute import Recording, Subject, execute
+from demi.scheduler.strategies.long_faults import find_long_faults
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("ptrace")]
 
@@ -78,19 +80,23 @@ def store(servers, defect="", scenario=None, **options):
     return target
 
 
-def run_once(builder):
-    """Return the trace of a run in episodes."""
+def run_script(builder, *parts):
+    """Return the trace of a run that follows a plain script."""
     target = builder.target
+
+    def follow(run):
+        yield from run.recover()
+        faults = find_long_faults(run.profile.choices, run.world.names, 1)
+        yield from ScriptRun(run, parts, faults).follow() if parts else run.work(20)
+        yield from run.recover()
+
     with Subject(target, dict(target.defaults)) as subject:
         session, recording = subject.session(1), Recording(subject)
-        strategy = episodes.Episodes(session, target, target.profile(subject.config), 0)
+        profile = target.profile(subject.config)
+        opening = follow_prefix(target, profile, 0)
+        strategy = ClusterStrategy(session, target, profile, opening, follow)
         outcome = execute(subject, strategy, 1, steps=9000, session=session, observer=recording)
         return recording.trace(outcome, 1, "episodes")
-
-
-def run_script(monkeypatch, builder, *parts):
-    monkeypatch.setattr(episodes, "choose_plain_script", lambda *_: [*parts])
-    return run_once(builder)
 
 
 def lines_of(trace):
@@ -159,7 +165,7 @@ def test_a_server_must_refill_an_empty_disk_and_only_one_gets_one(defect):
             demi.Wait(steps=1),
         ]
     prefix.append(demi.heal("n1", "client"))
-    trace = run_once(store("n1 n2", defect, faults=[], prefix=prefix))
+    trace = run_script(store("n1 n2", defect, faults=[], prefix=prefix))
     assert lines_of(trace).count("its disk is replaced by an empty one") == 1
     assert (trace.violation and trace.violation.fingerprint) == (
         "nothing_lost/missing on a server/hang" if defect else None
@@ -171,7 +177,7 @@ def test_a_removed_server_may_exit_and_a_spare_may_until_it_has_served():
     prefix += [demi.Wait(seconds=5), demi.cut("n2", "client"), demi.heal("n1", "client")]
     prefix += [demi.Wait(seconds=2), demi.heal("n2", "client"), demi.admin("n2", "expel")]
     target = store("n1 n2 spare", faults=[], admin=CHANGES, spares=["spare"], prefix=prefix)
-    trace = run_once(target)
+    trace = run_script(target)
     lines = lines_of(trace)
     assert trace.violation is None
     assert {"the program of spare ended: exit 1", "the program of n2 ended: exit 1"} <= {*lines}
@@ -198,7 +204,7 @@ def test_a_leader_is_asked_to_remove_itself_once_the_others_have_declined(defect
         recovery=10,
         prefix=[demi.Wait(seconds=10), demi.admin("n1", "leave")],
     )
-    trace = run_once(target)
+    trace = run_script(target)
     attempts = [line[:2] for line in lines_of(trace) if "! leave(" in line and "begins" in line]
     assert attempts[:3] == ["n1", "n2", "n3"]
     if complaint:
@@ -214,9 +220,9 @@ def test_an_action_that_hangs_ends_with_its_timeout_and_leaves_the_search_inconc
     assert hunt.activity.inconclusive.why.endswith("1 attempt: no response within 15 s")
 
 
-def test_a_rolling_restart_waits_for_each_shutdown(monkeypatch):
+def test_a_rolling_restart_waits_for_each_shutdown():
     target = store("n1 n2 n3", faults=["terminate"])
-    trace = run_script(monkeypatch, target, RollingRestart("terminate"))
+    trace = run_script(target, RollingRestart("terminate"))
     assert trace.violation is None and faults_of(trace) == ["terminate", "restart"] * 3
     assert sum(line.endswith("ended: exit 3") for line in lines_of(trace)) == 3
     story = story_of(trace)
@@ -227,8 +233,8 @@ def test_a_rolling_restart_waits_for_each_shutdown(monkeypatch):
 
 
 @pytest.mark.parametrize("kind", ["terminate", "crash_all"])
-def test_after_a_full_restart_a_majority_works_before_the_last_returns(kind, monkeypatch):
-    trace = run_script(monkeypatch, store("n1 n2 n3", faults=[kind]), FullRestart(kind))
+def test_after_a_full_restart_a_majority_works_before_the_last_returns(kind):
+    trace = run_script(store("n1 n2 n3", faults=[kind]), FullRestart(kind))
     assert faults_of(trace) == [kind.removesuffix("_all")] * 3 + ["restart"] * 3
     *_, second, last = [at for at, entry in enumerate(trace) if entry.is_external]
     served = {
@@ -254,14 +260,12 @@ def test_after_a_full_restart_a_majority_works_before_the_last_returns(kind, mon
         ("", [StaleMajority("crash", "power_loss")], False),
     ],
 )
-def test_only_a_stale_majority_shows_that_a_quorum_never_syncs(
-    defect, script, is_found, monkeypatch
-):
+def test_only_a_stale_majority_shows_that_a_quorum_never_syncs(defect, script, is_found):
     servers = dict.fromkeys(("n1", "n2", "n3"), ("python3", "-S", "gossip.py", defect))
     operations = {"add": "gossip.py:add_to_majority", "read": "gossip.py:read_from_majority"}
     options = {"faults": ["crash", "power_loss"], "endpoints": ["n1"], "fresh_reads": True}
     target = demi.replicated("quorum", servers, **operations, **options, period=2)
-    trace = run_script(monkeypatch, target, *script)
+    trace = run_script(target, *script)
     assert "power_loss" in faults_of(trace)
     assert (trace.violation and trace.violation.fingerprint) == (
         "consistent/stale read" if is_found else None
@@ -279,7 +283,7 @@ def test_only_a_stale_majority_shows_that_a_quorum_never_syncs(
 )
 def test_how_a_program_ends_after_sigterm(script, last, is_crash):
     prefix = [demi.terminate("n1", grace=2), demi.Wait(seconds=3)]
-    trace = run_once(demi.processes("one", {"n1": ["sh", "-c", script]}, prefix=prefix))
+    trace = run_script(demi.processes("one", {"n1": ["sh", "-c", script]}, prefix=prefix))
     assert lines_of(trace)[-1].endswith(last) and bool(trace.violation) == is_crash
 
 
