@@ -114,7 +114,7 @@ def test_a_framed_episode_holds_one_fault_while_it_repeats_inputs_among_the_serv
     target = cluster(program)
     with Subject(target, {}) as subject:
         draws = EpisodeDraws(subject.world, target.profile({}).choices, Draws(0))
-        episodes = [draws.draw_episode("client") for _ in range(40)]
+        episodes = [draws.draw_episode("client", False) for _ in range(40)]
     framed = [episode for episode in episodes if episode.frame]
     assert 20 < len(framed) < 40
     assert {node for episode in episodes for node in (episode.focus, episode.partner)} == {*NODES}

@@ -6,6 +6,7 @@ import pytest
 
 import demi
 from demi.core.exercise import NOTICED, UNNOTICED, Gap
+from demi.fuzzer.clusters import run_kinds
 from demi.fuzzer.plan import make_plan
 from demi.fuzzer.run import one_run
 from demi.scheduler.execute import Subject
@@ -34,7 +35,7 @@ SECOND_DISK_IS_REPLACED = [demi.Wait(seconds=2), demi.empty_disk("n2"), demi.res
 
 @pytest.fixture(autouse=True)
 def short_runs(monkeypatch):
-    monkeypatch.setattr(episodes, "FAULTLESS_SECONDS", 4.0)
+    monkeypatch.setattr(run_kinds, "FAULTLESS_SECONDS", 4.0)
 
 
 def store(functions, folder="data", defect="", **options):

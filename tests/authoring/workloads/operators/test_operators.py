@@ -12,6 +12,7 @@ from needs import require
 
 import demi
 from demi.core.exercise import ACTION, FAULT
+from demi.fuzzer.clusters.episodes import MAX_COMMANDS
 from demi.fuzzer.clusters.plain_scripts import (
     FullRestart,
     RollingRestart,
@@ -295,7 +296,7 @@ def test_an_input_beside_steady_clients_leaves_room_for_faults():
         return "poke"
 
     record = demi.fuzz(target, seed=1, runs=3, minimize=False).activity
-    most = 3 * target.target.profile({}).max_episodes * episodes.MAX_COMMANDS
+    most = 3 * target.target.profile({}).max_episodes * MAX_COMMANDS
     assert 0 < record.requests() <= most and record.injected["crash"]
 
 
