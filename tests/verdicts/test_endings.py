@@ -69,7 +69,7 @@ def test_a_loop_of_messages_does_not_delay_a_wrong_read(tmp_path):
     )
     assert (code, lines["violation"]["invariant"]) == (1, "Linearizability")
     assert len(load(tmp_path / lines["violation"]["saved"])) < 1000
-    assert lines["summary"]["events"] < 5000
+    assert lines["summary"]["steps"] < 5000
 
 
 def test_an_outage_that_grows_ever_more_costly_is_reported_as_far_as_it_was_seen(tmp_path):
