@@ -36,7 +36,6 @@ from demi.engine.loading.settings import format_runs
 from demi.engine.prepare import PreparedHunt
 from demi.engine.searching.findings import FREE_TIMERS
 from demi.engine.searching.hunt import (
-    HuntVerdict,
     decide_result,
     eligible_runs,
     limit_of,
@@ -44,6 +43,7 @@ from demi.engine.searching.hunt import (
 )
 from demi.engine.searching.search import HuntFinished
 from demi.engine.searching.unreached import summarize_reach
+from demi.engine.verdict import HuntVerdict
 from demi.fuzzer.bounds import describe_bounds, missing_settings, races_timers
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.recipe import HOLDING

@@ -31,8 +31,6 @@ if TYPE_CHECKING:
     from demi.store.findings import Finding
     from demi.trace.model import Trace
 
-__all__ = ["HuntStore", "PendingTrace", "current_commit", "pending_traces", "timestamp"]
-
 PENDING_SUFFIX = ".pending.json"
 """Ends the name of the file that marked a trace as being minimized, in releases up to 0.6.0."""
 
@@ -48,7 +46,7 @@ class PendingTrace(NamedTuple):
 
 
 def pending_traces(folder: Path | None) -> list[PendingTrace]:
-    """List the saved violations that an earlier release has left when it was killed while minimizing."""
+    """Read those marks, since such a release may have been killed before it stored the finding."""
     if folder is None:
         return []
     found = []

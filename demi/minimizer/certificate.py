@@ -281,7 +281,7 @@ def bound_of(trace: Trace) -> str:
     anchor = bound.get("anchor", 0)
     start = f" that begins with its first {anchor}" if anchor else ""
     order = "inputs in this order" if bound.get("ordered") else "inputs at each node in this order"
-    # older searches never passed over an input: what they say of shorter runs is less
+    # A search that never passed over an input says less of shorter runs.
     order += " or left out" if bound.get(LEFT_OUT) else ", none left out before another one"
     plural = "" if events == 1 else "s"
     return (

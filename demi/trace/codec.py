@@ -105,7 +105,7 @@ def header_line(header: RunHeader) -> bytes:
     """Encode a trace's header as its first line."""
     data: dict[str, object] = {"demi": "trace", "version": VERSION}
     data.update((key, getattr(header, key)) for key in HEADER_KEYS)
-    # Older traces lack these keys. Omitting them when empty keeps the digests of those traces.
+    # These keys are omitted when empty, so that a trace without them keeps its digest.
     for later in ("original", "versions", "code"):
         if not data[later]:
             del data[later]

@@ -256,7 +256,7 @@ class SourceFiles:
         text = self._text(path, frame.line) if path.is_relative_to(project) else None
         if text is None:
             return MISSING
-        # Earlier traces hold only the first line of a statement.
+        # A trace may hold only the first line of a statement.
         is_same = text == frame.text or (
             _has_open_bracket(frame.text) and text.startswith(frame.text)
         )

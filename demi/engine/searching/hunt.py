@@ -56,17 +56,6 @@ from demi.interpose.notices import list_exposure, take_notices
 if TYPE_CHECKING:
     from demi.fuzzer.results import HuntResult
 
-__all__ = [
-    "HuntVerdict",
-    "decide_result",
-    "eligible_runs",
-    "limit_of",
-    "run_beyond",
-    "run_hunt",
-    "settings_beyond",
-    "verdict_of",
-]
-
 MAX_DISTINCT_VIOLATIONS = 100
 """The number of fingerprints that a search with `--each` collects."""
 MAX_ODD_SHARE = 0.1
