@@ -22,7 +22,7 @@ from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.record import record_run
 from demi.fuzzer.run import drain_events, search
 from demi.minimizer.driver import minimize
-from demi.scheduler.execute import Subject
+from demi.scheduler.execute import Subject, with_config
 from demi.trace.codec import save
 
 HERE = Path(__file__).parent
@@ -50,7 +50,8 @@ def record(target: Target, bug: str, seed: int) -> None:
         print(f"{bug}: not found in {RUNS_MAX} runs")
         return
     trace = record_run(subject, plan, found[0].number)
-    report = minimize(subject, trace)
+    with with_config(subject, trace.header.config) as recorded:  # The search varies some settings.
+        report = minimize(recorded, trace)
     place = HERE / target.name
     save(trace, place / f"{bug}.jsonl.gz")
     save(report.trace, place / f"{bug}.min.jsonl")
