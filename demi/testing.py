@@ -44,6 +44,7 @@ from demi.engine.loading.settings import RANDOM
 from demi.engine.prepare import HuntMode, PreparedHunt, ViolationFilter, prepare_hunt
 from demi.engine.rechecking.recheck import MAX_ORDERS, recheck
 from demi.engine.rechecking.recheck_request import TEST_VARIATIONS
+from demi.engine.searching.refinding import follow_older_trace, is_older
 from demi.interpose.python.process_setup import require
 from demi.render.lanes import render
 from demi.scheduler.replay import Driver, follow, replay
@@ -470,6 +471,11 @@ def _check_reproduces(target: Target, trace: Trace, update: Path | None) -> Fail
     with make_recorded_subject(target, trace, {}) as subject:
         divergence = replay(subject, trace).divergence
         if divergence is None:
+            return None
+        if is_older(subject, trace):
+            found = follow_older_trace(subject, trace)
+            if update is not None:
+                save(found, update)
             return None
         replayed = follow(subject, trace)[0] if update is not None else trace
     wanted = trace.violation

@@ -140,6 +140,7 @@ class TargetBuilder:
         self._conjectures: list[Conjecture] = []
         self._undecorated: list[Premise] = []  # of `leads_to`
         self._read_ledger: Callable[[View], Ledger] | None = None
+        self._rules: tuple[str, ...] = ()
         self._readiness: list[Readiness] = []
         self._abstract: Callable[[View], object] | None = None
         adapter.prepare(self._settings)
@@ -649,6 +650,7 @@ class TargetBuilder:
             vary=self._options.get("vary", NOTHING),
             allowed=self._options.get("allowed", NOTHING),
             since=self._options.get("since", NOTHING),
+            rules=self._rules,
             abstract=self._abstract,
             conditions={check.name: check.holds for check in self._readiness},
             bugs={bug.name: bug for bug in self._options.get("bugs", ())},
@@ -715,6 +717,12 @@ def describe_wrong_name(name: object) -> str:
     if not name.isprintable() and visible(name) != name:
         return f"the name of a target cannot have invisible characters, as {name!r} has"[:200]
     return ""
+
+
+def state_rules(target: TargetBuilder, setting: str) -> TargetBuilder:
+    """Declare that one of a target's settings only states the version of demi's rules."""
+    target._rules += (setting,)
+    return target
 
 
 def offer_history(target: TargetBuilder, read_ledger: Callable[[View], Ledger]) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -139,6 +140,29 @@ class Rechecker(NamedTuple):
         data["hit_step_limit"] = result.hit_step_limit
         self.session.writer.emit(notice("orders", text, "head", timed_out=timed_out, **data))
         return self._keep(seen, result.run)
+
+    def follow_older_rules(self, absent: Sequence[str]) -> Replayed | None:
+        """Look for the failure of an older trace, which demi's rules may have kept from appearing.
+
+        Returns None if its inputs no longer cause that. Raises InconclusiveError if one is impossible.
+        """
+        from demi.engine.searching.refinding import find_again, require_inputs
+
+        heartbeat = _Heartbeat(self.session)
+        with self.session.progress() as progress:
+
+            def keep_going(runs: int, planned: int) -> bool:
+                progress.update(f"finding the failure again  {runs} of {planned} runs")
+                heartbeat.send(runs, progress.elapsed)
+                return not 0 < self.seconds <= progress.elapsed
+
+            run = find_again(self.subject, self.trace, keep_going) if self.trace.violation else None
+        if run is None:
+            require_inputs(self.trace, absent)
+            return None
+        text = f"the failure again, in a new run of {plural(len(run), 'step')}; the original stays"
+        self.session.writer.emit(notice("found", text, steps=len(run)))
+        return self._keep(run.violation, run)
 
     def needs_fault_plan(self) -> bool:
         """Return whether only variations of a cluster's faults can still test the program."""

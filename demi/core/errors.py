@@ -247,6 +247,10 @@ def reports_full_disk(text: str) -> bool:
 _FULL_DISK = ("No space left on device", "Disk quota exceeded", "database or disk is full")
 
 
+class NewerRulesError(TargetError):
+    """A later release of demi has recorded a run, under rules that this one lacks."""
+
+
 class DivergenceError(DemiError):
     """A replay did not match its trace, or two runs with the same choices differed."""
 

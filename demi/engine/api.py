@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import warnings
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -302,8 +302,11 @@ def replay(
     Raises:
         TraceError: `run` is not a trace.
         TargetError: The target is unknown.
+        InconclusiveError: demi's rules have changed since the recording, whose steps cannot be followed. If
+            they can, the result is a new run with its violation, and `divergence` says why.
     """
     from demi.engine.clusters.fault_recheck import needs_fault_plan
+    from demi.engine.searching import refinding
     from demi.scheduler.execute import record
     from demi.scheduler.replay import follow
     from demi.scheduler.replay import replay as strictly
@@ -313,12 +316,19 @@ def replay(
     with _build_recorded_subject(chosen, trace, settings) as subject:
         if not lenient:
             done = strictly(subject, trace)
-            again = record(subject, done.choices, seed, strategy=trace.header.strategy)
             differs = done.divergence
+            if differs and refinding.is_older(subject, trace):
+                again = refinding.follow_older_trace(subject, trace)
+            else:
+                again = record(subject, done.choices, seed, strategy=trace.header.strategy)
             return Replay(Run(again, chosen), differs.describe() if differs else "")
         if needs_fault_plan(subject, trace) and (varied := _vary_faults(subject, trace)):
             return Replay(Run(varied, chosen))
         again, absent = follow(subject, trace)
+        if again.violation is None and refinding.find_older_divergence(subject, trace):
+            if trace.violation and (found := refinding.find_again(subject, trace)):
+                return Replay(Run(found, chosen))
+            refinding.require_inputs(trace, absent)
         followed = Replay(Run(again, chosen), absent=absent)
     if is_vacuous_replay(trace, followed):
         happened = len(trace) - len(absent)
@@ -335,10 +345,14 @@ def _vary_faults(subject: Subject, trace: Trace) -> Trace | None:
     """Return a failing variation of a cluster's plan, or else a passing one. Warn if they test nothing."""
     from demi.engine.clusters.fault_recheck import recheck_faults
     from demi.engine.rechecking.recheck_request import TEST_VARIATIONS, RecheckRequest
+    from demi.scheduler.older_rules import has_older_rules, make_unfollowed_error
 
     request = RecheckRequest(variations=TEST_VARIATIONS)
     result = recheck_faults(subject, trace, request, records_pass=True)
     if result.obstacle and result.violation is None:
+        if has_older_rules(trace.header, subject.target, subject.world):
+            what = f"its faults could not be tested: {result.obstacle}"
+            raise make_unfollowed_error(trace.header, what, "search again with demi fuzz")
         warnings.warn(result.obstacle, NothingTested, stacklevel=7)
     return result.run
 
@@ -371,9 +385,19 @@ def minimize(
     Raises:
         UsageError: The run has no violation.
         DivergenceError: The run does not replay.
+        InconclusiveError: demi's rules have changed since the recording, whose failure is not found again.
     """
+    from demi.engine.searching.refinding import find_older_divergence, follow_older_trace
+    from demi.scheduler.execute import as_recorded
+
     trace, chosen = _load_trace_and_target(run, target)
-    with _build_recorded_subject(chosen, trace) as subject:
+    with ExitStack() as stack:
+        subject = stack.enter_context(_build_recorded_subject(chosen, trace))
+        if trace.violation and find_older_divergence(subject, trace):
+            trace = follow_older_trace(subject, trace)
+            stack.close()
+            chosen = as_recorded(chosen, trace.header)
+            subject = stack.enter_context(_build_recorded_subject(chosen, trace))
         minimized = _minimize(subject, trace, progress, pipeline, max_replays, _seconds(max_time))
     return _make_found(chosen, trace, minimized)
 

@@ -16,8 +16,6 @@ from demi.core.errors import UsageError
 from demi.core.target import WORKLOAD_VERSION, Target
 from demi.scheduler.execute import Subject
 
-RULE_SETTINGS = (WORKLOAD_VERSION, "model", "rules")
-"""The settings that state a version of demi's workloads, of its models, and of its rules for web races."""
 POINTS_FORMAT = 2
 OUTCOMES_FORMAT = 2
 """The versions of the files of fault points and of a scenario's outcomes. That of orders is in `dpor`."""
@@ -29,8 +27,7 @@ _ANOTHER_FILE = "name another file, or delete this one to start over"
 def list_versions(target: Target, config: Mapping[str, Any]) -> dict[str, int]:
     """Return those settings of a configuration that state a version of demi's rules."""
     stated = {**target.since, **config}
-    names = (name for name in RULE_SETTINGS if name in target.since)
-    return {name: stated[name] for name in names if type(stated[name]) is int}
+    return {name: stated[name] for name in target.rules if type(stated[name]) is int}
 
 
 def list_rules(subject: Subject) -> dict[str, int]:

@@ -8,7 +8,7 @@ of actors, state a lower number of their own.
 
 from __future__ import annotations
 
-from demi.core.errors import TargetError
+from demi.core.errors import NewerRulesError
 
 MACHINE_VERSION = 10
 
@@ -16,7 +16,7 @@ MACHINE_VERSION = 10
 def refuse_newer_machine(recorded: int) -> None:
     """Raise TargetError if a later release of demi has recorded a run."""
     if recorded > MACHINE_VERSION:
-        raise TargetError(
+        raise NewerRulesError(
             f"the run was recorded with machine version {recorded}, but this demi supports "
             f"only up to {MACHINE_VERSION}",
             remedy="use the version of demi that recorded it, or a later one",

@@ -28,6 +28,7 @@ from demi.core.errors import is_user_file
 from demi.core.locations import IMAGES
 from demi.core.target import Config, Target
 from demi.core.world import SupportsDerivedSettings, World, supports
+from demi.scheduler.older_rules import describe_older_rules, has_older_rules
 from demi.trace.model import RunHeader
 
 FILES_MAX = 300  # a larger target is identified by its first files only
@@ -183,7 +184,12 @@ def changes_since(recorded: Mapping[str, str], target: Target, world: World) -> 
 
 
 def describe_changes(header: RunHeader, target: Target, config: Config, world: World) -> str:
-    """Say in what this host and target are known to differ from those of a trace, or return ""."""
+    """Say in what this host and target are known to differ from those of a trace, or return "".
+
+    Older rules explain any divergence, so nothing else is named beside them.
+    """
+    if has_older_rules(header, target, world):
+        return describe_older_rules(header)
     changes = []
     if (images := images_of(world)) and images != header.config.get(IMAGES):
         recorded = header.config.get(IMAGES) or "none"

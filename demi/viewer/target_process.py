@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 from demi.core.errors import DemiError, DivergenceError, UsageError
 from demi.scheduler.execute import Subject
+from demi.scheduler.older_rules import has_older_rules, make_unfollowed_error
 from demi.scheduler.replay import Divergence, Driver
 from demi.trace.causality import Causality
 from demi.trace.codec import load, save
@@ -130,6 +131,9 @@ class ReplayServer:
             )
             if difference is not None:
                 brief = Divergence(position, want.id, *difference).brief()
+                if has_older_rules(source.header, subject.target, subject.world):
+                    remedy = "demi replay records its failure anew, and names the file to open"
+                    raise make_unfollowed_error(source.header, f"it differs at {brief}", remedy)
                 raise DivergenceError(f"the replay differs at {brief}")
             if position % ASK_EVERY == 0 and newer():
                 raise ReplayAbandoned
@@ -148,6 +152,7 @@ class ReplayServer:
 
     def what_if(self, path: Path, step: int, event: str, args: object) -> OtherRun:
         """Make the run in which `event` replaces a step, and follow the rest of the trace by id."""
+        self._require_replay_of_older(path)
         _, driver = self.replay_until(path, step, lambda: False)
         self._driver = None
         driver.take(event, args)
@@ -159,9 +164,16 @@ class ReplayServer:
         """Make the run in which `second` happens before `first`, and follow the rest of the trace by id."""
         trace = load(path)
         order, step = reversed_order(trace, first, second)
+        self._require_replay_of_older(path)
         subject, source = self._open(path)
         self._driver = None
         return self._finish(Driver(subject, source.header.seed), step, order)
+
+    def _require_replay_of_older(self, path: Path) -> None:
+        """An experiment skips absent events, so it would take the effect of other rules for its own."""
+        subject, source = self._open(path)
+        if has_older_rules(source.header, subject.target, subject.world):
+            self.replay_until(path, len(source) + 1, lambda: False)
 
     def _finish(self, driver: Driver, step: int, rest: Iterable[Entry]) -> OtherRun:
         """Execute the remaining entries as far as possible, and save the resulting trace."""

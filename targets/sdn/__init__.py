@@ -288,6 +288,7 @@ TARGET = Target(
     programs=("app", "variant", "options", "command", "configs"),
     allowed=ALLOWED,
     since={"hub_kill": False, "hosts": "plain", "model": 1},
+    rules=("model",),
     bugs=BUGS,
     version=_version,
     pipeline=_pipeline,

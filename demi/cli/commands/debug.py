@@ -111,9 +111,11 @@ def debug(
     with LocalRun(session, loaded, subject, run) as local:
         session.warn_of_other_version(run, subject)
         options = _Options(at, node, break_, listen, do, lenient, gdb, set_ or ())
+        if not lenient:
+            local.follow_older_rules(visit.step if at else 0)
         if not (lenient or set_) and local.can_be_replaced:
             if (
-                processes(subject.world) is not None
+                processes(local.subject.world) is not None
             ):  # A replay takes seconds, so one should suffice.
                 with suppress(DivergenceError):
                     return _open_debugger(session, loaded, local, options, is_strict=True)

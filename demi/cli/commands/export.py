@@ -159,20 +159,23 @@ def _write(session: CommandSession, to: str, text: str, out: str, trace: Path) -
 
 def _export_native(session: CommandSession, path: Path | None, out: str, target: str) -> int:
     """Write the folder of `--to native`, and say how to use it."""
+    from demi.cli.refinding import LocalRun
     from demi.engine.clusters.native import export_native
     from demi.export.native.folder import MISSES_MOMENTS
 
     if out == "-":
         raise UsageError("the format native is a folder", remedy="name a new one, as in -o native")
     trace = session.read(path)
-    _, subject = session.load_recorded_target(trace, target)
-    with subject, session.progress() as progress:
-        faults, missed = export_native(
-            subject,
-            trace,
-            Path(out),
-            lambda step: progress.update(f"replaying step {step} of {len(trace)}"),
-        )
+    loaded, subject = session.load_recorded_target(trace, target)
+    with LocalRun(session, loaded, subject, trace) as local:
+        local.follow_older_rules()
+        with session.progress() as progress:
+            faults, missed = export_native(
+                local.subject,
+                local.trace,
+                Path(out),
+                lambda step: progress.update(f"replaying step {step} of {len(local.trace)}"),
+            )
     command = shlex.join(["python3", os.path.join(out, "run.py")])
     lines = (
         Line("saved", f"{out}, with {len(faults)} faults and repairs", wrap=False),

@@ -83,8 +83,11 @@ def shell(
     loaded, subject = session.load_recorded_target(run, target, list(set_ or []))
     with LocalRun(session, loaded, subject, run) as local:
         session.warn_of_other_version(run, subject)
+        local.follow_older_rules(visit.step if at else 0)
+        run = local.trace
+        visit = visit_of(run, at or str(len(run)), node)
         try:
-            stopped = StoppedSystem(subject, run, visit.step)
+            stopped = StoppedSystem(local.subject, run, visit.step)
         except DivergenceError as error:
             if set_:
                 raise

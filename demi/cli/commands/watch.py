@@ -113,35 +113,33 @@ def watch(
         for value in watching.values(run.entries):
             session.writer.emit(value_change_message(value))
         return ExitCode.OK
-    loaded, subject = session.load_recorded_target(run, target, list(set_ or []))
-    job = ReplayJob(session, loaded, subject, run, set_ or ())
-    if line and processes(subject.world) is not None:
-        from demi.cli.line_watching import check_question, print_lines
-        from demi.cli.refinding import LocalRun
-        from demi.debugger.line_watch.question import Place, Question
+    from demi.cli.refinding import LocalRun
 
-        with LocalRun(session, loaded, subject, run) as local:
-            session.warn_of_other_version(run, subject)
+    loaded, subject = session.load_recorded_target(run, target, list(set_ or []))
+    with LocalRun(session, loaded, subject, run) as local:
+        session.warn_of_other_version(run, subject)
+        local.follow_older_rules(last or first)
+        job = ReplayJob(session, loaded, local.subject, local.trace, set_ or ())
+        if line and processes(job.subject.world) is not None:
+            from demi.cli.line_watching import check_question, print_lines
+            from demi.debugger.line_watch.question import Place, Question
+
             nodes = [node] if node else []
             texts = [*dict.fromkeys(expressions or ())]
             place = Place.parse(line)
             question = Question(place, texts, condition, writes, nodes, first, last, limit or 0)
-            check_question(question, run, steps)
+            check_question(question, job.trace, steps)
             return print_lines(job, local, question, steps)
-    with subject:
         if is_narrowed:
             raise UsageError(
                 f"{_LINE_OPTIONS} work only for programs that run as processes",
                 remedy="leave them out; an expression without --line is printed when it changes",
             )
-        session.warn_of_other_version(run, subject)
         if node and not line:
             return _watch_writes(job, node, expressions or [])
-        return (
-            _watch_line(job, line, expressions or [])
-            if watching is None
-            else _watch_expressions(job, watching)
-        )
+        if watching is None:
+            return _watch_line(job, line, expressions or [])
+        return _watch_expressions(job, WatchSet(job.trace, expressions or ()))
 
 
 def _watch_expressions(job: ReplayJob, watching: WatchSet) -> int:

@@ -49,7 +49,9 @@ def what_if(
       demi what-if traces/raft/raft-45.min.jsonl --at 12
       demi what-if traces/raft/raft-45.min.jsonl 'ext:crash(n1)' --at 12
     """
+    from demi.cli.refinding import LocalRun
     from demi.debugger.visits import visit_of
+    from demi.engine.searching.refinding import find_older_divergence
     from demi.trace.codec import load
     from demi.viewer.target_process import ReplayServer
 
@@ -66,10 +68,15 @@ def what_if(
     if event.startswith("ext:") and "#" not in event:  # the next input of this name
         before = [name.id for name in run.entries[: step - 1] if name.id.startswith(f"{event}#")]
         event += f"#{len(before) + 1}"
-    _, subject = session.load_recorded_target(run, target, list(set_ or []))
-    with subject, tempfile.TemporaryDirectory() as folder:
+    loaded, subject = session.load_recorded_target(run, target, list(set_ or []))
+    with LocalRun(session, loaded, subject, run) as local, tempfile.TemporaryDirectory() as folder:
         session.warn_of_other_version(run, subject)
-        server = ReplayServer(lambda _: subject, folder, lambda: False)
+        # The steps after the change are followed too, so all of them must replay.
+        if found_at := find_older_divergence(subject, run):
+            local.replace(found_at, step)
+            run = local.trace
+            trace = local.require_path()
+        server = ReplayServer(lambda _: local.subject, folder, lambda: False)
         if not event:
             known = server.inspect_step(trace, step)
             if known.problem:

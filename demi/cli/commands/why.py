@@ -41,6 +41,7 @@ def why(
     Example:
       demi why traces/pysyncobj/84.min.jsonl
     """
+    from demi.cli.refinding import LocalRun
     from demi.debugger.futures import deciding_steps, explain, mark_deciding_steps
     from demi.render.cause import with_deciding_step
     from demi.trace.clusters.sequence import sequence_of
@@ -56,10 +57,18 @@ def why(
         return _name_recorded_cause(session, run, trace)
     limit = session.settings("", {"max_time": max_time}).max_time or SECONDS
     loaded, subject = session.load_recorded_target(run, target, list(set_ or []))
-    with subject, session.progress() as progress:
-        found = explain(
-            subject, run, limit, lambda now: progress.update(f"{count(now.runs)} random orders")
-        )
+    with LocalRun(session, loaded, subject, run) as local:
+        local.follow_older_rules(seconds=limit)
+        if local.trace is not run:
+            run = local.trace
+            trace = local.require_path()
+        with session.progress() as progress:
+            found = explain(
+                local.subject,
+                run,
+                limit,
+                lambda now: progress.update(f"{count(now.runs)} random orders"),
+            )
     turns = deciding_steps(run, found)
     write = session.writer.emit if turns else session.writer.detail
     for message in _failure_rate_rows(run, found, {turn.step for turn in turns}):

@@ -20,7 +20,6 @@ The likeliest runs to fail come first, and give an early answer that is no verdi
 
 from __future__ import annotations
 
-import re
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, suppress
@@ -45,7 +44,6 @@ from demi.engine.clusters.trial_runner import TrialRunner, name_trial
 from demi.engine.rechecking.recheck_progress import SavedProgress
 from demi.engine.rechecking.recheck_request import (
     CALIBRATION_FAILURES,
-    TEST_VARIATIONS,
     UNKNOWN_DISCOVERY_RUNS,
     RecheckRequest,
 )
@@ -72,6 +70,7 @@ from demi.scheduler.candidate import trace_to_candidate
 from demi.scheduler.clusters.variations import find_marked_fault, with_other_faults
 from demi.scheduler.execute import Subject, execute, with_config
 from demi.scheduler.lenient import FollowRecorded
+from demi.scheduler.older_rules import has_older_rules
 from demi.scheduler.run_code import REACTION_SECONDS
 from demi.scheduler.strategies.long_faults import find_long_faults
 from demi.store.findings import GONE, STILL, UNCLEAR
@@ -98,8 +97,6 @@ MAX_FLAWS_IN_A_ROW = 10
 CALIBRATION_RUNS = 16
 MAX_CHANCE_OF_PASSES = 0.05
 """An unfinished check suggests a fix if the faulty program would pass its variations at most so often."""
-_UP_TO_0_6 = re.compile(r"0\.[0-6]\.")
-"""Matches the releases whose regression tests request a full recheck. Those tests get a shorter one."""
 _PATIENT = "a run that waits for longer"
 _OWN = "a variation of its faults"
 _FRESH = "a new search"
@@ -126,7 +123,7 @@ class Calibration:
 
     def __str__(self) -> str:
         if not self.runs:
-            return "No variation was tried before the change"
+            return "No variation is known to have failed before the change"
         return f"Before the change, {len(self.failed)} of {self.runs} variations failed"
 
 
@@ -400,10 +397,15 @@ class _Check:
         self._trace = trace
         self._recorded = trace.violation
         self._handlers = handlers_of(trace)
-        self._is_old_test = request.is_embedded and bool(_UP_TO_0_6.match(trace.header.tool))
         self._source = read_failing_run(subject, trace, subject.config)
         calibration = stored_in_footer(trace.footer, VARIATIONS, Calibration) or Calibration()
-        self.result = ClusterRecheck(calibration, is_sample=request.variations > 0)
+        is_sample = request.variations > 0
+        if trace.violation and has_older_rules(trace.header, subject.target, subject.world):
+            # No exact replay stands behind a sample, so its variations must be known to have failed.
+            is_sample = is_sample and calibration.can_fail
+            if not is_sample:
+                calibration = Calibration()  # Today's variations are other runs than those.
+        self.result = ClusterRecheck(calibration, is_sample=is_sample)
         self._saved = SavedProgress(subject, trace, request)
         self.result.discarded = self._saved.remark
         self._runner = TrialRunner(subject, self._saved, request.workers, resources, self._tick)
@@ -428,7 +430,7 @@ class _Check:
             self._make_other_runs([(_PATIENT, Variation(source, 0, is_patient=True))])
             self._weigh_evidence()
             return
-        own = _Series(_OWN, variations, TEST_VARIATIONS if self._is_old_test else PASSES)
+        own = _Series(_OWN, variations, PASSES)
         search = self._plan_search()
         originals = [*map(self._read_original, self._request.originals)]
         seeds = _list_seed_runs([*originals, source])
@@ -543,9 +545,7 @@ class _Check:
         config = self._source.config
         profile = self._subject.target.profile(config)
         runs = FRESH_RUNS
-        if self._is_old_test:
-            runs = 0
-        elif not self.result.calibration.can_fail:
+        if not self.result.calibration.can_fail:
             runs = max(runs, DISCOVERY_FACTOR * (self._request.discovery or UNKNOWN_DISCOVERY_RUNS))
         first = self._source.seed + FRESH_SEED_OFFSET
         if profile.scenarios:

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any
 from demi.core.errors import (
     DemiError,
     EnvironmentFailure,
+    NewerRulesError,
     TargetError,
     TargetRequiredError,
     UsageError,
@@ -183,8 +184,12 @@ def make_recorded_subject(
         is_lenient: The target may list the nodes in another order, which changes their addresses.
     """
 
+    from demi.scheduler.older_rules import has_older_rules, make_unfollowed_error
+
     try:
         config = configure_recorded(target, trace.header.config, chosen)
+    except NewerRulesError as error:
+        raise NewerRulesError(error.what, where=location, remedy=error.remedy) from None
     except TargetError as error:
         remedy = f"the trace does not fit this target; {error.remedy}"
         raise TargetError(error.what, where=location, remedy=remedy) from None
@@ -192,10 +197,16 @@ def make_recorded_subject(
     nodes = tuple(subject.world.names)
     has_same_nodes = {*nodes} == {*trace.header.nodes}
     if not (has_same_nodes if is_lenient else nodes == trace.header.nodes):
+        is_older = has_older_rules(trace.header, target, subject.world)
         subject.world.close()
-        raise TargetError(
+        what = (
             f"the trace has the nodes {', '.join(trace.header.nodes)},"
-            f" but {target.name} has {', '.join(nodes)}",
+            f" but {target.name} has {', '.join(nodes)}"
+        )
+        if is_older and target.name == trace.header.target and not has_same_nodes:
+            raise make_unfollowed_error(trace.header, what, "search again with demi fuzz")
+        raise TargetError(
+            what,
             where=location,
             remedy="restore their order, or use demi replay --lenient"
             if has_same_nodes

@@ -236,6 +236,8 @@ def recheck_finding(
     finally:
         _stop(process)
     result = interpret_replay(messages, fingerprint, code, demand)
+    if "diverged" in messages:  # A lenient replay says so only of a trace with older rules.
+        result = replace(result, remarks=(messages["diverged"]["cause"], *result.remarks))
     if "saved" in messages:
         result = replace(result, saved=os.path.relpath(folder / messages["saved"]["saved"]))
     settings = messages.get("settings")
@@ -363,6 +365,8 @@ def _describe_failure(messages: Mapping[str, Mapping[str, Any]], run: str) -> st
     """Describe in a phrase how a finding still fails, given the JSON messages of its replay."""
     if "replay" not in messages:  # the driver has sent its requests anew
         return "its requests fail"
+    if "found" in messages:
+        return "a new run with its inputs fails"
     if "orders" in messages and not messages["replay"].get("fingerprint"):
         return "the violation still occurs when its inputs run in another order"
     rate = messages.get("rate")
@@ -483,7 +487,7 @@ def recheck(
         environment = {
             key: value for key, value in os.environ.items() if not key.startswith("PYTEST_XDIST")
         }
-        request = RecheckRequest(variations=variations, is_embedded=not isinstance(run, str | Path))
+        request = RecheckRequest(variations=variations)
         result = recheck_finding(
             path,
             violation.fingerprint,

@@ -46,7 +46,6 @@ class RecheckRequest:
         saves: Write a new run that fails into the project's folder of traces.
         progress: The file in which the check of a cluster keeps its results for the next one, or "".
         known: The fingerprints of the stored findings. Any other failure is reported before these.
-        is_embedded: The trace is part of a regression test. One of 0.6.0 gets no longer search than it had.
         target_file: The file that defines the target, or "". An edit of it discards the `progress`.
     """
 
@@ -59,7 +58,6 @@ class RecheckRequest:
     saves: bool = False
     progress: str = ""
     known: tuple[str, ...] = ()
-    is_embedded: bool = False
     target_file: str = ""
 
     def encode(self) -> str:

@@ -2,21 +2,23 @@
 
 The recorded events are tried first. Then processes get variations of their fault plan or the trials around
 their fault point, and any target but a cluster gets other orders of its inputs.
+
+That also serves every trace which diverges under today's rules of demi; see `follow_older_trace`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 
 from demi.core.branching import share_start, starting_cold
 from demi.core.errors import DemiError
-from demi.engine.clusters.carried_lead import LeadFinder
 from demi.engine.drivers import driver_for, is_cluster
 from demi.engine.rechecking.recheck_request import TEST_VARIATIONS, RecheckRequest
 from demi.faults.clusters.points import find_point
 from demi.fuzzer.driver import DefaultDriver, is_same_violation
 from demi.scheduler.execute import Recording, Subject, execute
+from demi.scheduler.older_rules import has_older_rules, make_unfollowed_error
 from demi.scheduler.outcome import Observers
 from demi.scheduler.replay import Divergence, StrictReplay, follow, nondeterminism_error, replay
 from demi.trace.clusters.explored import explored_order_of
@@ -26,13 +28,20 @@ from demi.trace.model import Trace
 FOUND_FROM = "found_from"
 """The key of a header that has the digest of the trace whose failure this run shows again."""
 MAX_VARIATIONS = 48
-MAX_ORDERS = 200
 """So many variations find a failure that shows in one of 16 in 95 % of the attempts."""
+MAX_ORDERS = 200
+MAX_SEARCH_RUNS = 12
+"""An older trace of a cluster also gets the runs of so many seeds, from its own on. Today's clients have
+another timing, so its faults may not be all that the failure needs. The number is a guess."""
 MAX_ERRORS = 3
 """After so many variations that could not be run, the target is taken to be broken."""
 
 Progress = Callable[[int, int], bool]
 """Is given the number of runs that were made and that are planned, and says whether time remains."""
+
+
+def _always(runs: int, planned: int) -> bool:
+    return True
 
 
 def can_find_again(subject: Subject) -> bool:
@@ -46,8 +55,45 @@ def find_divergence(subject: Subject, trace: Trace, until: int | None = None) ->
     return replay(subject, trace, until=until).divergence
 
 
-def find_again(subject: Subject, trace: Trace, progress: Progress) -> Trace | None:
-    """Return a run with the violation of a trace, or None. It may need a newer machine than `subject`."""
+def is_older(subject: Subject, trace: Trace) -> bool:
+    return has_older_rules(trace.header, subject.target, subject.world)
+
+
+def find_older_divergence(
+    subject: Subject, trace: Trace, until: int | None = None
+) -> Divergence | None:
+    """Return where a trace diverges if it states older rules. Any other is not even replayed."""
+    return find_divergence(subject, trace, until) if is_older(subject, trace) else None
+
+
+def follow_older_trace(subject: Subject, trace: Trace, progress: Progress = _always) -> Trace:
+    """Return a run under today's rules that stands for an older trace which has diverged.
+
+    It has that trace's violation or, if there is none, all its events. Raises InconclusiveError without
+    such a run, since the rules may be the reason.
+    """
+    if trace.violation is None:
+        run, absent = follow(subject, trace)
+        if not absent:
+            return run
+        what = f"{len(absent)} of its {len(trace)} events can no longer happen"
+        raise make_unfollowed_error(trace.header, what, "record it anew with demi run")
+    if found := find_again(subject, trace, progress):
+        return found
+    what = "following its steps has not shown its failure"
+    raise make_unfollowed_error(trace.header, what, "demi again tells whether the bug is fixed")
+
+
+def require_inputs(trace: Trace, absent: Sequence[str]) -> None:
+    """Raise InconclusiveError if the lenient replay of an older trace has left out an input or a fault."""
+    for name in absent:
+        if name.startswith("ext:"):
+            what = f"its input {name} is not possible here"
+            raise make_unfollowed_error(trace.header, what, "search again with demi fuzz")
+
+
+def find_again(subject: Subject, trace: Trace, progress: Progress = _always) -> Trace | None:
+    """Return a run with the violation of a trace, or None."""
     for run in _make_attempts(subject, trace, progress):
         if run and run.violation and is_same_violation(trace.violation, run.violation):
             return run
@@ -84,6 +130,8 @@ def _make_attempts(subject: Subject, trace: Trace, progress: Progress) -> Iterat
 def _vary_plan(subject: Subject, trace: Trace, limit: int, progress: Progress) -> Trace | None:
     from demi.engine.clusters.cluster_recheck import Calibration, is_same_failure
     from demi.fuzzer.clusters.trials import (
+        SearchRun,
+        Trial,
         Variation,
         find_undeclared,
         read_failing_run,
@@ -96,12 +144,16 @@ def _vary_plan(subject: Subject, trace: Trace, limit: int, progress: Progress) -
         return None
     calibration = stored_in_footer(trace.footer, VARIATIONS, Calibration) or Calibration()
     numbers = dict.fromkeys((0, *calibration.failed, *range(limit)))
+    trials: list[Trial] = [Variation(source, number) for number in numbers]
+    if is_cluster(subject) and is_older(subject, trace):
+        seeds = range(source.seed, source.seed + MAX_SEARCH_RUNS)
+        trials += (SearchRun(seed, source.config) for seed in seeds)
     errors = 0
-    for runs, number in enumerate(numbers):
-        if not progress(runs, len(numbers)):
+    for runs, trial in enumerate(trials):
+        if not progress(runs, len(trials)):
             break
         try:
-            run = record_trial(subject, Variation(source, number))
+            run = record_trial(subject, trial)
         except DemiError:
             errors += 1
             if errors == MAX_ERRORS:
@@ -117,6 +169,8 @@ def complete_run(subject: Subject, run: Trace, original: Trace) -> Trace:
 
     Raises DivergenceError if it does not repeat.
     """
+    from demi.engine.clusters.carried_lead import LeadFinder  # Slow to import.
+
     is_same = original.violation is not None and is_same_violation(
         original.violation, run.violation
     )

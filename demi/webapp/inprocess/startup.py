@@ -12,7 +12,7 @@ from inspect import Parameter, Signature
 from pathlib import Path
 from typing import Any
 
-from demi.authoring.builder import TargetBuilder
+from demi.authoring.builder import TargetBuilder, state_rules
 from demi.authoring.inputs import InputCall
 from demi.authoring.nodes import services
 from demi.authoring.options import TargetOptions
@@ -27,6 +27,7 @@ from demi.interpose.asyncio.world import AsyncioWorld
 from demi.webapp.config import (
     API,
     CLIENTS,
+    RULES,
     SETTINGS,
     SETUP,
     SINCE,
@@ -123,7 +124,7 @@ def build_services(
         "weights": {**LATE, **options.get("weights", {})},
     }
     slow_start: dict[str, Any] = {"step_seconds": IMPORT_SECONDS} if look.is_large else {}
-    return services(
+    target = services(
         name or look.place.partition(":")[0],
         {API: api, **dict.fromkeys(CLIENTS, client)},
         isolate=look.roots,
@@ -135,6 +136,7 @@ def build_services(
         **own,
         **slow_start,
     )
+    return state_rules(target, RULES)
 
 
 def _run_hook(hook: str, app: object, host: Host) -> None:

@@ -28,7 +28,7 @@ from demi.interpose.processes.programs.launch import missing
 from demi.interpose.processes.programs.program import Server, split_command
 from demi.servers.data_folders import Data
 from demi.servers.databases import DATABASES, DatabaseAddress, database_kind
-from demi.webapp.config import CLIENTS, OPTIONAL_SETTINGS, SETTINGS, SINCE
+from demi.webapp.config import CLIENTS, OPTIONAL_SETTINGS, RULES, SETTINGS, SINCE
 from demi.webapp.loading import is_shell_hook, is_sql_hook
 from demi.webapp.multiprocess.effects import EFFECTS, add_effects_node
 from demi.webapp.multiprocess.environment import programs_in, sockets_in
@@ -272,6 +272,7 @@ def deployment_target(
         profile=lambda config: profile,
         defaults={**SETTINGS, **settings},
         since=SINCE,
+        rules=(RULES,),
         unlisted=(ORDERS, *(name for name in OPTIONAL_SETTINGS if name not in settings)),
         files=programs_in(project),
         scope=Scope(

@@ -34,6 +34,7 @@ SINCE = {
     "django_settings": "",
 }
 """What a trace means that lacks one of these settings."""
+RULE_SETTINGS = RULES, "capture"
 
 
 class PairConfig(msgspec.Struct):
@@ -161,6 +162,7 @@ class Pair:
             make_profile,
             PairConfig().as_settings(),
             since=SINCE,
+            rules=RULE_SETTINGS,
         )
 
     def make_world(self, config: Config) -> SceneWorld:

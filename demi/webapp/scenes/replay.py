@@ -30,6 +30,7 @@ from demi.webapp.scenes.messages import (
     SceneReport,
 )
 from demi.webapp.scenes.pair import (
+    RULE_SETTINGS,
     SINCE,
     TARGET_DOC,
     Pair,
@@ -265,4 +266,5 @@ TARGET = Target(
     make_profile,
     PairConfig().as_settings(),
     since=SINCE,
+    rules=RULE_SETTINGS,
 )

@@ -24,7 +24,14 @@ from demi.webapp.accepted import load_accepted
 from demi.webapp.scenes.backend import SceneBackend
 from demi.webapp.scenes.driver import CANDIDATES_MAX
 from demi.webapp.scenes.messages import Observation
-from demi.webapp.scenes.pair import SINCE, Pair, PairConfig, build_start_state, make_profile
+from demi.webapp.scenes.pair import (
+    RULE_SETTINGS,
+    SINCE,
+    Pair,
+    PairConfig,
+    build_start_state,
+    make_profile,
+)
 from demi.webapp.scenes.partners import Donor, Partner, make_donor
 from demi.webapp.wire.options import TARGET_NAME, CommandOptions
 from demi.webapp.wire.session import CommandRun
@@ -137,6 +144,7 @@ def make_target(root: Path) -> Target:
         make_profile,
         {"command": "", **PairConfig().as_settings()},
         since=SINCE,
+        rules=RULE_SETTINGS,
     )
 
 

@@ -8,7 +8,7 @@ import pytest
 
 from demi.core.branching import AFTER_BOOT, SharedStart
 from demi.core.exercise import NOTICED
-from demi.engine.clusters.cluster_recheck import calibrate, recheck_cluster
+from demi.engine.clusters.cluster_recheck import Calibration, calibrate, recheck_cluster
 from demi.engine.loading.project import Project
 from demi.engine.rechecking.recheck_request import RecheckRequest
 from demi.engine.searching.minimize import minimize_trace
@@ -24,7 +24,7 @@ from demi.minimizer.model import Budget
 from demi.scheduler.clusters.orders import Inject, Proceed, Recover
 from demi.scheduler.clusters.roles import describe_cluster
 from demi.scheduler.execute import Subject, execute
-from demi.trace.model import VARIATIONS
+from demi.trace.model import VARIATIONS, with_footer_key
 from tests.minimizer.reproducers.journal_cluster import RESTART, WORK, load_result, search
 
 pytestmark = [pytest.mark.needs("ptrace"), pytest.mark.slow]
@@ -77,18 +77,13 @@ def test_a_candidate_gives_up_an_unknown_hang_only_if_it_may(subject, seconds):
     assert (subject.world.now < 20) == (seconds < inf)
 
 
-@pytest.mark.parametrize(
-    ("release", "is_embedded", "is_short"),
-    [("0.6.0", True, True), ("0.6.0", False, False), ("0.10.0", True, False)],
-)
-def test_only_an_old_regression_test_gets_a_short_check(
-    subject, found, release, is_embedded, is_short
-):
-    trace = load_result(found)
-    trace = replace(trace, header=replace(trace.header, tool=release))
-    result = recheck_cluster(subject, trace, RecheckRequest(is_embedded=is_embedded))
-    assert result.is_still
-    assert result.planned < 20 if is_short else result.planned > 180
+def test_variations_that_failed_under_older_rules_do_not_shorten_the_search(subject, found):
+    trace = with_footer_key(load_result(found), VARIATIONS, Calibration(2, (1, 2)))
+    assert recheck_cluster(subject, trace, RecheckRequest()).planned < 60
+    config = {**trace.header.config, "workload_version": 6}
+    older = replace(trace, header=replace(trace.header, config=config))
+    result = recheck_cluster(subject, older, RecheckRequest())
+    assert result.is_still and result.planned > 180
 
 
 def test_the_control_ends_with_its_loss(subject):
