@@ -9,7 +9,7 @@ from demi.trace.codec import load
 
 
 def test_a_similar_step_of_another_phase_is_not_chosen():
-    trace = load(Path(__file__).parents[1] / "render" / "jetstream_steps.jsonl.gz")
+    trace = load(Path(__file__).parents[2] / "traces/processes/jetstream.jsonl.gz")
     lead, finder = find_cause(trace).deciding, LeadFinder(None, trace)
     first_fault = next(step for step, entry in enumerate(trace, 1) if kind_of_entry(entry))
     assert first_fault < lead.step

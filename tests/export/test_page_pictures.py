@@ -26,7 +26,7 @@ RUNS = {
     "requests.png": ROOT / "traces/services/checkout.min.jsonl",
     "network.png": ROOT / "traces/sdn/R1.min.jsonl",
     "etcd.png": ROOT / "traces/processes/etcd.min.jsonl.gz",
-    "jetstream.png": ROOT / "tests/render/jetstream_steps.jsonl.gz",
+    "jetstream.png": ROOT / "traces/processes/jetstream.jsonl.gz",
     "seats.png": SEATS,
     "worker.png": WORKER,
 }
@@ -60,7 +60,7 @@ def test_the_pages_look_as_in_the_documents(tmp_path: Path) -> None:
 def test_a_mark_of_the_chart_leads_to_its_step(tmp_path: Path) -> None:
     with Page("about:blank") as page:
         seen(page, "jetstream.png", tmp_path)
-        for mark, step in (".wrong", 1450), (".down", 1052):
+        for mark, step in (".wrong", 1370), (".down", 892):
             page.click(f".timechart {mark}")
             assert page.until(f"document.getElementById('panel').textContent.includes('{step}. ')")
 

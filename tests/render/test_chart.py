@@ -63,10 +63,8 @@ def test_a_real_cluster_has_its_leaders_its_first_wrong_read_and_a_short_ticket(
 
 @pytest.mark.slow
 def test_the_manual_shows_a_real_report_of_the_run_in_the_readme():
-    trace = load(Path(__file__).with_name("jetstream_steps.jsonl.gz"))
+    trace = load(ROOT / "traces/processes/jetstream.jsonl.gz")
     assert screen(trace, ()) in (ROOT / "docs/findings/reading-a-finding.md").read_text("utf-8")
-    shipped = load(ROOT / "traces/processes/jetstream.jsonl.gz")
-    assert [entry.id for entry in trace] == [entry.id for entry in shipped]
 
 
 @pytest.mark.slow
