@@ -147,7 +147,13 @@ class Rechecker(NamedTuple):
         Returns None if its inputs no longer cause that. Raises InconclusiveError if one is impossible.
         """
         from demi.engine.searching.refinding import find_again, require_inputs
+        from demi.scheduler.older_rules import make_unfollowed_error
 
+        if self.trace.violation and driver_for(self.loaded.target).recheck_replaces_replay:
+            what = "only a new search of its requests can tell whether the race is still there"
+            raise make_unfollowed_error(
+                self.trace.header, what, "check its finding with demi again"
+            )
         heartbeat = _Heartbeat(self.session)
         with self.session.progress() as progress:
 

@@ -196,8 +196,10 @@ def make_recorded_subject(
     subject = make_subject(target, config)
     nodes = tuple(subject.world.names)
     has_same_nodes = {*nodes} == {*trace.header.nodes}
-    if not (has_same_nodes if is_lenient else nodes == trace.header.nodes):
-        is_older = has_older_rules(trace.header, target, subject.world)
+    is_older = has_older_rules(trace.header, target, subject.world)
+    # Today's rules may add a node of demi's own, such as the one that stubs an application's services.
+    has_all_nodes = has_same_nodes or (is_older and {*nodes} >= {*trace.header.nodes})
+    if not (has_all_nodes if is_lenient else nodes == trace.header.nodes):
         subject.world.close()
         what = (
             f"the trace has the nodes {', '.join(trace.header.nodes)},"
