@@ -4,7 +4,7 @@
     python traces/record.py pysyncobj 84        (with pysyncobj 0.3.15 installed)
     python traces/record.py pysyncobj 166       (with pysyncobj 0.3.11 installed)
     python traces/record.py sdn                 (with os-ken installed)
-    python traces/record.py shop                (with aiohttp and fastapi installed)
+    python traces/record.py shop                (with aiohttp and fastapi installed; timeout-budget: --seed 3)
 
 The original is the first violating run from the seed that is at least as long as DEMi's shortest
 originals (1,000 deliveries; 400 for raft-66, whose runs are capped at 1,000).  For a network it is the

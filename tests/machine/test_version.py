@@ -2,12 +2,13 @@
 
 import asyncio
 import json
+import subprocess
+import sys
 from dataclasses import replace
 
 import pytest
 
 import demi
-from demi.cli.main import perform
 from demi.core.errors import ExitCode
 from demi.machine.version import MACHINE_VERSION
 from tests.machine.default_run import record_default_run
@@ -42,16 +43,16 @@ def test_only_a_trace_of_a_later_machine_is_refused():
 
 
 @pytest.mark.slow
-def test_an_exploration_of_an_earlier_machine_starts_over(tmp_path, monkeypatch, capsys):
-    monkeypatch.chdir(tmp_path)
+def test_an_exploration_of_an_earlier_machine_starts_over(tmp_path):
     (tmp_path / "dials.py").write_text(TWO_SENDERS)
     file = tmp_path / "rest.json"
 
     def explore(*options):
         words = ["--json", "explore", "dials.py", "--algorithm", "source", "--resume", "rest.json"]
-        code = perform([*words, *options])
-        assert code != ExitCode.USAGE
-        return json.loads(capsys.readouterr().out.splitlines()[-1])["executions"]
+        command = [sys.executable, "-m", "demi", *words, *options]
+        done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
+        assert done.returncode != ExitCode.USAGE, done.stdout
+        return json.loads(done.stdout.splitlines()[-1])["executions"]
 
     whole = explore()
     assert explore("--max-executions", "1") == 1 < whole
