@@ -31,6 +31,7 @@ from demi.core.errors import (
     EngineGone,
     EnvironmentFailure,
     ExitCode,
+    InconclusiveError,
     StoreError,
     TargetError,
     TargetImportError,
@@ -201,6 +202,8 @@ def next_commands(error: DemiError, session: CommandSession) -> list[str]:
     if isinstance(error, TargetError) and session.trace and not target:
         path = error.suggested_path if isinstance(error, TargetRequiredError) else "FILE.py"
         return [command(session.command, session.trace, "--target", path), "demi targets"]
+    if isinstance(error, InconclusiveError) and session.trace:
+        return [command("view", session.trace)]
     if isinstance(error, DivergenceError):
         given = ["--target", session.target_option] if session.target_option else []
         replay = [command("replay", session.trace, "--lenient", *given)] if session.trace else []

@@ -142,18 +142,9 @@ class Rechecker(NamedTuple):
         return self._keep(seen, result.run)
 
     def follow_older_rules(self, absent: Sequence[str]) -> Replayed | None:
-        """Look for the failure of an older trace, which demi's rules may have kept from appearing.
+        """Report and save the run of `find_in_older_trace`, or return None if there is none."""
+        from demi.engine.searching.refinding import find_in_older_trace
 
-        Returns None if its inputs no longer cause that. Raises InconclusiveError if one is impossible.
-        """
-        from demi.engine.searching.refinding import find_again, require_inputs
-        from demi.scheduler.older_rules import make_unfollowed_error
-
-        if self.trace.violation and driver_for(self.loaded.target).recheck_replaces_replay:
-            what = "only a new search of its requests can tell whether the race is still there"
-            raise make_unfollowed_error(
-                self.trace.header, what, "check its finding with demi again"
-            )
         heartbeat = _Heartbeat(self.session)
         with self.session.progress() as progress:
 
@@ -162,9 +153,8 @@ class Rechecker(NamedTuple):
                 heartbeat.send(runs, progress.elapsed)
                 return not 0 < self.seconds <= progress.elapsed
 
-            run = find_again(self.subject, self.trace, keep_going) if self.trace.violation else None
+            run = find_in_older_trace(self.subject, self.trace, absent, keep_going)
         if run is None:
-            require_inputs(self.trace, absent)
             return None
         text = f"the failure again, in a new run of {plural(len(run), 'step')}; the original stays"
         self.session.writer.emit(notice("found", text, steps=len(run)))

@@ -325,10 +325,11 @@ def replay(
         if needs_fault_plan(subject, trace) and (varied := _vary_faults(subject, trace)):
             return Replay(Run(varied, chosen))
         again, absent = follow(subject, trace)
-        if again.violation is None and refinding.find_older_divergence(subject, trace):
-            if trace.violation and (found := refinding.find_again(subject, trace)):
-                return Replay(Run(found, chosen))
-            refinding.require_inputs(trace, absent)
+        has_passed_older = again.violation is None and refinding.find_older_divergence(
+            subject, trace
+        )
+        if has_passed_older and (found := refinding.find_in_older_trace(subject, trace, absent)):
+            return Replay(Run(found, chosen))
         followed = Replay(Run(again, chosen), absent=absent)
     if is_vacuous_replay(trace, followed):
         happened = len(trace) - len(absent)

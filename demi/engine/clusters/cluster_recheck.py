@@ -75,7 +75,7 @@ from demi.scheduler.run_code import REACTION_SECONDS
 from demi.scheduler.strategies.long_faults import find_long_faults
 from demi.store.findings import GONE, STILL, UNCLEAR
 from demi.trace.clusters.explored import explored_order_of
-from demi.trace.clusters.failure_name import handlers_of, name_failure, sentence_of
+from demi.trace.clusters.failure_name import handlers_of, name_failure
 from demi.trace.codec import load
 from demi.trace.model import VARIATIONS, Trace, stored_in_footer, with_footer_key
 
@@ -178,14 +178,7 @@ def _is_milder(recorded: Violation | None, seen: Violation) -> bool:
 
 def is_same_failure(recorded: Violation | None, seen: Violation) -> bool:
     """Return whether a violation is the recorded one, and needs no further assumption."""
-    return _has_same_symptom(recorded, seen) and not _is_milder(recorded, seen)
-
-
-def _has_same_symptom(recorded: Violation | None, seen: Violation | None) -> bool:
-    """All sentences of a user's own checker have one fingerprint, so they are compared too."""
-    if seen is None or not is_same_violation(recorded, seen):
-        return False
-    return recorded is None or sentence_of(recorded) == sentence_of(seen)
+    return is_same_violation(recorded, seen) and not _is_milder(recorded, seen)
 
 
 @dataclass(slots=True)
@@ -307,7 +300,7 @@ def is_repeatable(subject: Subject, trace: Trace) -> bool:
         return False
     if trace.violation is None:
         return not follower.absent
-    if not _has_same_symptom(trace.violation, outcome.violation):
+    if not is_same_violation(trace.violation, outcome.violation):
         return False
     return not (_ends_in_outage(subject, trace.violation) and _recovers_later(subject, trace))
 

@@ -197,9 +197,9 @@ def make_recorded_subject(
     nodes = tuple(subject.world.names)
     has_same_nodes = {*nodes} == {*trace.header.nodes}
     is_older = has_older_rules(trace.header, target, subject.world)
-    # Today's rules may add a node of demi's own, such as the one that stubs an application's services.
-    has_all_nodes = has_same_nodes or (is_older and {*nodes} >= {*trace.header.nodes})
-    if not (has_all_nodes if is_lenient else nodes == trace.header.nodes):
+    # Today's rules may add a node of demi's own, such as the stub of an outside service.
+    has_gained_nodes = is_older and bool(target.rules) and {*nodes} > {*trace.header.nodes}
+    if not (has_gained_nodes or (has_same_nodes if is_lenient else nodes == trace.header.nodes)):
         subject.world.close()
         what = (
             f"the trace has the nodes {', '.join(trace.header.nodes)},"

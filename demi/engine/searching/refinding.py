@@ -84,12 +84,27 @@ def follow_older_trace(subject: Subject, trace: Trace, progress: Progress = _alw
     raise make_unfollowed_error(trace.header, what, "demi again tells whether the bug is fixed")
 
 
-def require_inputs(trace: Trace, absent: Sequence[str]) -> None:
-    """Raise InconclusiveError if the lenient replay of an older trace has left out an input or a fault."""
+def find_in_older_trace(
+    subject: Subject, trace: Trace, absent: Sequence[str], progress: Progress = _always
+) -> Trace | None:
+    """Look for the violation of an older trace that has diverged, after its lenient replay has passed.
+
+    Returns None if its inputs no longer cause that. Raises InconclusiveError if they cannot be repeated.
+    """
+    if trace.violation and (found := find_again(subject, trace, progress)):
+        return found
     for name in absent:
         if name.startswith("ext:"):
             what = f"its input {name} is not possible here"
             raise make_unfollowed_error(trace.header, what, "search again with demi fuzz")
+    driver = driver_for(subject.target)
+    if trace.violation and driver.recheck_replaces_replay:
+        result = driver.recheck(subject, trace, MAX_ORDERS)
+        if result.violation or result.rejected:
+            found = result.rejected or "its requests still fail"
+            what = f"its events show nothing; in a new search, {found}"
+            raise make_unfollowed_error(trace.header, what, "search for the race again")
+    return None
 
 
 def find_again(subject: Subject, trace: Trace, progress: Progress = _always) -> Trace | None:
@@ -122,9 +137,10 @@ def _make_attempts(subject: Subject, trace: Trace, progress: Progress) -> Iterat
             yield _vary_plan(subject, trace, limit, progress)
     if not is_cluster(subject):
         yield follow(subject, trace)[0]
-        yield driver.recheck(
-            subject, trace, MAX_ORDERS, lambda runs: progress(runs, MAX_ORDERS)
-        ).run
+        if not driver.recheck_replaces_replay:  # Such a recheck records no run.
+            yield driver.recheck(
+                subject, trace, MAX_ORDERS, lambda runs: progress(runs, MAX_ORDERS)
+            ).run
 
 
 def _vary_plan(subject: Subject, trace: Trace, limit: int, progress: Progress) -> Trace | None:
