@@ -31,7 +31,6 @@ from demi.core.errors import (
     EngineGone,
     EnvironmentFailure,
     ExitCode,
-    InconclusiveError,
     StoreError,
     TargetError,
     TargetImportError,
@@ -194,7 +193,12 @@ def find_user_frame(text: str) -> UserFrame | None:
 def next_commands(error: DemiError, session: CommandSession) -> list[str]:
     """Return the commands to suggest after an error, given what the command was working on."""
     target = session.target
-    if first := list(session.next_on_error) or _install_commands(error, target):
+    unfollowed = (
+        [command("view", session.trace)]
+        if session.trace and error.exit_code == ExitCode.NOTHING
+        else []
+    )
+    if first := list(session.next_on_error) or unfollowed or _install_commands(error, target):
         return first
     unknown = isinstance(error, UnknownTargetError)
     if isinstance(error, TargetImportError):
@@ -202,8 +206,6 @@ def next_commands(error: DemiError, session: CommandSession) -> list[str]:
     if isinstance(error, TargetError) and session.trace and not target:
         path = error.suggested_path if isinstance(error, TargetRequiredError) else "FILE.py"
         return [command(session.command, session.trace, "--target", path), "demi targets"]
-    if isinstance(error, InconclusiveError) and session.trace:
-        return [command("view", session.trace)]
     if isinstance(error, DivergenceError):
         given = ["--target", session.target_option] if session.target_option else []
         replay = [command("replay", session.trace, "--lenient", *given)] if session.trace else []

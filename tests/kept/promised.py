@@ -114,7 +114,7 @@ def commands() -> dict[str, list[str]]:
     """command -> its options."""
     from typer.main import get_command
 
-    from demi.cli.commands import make_app
+    from demi.cli.app import make_app
 
     main: Any = get_command(make_app())
     return {
@@ -159,6 +159,8 @@ def breaks(old: dict[str, Any], new: dict[str, Any]) -> Iterator[str]:
             continue
         yield from (f"demi.{name}: {what}" for what in broken(was["call"], now["call"]))
         for member, call in was["members"].items():
+            if name.endswith("World") and member not in old["names"]["plugins.World"]["members"]:
+                continue  # Of a world, only the constructor and the protocol are promised.
             if member not in now["members"]:
                 yield f"demi.{name}.{member} is gone"
             else:

@@ -1,6 +1,9 @@
-"""What users of a release have written and stored works with this demi: a folder for each release.
+"""demi keeps its two promises to the users of each release, of which a folder has the programs and files.
 
-Nothing in such a folder is ever edited or recorded again to make a later demi pass: that would be the break.
+A program that follows the manual keeps working, and what a release has stored opens whole. A trace replays
+event for event unless demi says that its rules have changed, and then its failure is found again.
+
+A stored file is never edited or recorded again to make a later demi pass: that would be the break.
 Only the public interface is used here, so the same file judges a wheel in an environment of its own.
 """
 
@@ -36,13 +39,19 @@ IS_RECORDED_PYTHON = sys.version_info[:3] == (3, 11, 7) and hasattr(os, "getrand
 """Only this Python replays every trace. conda's build lacks that call, and gets other random numbers."""
 OTHER_PYTHON = "this is not the Python that has recorded it"
 DIVERGED = 4
-
-
+INCONCLUSIVE = 5
+OLDER_RULES = "demi's rules have changed"
+INTERFACES = [file for folder in RELEASES if (file := folder / "interface.json").is_file()]
+"""The manual of 0.10.0 is the first that is promised. Until that is recorded, 0.9.0 stands in for it."""
 ACCEPTED = {
-    "demi.services: timers was 'bounded(0.25)' by default, and is ''",
-    "demi.AsyncioWorld: timers was 'bounded(0.25)' by default, and is ''",
-}  # a client that gives up after a second never did
-"""Wrong results that were corrected, each with its reason; nothing else stands here."""
+    *(f"demi.Target: has no argument {name}" for name in ("machine", "earlier", "has_raw_http2")),
+    *(f"demi.Target.{name} is gone" for name in ("machine", "earlier", "has_raw_http2")),
+    *(
+        f"demi.Target: the argument {name} has another place"
+        for name in ("started", "since", "scope", "shared_start", "beyond", "is_recorded")
+    ),
+}
+"""Three fields only selected the rules of old traces. No program gives the later ones by their position."""
 
 
 def program(folder: Path, name: str) -> Any:
@@ -67,8 +76,28 @@ def test_all_traces_are_there(folder: Path) -> None:
     assert len([file for file in TRACES if folder in file.parents]) == RELEASES[folder]["traces"]
 
 
+def read_lines(data: bytes) -> list[dict[str, Any]]:
+    return [json.loads(line) for line in data.splitlines()]
+
+
+def is_kept(stored: object, saved: object) -> bool:
+    """Return whether a value of a file is still there. An empty one may be left out."""
+    if isinstance(stored, dict) and isinstance(saved, dict):
+        return all(is_kept(value, saved.get(key)) for key, value in stored.items())
+    return stored == saved or not (stored or saved)
+
+
+@pytest.mark.parametrize("release", RELEASES, ids=lambda folder: folder.name)
+def test_each_trace_opens_whole(release: Path, tmp_path: Path) -> None:
+    anything = demi.actors("anything", {"node": demi.Node})  # Reading does not run the target.
+    for file in (file for file in TRACES if release in file.parents):
+        stored = read_lines(gzip.decompress(file.read_bytes()))
+        saved = read_lines(demi.load(file, anything).save(tmp_path / "saved.jsonl").read_bytes())
+        assert len(saved) == len(stored) and all(map(is_kept, stored, saved)), file.name
+
+
 @pytest.mark.parametrize("file", TRACES, ids=lambda file: file.name.removesuffix(".jsonl.gz"))
-def test_a_trace_replays_event_for_event(file: Path) -> None:
+def test_a_trace_replays_or_its_failure_is_found_again(file: Path) -> None:
     with gzip.open(file) as lines:
         header = json.loads(lines.readline())
     name, versions = header["target"], header["versions"]
@@ -84,13 +113,20 @@ def test_a_trace_replays_event_for_event(file: Path) -> None:
         if installed != versions[library]:
             pytest.skip(f"recorded with {library} {versions[library]}, not {installed}")
     target = program(folder, name) or name
-    divergence = demi.replay(file, target).divergence
-    if divergence and not IS_RECORDED_PYTHON:
-        recorded = json.loads(gzip.decompress(file.read_bytes()).splitlines()[-1])["violation"]
+    recorded = read_lines(gzip.decompress(file.read_bytes()))[-1].get("violation")
+    try:
+        replayed = demi.replay(file, target)
+    except demi.DemiError as error:
+        # Only a run without a failure may be lost to other rules.
+        assert error.exit_code == INCONCLUSIVE and not recorded, error
+        return
+    if replayed.divergence and OLDER_RULES not in replayed.divergence:
+        assert not IS_RECORDED_PYTHON, replayed.divergence
         seen = demi.replay(file, target, lenient=True).violation
         assert (seen and seen.invariant) == (recorded and recorded["invariant"])
         pytest.skip(f"{folder.name}: {file.name} has passed only leniently; {OTHER_PYTHON}")
-    assert divergence == ""
+    seen = replayed.violation
+    assert (seen and seen.invariant) == (recorded and recorded["invariant"])
 
 
 @pytest.mark.parametrize(
@@ -161,6 +197,8 @@ def test_a_command_answers_as_it_did(
     said: list[dict[str, Any]] = [json.loads(one) for one in done.stdout.splitlines()]
     assert done.returncode == asked.get("exit", 0), done.stdout + done.stderr
     assert any(wanted.items() <= one.items() for one in said), done.stdout
+    if OLDER_RULES in done.stdout:
+        return  # Which keys there are depends on the run, and this is another.
     file, now = release / "keys.json", keys(said)
     if os.environ.get("RECORD") == release.name:  # see record.py
         known = json.loads(file.read_text("utf-8")) if file.is_file() else {}
@@ -171,9 +209,9 @@ def test_a_command_answers_as_it_did(
             assert set(now[kind][key]) <= {*then[key], "NoneType"}, f"{kind}: {key}"
 
 
-@pytest.mark.parametrize("folder", RELEASES, ids=lambda folder: folder.name)
-def test_every_name_argument_and_option_works(folder: Path) -> None:
-    old = json.loads((folder / "interface.json").read_text("utf-8"))
+@pytest.mark.parametrize("file", INTERFACES, ids=lambda file: file.parent.name)
+def test_every_name_argument_and_option_works(file: Path) -> None:
+    old = json.loads(file.read_text("utf-8"))
     assert set(breaks(old, look())) <= ACCEPTED
 
 
@@ -186,7 +224,7 @@ def test_the_check_of_the_interface_can_fail() -> None:
     new["commands"]["fuzz"].remove("--runs")
     new["names"]["minimize"]["call"][2][2] = "'fast'"
     del new["names"]["crash"]
-    del new["names"]["AsyncioWorld"]["members"]["follow"]
+    del new["names"]["AsyncioWorld"]["members"]["take"]
     del new["names"]["conformance.check_target"]
     new["lists"]["target"].remove("raft")
     new["lists"]["pytest option"].remove("--demi-races")
@@ -194,7 +232,7 @@ def test_the_check_of_the_interface_can_fail() -> None:
         "demi.fuzz: has no argument runs",
         "demi.explore: needs a new argument depth",
         "demi.crash is gone",
-        "demi.AsyncioWorld.follow is gone",
+        "demi.AsyncioWorld.take is gone",
         "demi.conformance.check_target is gone",
         "the target raft is gone",
         "the pytest option --demi-races is gone",

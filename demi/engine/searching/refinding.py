@@ -163,7 +163,9 @@ def _vary_plan(subject: Subject, trace: Trace, limit: int, progress: Progress) -
     trials: list[Trial] = [Variation(source, number) for number in numbers]
     if is_cluster(subject) and is_older(subject, trace):
         seeds = range(source.seed, source.seed + MAX_SEARCH_RUNS)
-        trials += (SearchRun(seed, source.config) for seed in seeds)
+        own, *others = (SearchRun(seed, source.config) for seed in seeds)
+        trials.insert(1, own)  # It is often nearly the recorded run.
+        trials += others
     errors = 0
     for runs, trial in enumerate(trials):
         if not progress(runs, len(trials)):

@@ -1,11 +1,10 @@
 """A package that adds one of each to demi: a target, a strategy, a pipeline, a format written and one read."""
 
 import demi
-from demi.export import Format
-from demi.imports import Format as ImportFormat
-from demi.imports import Recording
-from demi.imports.recording import Seen
-from demi.minimizer.pipelines import Pipeline
+from demi.plugins import ExportFormat as Format
+from demi.plugins import ImportedRecording as Recording
+from demi.plugins import ImportFormat, Pipeline
+from demi.plugins import SeenMessage as Seen
 
 
 class Door(demi.Node):
