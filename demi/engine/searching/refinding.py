@@ -101,8 +101,8 @@ def find_in_older_trace(
     if trace.violation and driver.recheck_replaces_replay:
         result = driver.recheck(subject, trace, MAX_ORDERS)
         if result.violation or result.rejected:
-            found = result.rejected or "its requests still fail"
-            what = f"its events show nothing; in a new search, {found}"
+            shown = result.rejected or "its requests still fail"
+            what = f"its events show nothing; in a new search, {shown}"
             raise make_unfollowed_error(trace.header, what, "search for the race again")
     return None
 
