@@ -146,10 +146,9 @@ def test_a_killed_hunt_goes_on_to_the_same_answer(demi: Demi, at: int) -> None:
 
 @pytest.mark.slow
 def test_a_rest_of_older_rules_starts_over_and_one_of_newer_rules_is_refused(demi: Demi) -> None:
-    stated = (
-        "TARGET = replace(TARGET, defaults={**TARGET.defaults, 'model': 2}, since={'model': 1})"
-    )
-    demi.write("sudden.py", f"{SUDDEN}\nfrom dataclasses import replace\n{stated}\n")
+    stated = "defaults={**TARGET.defaults, 'model': 2}, rules=('model',)"
+    imports = "from dataclasses import replace"
+    demi.write("sudden.py", f"{SUDDEN}\n{imports}\nTARGET = replace(TARGET, {stated})\n")
     hunt = ("fuzz", "sudden.py", "-n", 40, "-j", 1, "--seed", 1)
     environment = {**ENVIRONMENT, "AT": "100"}
     subprocess.run(demi.argv(*hunt), cwd=demi.folder, env=environment, check=False, timeout=TIMEOUT)
