@@ -110,6 +110,11 @@ def _make_cluster_strategy(
     return strategy
 
 
+def _choose_start(subject: Subject, recipe: RunRecipe) -> Start:
+    inputs = recipe.cluster.shared_inputs if recipe.cluster else 0
+    return start_of(subject).with_shared_inputs(inputs) if inputs else start_of(subject)
+
+
 def _execute(
     subject: Subject,
     recipe: RunRecipe,
@@ -122,7 +127,7 @@ def _execute(
     plan = terrain.plan
     seed = recipe.seed
     program = recipe.program
-    start = start_of(subject)
+    start = _choose_start(subject, recipe)
     whole_profile = plan.profile
     if cluster is not None:
         strategy: Strategy = cluster
@@ -218,7 +223,8 @@ def _with_failures(
     record = outcome.record
     assert record is not None
     violations = [failure.violation for failure in failures if failure.violation]
-    note_guarantees(record, session, session.injected, violations, is_complete=is_complete)
+    run = cluster.run if cluster else None
+    note_guarantees(record, session, violations, run, is_complete=is_complete)
     if failures and session.fails_without_fault:
         record.reached.add(FAULTLESS_FAILURE)
     if recipe.cluster is not None and recipe.cluster.why_no_chains:

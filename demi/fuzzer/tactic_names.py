@@ -14,9 +14,10 @@ def check_tactics(words: Sequence[str]) -> None:
     for name in (word.removeprefix("-") for word in words):
         if name in TACTICS:
             continue
-        from demi.fuzzer.clusters.run_kinds import KINDS, TRIAL  # Only clusters need it.
+        # Only clusters need it.
+        from demi.fuzzer.clusters.run_kinds import KINDS, LONG_FILL, POWER_LOSS, TRIAL
 
-        known = [*TACTICS, *KINDS, TRIAL]
+        known = [*TACTICS, *KINDS, TRIAL, LONG_FILL, POWER_LOSS]
         if name not in known:
             what = f"{TACTICS_VARIABLE} names {name!r}, which is no tactic"
             raise UsageError(what, remedy=nearest(name, known))

@@ -118,6 +118,10 @@ class Start:
         is_shared = self.is_left_to_seed and seed in SHARING_SEEDS
         return Start(SharedStart(SEEDS_PER_BOOT, AFTER_BOOT)) if is_shared else self
 
+    def with_shared_inputs(self, inputs: int) -> Start:
+        """Return the start of runs that all have so many inputs and faults in common."""
+        return replace(self, shared=SharedStart(0, inputs), is_left_to_seed=False)
+
     def after_warm_up(self, profile: Profile) -> Profile:
         """Return the fuzzing profile without the opening inputs and waits that the shared start-up has
         already executed.

@@ -87,6 +87,11 @@ class DiskCall(NamedTuple):
         return pattern_of(str(self))
 
 
+def is_data(path: str) -> bool:
+    """Return whether a path may hold a server's data, unlike a device or a runtime's own files."""
+    return not _NO_DATA.search(path)
+
+
 def pattern_of(call: str) -> str:
     """Return the description of a call with `#` for counters and generated names."""
     return _VARYING.sub("#", call)
@@ -227,7 +232,7 @@ class CallReader(ABC):
 
     def _make_call(self, kind: str, files: Sequence[str]) -> DiskCall | None:
         names = [*map(self.shorten, files)]
-        if _NO_DATA.search(names[0]):
+        if not is_data(names[0]):
             return None
         text = os.fsencode(" to ".join(name or "." for name in names)).decode(errors="replace")
         return DiskCall(kind, text, needs_room=kind in (CREATE, MKDIR, ALLOCATE))

@@ -89,7 +89,8 @@ class RunLog:
         elif not step.log:
             return
         if step.remarks and has_remark(step.remarks):
-            node = self._world.names[event[1]]
+            by_node = enumerate(step.boot_logs)
+            node = self._world.names[next((at for at, own in by_node if has_remark(own)), event[1])]
             last_fault_step = self.steps
             faults = faults_after_remarks(faults, node, step.remarks, self.now())
         lines = () if step.boot_logs else step.log

@@ -301,7 +301,7 @@ def generate_kafka(turn: Round) -> Steps:
 def generate_key_values(turn: Round) -> Steps:
     keys = schedule_of(turn).recall(AnyRegisters)
     if turn.request:
-        yield request_register(turn, keys)
+        yield from request_register(turn, keys)
         return
     key = keys.draw(turn, is_written=True)
     read = yield turn.call("read", key)

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from demi.core.clusters.guarantees import (
+    CATCH_UP,
+    COMPACTION,
     MAJORITY,
     RECOVERY,
     REPLICAS_AGREE,
@@ -22,12 +24,17 @@ def list_guarantees(
     server_count: int,
     has_state: bool,
     may_stop: bool,
+    can_fill: bool,
 ) -> Guarantees:
     """Return the rows of a workload. Which faults its target declares is left to the search.
 
     With `may_stop`, the cluster is neither promised nor assumed to serve while one server is away.
     """
     rows = [*ledger.list_promises()]
+    if can_fill:
+        rows.append(make_guarantee(COMPACTION))
+    if can_fill and server_count > 1:
+        rows.append(make_guarantee(CATCH_UP))
     if server_count > 1:
         rows.append(make_guarantee(REPLICAS_AGREE, "" if has_state else "give state="))
     rows.append(make_guarantee(RESTART))

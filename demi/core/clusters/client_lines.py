@@ -64,8 +64,17 @@ DO, LOAD, WAKE, BURST_ORDER = "do", "load", "wake", "burst"
 OVERTAKE, REQUEST_ORDER, QUIET_ORDER = "overtake", "request", "quiet"
 CONNECT = "connect"
 """The order that lets a client call the target's function of this name, ahead of its first operation."""
-WRITE, READ = "write", "read"
-"""The kinds of operation that a search can request."""
+WRITE, READ, CHECK = "write", "read", "check"
+"""What a search can request: one write, one read, or a read of all data."""
+FILL_ORDER, IS_OVER = "fill", "is over"
+FILL_BEGINNING, FILL_END = f"{FILL_ORDER} {BEGINS}", f"{FILL_ORDER} {ENDS}: "
+FILL_OVER, STOP_FILL = f"{FILL_ORDER} {IS_OVER}", f"{FILL_ORDER} stops"
+"""`client/fills.py` explains these."""
+COMPACTS = "compacts its files"
+"""The machine adds this after a server's name to the lines of a fill."""
+FIRST_FILL_VALUE = 100_001
+FILL_KEYS = tuple(f"k{number}" for number in range(9001, 9017))
+"""A fill writes these in turn. It stops soon after a compaction, so that most of them are then in no log."""
 QUIET_BEGINNING, QUIET_END = f"{QUIET_ORDER} {BEGINS}", f"{QUIET_ORDER} {ENDS}"
 """Between these lines, the steady clients begin no round."""
 PAUSES = "pauses"
@@ -80,6 +89,7 @@ BURST_BEGINNING, BURST_END = f"{BURST_ORDER} {BEGINS}: ", f"{BURST_ORDER} {ENDS}
 BURST_CLIENTS = 6
 FIRST_REQUEST_CLIENT, REQUEST_CLIENTS = 2 + BURST_CLIENTS, 32
 """Requested operations go to `n1+8`, `n1+9` and so on. If so many hang on one server, further ones wait."""
+FILL_CLIENT = FIRST_REQUEST_CLIENT + REQUEST_CLIENTS
 FIRST_BURST_ADDRESS = 1001
 """To Maelstrom's nodes, the clients of bursts and requests are c1001, c1002 and so on."""
 PLAN_FILE = "demi_workload.json"
@@ -110,6 +120,15 @@ def is_fresh(client: str) -> bool:
 
 def is_for_requests(client: str) -> bool:
     return is_extra(client) and int(client.partition(SECOND)[2]) >= FIRST_REQUEST_CLIENT
+
+
+def is_for_fills(client: str) -> bool:
+    return client.endswith(f"{SECOND}{FILL_CLIENT}")
+
+
+def list_compactors(lines: Iterable[str]) -> list[str]:
+    """Return the servers that have compacted their files, given the lines of a fill."""
+    return [line.split()[0] for line in lines if line.endswith(f" {COMPACTS}")]
 
 
 def format_ranges(values: Iterable[int]) -> str:

@@ -22,11 +22,14 @@ FRESH_READS = "fresh_reads"
 RIGHT_RESULTS = "right_results"
 DURABILITY = "durability"
 POWER_LOSS = "power_loss"
+COMPACTION = "compaction"
+CATCH_UP = "catch_up"
 REPLICAS_AGREE = "replicas_agree"
 RESTART = "restart"
 MAJORITY = "majority"
 RECOVERY = "recovery"
 CLIENTS = "clients"
+STALE_OR_LOST = "stale_or_lost"
 """The names of the rows in the JSON output. An invariant of the user's has a row under its own name."""
 
 TITLES = {
@@ -34,12 +37,31 @@ TITLES = {
     RIGHT_RESULTS: "only written values are read",
     DURABILITY: "acknowledged writes survive",
     POWER_LOSS: "they survive a power loss",
+    COMPACTION: "they survive a compaction",
+    CATCH_UP: "a server catches up after one",
     REPLICAS_AGREE: "replicas agree",
     RESTART: "servers restart and stay up",
     MAJORITY: "a majority serves",
     RECOVERY: "all serve after the repair",
     CLIENTS: "clients recover",
+    STALE_OR_LOST: "no read returns an old value",
 }
+IMPLIED = {
+    FRESH_READS: (STALE_OR_LOST,),
+    DURABILITY: (STALE_OR_LOST,),
+    POWER_LOSS: (DURABILITY, STALE_OR_LOST),
+    COMPACTION: (DURABILITY, STALE_OR_LOST),
+    CATCH_UP: (REPLICAS_AGREE, RECOVERY),
+}
+"""A row cannot hold while one that it implies is broken."""
+AFTER_COMPACTION = {
+    DURABILITY: COMPACTION,
+    RESTART: COMPACTION,
+    REPLICAS_AGREE: CATCH_UP,
+    MAJORITY: CATCH_UP,
+    RECOVERY: CATCH_UP,
+}
+"""The further row that a failure breaks if it needs a compaction."""
 WRONG_RESULTS = "wrong_results"
 LOST_WRITES = "lost_writes"
 """In the setting `goes_past`: a workload's check of each result, and the obligation of registers."""
@@ -94,7 +116,7 @@ class Guarantees(NamedTuple):
         if invariant == self.result_check and not (
             detail.key.endswith(HANG) or detail.key in self.loss_keys
         ):
-            return FRESH_READS if self._is_old_value(violation) else RIGHT_RESULTS
+            return self._find_wrong_result(violation)
         symptom = detail.evidence.symptom if detail.evidence else ""
         if symptom == DISAGREEMENT or detail.key.startswith(
             (MISSING_ON_A_SERVER, SERVERS_DISAGREE)
@@ -103,9 +125,12 @@ class Guarantees(NamedTuple):
         has_row = any(row.name == POWER_LOSS for row in self.rows)
         return POWER_LOSS if has_power_loss and has_row else DURABILITY
 
-    def _is_old_value(self, violation: Violation) -> bool:
+    def _find_wrong_result(self, violation: Violation) -> str:
+        """An old value is a stale read only if the newer one came back. Otherwise it may as well be lost."""
         evidence = violation.detail.evidence
-        return violation.detail.key.endswith(STALE_READ) or bool(evidence and evidence.expected)
+        if violation.detail.key.endswith(STALE_READ):
+            return FRESH_READS
+        return STALE_OR_LOST if evidence and evidence.expected else RIGHT_RESULTS
 
 
 class BrokenRun(NamedTuple):
@@ -115,6 +140,7 @@ class BrokenRun(NamedTuple):
     seed: int
     fingerprint: str
     is_certain: bool
+    follows_compaction: bool = False
 
 
 class RowState(StrEnum):

@@ -6,12 +6,13 @@ Rows can share a cause, and one row can hide several. So the table counts no def
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, NamedTuple
 
 from demi.core.clusters import guarantees as names
 from demi.core.clusters.checks import list_workload_checks
+from demi.core.clusters.client_lines import list_compactors
 from demi.core.clusters.guarantees import TITLES, Guarantee, GuaranteeRow, Guarantees, RowState
 from demi.core.errors import DemiError
 from demi.core.exercise import NO_CHAINS, Inconclusive
@@ -21,6 +22,7 @@ from demi.engine.events import FindingMatch
 from demi.faults import kinds
 from demi.faults.declared import list_events
 from demi.faults.recognize import is_disturbance, kind_of
+from demi.fuzzer.clusters.relays.pilot import MOST_WRITES
 from demi.fuzzer.clusters.run_guarantees import has_power_loss
 from demi.trace.codec import load
 
@@ -29,6 +31,7 @@ if TYPE_CHECKING:
     from demi.trace.model import Trace
 
 STOPPED_AT_FINDING = "the search stopped at a finding"
+NO_RELAY = "no run wrote enough for a compaction; allow ten runs"
 
 
 class _Evidence(NamedTuple):
@@ -56,7 +59,7 @@ def tabulate_guarantees(
     for row in *declared.rows, *further:
         if row.name in broken:
             rows.append(_describe_broken(row, broken[row.name]))
-        elif reason := _find_obstacle(finished, declared, row, gap):
+        elif reason := _find_obstacle(finished, declared, row, gap, broken):
             rows.append(GuaranteeRow(row.name, row.title, RowState.NOT_TESTED, reason=reason))
         else:
             runs = finished.result.activity.guarantees_held[row.name]
@@ -75,22 +78,44 @@ def _list_findings(finished: HuntFinished) -> Iterator[tuple[Trace, FindingMatch
 
 def _collect_evidence(finished: HuntFinished, declared: Guarantees) -> dict[str, list[_Evidence]]:
     evidence = defaultdict[str, list[_Evidence]](list)
+    runs = sorted(finished.result.activity.guarantees_broken)
+    # A failure that also occurs without a compaction says nothing about one.
+    independent = {run.fingerprint for run in runs if not run.follows_compaction}
+    listed = {row.name for row in declared.rows}
+
+    def add(name: str, fingerprint: str, follows_compaction: bool, item: _Evidence) -> None:
+        evidence[name].append(item)
+        further = names.AFTER_COMPACTION.get(name, "")
+        if follows_compaction and fingerprint not in independent and further in listed:
+            evidence[further].append(item)
+
     for trace, match in _list_findings(finished):
         if (violation := trace.violation) is None or violation.severity is Severity.ACCEPTED:
             continue
-        events = (entry.external() for entry in trace if entry.is_external)
+        inputs = [entry for entry in trace if entry.is_external]
+        events = (entry.external() for entry in inputs)
         name = declared.find_broken(violation, has_power_loss=has_power_loss(events))
         is_certain = violation.severity is Severity.FAILURE
-        evidence[name].append(
-            _Evidence(is_certain, trace.header.seed, match.finding.id if match else None)
+        has_compaction = any(list_compactors(entry.log) for entry in inputs)
+        if not has_compaction:
+            independent.add(violation.fingerprint)
+        item = _Evidence(is_certain, trace.header.seed, match.finding.id if match else None)
+        add(name, violation.fingerprint, has_compaction, item)
+    for run in runs:
+        add(
+            run.guarantee,
+            run.fingerprint,
+            run.follows_compaction,
+            _Evidence(run.is_certain, run.seed),
         )
-    for run in sorted(finished.result.activity.guarantees_broken):
-        evidence[run.guarantee].append(_Evidence(run.is_certain, run.seed))
     losses = evidence.get(names.POWER_LOSS, [])
     # A run with a power loss does not show that the loss needs it, if a finding needs none.
     if names.DURABILITY in evidence and all(loss.finding is None for loss in losses):
         plain = [loss for loss in evidence[names.DURABILITY] if loss.finding]
         evidence[names.POWER_LOSS] = [*losses, *plain] if losses else []
+    # Other runs have found out what the read was that one run had no time to follow.
+    if not evidence.keys().isdisjoint((names.FRESH_READS, names.DURABILITY)):
+        evidence.pop(names.STALE_OR_LOST, None)
     return {name: items for name, items in evidence.items() if items}
 
 
@@ -104,7 +129,11 @@ def _describe_broken(row: Guarantee, evidence: Sequence[_Evidence]) -> Guarantee
 
 
 def _find_obstacle(
-    finished: HuntFinished, declared: Guarantees, row: Guarantee, gap: Inconclusive | None
+    finished: HuntFinished,
+    declared: Guarantees,
+    row: Guarantee,
+    gap: Inconclusive | None,
+    broken: Collection[str],
 ) -> str:
     """Return why a guarantee that no run has broken does not count as held, or ""."""
     result = finished.result
@@ -120,13 +149,33 @@ def _find_obstacle(
         return STOPPED_AT_FINDING
     if not result.activity.guarantees_held and result.activity.guarantees_broken:
         return "every run ended in a failure"
+    for implied in names.IMPLIED.get(row.name, ()):
+        if implied in broken:
+            return f'it cannot hold while "{TITLES[implied]}" is broken'
     if gap is not None:
-        return (
-            f"the search is inconclusive: {gap.why}"
-            if result.found
-            else "the search is inconclusive"
-        )
+        return f"the search is inconclusive: {gap.why}"
+    if row.name in (names.COMPACTION, names.CATCH_UP) and not runs:
+        return _explain_missing_relay(finished, row)
     return "" if runs else "no run could have broken it"
+
+
+def _explain_missing_relay(finished: HuntFinished, row: Guarantee) -> str:
+    activity = finished.result.activity
+    if not activity.fills:
+        if finished.job.subject.world.capabilities.how != "processes":
+            return "demi does not see the files of black boxes"
+        clients = finished.job.plan.profile.steady_clients
+        return "demi makes no fill for workers" if clients and clients.workers else NO_RELAY
+    if not activity.compactions:
+        writes, obstacle = max(activity.fills)
+        how_many = f"{plural(writes, 'write')}{f' ({obstacle})' if obstacle else ''}"
+        longer = "" if obstacle or writes >= MOST_WRITES else ", or search for longer"
+        return f"no server compacted its files in {how_many}; lower its threshold{longer}"
+    if activity.guarantees_broken:
+        return "each run with a compaction ended in a failure, or could not have broken it"
+    if row.name == names.CATCH_UP:
+        return "no server could be away during a compaction and be read afterwards"
+    return "no server was restarted after a compaction"
 
 
 def _find_missing_declaration(finished: HuntFinished, declared: Guarantees, row: Guarantee) -> str:
@@ -137,6 +186,8 @@ def _find_missing_declaration(finished: HuntFinished, declared: Guarantees, row:
         names.RIGHT_RESULTS: declared.result_check,
         names.DURABILITY: declared.loss_check,
         names.POWER_LOSS: declared.loss_check,
+        names.COMPACTION: declared.loss_check,
+        names.CATCH_UP: declared.loss_check,
         names.RESTART: AVAILABLE,
         names.RECOVERY: AVAILABLE,
         names.MAJORITY: FAILOVER,
@@ -148,7 +199,7 @@ def _find_missing_declaration(finished: HuntFinished, declared: Guarantees, row:
     events = list_events(profile.choices, subject.world.names)
     if row.name == names.POWER_LOSS and not has_power_loss(events):
         return "add power_loss to faults="
-    if row.name == names.RESTART and kinds.RESTART not in map(kind_of, events):
+    if row.name in (names.RESTART, names.COMPACTION) and kinds.RESTART not in map(kind_of, events):
         return "add crash to faults="
     if not any(map(is_disturbance, events)):
         return "give faults="

@@ -24,12 +24,13 @@ from demi.core.clusters.client_lines import (
 )
 from demi.core.clusters.effects import ONLY_READS, REMOVES, Effects
 from demi.core.clusters.operations import Call
-from demi.core.events import BURST, QUIET, REQUEST, REST, External, Kind
+from demi.core.events import BURST, FILL, QUIET, REQUEST, REST, External, Kind
 from demi.core.locations import WORKLOAD_CLIENT
 from demi.faults.clusters.roles import Message
 
 WRITE = client_lines.WRITE
 READ = client_lines.READ
+CHECK = client_lines.CHECK
 """The kinds of `request_operation`."""
 BURST_ROUNDS = 48
 BACKLOG = "backlog"
@@ -171,6 +172,12 @@ def request_operation(server: str, kind: str) -> External:
     targets whose `SteadyClients` have `operations`.
     """
     return External(Kind.INJECT, (WORKLOAD_CLIENT,), REQUEST, {"server": server, "kind": kind})
+
+
+def make_fill(server: str, writes: int, pause: float = 0.0) -> External:
+    """Return the input that makes up to so many writes in one step, and stops at a compaction."""
+    arguments = {"server": server, "writes": writes, "pause": pause}
+    return External(Kind.INJECT, (WORKLOAD_CLIENT,), FILL, arguments)
 
 
 def quiet_clients(seconds: float) -> External:

@@ -17,6 +17,7 @@ from demi.core.invariant import Fault
 from demi.faults import kinds
 from demi.faults.clusters.point_remarks import OVER, REACHED, has_remark
 from demi.faults.recognize import StoredEvent, kind_of, kind_of_entry
+from demi.linux.disk_calls import pattern_of
 
 KILL = "kill"
 IO_ERROR = "EIO"
@@ -32,6 +33,11 @@ _AT_REQUEST = {
     PAUSE: "is paused before",
 }
 FIRST_START = "the first start"
+ANY_PAIR = "*"
+RISKY_PAIR = "!"
+"""As `AtDiskCall.call`, these mean a change of the disk that forms a new pair with the change before it. A
+pair is risky if both concern one file, or one of them renames, cuts or removes a file."""
+PAIR_SEPARATOR = "` and `"
 FACT_LABELS = "point", "callers", "waiting", "follows", "precedes"
 AFTER_ERROR_SECONDS = 3.0
 """For so long a server goes on after an error, and may acknowledge writes that its restart will lose."""
@@ -56,10 +62,11 @@ class AtDiskCall:
             random names then change, so `nth` counts all calls of the kind.
         assumed: The target has not declared this error.
         stops_early: The server is killed right after the error, before later work can cover its damage.
-        before: The calls that preceded it in the survey.
+        before: The calls that preceded it in the survey, or the pairs that are not new.
         after: Those that followed it there.
         stops_at_change: If positive, the kill after the error precedes this one of the later changes of
             the disk, and so does not depend on the program's speed.
+        routine_steps: The pairs of so many steps that change the disk are not new.
     """
 
     call: str
@@ -72,6 +79,11 @@ class AtDiskCall:
     before: tuple[str, ...] = ()
     after: tuple[str, ...] = ()
     stops_at_change: int = field(default=0, repr=False)
+    routine_steps: int = field(default=0, repr=False)
+
+    @property
+    def is_between_changes(self) -> bool:
+        return self.call in (ANY_PAIR, RISKY_PAIR)
 
     @property
     def seconds_after_error(self) -> float:
@@ -83,6 +95,10 @@ class AtDiskCall:
         return kinds.DISK_POINT.at(node, args=_to_arguments(self))
 
     def describe(self, node: str, call: str = "") -> str:
+        if self.is_between_changes:
+            return f"{node} is killed between " + (
+                f"`{call}`" if call else "two changes of its files"
+            )
         return f"{node} {_AT_DISK_CALL[self.effect]} `{call or self.call}`"
 
 
@@ -149,9 +165,18 @@ def parse_point(event: External) -> FaultPoint:
 
 
 def find_point(entries: Iterable[StoredEvent]) -> FaultPoint | None:
-    """Return the fault point of a trace, if it has one."""
+    """Return the fault point of a trace that has tried one call. A relay's kills are faults among others."""
     events = (one.external() for one in entries if kind_of_entry(one) in kinds.POINTS)
-    return next(map(parse_point, events), None)
+    return next((one for one in map(parse_point, events) if not _is_of_relay(one)), None)
+
+
+def _is_of_relay(point: FaultPoint) -> bool:
+    return isinstance(point, AtDiskCall) and point.is_between_changes
+
+
+def read_pair(remark: str) -> str:
+    """Return the pair of changes at which a point was reached, as `AtDiskCall.before` has it."""
+    return pattern_of(remark.partition("`")[2].rpartition("`")[0])
 
 
 def read_fact(line: str) -> tuple[str, str] | None:

@@ -14,6 +14,7 @@ from dataclasses import replace
 from math import inf
 
 from demi.core.clusters.checks import WorkloadCheck, list_workload_checks
+from demi.core.clusters.client_lines import list_compactors
 from demi.core.clusters.evidence import MAY_BE_LOST
 from demi.core.clusters.going_past import label_of, list_passed, switch_off
 from demi.core.clusters.guarantees import LOST_WRITES
@@ -54,6 +55,7 @@ class ContinuingSession(Session):
         on_wrong_read: Is called at the first read that may have missed a lost write.
         fails_without_fault: Whether a violation has come before any fault.
         injected: The inputs and faults, each after its step.
+        compacted_at: The first step in which a server was seen to compact its files.
     """
 
     def __init__(
@@ -77,6 +79,7 @@ class ContinuingSession(Session):
         self.on_wrong_read: Callable[[], None] = lambda: None
         self.fails_without_fault = False
         self.injected: list[tuple[int, External]] = []
+        self.compacted_at: int | None = None
 
     @property
     def has_gone_past_violation(self) -> bool:
@@ -85,6 +88,8 @@ class ContinuingSession(Session):
     def judge(self, step: Step | None = None) -> Violation | None:
         if step is not None and step.event[0] >= FIRST_EXTERNAL:
             self.injected.append((self.steps - 1, self.world.external(step.event)))
+            if self.compacted_at is None and list_compactors(step.remarks):
+                self.compacted_at = self.steps - 1
         violation = super().judge(step)
         if violation is not None and self.log.entry.last_fault_step <= 0:
             self.fails_without_fault = True

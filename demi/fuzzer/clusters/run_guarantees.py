@@ -12,6 +12,8 @@ from demi.core.exercise import COMPARISON_OF, Exercise
 from demi.core.invariant import AVAILABLE, FAILOVER, Severity, Violation
 from demi.faults import kinds
 from demi.faults.recognize import is_disturbance, kind_of
+from demi.fuzzer.clusters.cluster_run import ClusterRun
+from demi.fuzzer.clusters.going_on import ContinuingSession
 from demi.fuzzer.hangs import has_open_obligation, is_hang_check
 from demi.scheduler.session import Session
 
@@ -22,32 +24,35 @@ def has_power_loss(events: Iterable[External]) -> bool:
 
 def note_guarantees(
     record: Exercise,
-    session: Session,
-    injected: Sequence[tuple[int, External]],
+    session: ContinuingSession,
     failures: Sequence[Violation],
+    run: ClusterRun | None,
     *,
     is_complete: bool,
 ) -> None:
-    """Add the guarantees of a run to its record.
-
-    Args:
-        injected: Its inputs and faults, each after its step.
-        is_complete: Whether no violation and no error has ended it.
-    """
+    """Add the guarantees of a run to its record. With `is_complete`, no violation or error has ended it."""
+    injected = session.injected
+    compacted_at = session.compacted_at
+    record.compactions = int(compacted_at is not None)
+    if run is not None and run.fill is not None:
+        record.fills.add(run.fill)
     for check in list_workload_checks(session.invariants):
         broken = set()
         for violation in failures:
             earlier = (event for step, event in injected if step <= violation.step)
             name = check.guarantees.find_broken(violation, has_power_loss=has_power_loss(earlier))
             is_certain = violation.severity is Severity.FAILURE
+            is_later = compacted_at is not None and compacted_at <= violation.step
             record.guarantees_broken.add(
-                BrokenRun(name, session.seed, violation.fingerprint, is_certain)
+                BrokenRun(name, session.seed, violation.fingerprint, is_certain, is_later)
             )
             broken.add(name)
         if is_complete and _has_recovered(session, check):
             events = [event for _, event in injected]
-            tested = _list_tested(session, check, events, record, broken)
-            record.guarantees_held.update(dict.fromkeys(sorted({*tested} - broken), 1))
+            tested = {*_list_tested(session, check, events, record, broken)}
+            if run is not None and rows.DURABILITY in tested and not broken:
+                tested |= run.tested_guarantees
+            record.guarantees_held.update(dict.fromkeys(sorted(tested - broken), 1))
 
 
 def _has_recovered(session: Session, check: WorkloadCheck) -> bool:

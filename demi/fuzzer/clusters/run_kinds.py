@@ -18,6 +18,7 @@ from demi.faults.kinds import ADMIN, COMMAND_CHANGES
 from demi.faults.recognize import kind_of
 from demi.fuzzer.clusters import plain_scripts as scripts
 from demi.fuzzer.clusters.bursts import run_bursts
+from demi.fuzzer.clusters.chain_faults import DeclaredFaults
 from demi.fuzzer.clusters.chains import Chain
 from demi.fuzzer.clusters.cluster_run import ClusterRun
 from demi.fuzzer.clusters.episodes import run_episodes
@@ -29,6 +30,11 @@ from demi.fuzzer.clusters.opening import (
     start_background,
     waits_until_ready,
 )
+from demi.fuzzer.clusters.relays.legs import Course
+from demi.fuzzer.clusters.relays.opening import FillPlan
+from demi.fuzzer.clusters.relays.pilot import ENDS_IN_FAILURE, Length, Pilot
+from demi.fuzzer.clusters.relays.power_loss import lose_power
+from demi.fuzzer.clusters.relays.relay import Relay
 from demi.fuzzer.clusters.scenario_attempt import ScenarioAttempt
 from demi.fuzzer.clusters.scenario_turns import find_turn
 from demi.fuzzer.clusters.script_run import ScriptRun
@@ -40,7 +46,9 @@ from demi.scheduler.execute import Subject
 from demi.scheduler.outcome import Observer
 from demi.scheduler.strategies.long_faults import find_long_faults
 
-EPISODES, CHAIN, LONG_PARTITION = "episodes", "chain", "long_partition"
+EPISODES, CHAIN, LONG_PARTITION, RELAY = "episodes", "chain", "long_partition", "relay"
+POWER_LOSS, LONG_FILL = "last_power_loss", "long_fill"
+"""These are parts of runs. A minus leaves one out, and without a minus a search has it from the start."""
 TRIAL, SCENARIO = "trial", "scenario"
 """These two runs are not dealt."""
 FAULTLESS_SECONDS = 20.0
@@ -48,6 +56,13 @@ FAULTLESS_SECONDS = 20.0
 INPUTS_FACTOR = 15
 """Episodes get so many times their weight if all work comes from inputs. The bugs of `hashicorp_raft` need
 dense ones, so this was chosen with `benchmarks/clusters/failing_runs.py`."""
+POWER_LOSS_INTERVAL = 3
+"""One run in so many ends with a power loss."""
+FIRST_RUNS = {Length.SHORT: 0, Length.MEDIUM: 3, Length.LONG: 15}
+"""From which run of a search on its relays may have a fill of each length. The quick kinds of run come
+before the first one that costs several of them, and a search of ten runs reaches a threshold of 1,000."""
+UNSEEN_COMPACTION_INTERVAL = 4
+"""If even the long fill has shown no compaction, one relay in so many still has it, in case there was one."""
 
 
 class Means(NamedTuple):
@@ -55,6 +70,7 @@ class Means(NamedTuple):
 
     Attributes:
         faults: Those that a plain script may hold on each node.
+        course: What a relay can do, if the servers store data.
     """
 
     profile: Profile
@@ -62,6 +78,7 @@ class Means(NamedTuple):
     has_actions: bool
     has_upgrades: bool
     trial: TrialResult
+    course: Course | None = None
 
 
 class Turn(NamedTuple):
@@ -70,14 +87,19 @@ class Turn(NamedTuple):
     means: Means
     number: int
     of_all: int
+    fill: FillPlan = FillPlan()
 
 
 class RunKind(NamedTuple):
-    """A kind of run. It gets its weight's share of the runs among the kinds that are possible."""
+    """A kind of run. It gets its weight's share of the runs among the kinds that are possible.
+
+    With `opens_itself`, it also brings the cluster to the moment of its first fault.
+    """
 
     weight: int
     is_possible: Callable[[Means], bool]
     disturb: Callable[[ClusterRun, Turn], Orders[None]]
+    opens_itself: bool = False
 
 
 def _draw_episodes(run: ClusterRun, turn: Turn) -> Orders[None]:
@@ -90,6 +112,11 @@ def _draw_episodes(run: ClusterRun, turn: Turn) -> Orders[None]:
 def _follow_chain(run: ClusterRun, turn: Turn) -> Orders[None]:
     assert turn.means.trial.failover is not None
     yield from run.overrun(Chain(run, turn.means.trial.failover, turn.number).follow())
+
+
+def _follow_relay(run: ClusterRun, turn: Turn) -> Orders[None]:
+    assert turn.means.course is not None
+    yield from run.overrun(Relay(run, turn.means.course, turn.fill, turn.number).follow())
 
 
 def _hold_partition(run: ClusterRun, turn: Turn) -> Orders[None]:
@@ -139,7 +166,8 @@ def _can_lose_power(means: Means) -> bool:
 
 KINDS = {
     EPISODES: RunKind(8, _has_choices, _draw_episodes),
-    CHAIN: RunKind(11, _has_failover, _follow_chain),
+    CHAIN: RunKind(14, _has_failover, _follow_chain),
+    RELAY: RunKind(9, lambda means: means.course is not None, _follow_relay, opens_itself=True),
     LONG_PARTITION: RunKind(4, _needs_no_leader, _hold_partition),
     "smallest_faults": RunKind(3, _has_long_faults, _as_script(scripts.order_smallest)),
     "leader_pairs": RunKind(1, _has_long_faults, _as_script(scripts.pair_on_leader)),
@@ -165,20 +193,55 @@ def choose_cluster_run(
         return _make_recipe(seed, ClusterRecipe(SCENARIO, attempt.follow, attempt=attempt))
     selected = _select_kinds(plan.tactics)
     trial = TrialResult()
-    if CHAIN in selected or LONG_PARTITION in selected:
+    if not {CHAIN, LONG_PARTITION, RELAY}.isdisjoint(selected):
         trial = find_failover(subject, profile, observer)
     if trial.failing_seed is not None and _may_repeat_trial(plan, seed):
         repetition = ClusterRecipe(TRIAL, FailoverTrial().follow, assumes_failover=True)
         return _make_recipe(trial.failing_seed, repetition)
     means = find_means(profile, subject.world.names, seed, trial)
+    if _can_relay(subject, profile):
+        declared = DeclaredFaults(profile, subject.world.names)
+        means = means._replace(course=Course.from_trial(declared, trial))
     weights = weigh_kinds(means, subject.world.names)
     # A selected kind that this target cannot have leaves the search as it is.
     weights = {name: weight for name, weight in weights.items() if name in selected} or weights
     name, number = deal("kind of run", weights, turn.number, opens=True)
-    disturb = partial(_disturb, KINDS[name], Turn(means, number, turn.number))
+    dealt = Turn(means, number, turn.number)
     # Only these runs know that the cluster replaces a leader.
-    assumes_failover = name == CHAIN and trial.failover is not None and trial.failover.has_leader
-    return _make_recipe(seed, ClusterRecipe(name, disturb, assumes_failover, trial.obstacle))
+    assumes_failover = name in (CHAIN, RELAY) and bool(trial.failover and trial.failover.has_leader)
+    if name == RELAY:
+        assert means.course is not None
+        pilot = Pilot(subject, profile, means.course, observer)
+        dealt = dealt._replace(fill=_plan_fill(pilot, plan, seed, number))
+    loses_power = turn.number % POWER_LOSS_INTERVAL == 1 or POWER_LOSS in plan.tactics
+    disturb = partial(
+        _disturb, KINDS[name], dealt, loses_power and f"-{POWER_LOSS}" not in plan.tactics
+    )
+    # The relay repeats the last input of the pilot, and adds one.
+    shared_inputs = dealt.fill.inputs + 1 if name == RELAY else 0
+    recipe = ClusterRecipe(name, disturb, assumes_failover, trial.obstacle, None, shared_inputs)
+    return _make_recipe(seed, recipe)
+
+
+def _can_relay(subject: Subject, profile: Profile) -> bool:
+    """A fill would give a queue's workers more jobs than any run could wait for."""
+    clients = profile.steady_clients
+    has_processes = subject.world.capabilities.how == "processes"
+    stores_data = clients is not None and clients.can_fill and not clients.workers
+    return has_processes and stores_data and bool(profile.choices)
+
+
+def _plan_fill(pilot: Pilot, plan: FuzzPlan, seed: int, number: int) -> FillPlan:
+    lengths = [length for length, first in FIRST_RUNS.items() if seed - plan.seed >= first]
+    if LONG_FILL in plan.tactics:
+        lengths = [*FIRST_RUNS]
+    elif f"-{LONG_FILL}" in plan.tactics:
+        lengths = lengths[: len(FIRST_RUNS) - 1]
+    fill = pilot.plan_fill(lengths[-1])
+    is_in_vain = not fill.compactor and fill.obstacle != ENDS_IN_FAILURE
+    if lengths[-1] is Length.LONG and is_in_vain and number % UNSEEN_COMPACTION_INTERVAL:
+        return pilot.plan_fill(Length.MEDIUM)._replace(writes=fill.writes, obstacle=fill.obstacle)
+    return fill
 
 
 def find_means(profile: Profile, names: Sequence[str], seed: int, trial: TrialResult) -> Means:
@@ -214,7 +277,10 @@ def _make_recipe(seed: int, cluster: ClusterRecipe) -> RunRecipe:
     return RunRecipe(seed, Program(), cluster=cluster)
 
 
-def _disturb(kind: RunKind, turn: Turn, run: ClusterRun) -> Orders[None]:
-    yield from await_work(run)
-    yield from start_background(run)
+def _disturb(kind: RunKind, turn: Turn, loses_power: bool, run: ClusterRun) -> Orders[None]:
+    if not kind.opens_itself:
+        yield from await_work(run)
+        yield from start_background(run)
     yield from kind.disturb(run, turn)
+    if loses_power and turn.means.course is not None:
+        yield from run.overrun(lose_power(run, turn.means.course))

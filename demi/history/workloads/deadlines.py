@@ -25,12 +25,14 @@ class Debt(NamedTuple):
         identity: Stays the same for as long as one deadline applies.
         proof: Grows with each call that shows the servers to be at fault. It is 0 if only evidence lacks.
         is_secondary: Another debt says more, and is to be reported first.
+        grace: For so many seconds its clock does not count.
     """
 
     identity: Hashable
     detail: Detail
     proof: int = 0
     is_secondary: bool = False
+    grace: float = 0.0
 
 
 class Clock(NamedTuple):
@@ -57,7 +59,10 @@ def advance_clocks(clocks: Iterable[Clock], debts: Sequence[Debt], now: float) -
 def find_oldest(clocks: Sequence[Clock], debts: Sequence[Debt]) -> tuple[float, Debt]:
     """Return the debt that is nearest to being overdue, after the seconds that count toward its limit."""
     ages = (
-        (clock.seconds / (SECONDARY_LIMITS if debt.is_secondary else 1), debt)
+        (
+            max(clock.seconds - debt.grace, 0.0) / (SECONDARY_LIMITS if debt.is_secondary else 1),
+            debt,
+        )
         for clock, debt in zip(clocks, debts, strict=True)
     )
     return max(ages, key=lambda aged: aged[0])

@@ -13,7 +13,7 @@ from typing import Any
 
 from demi.core.clusters.membership import Standing
 from demi.core.errors import TargetError
-from demi.core.events import NEXT_TURN, Event, Kind
+from demi.core.events import FILL, NEXT_TURN, Event, Kind
 from demi.core.locations import IMAGES
 from demi.core.secrets import Redactor, remember_secrets
 from demi.core.world import (
@@ -40,6 +40,7 @@ from demi.interpose.processes.assertions import AssertionLog
 from demi.interpose.processes.containment import holds_file_lock, stays_inside
 from demi.interpose.processes.faults.accepting import workers_of
 from demi.interpose.processes.faults.targeted_faults import AimedFaults
+from demi.interpose.processes.fills import FillStep, FillWatches
 from demi.interpose.processes.holds.function_traps import watch_node
 from demi.interpose.processes.holds.node import Survey
 from demi.interpose.processes.holds.programs import follow_plan
@@ -269,6 +270,7 @@ class ProcessWorld(ProcessInspection):
         self.finished = set()
         self.assertions = AssertionLog()
         self.function_coverage = {}
+        self.fill_watches = FillWatches()
         self._refusals = Refusals()
         self._outside = AimedFaults(self, self.net, self._aimed)
         step.boot_logs = self._boot_all()
@@ -645,8 +647,24 @@ class ProcessWorld(ProcessInspection):
         with self.kernel.core:
             return self._take(event)
 
-    def _take(self, event: Event) -> Step:  # noqa: PLR0912 - hot
-        """Execute an enabled event, while pinned to one core."""
+    def _take(self, event: Event) -> Step:
+        if event[0] != Kind.INJECT or self.label(event) != FILL:
+            return self.take_one(event)
+        step = self.current = self.links.step = FillStep(self, event).execute()
+        if self._view is not None:
+            self._view.touched = range(len(self.names))
+        return step
+
+    def tell(self, event: Event, line: str) -> Step:
+        """Give the node of an input a further line, as a part of that input's step."""
+        step = self.current = self.links.step = Step(event)
+        self.kernel.hosts[event[1]].stdin.out(f"{line}\n".encode())
+        self.settle(event[1])
+        self._hand_over_log(step)
+        return step
+
+    def take_one(self, event: Event) -> Step:  # noqa: PLR0912 - hot
+        """Execute an enabled event on its node alone, while pinned to one core."""
         step = self.current = self.links.step = Step(event)
         kind, node, _, _ = event
         host = self.kernel.hosts[node]

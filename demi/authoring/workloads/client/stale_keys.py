@@ -11,7 +11,7 @@ from collections import defaultdict
 from demi.authoring.workloads.client.keys import KeysInTurn, read_keys
 from demi.authoring.workloads.client.rounds import Invocation, Result, Round, Steps, schedule_of
 from demi.authoring.workloads.client.schedule import read_clock
-from demi.core.clusters.client_lines import WRITE, server_of
+from demi.core.clusters.client_lines import CHECK, FILL_KEYS, FILL_ORDER, WRITE, server_of
 
 MAX_UNSETTLED_READS = 24
 """A round reads up to so many keys that are new or differ between servers, beside those whose turn it is."""
@@ -83,14 +83,23 @@ def write_new_key(turn: Round, known: SeenValues) -> Steps:
     yield turn.call("write", f"k{number}", turn.new_value())
 
 
+def request_stale_key(turn: Round, known: SeenValues) -> Steps:
+    if turn.request == CHECK:
+        yield turn.pause(2 * LEAST_AGE_PERIODS)  # A fill may overwrite the keys right afterwards.
+        yield from read_keys(turn, [*reversed(known.written_at)])
+    elif turn.request == FILL_ORDER:
+        yield turn.call("write", FILL_KEYS[turn.number % len(FILL_KEYS)], turn.new_value())
+    elif turn.request == WRITE:
+        yield turn.call("write", known.name_requested_key(), turn.new_value())
+    else:
+        yield turn.call("read", known.last_acknowledged)
+
+
 def generate_stale_keys(turn: Round) -> Steps:
     schedule = schedule_of(turn)
     known, members = schedule.recall(SeenValues), schedule.list_working()
-    if turn.request == WRITE:
-        yield turn.call("write", known.name_requested_key(), turn.new_value())
-        return
     if turn.request:
-        yield turn.call("read", known.last_acknowledged)
+        yield from request_stale_key(turn, known)
         return
     keys = known.sort_by_last_read(turn.server, [*known.written_at])
     settled = [key for key in keys if known.is_settled(key, turn.server, members)]

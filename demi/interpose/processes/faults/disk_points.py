@@ -13,6 +13,7 @@ from demi.core.errors import EndlessStepError
 from demi.faults.clusters.point_remarks import CUT, REACHED
 from demi.faults.clusters.points import FIRST_START, KILL, NO_SPACE, AtDiskCall, list_facts
 from demi.interpose.processes.faults.callers import CallerReader
+from demi.interpose.processes.faults.change_pairs import ChangePairs
 from demi.interpose.processes.faults.points import FRAMES_SHOWN, NodePoint, Stage
 from demi.interpose.processes.faults.services import ServiceManager
 from demi.interpose.processes.kernel.node import ProcessNode
@@ -34,6 +35,7 @@ class DiskPoint(NodePoint):
         self._later_changes = 0
         self._progress = (0, 0)
         self._stops_without_progress = 0
+        self._pairs = ChangePairs(point) if point.is_between_changes else None
 
     def find_victim(self, thread: Thread) -> DiskCall | None:
         """Count the call at which a thread has stopped, and return it if `strike` must take it over."""
@@ -43,7 +45,9 @@ class DiskPoint(NodePoint):
         if (call := read_disk_call(thread)) is None:
             return None
         point = self._point
-        if call.pattern == point.call or (point.starts_anew and point.call.startswith(call.kind)):
+        if self._pairs is not None:
+            self._calls_left -= self._pairs.makes_new_pair(call, self._node.time.step_began)
+        elif call.pattern == point.call or (point.starts_anew and point.call.startswith(call.kind)):
             self._calls_left -= 1
         return None if self._calls_left else call
 
@@ -89,8 +93,12 @@ class DiskPoint(NodePoint):
         self._stage = Stage.FAILED
         stack = CallerReader(with_lines=True).read(thread)
         # A new start may have other names.
-        self._facts = list_facts(replace(self._point, call=call.pattern), stack[:FRAMES_SHOWN])
-        remark = REACHED + self._point.describe(node.name, str(call))
+        point = replace(self._point, call=call.pattern)
+        if self._pairs is not None:
+            point = replace(point, before=(self._pairs.previous.pattern,))
+        self._facts = list_facts(point, stack[:FRAMES_SHOWN])
+        place = self._pairs.describe(call) if self._pairs is not None else str(call)
+        remark = REACHED + self._point.describe(node.name, place)
         if node.on_disk_point is not None:
             node.on_disk_point(thread)
         if node.debugger is not None:

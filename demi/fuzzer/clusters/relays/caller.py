@@ -1,0 +1,121 @@
+"""Request operations and fills from the clients, and wait for their results."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple
+
+from demi.core.clusters.client_lines import (
+    BEGINS,
+    FILL_END,
+    FILL_OVER,
+    OK,
+    is_for_fills,
+    is_for_requests,
+    list_compactors,
+)
+from demi.core.clusters.operations import parse_events
+from demi.core.locations import WORKLOAD_CLIENT
+from demi.faults.clusters.load import make_fill, request_operation
+from demi.faults.clusters.point_remarks import REACHED, has_remark
+from demi.fuzzer.clusters.cluster_run import ClusterRun
+from demi.scheduler.clusters.orders import Inject, Orders
+
+SILENT_SECONDS = 15.0
+"""Beyond its timeout, a requested round may pause for so long between two calls. It is a guess."""
+POLL_SHARE = 1 / 6
+"""The pause between two attempts grows with the time so far, so that a standstill takes few of them."""
+
+
+class Stretch(NamedTuple):
+    """A part of a fill: so many writes, with a pause of so many seconds after each."""
+
+    writes: int
+    pause: float = 0.0
+
+
+class Filled(NamedTuple):
+    """How one input `FILL` has ended.
+
+    Attributes:
+        compactors: The servers that were seen to compact their files.
+        is_read_back: Whether all writes were made, and then all reads have succeeded.
+    """
+
+    writes: int = 0
+    compactors: tuple[str, ...] = ()
+    has_reached_point: bool = False
+    is_read_back: bool = False
+
+
+class Caller:
+    """Talks to one server at a time.
+
+    Attributes:
+        server: The one that has last served a request.
+    """
+
+    def __init__(self, run: ClusterRun, failover_seconds: float) -> None:
+        assert run.profile.steady_clients is not None
+        self._run = run
+        self._timeout = run.profile.steady_clients.timeout_seconds
+        self._failover_seconds = failover_seconds
+        self._client = run.world.names.index(WORKLOAD_CLIENT)
+        self._mark: object = None
+        self.server = ""
+
+    def _read_new_lines(self) -> Iterator[str]:
+        self._mark, _, news = self._run.session.log.read_since(self._mark)
+        return (line for node, lines, _ in news if node == self._client for line in lines)
+
+    def ask(self, server: str, kind: str) -> Orders[bool]:
+        """Request one round on a server, and return whether all its calls have succeeded."""
+        run = self._run
+        statuses: list[str] = []
+
+        def is_over() -> bool:
+            events = parse_events([*self._read_new_lines()])
+            statuses.extend(
+                event.status
+                for event in events
+                if is_for_requests(event.client) and not is_for_fills(event.client)
+            )
+            # A round begins its next call in the step in which the one before has ended.
+            return bool(statuses) and statuses[-1] != BEGINS
+
+        self._mark = run.session.log.entry
+        yield Inject(request_operation(server, kind))
+        seen = -1
+        while not is_over() and len(statuses) > seen:
+            seen = len(statuses)
+            yield from run.work(self._timeout + SILENT_SECONDS, is_over)
+        return statuses[-1:] == [OK]
+
+    def serve(self, kind: str, servers: Sequence[str], seconds: float) -> Orders[bool]:
+        """Ask some servers in turn for up to so long, and return whether one has served the request."""
+        run = self._run
+        began = run.executor.seconds
+        while True:
+            for server in sorted(servers, key=lambda one: one != self.server):
+                if (yield from self.ask(server, kind)):
+                    self.server = server
+                    return True
+            waited = run.executor.seconds - began
+            if waited >= seconds or run.session.has_gone_past_violation:
+                return False
+            if not (yield from run.work(max(self._failover_seconds / 2, POLL_SHARE * waited))):
+                return False
+
+    def fill(self, stretch: Stretch) -> Orders[Filled]:
+        """Make the writes of a stretch on the present server, unless something ends them early."""
+        run = self._run
+        if not (yield Inject(make_fill(self.server, *stretch))):
+            return Filled()
+        lines = run.executor.last_step.log
+        counts = [int(line.removeprefix(FILL_END)) for line in lines if line.startswith(FILL_END)]
+        compactors = tuple(list_compactors(lines))
+        has_succeeded = all(event.status == OK for event in parse_events(lines[-2:]))
+        is_complete = counts == [stretch.writes] and FILL_OVER in lines and not compactors
+        return Filled(
+            sum(counts), compactors, has_remark(lines, REACHED), is_complete and has_succeeded
+        )

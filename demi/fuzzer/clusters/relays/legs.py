@@ -1,0 +1,224 @@
+"""Keep a minority of the servers away, and hand the data on through one server at a time.
+
+In each *leg*, the servers that are present take writes. Then all but one of them, the *carrier*, go away, and
+those that were away return. The new majority has the latest data only through the carrier, so its reads test
+that server's own copy. They come before any write, which might conceal what a takeover has left undone.
+
+A cluster whose servers do not take over from each other, such as a primary with backups, ends its legs with
+restarts instead.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from demi.core.clusters.checks import list_workload_checks
+from demi.core.events import External
+from demi.faults import kinds
+from demi.faults.clusters.load import CHECK, WRITE, quiet_clients
+from demi.faults.clusters.points import MAX_SECONDS, is_under_way
+from demi.fuzzer.clusters.chain_faults import ChainFaults, DeclaredFaults
+from demi.fuzzer.clusters.chain_styles import Isolation
+from demi.fuzzer.clusters.chains import STANDSTILL_TIMEOUTS, list_members
+from demi.fuzzer.clusters.cluster_run import ClusterRun
+from demi.fuzzer.clusters.failover import NO_LEADER, TrialResult
+from demi.fuzzer.clusters.relays.caller import Caller
+from demi.history.workloads.own_load import SECONDS_PER_MISSED_WRITE
+from demi.scheduler.clusters.orders import Inject, Orders, Renew
+
+QUIET_SECONDS = 3600.0
+"""The steady clients are quiet for the whole relay, since their writes would even out the servers' copies."""
+ASSUMED_FAILOVER_SECONDS = 1.0
+"""It paces the requests to a cluster in which the trial has seen no takeover."""
+PATIENT_FAILOVERS = 8
+"""Service that no promise covers is awaited for so many failover times, beside the clients' timeouts."""
+REREADS = 4
+"""A server that lacks data is read so many more times, with growing pauses, since it may be catching up."""
+
+
+class Course(NamedTuple):
+    """What a cluster allows.
+
+    Attributes:
+        can_hand_on: Whether a majority goes on without any one server.
+        has_leader: Whether it does so by replacing a leader, and so has to.
+    """
+
+    declared: DeclaredFaults
+    failover_seconds: float
+    can_hand_on: bool
+    has_leader: bool
+
+    @classmethod
+    def from_trial(cls, declared: DeclaredFaults, trial: TrialResult) -> Course:
+        if (failover := trial.failover) is not None:
+            return cls(declared, failover.seconds, True, failover.has_leader)
+        return cls(declared, ASSUMED_FAILOVER_SECONDS, trial.obstacle == NO_LEADER, False)
+
+
+class Legs:
+    """Who is away, and who carries the data.
+
+    Attributes:
+        present: The servers that are not away, with the carrier first.
+        missed_writes: How many writes those that are away would have to fetch one by one.
+        loses_power: Whether the restart of a carrier follows a power loss, if that can take anything.
+    """
+
+    def __init__(self, run: ClusterRun, course: Course) -> None:
+        assert run.profile.steady_clients is not None
+        self.run = run
+        self.course = course
+        self.caller = Caller(run, course.failover_seconds)
+        self._clients = run.profile.steady_clients
+        members = list_members(run)
+        self.present = [*dict.fromkeys([*run.rank(members), *members])]
+        self.away: list[str] = []
+        self.can_hand_on = course.can_hand_on and len(members) > 2
+        self.missed_writes = 0
+        self.loses_power = False
+        self._faults = ChainFaults(run, course.declared, loses_power=False)
+        self._is_cut_off = False
+
+    @property
+    def carrier(self) -> str:
+        return self.present[0]
+
+    def choose_carrier(self, server: str) -> None:
+        self.present.sort(key=lambda one: one != server)
+
+    def can_restart(self, server: str) -> bool:
+        return self.course.declared.find(kinds.CRASH, server) is not None
+
+    # ---- the beginning and the end
+
+    def begin(self, *, sends_away: bool = True) -> Orders[bool]:
+        """Send the last servers away if the others then take a write. Return whether any write succeeds."""
+        yield Inject(quiet_clients(QUIET_SECONDS))
+        # A server without a client may be a coordinator, and the only one with a client is needed.
+        endpoints = self._clients.endpoints
+        order = sorted(self.present[1:], key=lambda one: (one in endpoints) == (len(endpoints) > 1))
+        count = max(1, len(order) // 2)
+        if sends_away and order:
+            yield from self._send_away(order[-count:], prefers_cuts=False)
+        if (yield from self.serve(WRITE)):
+            return True
+        if not self.away or self.has_failed():
+            return False
+        self.can_hand_on = False
+        yield from self._gather()
+        return (yield from self.serve(WRITE))
+
+    def finish(self) -> Orders[None]:
+        """Let all servers return, and the steady clients go on."""
+        yield from self._gather()
+        if not self.has_failed() and not self.sees_loss():
+            yield from self.serve(WRITE)
+        yield Renew()  # Renewed now, the clients read the relay's many keys only once.
+        yield Inject(quiet_clients(0))
+
+    def _gather(self) -> Orders[None]:
+        yield from self._faults.repair()
+        self.present += self.away
+        self.away = []
+
+    def _send_away(self, servers: Sequence[str], *, prefers_cuts: bool) -> Orders[None]:
+        declared = self.course.declared
+        others = [one for one in (*self.present, *self.away) if one not in servers]
+        ways = declared.list_isolations(servers, others)
+        # Messages that merely wait would bring the writes to those servers after all.
+        cuts = ways.get(Isolation.RESET) or next(iter(ways.values()), [])
+        crashes = [kinds.CRASH.at(server) for server in servers]
+        self._is_cut_off = bool(cuts) and (prefers_cuts or not declared.allows(crashes))
+        if self._is_cut_off or declared.allows(crashes):
+            yield from self.keep_away(cuts if self._is_cut_off else crashes, servers)
+
+    def keep_away(self, faults: Sequence[External], servers: Sequence[str] = ()) -> Orders[None]:
+        """Begin the faults by which some servers are away, or else those that the faults hit."""
+        away = [*servers] or [fault.nodes[0] for fault in faults]
+        self.present = [one for one in (*self.present, *self.away) if one not in away]
+        self.away = away
+        self._faults = ChainFaults(self.run, self.course.declared, loses_power=self.loses_power)
+        yield from self._faults.begin(faults)
+
+    # ---- requests
+
+    def has_failed(self) -> bool:
+        return self.run.session.has_gone_past_violation
+
+    def sees_loss(self) -> bool:
+        session = self.run.session
+        checks = list_workload_checks(session.invariants)
+        return any(check.sees_loss(session.view) for check in checks)
+
+    def _list_callees(self) -> list[str]:
+        """The client of a server that is away may know the addresses of the others."""
+        endpoints = self._clients.endpoints
+        return [one for one in self.present if one in endpoints] or [*endpoints]
+
+    def serve(self, kind: str) -> Orders[bool]:
+        """Request a round until it succeeds. Where service is owed, a standstill ends the run first."""
+        clients = self._clients
+        seconds = PATIENT_FAILOVERS * self.course.failover_seconds
+        if self.course.has_leader or clients.failover_seconds is not None or not self.away:
+            # Failed elections may have made the servers back off for as long again.
+            seconds += (clients.failover_seconds or 0.0) + 2 * clients.recovery_seconds
+        seconds += STANDSTILL_TIMEOUTS * clients.timeout_seconds
+        seconds += SECONDS_PER_MISSED_WRITE * self.missed_writes
+        return (yield from self.caller.serve(kind, self._list_callees(), seconds))
+
+    def check(self) -> Orders[list[str]]:
+        """Read all data on each server that takes reads. Return those, or none if data stays missing."""
+        if not (yield from self.serve(CHECK)):
+            return []
+        readers = [self.caller.server]
+        for server in self._list_callees():
+            if server not in readers and (yield from self.caller.ask(server, CHECK)):
+                readers.append(server)
+        for attempt in range(REREADS):
+            if self.has_failed() or not self.sees_loss():
+                break
+            yield from self.run.work(self.course.failover_seconds * 2**attempt)
+            for server in readers:
+                yield from self.caller.ask(server, CHECK)
+        return [] if self.has_failed() or self.sees_loss() else readers
+
+    def await_point(self) -> Orders[None]:
+        """Go on until no server that a fault point has killed is still down."""
+        view = self.run.session.view
+        if is_under_way(view.faults):
+            yield from self.run.work(MAX_SECONDS, lambda: not is_under_way(view.faults))
+
+    # ---- the end of a leg
+
+    def hand_on(self, *, restarts: bool, prefers_cuts: bool) -> Orders[None]:
+        """Replace the carrier's companions by the servers that were away, which then carry next."""
+        carrier, *companions = self.present
+        returning = self.away
+        leaving = companions[-len(returning) :]
+        earlier = self._faults
+        # Two isolations in a row would share a link.
+        prefers_cuts &= not self._is_cut_off
+        if self._is_cut_off and not all(map(self.can_restart, leaving)):
+            yield from earlier.repair()
+        yield from self._send_away(leaving, prefers_cuts=prefers_cuts)
+        if restarts:
+            yield from self._faults.restart(carrier)
+        yield from earlier.repair()
+        self.choose_carrier(returning[0])
+        self.caller.server = carrier
+        yield from self.run.work(self.course.failover_seconds)
+
+    def restart(self, servers: Sequence[str]) -> Orders[None]:
+        """Let those that are away return, and then restart some servers together."""
+        yield from self._gather()
+        faults = ChainFaults(self.run, self.course.declared, loses_power=self.loses_power)
+        if len(servers) == 1:
+            yield from faults.restart(servers[0])
+        elif servers:
+            yield from faults.begin(
+                [kinds.CRASH.at(one) for one in servers if self.can_restart(one)]
+            )
+            yield from faults.repair()
+        yield from self.run.work(self.course.failover_seconds)

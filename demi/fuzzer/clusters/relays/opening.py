@@ -1,0 +1,65 @@
+"""Begin a relay: send a minority away, and fill the others.
+
+Nothing here depends on the seed of the run, so that all relays of a search can share it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from demi.faults.clusters.load import WRITE
+from demi.fuzzer.clusters.cluster_run import ClusterRun
+from demi.fuzzer.clusters.opening import await_work
+from demi.fuzzer.clusters.relays.caller import Filled, Stretch
+from demi.fuzzer.clusters.relays.legs import Course, Legs
+from demi.scheduler.clusters.orders import Orders
+
+MAX_INTERRUPTIONS = 3
+"""A stretch is given up once so many of its writes have failed. An election may cost one."""
+
+
+class FillPlan(NamedTuple):
+    """What the pilot has found out about the fill.
+
+    Attributes:
+        shared: The stretches that all relays have in common.
+        rest: The following ones, among which a compaction is due. None is if there are none.
+        inputs: How many inputs and faults a run has had at the end of the shared part.
+        writes: How many the pilot has made up to the compaction, or in all.
+        compactor: The server that has compacted its files first.
+        obstacle: Why the pilot has stopped early without a compaction.
+    """
+
+    shared: tuple[Stretch, ...] = ()
+    rest: tuple[Stretch, ...] = ()
+    inputs: int = 0
+    writes: int = 0
+    compactor: str = ""
+    obstacle: str = ""
+
+
+def open_relay(run: ClusterRun, course: Course) -> Orders[tuple[Legs, bool]]:
+    """Return the legs of a relay, and whether its servers take writes."""
+    yield from await_work(run)
+    legs = Legs(run, course)
+    return legs, (yield from legs.begin())
+
+
+def fill(legs: Legs, stretches: Sequence[Stretch]) -> Orders[Filled]:
+    """Make the writes of some stretches, up to a compaction, a fault point or a failure."""
+    last = Filled(is_read_back=True)
+    total = 0
+    for stretch in stretches:
+        left = stretch.writes
+        for _ in range(MAX_INTERRUPTIONS):
+            last = yield from legs.caller.fill(stretch._replace(writes=left))
+            left -= last.writes
+            total += last.writes
+            legs.missed_writes = 0 if last.compactors else legs.missed_writes + last.writes
+            is_ended = last.compactors or last.has_reached_point or legs.has_failed()
+            if last.is_read_back or is_ended or not (yield from legs.serve(WRITE)):
+                break
+        if not last.is_read_back or legs.has_failed():
+            break
+    return last._replace(writes=total)

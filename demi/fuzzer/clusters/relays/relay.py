@@ -1,0 +1,201 @@
+"""Make one relay: the shared fill, the compaction, and the legs that test each server's copy after it."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from enum import Enum, auto
+
+from demi.core.branching import mark_branch_point
+from demi.core.clusters.guarantees import CATCH_UP, COMPACTION
+from demi.faults.clusters.load import WRITE, quiet_clients
+from demi.faults.clusters.point_remarks import REACHED
+from demi.faults.clusters.points import ANY_PAIR, RISKY_PAIR, AtDiskCall, is_under_way, read_pair
+from demi.fuzzer.clusters.cluster_run import ClusterRun
+from demi.fuzzer.clusters.relays.caller import Stretch
+from demi.fuzzer.clusters.relays.legs import QUIET_SECONDS, Course, Legs
+from demi.fuzzer.clusters.relays.opening import FillPlan, fill, open_relay
+from demi.fuzzer.deck import deal, pick_in_turn
+from demi.scheduler.clusters.orders import Inject, Orders
+
+
+class Style(Enum):
+    """What happens to the carrier at a compaction."""
+
+    KILL = auto()
+    NOTHING = auto()
+    POWER_LOSS = auto()
+
+
+STYLES = {Style.KILL: 3, Style.NOTHING: 2, Style.POWER_LOSS: 1}
+"""Only kills have many variants. The weights are guesses."""
+RESTARTS = (False, False, True), (True, True, False)
+"""Whether the carrier of each leg restarts. The second carrier is a server that has needed a snapshot."""
+FEW_WRITES = Stretch(6)
+SPARE_WRITES = 2_400
+"""A relay reaches further compactions with so many writes, which cost about as much as an ordinary run."""
+MAX_KILLS = 5
+KILLS = (
+    *((RISKY_PAIR, nth) for nth in (1, 1, 1, 2, 2, 3)),
+    *((ANY_PAIR, nth) for nth in range(1, 7)),
+)
+"""Which of the new pairs of changes a kill falls between. A compaction has about three risky ones."""
+ROUTINE_STEPS = 2
+"""A kill that is meant for a compaction leaves out the pairs of so many ordinary writes."""
+SETTLING_SECONDS = 1.0
+"""A server gets so long to finish a compaction that it has begun in the background."""
+CUT_INTERVAL = 3
+"""In one leg of so many, the servers that go away are cut off and so keep their memory."""
+
+
+class Relay:
+    """One relay, from the start of the cluster to the return of all servers."""
+
+    _legs: Legs
+
+    def __init__(self, run: ClusterRun, course: Course, plan: FillPlan, turn: int) -> None:
+        """`turn` counts the relays of lower seeds."""
+        self._run = run
+        self._draws = run.draws
+        self._course = course
+        self._plan = plan
+        self._style, self._turn = deal("relay", STYLES, turn, opens=True)
+        self._spare_writes = SPARE_WRITES
+        self._has_compacted = False
+        self._behind: list[str] = []
+        """The servers that were away during a compaction."""
+        self._points = 0
+
+    def follow(self) -> Orders[None]:
+        run = self._run
+        legs, is_served = yield from open_relay(run, self._course)
+        self._legs = legs
+        is_filled = is_served and (yield from fill(legs, self._plan.shared)).is_read_back
+        mark_branch_point(run.world)
+        # This is the last input that the relays share, so that the steps up to the checkpoint are recorded.
+        yield Inject(quiet_clients(QUIET_SECONDS))
+        run.fill = self._plan.writes, self._plan.obstacle
+        if is_filled and not legs.has_failed():
+            legs.loses_power = self._style is Style.POWER_LOSS
+            yield from self._run_legs()
+        yield from legs.finish()
+        yield from run.recover()
+
+    def _run_legs(self) -> Orders[None]:
+        legs = self._legs
+        if self._plan.compactor in legs.present and self._draws.below(3):
+            legs.choose_carrier(self._plan.compactor)
+        else:
+            legs.choose_carrier(self._draws.choice(legs.present))
+        if self._style is Style.KILL and legs.can_restart(legs.carrier):
+            yield from self._run_legs_with_kills()
+            return
+        restarts = RESTARTS[self._style is Style.POWER_LOSS or self._turn % 2]
+        # Some servers cut their log only at the second compaction, and some fail at one after a snapshot.
+        long_leg = self._draws.below(len(restarts))
+        yield from self._write(self._plan.rest)
+        for leg, restarts_carrier in enumerate(restarts):
+            if leg == long_leg and self._can_compact_again():
+                yield from self._write(self._take_spare_writes())
+            if leg or self._style is not Style.POWER_LOSS:
+                yield from self._write([FEW_WRITES])
+            if not (yield from self._end_leg(restarts=restarts_carrier)):
+                return
+        if not legs.can_hand_on:
+            yield from legs.restart(legs.present)
+            yield from self._check(has_restarted=True)
+
+    # ---- writes
+
+    def _can_compact_again(self) -> bool:
+        return bool(self._plan.rest) and self._plan.writes <= self._spare_writes
+
+    def _take_spare_writes(self) -> list[Stretch]:
+        """Return the stretches that lead from one compaction to the next."""
+        plan = self._plan
+        self._spare_writes -= max(plan.writes, SPARE_WRITES // MAX_KILLS)
+        return [*plan.shared, *plan.rest]
+
+    def _write(self, stretches: Sequence[Stretch]) -> Orders[None]:
+        """Fill the servers that are present, unless the carrier has just been killed."""
+        legs = self._legs
+        if self._is_carrier_down():
+            return
+        if (yield from fill(legs, stretches)).compactors:
+            self._note_compaction()
+            if not self._is_carrier_down():
+                yield from self._run.work(SETTLING_SECONDS, self._is_carrier_down)
+
+    def _note_compaction(self) -> None:
+        self._has_compacted = True
+        self._behind = [*self._legs.away]
+
+    # ---- kills
+
+    def _run_legs_with_kills(self) -> Orders[None]:
+        """Kill the carrier in each compaction that is within reach, and then in ordinary writes."""
+        legs = self._legs
+        stretches: Sequence[Stretch] = self._plan.rest
+        for leg in range(MAX_KILLS):
+            yield from self._set_point(legs.carrier, ROUTINE_STEPS if stretches else 0)
+            yield from self._write(stretches)
+            yield from self._write([FEW_WRITES])
+            is_killed = self._is_carrier_down()
+            if legs.away and self._draws.below(2):  # It may be killed while it catches up.
+                yield from self._set_point(legs.away[0], ROUTINE_STEPS)
+            if not (yield from self._end_leg(restarts=not is_killed)):
+                return
+            if leg and not (stretches or is_killed):
+                return
+            stretches = self._take_spare_writes() if self._can_compact_again() else ()
+
+    def _set_point(self, server: str, routine_steps: int) -> Orders[None]:
+        """The first point of each relay is taken in turn, since a search may reach only few compactions."""
+        _, _, output = self._run.session.log.read_since(None)
+        remarks = (line for _, lines, _ in output for line in lines if line.startswith(REACHED))
+        used = tuple(dict.fromkeys(map(read_pair, remarks)))
+        call, nth = self._draws.choice(KILLS) if self._points else pick_in_turn(KILLS, self._turn)
+        self._points += 1
+        if self._legs.can_restart(server):
+            point = AtDiskCall(call, nth=nth, before=used, routine_steps=routine_steps)
+            yield Inject(point.at(server))
+
+    def _is_carrier_down(self) -> bool:
+        faults = self._run.session.view.faults
+        return is_under_way(fault for fault in faults if fault.nodes == (self._legs.carrier,))
+
+    # ---- the end of a leg
+
+    def _end_leg(self, *, restarts: bool) -> Orders[bool]:
+        """Test the carrier's copy. Return whether the servers have returned all data, and take writes."""
+        legs = self._legs
+        carrier = legs.carrier
+        has_restarted = self._is_carrier_down() or (restarts and legs.can_restart(carrier))
+        if legs.has_failed():
+            return False
+        if legs.can_hand_on and legs.away:
+            prefers_cuts = not self._draws.below(CUT_INTERVAL)
+            yield from legs.hand_on(restarts=restarts, prefers_cuts=prefers_cuts)
+        else:
+            yield from legs.restart([carrier] if restarts else [])
+            legs.choose_carrier(self._draws.choice(legs.present))
+        return (yield from self._check(has_restarted=has_restarted))
+
+    def _check(self, *, has_restarted: bool) -> Orders[bool]:
+        legs = self._legs
+        tested = self._run.tested_guarantees
+        readers = yield from legs.check()
+        if self._has_compacted and has_restarted:
+            tested.add(COMPACTION)  # The ending of the run reads all data in any case.
+        # Another leader might bring the data back, and so hide that this one has lost it.
+        if legs.has_failed() or (legs.course.has_leader and legs.sees_loss()):
+            return False
+        if not (yield from legs.serve(WRITE)):
+            return False
+        if not readers and not legs.sees_loss():
+            readers = yield from legs.check()
+        # A write without those that are now away shows that the others have caught up.
+        is_needed = legs.course.has_leader and legs.away
+        if any(one in legs.present and (is_needed or one in readers) for one in self._behind):
+            tested.add(CATCH_UP)
+        yield from legs.await_point()
+        return not legs.has_failed()

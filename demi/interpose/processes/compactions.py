@@ -1,0 +1,114 @@
+"""Tell from the names and sizes of a server's files that it has compacted them.
+
+There are two signs, since a log may lie in a file of fixed size and a snapshot may have any name:
+
+- A file with the name of a snapshot is new, or has changed although it does not do so at every write.
+- A log that has been growing shrinks to a fraction, and its content has gone somewhere: into another file, or
+  into a shorter form of itself. All files whose names differ only in a number count as one log, so a log that
+  merely rotates does not shrink that far, and one that is merely emptied has kept nothing.
+
+Times of files and their inodes differ from run to run, and so decide nothing.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections import Counter, defaultdict
+from collections.abc import Mapping
+from contextlib import suppress
+
+from demi.interpose.processes.kernel.node import ProcessNode
+from demi.linux.disk_calls import is_data, pattern_of
+
+SHRUNK_SHARE = 0.4
+"""A log that rotates with one older copy falls to half of its size."""
+LEAST_GROWTHS = 2
+"""A file that has grown at so many looks is a log, and one that has changed as often is no snapshot."""
+RECENT_LOOKS = 8
+"""A server may save its snapshot so many looks before it cuts its log. It is a guess."""
+_SNAPSHOT = re.compile(r"snap(?!py)|checkpoint|ckpt|compact|\.rdb$", re.I)
+_COPY = re.compile(r"([._-](#|old|bak|gz|prev))+(?=\.\w+$|$)")
+
+
+def measure_files(host: ProcessNode) -> dict[str, int]:
+    """Return the size of each file in the folders in which a node has written, by a path below the run's."""
+    sizes = {}
+    run_folder = host.own[1]
+    for folder in {*host.changed_folders, *host.written_folders}:
+        if not (folder and is_data(f"{folder}/")):
+            continue
+        with suppress(OSError), os.scandir(host.in_real_folder(f"{folder}/")) as entries:
+            for entry in entries:
+                if entry.is_file(follow_symlinks=False):
+                    sizes[entry.path.removeprefix(run_folder)] = entry.stat().st_size
+    return sizes
+
+
+def _name_family(path: str) -> str:
+    return _COPY.sub("", pattern_of(path))
+
+
+class CompactionWatch:
+    """Looks at the files of one server again and again while it takes writes."""
+
+    def __init__(self) -> None:
+        self._sizes: Mapping[str, int] = {}
+        self._totals: Mapping[str, int] = {}
+        self._peaks: dict[str, int] = {}
+        self._growths = defaultdict[str, list[int]](list)
+        self._changes_in_a_row = Counter[str]()
+        self._busy: set[str] = set()
+        """The families that change with every few writes."""
+        self._looks = 0
+        self._saved_at = -RECENT_LOOKS
+        self._suspects: set[str] = set()
+
+    def begin(self, sizes: Mapping[str, int]) -> None:
+        """Take what has happened since the last look, such as a restart, for no compaction."""
+        self._sizes = sizes
+        self._totals = self._add_up(sizes)
+        self._peaks = {**self._totals}
+        self._suspects = set()
+
+    def _add_up(self, sizes: Mapping[str, int]) -> Mapping[str, int]:
+        totals = Counter[str]()
+        for path, size in sizes.items():
+            totals[_name_family(path)] += size
+        return totals
+
+    def sees_compaction(self, sizes: Mapping[str, int], *, has_written: bool = True) -> bool:
+        """Take a look. Without `has_written`, the clients have made no write since the one before."""
+        self._looks += 1
+        changed = {path for path, size in sizes.items() if self._sizes.get(path) != size}
+        families = {*map(_name_family, changed)}
+        if has_written:
+            self._note_changes(families)
+        if families - self._busy:
+            self._saved_at = self._looks
+        # Only the next look tells a snapshot from a file that is rewritten at every write.
+        has_snapshot = bool(self._suspects - families - self._busy)
+        self._suspects = {one for one in families - self._busy if _SNAPSHOT.search(one)}
+        totals = self._add_up(sizes)
+        has_cut_log = any(self._is_cut(family, totals.get(family, 0)) for family in self._growths)
+        for family, total in totals.items():
+            if total > self._totals.get(family, total):
+                growths = self._growths[family]
+                growths[:] = *growths[-RECENT_LOOKS:], total - self._totals[family]
+            self._peaks[family] = max(total, self._peaks.get(family, 0))
+        self._sizes = sizes
+        self._totals = totals
+        return has_snapshot or has_cut_log
+
+    def _note_changes(self, families: set[str]) -> None:
+        self._changes_in_a_row = Counter({one: self._changes_in_a_row[one] + 1 for one in families})
+        often = self._changes_in_a_row.items()
+        self._busy.update(family for family, count in often if count > LEAST_GROWTHS)
+
+    def _is_cut(self, family: str, total: int) -> bool:
+        growths = self._growths[family]
+        if len(growths) < LEAST_GROWTHS or total >= SHRUNK_SHARE * self._peaks.get(family, 0):
+            return False
+        self._peaks[family] = total
+        is_saved_elsewhere = self._looks - self._saved_at < RECENT_LOOKS
+        return is_saved_elsewhere or total > 2 * max(growths)
