@@ -20,7 +20,13 @@ _STYLES = {
 
 def guarantee_lines(rows: Sequence[GuaranteeRow]) -> list[Line]:
     room = 2 + max((len(row.title) for row in rows), default=0)
-    lines = [Line(row.title, row.describe(), _STYLES[row.state], room) for row in rows]
+    lines = []
+    for earlier, row in zip([None, *rows], rows, strict=False):
+        is_repeated = (
+            earlier is not None and row.reason == earlier.reason and len(row.reason) > room
+        )
+        text = f"{row.state}: for the same reason" if is_repeated else row.describe()
+        lines.append(Line(row.title, text, _STYLES[row.state], room))
     if any(row.reason == STOPPED_AT_FINDING for row in rows):
         # The report of that finding needs the screen.
         lines = [

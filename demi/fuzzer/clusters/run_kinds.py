@@ -57,7 +57,7 @@ INPUTS_FACTOR = 15
 """Episodes get so many times their weight if all work comes from inputs. The bugs of `hashicorp_raft` need
 dense ones, so this was chosen with `benchmarks/clusters/failing_runs.py`."""
 POWER_LOSS_INTERVAL = 3
-"""One run in so many ends with a power loss."""
+"""One run in so many ends with a power loss, and so does each relay, whose snapshots are then still new."""
 FIRST_RUNS = {Length.SHORT: 0, Length.MEDIUM: 3, Length.LONG: 15}
 """From which run of a search on its relays may have a fill of each length. The quick kinds of run come
 before the first one that costs several of them, and a search of ten runs reaches a threshold of 1,000."""
@@ -213,11 +213,12 @@ def choose_cluster_run(
         assert means.course is not None
         pilot = Pilot(subject, profile, means.course, observer)
         dealt = dealt._replace(fill=_plan_fill(pilot, plan, seed, number))
-    loses_power = turn.number % POWER_LOSS_INTERVAL == 1 or POWER_LOSS in plan.tactics
+    is_due = turn.number % POWER_LOSS_INTERVAL == 1
+    loses_power = is_due or name == RELAY or POWER_LOSS in plan.tactics
     disturb = partial(
         _disturb, KINDS[name], dealt, loses_power and f"-{POWER_LOSS}" not in plan.tactics
     )
-    # The relay repeats the last input of the pilot, and adds one.
+    # A relay adds one input to those of the pilot.
     shared_inputs = dealt.fill.inputs + 1 if name == RELAY else 0
     recipe = ClusterRecipe(name, disturb, assumes_failover, trial.obstacle, None, shared_inputs)
     return _make_recipe(seed, recipe)

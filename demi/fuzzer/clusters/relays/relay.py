@@ -14,31 +14,34 @@ from demi.fuzzer.clusters.cluster_run import ClusterRun
 from demi.fuzzer.clusters.relays.caller import Stretch
 from demi.fuzzer.clusters.relays.legs import QUIET_SECONDS, Course, Legs
 from demi.fuzzer.clusters.relays.opening import FillPlan, fill, open_relay
-from demi.fuzzer.deck import deal, pick_in_turn
+from demi.fuzzer.deck import deal
 from demi.scheduler.clusters.orders import Inject, Orders
 
 
-class Style(Enum):
-    """What happens to the carrier at a compaction."""
+class End(Enum):
+    """What happens to the carrier at the end of a leg."""
 
-    KILL = auto()
     NOTHING = auto()
+    RESTART = auto()
     POWER_LOSS = auto()
+    KILL = auto()
+    """It is killed between two changes of its files."""
 
 
-STYLES = {Style.KILL: 3, Style.NOTHING: 2, Style.POWER_LOSS: 1}
-"""Only kills have many variants. The weights are guesses."""
-RESTARTS = (False, False, True), (True, True, False)
-"""Whether the carrier of each leg restarts. The second carrier is a server that has needed a snapshot."""
+STYLES = {
+    (End.KILL, End.NOTHING, End.RESTART, End.KILL): 3,
+    (End.POWER_LOSS, End.RESTART, End.NOTHING): 2,
+    (End.NOTHING, End.NOTHING, End.RESTART): 1,
+}
+"""The legs of a relay. The first has a compaction, so the carrier of the second has needed a snapshot. The
+weights are guesses."""
 FEW_WRITES = Stretch(6)
-SPARE_WRITES = 2_400
-"""A relay reaches further compactions with so many writes, which cost about as much as an ordinary run."""
-MAX_KILLS = 5
-KILLS = (
-    *((RISKY_PAIR, nth) for nth in (1, 1, 1, 2, 2, 3)),
-    *((ANY_PAIR, nth) for nth in range(1, 7)),
-)
-"""Which of the new pairs of changes a kill falls between. A compaction has about three risky ones."""
+SPARE_WRITES = 1_200
+MAX_COMPACTIONS = 4
+"""A relay reaches further compactions within so many writes, which cost about as much as an ordinary run."""
+PAIRS = {(RISKY_PAIR, 1): 3, (RISKY_PAIR, 2): 2, (RISKY_PAIR, 3): 1, (ANY_PAIR, 0): 2}
+MOST_PAIRS = 8
+"""Which of the new pairs of changes a kill falls between, where 0 is any. A compaction has few risky ones."""
 ROUTINE_STEPS = 2
 """A kill that is meant for a compaction leaves out the pairs of so many ordinary writes."""
 SETTLING_SECONDS = 1.0
@@ -58,8 +61,7 @@ class Relay:
         self._draws = run.draws
         self._course = course
         self._plan = plan
-        self._style, self._turn = deal("relay", STYLES, turn, opens=True)
-        self._spare_writes = SPARE_WRITES
+        self._ends, self._turn = deal("relay", STYLES, turn, opens=True)
         self._has_compacted = False
         self._behind: list[str] = []
         """The servers that were away during a compaction."""
@@ -75,7 +77,6 @@ class Relay:
         yield Inject(quiet_clients(QUIET_SECONDS))
         run.fill = self._plan.writes, self._plan.obstacle
         if is_filled and not legs.has_failed():
-            legs.loses_power = self._style is Style.POWER_LOSS
             yield from self._run_legs()
         yield from legs.finish()
         yield from run.recover()
@@ -86,34 +87,50 @@ class Relay:
             legs.choose_carrier(self._plan.compactor)
         else:
             legs.choose_carrier(self._draws.choice(legs.present))
-        if self._style is Style.KILL and legs.can_restart(legs.carrier):
-            yield from self._run_legs_with_kills()
-            return
-        restarts = RESTARTS[self._style is Style.POWER_LOSS or self._turn % 2]
-        # Some servers cut their log only at the second compaction, and some fail at one after a snapshot.
-        long_leg = self._draws.below(len(restarts))
-        yield from self._write(self._plan.rest)
-        for leg, restarts_carrier in enumerate(restarts):
-            if leg == long_leg and self._can_compact_again():
-                yield from self._write(self._take_spare_writes())
-            if leg or self._style is not Style.POWER_LOSS:
-                yield from self._write([FEW_WRITES])
-            if not (yield from self._end_leg(restarts=restarts_carrier)):
+        first, *ends = self._ends
+        repetitions = self._count_spare_compactions()
+        if first is End.KILL:
+            long_legs = [(first, self._plan.rest)] + [(first, self._list_period())] * repetitions
+            plan = [*long_legs, *((end, ()) for end in ends)]
+        else:
+            # Some servers cut their log only at the second compaction, and some fail at one after a snapshot.
+            plan = [(first, self._plan.rest), *((end, ()) for end in ends)]
+            if repetitions:
+                leg = self._draws.below(len(plan))
+                plan[leg] = plan[leg][0], self._list_period()
+                yield from self._write(self._plan.rest if leg == 0 else ())
+        for end, stretches in plan:
+            if not (yield from self._run_leg(end, stretches)):
                 return
         if not legs.can_hand_on:
             yield from legs.restart(legs.present)
             yield from self._check(has_restarted=True)
 
+    def _run_leg(self, end: End, stretches: Sequence[Stretch]) -> Orders[bool]:
+        """Return whether the servers have then returned all data, and take writes."""
+        legs = self._legs
+        if end is End.KILL:
+            yield from self._set_point(legs.carrier, ROUTINE_STEPS if stretches else 0)
+        yield from self._write(stretches)
+        if end is not End.POWER_LOSS or not stretches:
+            yield from self._write([FEW_WRITES])
+        if end is End.KILL and legs.away and self._draws.below(2):
+            yield from self._set_point(
+                legs.away[0], ROUTINE_STEPS
+            )  # It strikes while that catches up.
+        legs.loses_power = end is End.POWER_LOSS
+        restarts = end is not End.NOTHING and not self._is_carrier_down()
+        return (yield from self._end_leg(restarts=restarts))
+
     # ---- writes
 
-    def _can_compact_again(self) -> bool:
-        return bool(self._plan.rest) and self._plan.writes <= self._spare_writes
-
-    def _take_spare_writes(self) -> list[Stretch]:
-        """Return the stretches that lead from one compaction to the next."""
+    def _count_spare_compactions(self) -> int:
         plan = self._plan
-        self._spare_writes -= max(plan.writes, SPARE_WRITES // MAX_KILLS)
-        return [*plan.shared, *plan.rest]
+        return min(MAX_COMPACTIONS - 1, SPARE_WRITES // max(1, plan.writes)) if plan.rest else 0
+
+    def _list_period(self) -> tuple[Stretch, ...]:
+        """Return the stretches that lead from one compaction to the next."""
+        return *self._plan.shared, *self._plan.rest
 
     def _write(self, stretches: Sequence[Stretch]) -> Orders[None]:
         """Fill the servers that are present, unless the carrier has just been killed."""
@@ -131,29 +148,15 @@ class Relay:
 
     # ---- kills
 
-    def _run_legs_with_kills(self) -> Orders[None]:
-        """Kill the carrier in each compaction that is within reach, and then in ordinary writes."""
-        legs = self._legs
-        stretches: Sequence[Stretch] = self._plan.rest
-        for leg in range(MAX_KILLS):
-            yield from self._set_point(legs.carrier, ROUTINE_STEPS if stretches else 0)
-            yield from self._write(stretches)
-            yield from self._write([FEW_WRITES])
-            is_killed = self._is_carrier_down()
-            if legs.away and self._draws.below(2):  # It may be killed while it catches up.
-                yield from self._set_point(legs.away[0], ROUTINE_STEPS)
-            if not (yield from self._end_leg(restarts=not is_killed)):
-                return
-            if leg and not (stretches or is_killed):
-                return
-            stretches = self._take_spare_writes() if self._can_compact_again() else ()
-
     def _set_point(self, server: str, routine_steps: int) -> Orders[None]:
         """The first point of each relay is taken in turn, since a search may reach only few compactions."""
         _, _, output = self._run.session.log.read_since(None)
         remarks = (line for _, lines, _ in output for line in lines if line.startswith(REACHED))
         used = tuple(dict.fromkeys(map(read_pair, remarks)))
-        call, nth = self._draws.choice(KILLS) if self._points else pick_in_turn(KILLS, self._turn)
+        (call, nth), _ = deal("pair of changes", PAIRS, self._turn, opens=True)
+        if self._points:
+            call, nth = self._draws.weighted_choice(PAIRS.items())
+        nth = nth or 1 + self._draws.below(MOST_PAIRS)
         self._points += 1
         if self._legs.can_restart(server):
             point = AtDiskCall(call, nth=nth, before=used, routine_steps=routine_steps)
