@@ -6,7 +6,7 @@ import json
 import re
 from collections import Counter
 from collections.abc import Collection, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import pairwise, takewhile
 from string import ascii_lowercase
 
@@ -29,6 +29,7 @@ from demi.history.clusters.reproducer import (
     Reproducer,
     Step,
     WaitStep,
+    measure_gap,
 )
 from demi.scheduler.clusters.variations import (
     DELAY_FACTORS,
@@ -91,7 +92,8 @@ def _list_steps(plan: FaultPlan, marked: Injection | None) -> Iterator[Step]:
             if wait is not None and not injection.shares_cue(previous):
                 yield wait
             external = injection.external
-            yield InjectionStep(injection.seconds, 0, external.group, injection.leader, external)
+            step = InjectionStep(injection.seconds, 0, external.group, injection.leader, external)
+            yield replace(step, lasted=injection.lasted)
             previous = injection
 
 
@@ -209,7 +211,7 @@ class _StepWriter(_EventWriter):
             yield from self._bind_leader(start.leader)
         yield from self._write_delays()
         for index, (earlier, step) in enumerate(pairwise([start, *steps])):
-            gap = step.seconds - earlier.seconds
+            gap = measure_gap(earlier, step)
             later = steps[index + 1 :]
             if isinstance(step, WaitStep) and step.cue is not None:
                 yield from self._write_gap(_find_beginning(step) - earlier.seconds)

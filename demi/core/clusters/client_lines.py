@@ -126,6 +126,16 @@ def is_for_fills(client: str) -> bool:
     return client.endswith(f"{SECOND}{FILL_CLIENT}")
 
 
+def count_filled(lines: Iterable[str]) -> int:
+    """Return how many writes a fill has begun, given its lines. A kill may have come before its end."""
+    count = 0
+    for line in lines:
+        if line.startswith(FILL_END):
+            return int(line.removeprefix(FILL_END))
+        count += is_for_fills(line.partition(" ")[0]) and f") {BEGINS}" in line
+    return count
+
+
 def list_compactors(lines: Iterable[str]) -> list[str]:
     """Return the servers that have compacted their files, given the lines of a fill."""
     return [line.split()[0] for line in lines if line.endswith(f" {COMPACTS}")]

@@ -22,6 +22,7 @@ from demi.engine.events import FindingMatch
 from demi.faults import kinds
 from demi.faults.declared import list_events
 from demi.faults.recognize import is_disturbance, kind_of
+from demi.fuzzer.clusters.failover import TRIAL_SEEDS
 from demi.fuzzer.clusters.relays.pilot import MOST_WRITES
 from demi.fuzzer.clusters.run_guarantees import has_power_loss
 from demi.trace.codec import load
@@ -82,8 +83,13 @@ def _collect_evidence(finished: HuntFinished, declared: Guarantees) -> dict[str,
     # A failure that also occurs without a compaction says nothing about one.
     independent = {run.fingerprint for run in runs if not run.follows_compaction}
     listed = {row.name for row in declared.rows}
+    first_seed = finished.job.plan.seed
 
     def add(name: str, fingerprint: str, follows_compaction: bool, item: _Evidence) -> None:
+        if item.seed in TRIAL_SEEDS and item.seed < first_seed:
+            item = item._replace(
+                seed=first_seed
+            )  # That run has repeated the trial of the failover.
         evidence[name].append(item)
         further = names.AFTER_COMPACTION.get(name, "")
         if follows_compaction and fingerprint not in independent and further in listed:
@@ -114,7 +120,7 @@ def _collect_evidence(finished: HuntFinished, declared: Guarantees) -> dict[str,
         plain = [loss for loss in evidence[names.DURABILITY] if loss.finding]
         evidence[names.POWER_LOSS] = [*losses, *plain] if losses else []
     # Other runs have found out what the read was that one run had no time to follow.
-    if not evidence.keys().isdisjoint((names.FRESH_READS, names.DURABILITY)):
+    if not evidence.keys().isdisjoint((names.FRESH_READS, names.DURABILITY, names.POWER_LOSS)):
         evidence.pop(names.STALE_OR_LOST, None)
     return {name: items for name, items in evidence.items() if items}
 

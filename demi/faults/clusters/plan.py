@@ -29,6 +29,7 @@ class Injection:
         leader: The server that led then, if that was known.
         trigger: If it has no cue, the event for which it is guessed to wait.
         last_line: The rare log line that has preceded it, even if that is not its trigger.
+        lasted: The virtual seconds that a fill has taken.
     """
 
     external: External
@@ -36,6 +37,7 @@ class Injection:
     leader: str = field(default="", compare=False)
     trigger: AtEvent | None = field(default=None, compare=False)
     last_line: AtEvent | None = field(default=None, compare=False)
+    lasted: float = field(default=0.0, compare=False)
 
     @property
     def name(self) -> str:

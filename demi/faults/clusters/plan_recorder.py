@@ -10,7 +10,7 @@ from typing import NamedTuple, Protocol
 
 from demi.core.clusters.cues import After, AtEvent
 from demi.core.clusters.effects import UNSTATED_EFFECTS, Effects
-from demi.core.events import REST, EventName, External, Kind
+from demi.core.events import FILL, REST, EventName, External, Kind
 from demi.core.invariant import Fault
 from demi.core.locations import WORKLOAD_CLIENT
 from demi.core.log_lines import classify_line, kind_of_line
@@ -79,6 +79,7 @@ class PlanRecorder:
         self._exchange: list[Message] = []
         self._messages: list[Message] = []
         self._is_injecting = False
+        self._is_filling = False
 
     @property
     def episode_count(self) -> int:
@@ -95,6 +96,7 @@ class PlanRecorder:
     def begin_injection(self, external: External) -> None:
         now = self.moment.seconds
         self._is_injecting = True
+        self._is_filling = external.label == FILL and external.id not in self._fixed
         self.busy_until = max(self.busy_until, now + (duration_of(external) or 0))
         if external.id not in self._fixed and external.label != REST:
             self._add(Injection(external, self.moment, self.tracker.leader_name))
@@ -106,6 +108,8 @@ class PlanRecorder:
         self, node: str, lines: Sequence[str], now: float, is_healthy: bool = True
     ) -> None:
         """Note what a step has logged. While the cluster is unhealthy, its episode continues."""
+        if self._is_filling:
+            self._end_fill(now)
         self.moment = After(now, self.moment.events + 1 if now == self.moment.seconds else 0)
         if lines:
             self.tracker.note_output(node, lines, now)
@@ -119,6 +123,14 @@ class PlanRecorder:
             and now > self.busy_until + EPISODE_GAP_SECONDS
         ):
             self._is_between_episodes = not awaits_repair(self._faults)
+
+    def _end_fill(self, now: float) -> None:
+        self._is_filling = False
+        self.busy_until = max(self.busy_until, now)
+        last = self._episodes[-1]
+        *earlier, fill = last.injections
+        injections = *earlier, replace(fill, lasted=now - fill.seconds)
+        self._episodes[-1] = replace(last, injections=injections, end=self.busy_until)
 
     def _add(self, injection: Injection) -> None:
         if self._is_between_episodes:

@@ -22,6 +22,7 @@ from demi.core.invariant import FAILOVER
 from demi.core.phase import in_phase
 from demi.core.target import ASSUMES_FAILOVER, Profile
 from demi.core.world import World
+from demi.faults import kinds
 from demi.faults.clusters.load import WRITE
 from demi.fuzzer.clusters.chain_faults import ChainFaults, DeclaredFaults
 from demi.fuzzer.clusters.chains import (
@@ -48,8 +49,9 @@ MAX_SECONDS = 60.0
 LEADER_SECONDS = 5.0
 """For so long, the trial waits for a sign of who leads."""
 TRIAL_SEEDS = 0, 32
-"""The second is for a trial that may have met a bug. They are far enough apart to have different starts."""
-NO_TAKEOVER = f"no server took over within {MAX_SECONDS:g} s after the leader was cut off"
+"""The second is for a trial that may have met a bug, and lets the leader crash. Servers that wait for ever
+for a silent peer may still take over from one that refuses their calls. The two have different starts."""
+NO_TAKEOVER = f"no server took over within {MAX_SECONDS:g} s while the leader was away"
 NO_LEADER = "the servers take writes without a leader"
 
 
@@ -98,7 +100,7 @@ def _make_trials(subject: Subject, profile: Profile, observer: Observer | None) 
             assumed_seed = assumed_seed if trial.failover.has_leader else None
             seed_to_repeat = assumed_seed if failing_seed is None else failing_seed
             return TrialResult(trial.failover, failing_seed=seed_to_repeat)
-        if trial.obstacle == NO_LEADER or not (trial.has_campaign or has_ended_early):
+        if trial.obstacle != NO_TAKEOVER and not has_ended_early:
             break
     return TrialResult(None, trial.obstacle, failing_seed)
 
@@ -132,16 +134,11 @@ def _make_trial(
 
 
 class FailoverTrial:
-    """Cuts the leader off, and waits until another server has taken over.
-
-    Attributes:
-        has_campaign: Whether another server has seemed to try that.
-    """
+    """Takes the leader away, and waits until another server has taken over."""
 
     def __init__(self) -> None:
         self.failover: Failover | None = None
         self.obstacle = ""
-        self.has_campaign = False
 
     def follow(self, run: ClusterRun) -> Orders[None]:
         yield from run.recover()
@@ -162,7 +159,10 @@ class FailoverTrial:
         if not ways:
             return
         self.obstacle = NO_TAKEOVER
-        yield from ChainFaults(run, declared, loses_power=False).begin(next(iter(ways.values())))
+        crash = [kinds.CRASH.at(leader)]
+        may_crash = run.session.seed != TRIAL_SEEDS[0] and declared.allows(crash)
+        faults = crash if may_crash else next(iter(ways.values()))
+        yield from ChainFaults(run, declared, loses_power=False).begin(faults)
         if (seconds := (yield from self._await_takeover(run, leader, servers))) is not None:
             calls_per_step = (count_system_calls(run.world) - calls) / (run.session.steps - steps)
             self.failover = Failover(seconds, max(1.0, calls_per_step), declared, has_leader)
@@ -186,7 +186,6 @@ class FailoverTrial:
             seconds = run.executor.seconds - began
             step = run.executor.triggers.server_step
             kind = step.kind if step and step.actor != leader else None
-            self.has_campaign |= kind is StepKind.CAMPAIGNS
             if kind is StepKind.TAKES_OVER:
                 seconds_to_takeover = seconds
             if shows_its_leader and tracker.leader_name not in ("", leader):

@@ -28,7 +28,7 @@ from demi.core.invariant import (
     Violation,
     check_all,
 )
-from demi.core.target import ASSUMES_FAILOVER, GOES_PAST, Config, SteadyClients
+from demi.core.target import ASSUMED_RECOVERY, ASSUMES_FAILOVER, GOES_PAST, Config, SteadyClients
 from demi.core.world import Step
 from demi.fuzzer.clusters.wrong_reads import name_wrong_read
 from demi.fuzzer.hangs import is_hang_check
@@ -75,6 +75,7 @@ class ContinuingSession(Session):
         self._report = report
         self._labels = list_passed(config)
         self._workload = next(iter(list_workload_checks(self.invariants)), None)
+        self._overdue: dict[str, Outcome] = {}
         self.passed: list[Outcome] = []
         self.on_wrong_read: Callable[[], None] = lambda: None
         self.fails_without_fault = False
@@ -124,15 +125,14 @@ class ContinuingSession(Session):
             return False
         if violation.detail.condition == FLOOD_CONDITION:
             return False
-        if getattr(check, "lenient_seconds", 0.0):
-            # After any other debt the run has waited for minutes, and is reported with a shorter trace.
-            is_loss = violation.detail.key.startswith(self._clients.final_keys)
-            return is_loss and not self._clients.workers
-        return True
+        # A worker may still hold what is missing.
+        is_lenient = bool(getattr(check, "lenient_seconds", 0.0))
+        return not (is_lenient and self._clients.workers)
 
     def _go_past(self, violation: Violation, position: int) -> Violation | None:
         """Switch a check off, and return the violation of one that has not seen this step yet."""
-        self.passed.append(self.as_outcome(violation))
+        # A debt that has lasted for minutes is reported with a trace that ends at the usual limit.
+        self.passed.append(self._overdue.pop(violation.fingerprint, self.as_outcome(violation)))
         if self._report is not None:
             self._report(self._name(self.passed[-1]), True)
         checks = [*self.invariants]
@@ -158,6 +158,10 @@ class ContinuingSession(Session):
 
     def report_unconfirmed(self, outage: Outcome) -> None:
         """Say what fails, long before the deadline has passed."""
+        assert outage.violation is not None
+        is_final = outage.violation.detail.key.startswith(self._clients.final_keys)
+        if ASSUMED_RECOVERY in outage.checks and not is_final:
+            self._overdue[outage.violation.fingerprint] = self.with_checks(outage)
         if self._report is not None:
             self._report(self.with_checks(outage), False)
 

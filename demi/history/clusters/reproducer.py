@@ -20,12 +20,13 @@ from demi.core.clusters.client_lines import (
     PROBES,
     READS,
     REREADS,
+    is_for_fills,
     is_read_only,
 )
 from demi.core.clusters.cues import AtEvent, AtStep, Cue
 from demi.core.clusters.effects import ACQUIRES
 from demi.core.clusters.operations import Call, list_scalars
-from demi.core.events import LOAD_INPUTS, REST, External, Kind
+from demi.core.events import FILL, LOAD_INPUTS, REST, External, Kind
 from demi.core.locations import WORKLOAD_CLIENT
 from demi.core.log_lines import kind_of_line
 from demi.faults.clusters.load import (
@@ -86,12 +87,14 @@ class InjectionStep(Step):
     Attributes:
         follows: It has come right after the `count`-th such message.
         backlog: If it has released messages, their links in the order of delivery, unless that was by age.
+        lasted: The virtual seconds that a fill has taken.
     """
 
     external: External
     follows: Message | None = None
     count: int = 0
     backlog: tuple[tuple[str, str], ...] | None = None
+    lasted: float = 0.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -111,6 +114,12 @@ class WaitStep(Step):
         event = cue.after if isinstance(cue.after, AtEvent) else None
         seconds = injected_at - cue.after.delay.seconds
         return cls(seconds, position, f"cue {position}", cue.actor, event, cue.patience, cue)
+
+
+def measure_gap(earlier: Step, later: Step) -> float:
+    """Return the seconds from the end of one step to the beginning of the next."""
+    lasted = earlier.lasted if isinstance(earlier, InjectionStep) else 0.0
+    return later.seconds - earlier.seconds - lasted
 
 
 def _is_cue(step: Step) -> bool:
@@ -157,7 +166,7 @@ class Reproducer:
     @property
     def has_long_wait(self) -> bool:
         steps = pairwise([self.start, *self.steps, self.end])
-        return any(later.seconds - one.seconds > LONG_WAIT_SECONDS for one, later in steps)
+        return any(measure_gap(one, later) > LONG_WAIT_SECONDS for one, later in steps)
 
     def without(self, groups: Sequence[str]) -> Reproducer:
         """Leave out some groups. The other steps keep their times, so no fault is needed as a wait.
@@ -350,7 +359,7 @@ class _Reader:
         self._entries = trace.entries
         nodes = trace.header.nodes
         self.times = [0.0, *accumulate((entry.time or 0.0 for entry in trace), max)]
-        self.calls = read_history(trace)
+        self.calls = [call for call in read_history(trace) if not is_for_fills(call.client)]
         delays = map(read_delayed, reversed(_list_orders(trace).values()))
         self._late = next(filter(None, delays), ())
         self._changes = find_leaders(trace.entries, nodes, trace.header.effects)
@@ -441,8 +450,10 @@ class _Reader:
         if external.cue is not None:  # That says for what it has waited.
             count = 0
         seconds, _, group, leader = self._place(position - 1, external.group or external.id)
+        lasted = self.times[position] - seconds if external.label == FILL else 0.0
+        follows = follows if count else None
         return InjectionStep(
-            seconds, position, group, leader, external, follows if count else None, count, backlog
+            seconds, position, group, leader, external, follows, count, backlog, lasted
         )
 
     def _read_backlog(self, position: int) -> tuple[tuple[str, str], ...]:

@@ -15,6 +15,7 @@ from demi.core.clusters.client_lines import (
     COMPACTS,
     FILL_BEGINNING,
     FILL_END,
+    FILL_OVER,
     QUIET_BEGINNING,
     QUIET_END,
 )
@@ -40,6 +41,7 @@ class OwnLoad:
         self.has_added = self._is_quiet = self._is_in_burst = False
         self.is_filling = False
         self.missed_writes = 0
+        self.finished_fills = 0
         self._least_unread = inf
         self._newest_missing = -inf
 
@@ -62,6 +64,8 @@ class OwnLoad:
         elif line == FILL_BEGINNING or line.startswith(FILL_END):
             self.is_filling = line == FILL_BEGINNING
             self.has_added = True
+        elif line == FILL_OVER:
+            self.finished_fills += 1
         elif line.endswith(COMPACTS):
             self.missed_writes = 0
         else:

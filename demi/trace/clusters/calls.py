@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterable, Sequence
 from operator import attrgetter
 
-from demi.core.clusters.client_lines import BEGINS, MALFORMED, SETUP
+from demi.core.clusters.client_lines import BEGINS, MALFORMED, SETUP, is_for_fills
 from demi.core.clusters.effects import ONLY_READS, WRITES_KEY
 from demi.core.clusters.evidence import (
     DISAGREEMENT,
@@ -25,7 +25,10 @@ from demi.trace.model import Trace
 
 
 def read_history(trace: Trace) -> list[Call]:
-    """Return all calls of the workload, in the order in which they have begun."""
+    """Return the calls of the workload, in the order in which they have begun.
+
+    Of the thousands that a fill makes, only those count that the violation cites.
+    """
     history = History()
     nodes = {*trace.header.nodes}
     if WORKLOAD_CLIENT not in nodes:
@@ -35,10 +38,17 @@ def read_history(trace: Trace) -> list[Call]:
             for event in parse_events(entry.log):
                 if event.is_of_workload and event.server in nodes:
                     history.add_event(event, step)
+    evidence = trace.violation.detail.evidence if trace.violation else None
+    cited = {evidence.wrong, *evidence.causes} if evidence else set()
+    calls = [
+        call
+        for call in history.calls
+        if call.name != SETUP and (not is_for_fills(call.client) or CitedCall.of(call) in cited)
+    ]
     effects = trace.header.effects
-    for call in history.calls:
+    for call in calls:
         call.effect = effects.find(call.name)
-    return [call for call in history.calls if call.name != SETUP]
+    return calls
 
 
 def read_operations(trace: Trace) -> list[Call]:

@@ -7,9 +7,9 @@ from typing import NamedTuple
 
 from demi.core.clusters.client_lines import (
     BEGINS,
-    FILL_END,
     FILL_OVER,
     OK,
+    count_filled,
     is_for_fills,
     is_for_requests,
     list_compactors,
@@ -112,10 +112,8 @@ class Caller:
         if not (yield Inject(make_fill(self.server, *stretch))):
             return Filled()
         lines = run.executor.last_step.log
-        counts = [int(line.removeprefix(FILL_END)) for line in lines if line.startswith(FILL_END)]
+        writes = count_filled(lines)
         compactors = tuple(list_compactors(lines))
         has_succeeded = all(event.status == OK for event in parse_events(lines[-2:]))
-        is_complete = counts == [stretch.writes] and FILL_OVER in lines and not compactors
-        return Filled(
-            sum(counts), compactors, has_remark(lines, REACHED), is_complete and has_succeeded
-        )
+        is_complete = writes == stretch.writes and FILL_OVER in lines and not compactors
+        return Filled(writes, compactors, has_remark(lines, REACHED), is_complete and has_succeeded)

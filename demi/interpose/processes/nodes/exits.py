@@ -27,6 +27,11 @@ from demi.interpose.processes.output.unsupported import UnsupportedFeatureError
 _SUCCESS = "code 0"
 FATAL_LINE = "a fatal line"
 
+_ABORTS = {
+    f"signal {number}"
+    for number in (signal.SIGABRT, signal.SIGSEGV, signal.SIGBUS, signal.SIGILL, signal.SIGFPE)
+}
+
 _LOOP_LINES = 20  # that are kept of the output of an endless loop
 
 _PANIC = re.compile(
@@ -47,11 +52,14 @@ class NodeExits(NodeCommands):
         point or a faulty disk, or else return False.
         """
         output = self.outputs[host.index]
-        is_member = self.services.standing_of(host) is Standing.MEMBER
+        standing = self.services.standing_of(host)
         is_at_point = host.point is not None and host.point.excuses_exit
         is_at_disk_fault = host.has_met_disk_fault and not self._servers[host.index].ends
         has_shut_down = self.services.has_shut_down(host) and not output.fatal
-        if is_member and not (is_at_point or is_at_disk_fault or has_shut_down):
+        # A server may exit until the others know it, or once they have removed it, but it may not abort.
+        has_aborted = host.ended in _ABORTS or any(map(_PANIC.search, self._log))
+        is_checked = standing is Standing.MEMBER or (has_aborted and standing is not Standing.SPARE)
+        if is_checked and not (is_at_point or is_at_disk_fault or has_shut_down):
             return False
         self._log.append(f"the program of {host.name} ended: {format_exit(host.ended)}")
         if self.services.is_stopping(host.index):
@@ -63,6 +71,8 @@ class NodeExits(NodeCommands):
                 host.point.restart_soon()
             elif is_at_disk_fault:
                 self.services.await_disk(host)
+            elif standing.is_restarted:
+                self.notices.add(f"{host.name} exited while it joined, and was started again")
             self.services.excuse_exit(host)
             self.net.flush()
         return True

@@ -8,8 +8,8 @@ from dataclasses import replace
 from itertools import groupby
 from typing import NamedTuple
 
-from demi.core.clusters.client_lines import LEFT_OUT
-from demi.core.events import BACKGROUND, BURST, DEPARTURE, QUIET, REQUEST, REST
+from demi.core.clusters.client_lines import CHECK, LEFT_OUT, count_filled, list_compactors
+from demi.core.events import BACKGROUND, BURST, DEPARTURE, FILL, QUIET, REQUEST, REST
 from demi.core.locations import WORKLOAD_CLIENT
 from demi.faults import kinds
 from demi.faults.arguments import action_of, arguments_of, duration_of
@@ -176,12 +176,38 @@ class Input(NamedTuple):
 
 
 def list_inputs(trace: Trace) -> list[Input]:
-    """Return the external events of a run that are no faults, repairs or actions."""
-    return [
-        Input(step, entry.name.node, entry.name.label, _describe_input(entry))
-        for step, entry in enumerate(trace.entries, 1)
-        if entry.is_external and entry.name.label != REST and kind_of_entry(entry) is None
-    ]
+    """Return the external events of a run that are no faults, repairs or actions.
+
+    Fills that follow each other up to a compaction count as one, at the step of the last.
+    """
+    inputs: list[Input] = []
+    writes = 0
+    for step, entry in enumerate(trace.entries, 1):
+        label = entry.name.label
+        if not entry.is_external or label == REST:
+            continue
+        if label == FILL:
+            if writes:
+                inputs.pop()
+            writes += count_filled(entry.log)
+            inputs.append(Input(step, entry.name.node, label, _describe_fill(entry, writes)))
+            writes = 0 if list_compactors(entry.log) else writes
+        elif label != QUIET or not writes:
+            writes = 0
+            if kind_of_entry(entry) is None:
+                inputs.append(Input(step, entry.name.node, label, _describe_input(entry)))
+    return inputs
+
+
+def _describe_fill(entry: Entry, writes: int) -> str:
+    text = f"{writes:,} {'write' if writes == 1 else 'writes'}"
+    match list_compactors(entry.log):
+        case []:
+            return text
+        case [server]:
+            return f"{text}; {server} compacts its files"
+        case servers:
+            return f"{text}; {join_words(servers)} compact their files"
 
 
 def _describe_input(entry: Entry) -> str:
@@ -189,7 +215,12 @@ def _describe_input(entry: Entry) -> str:
         return "a burst of further clients begins"
     if entry.name.label == REQUEST:
         arguments = arguments_of(entry.external())
-        return f"a further client of {arguments.get('server')} begins one {arguments.get('kind')}"
+        what = (
+            "reads all data"
+            if arguments.get("kind") == CHECK
+            else f"begins one {arguments.get('kind')}"
+        )
+        return f"a further client of {arguments.get('server')} {what}"
     if entry.name.label == QUIET:
         seconds = arguments_of(entry.external()).get("seconds")
         return (

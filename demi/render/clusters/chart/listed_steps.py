@@ -20,6 +20,7 @@ from demi.history.clusters.reproducer import (
     OperationStep,
     Reproducer,
     WaitStep,
+    measure_gap,
 )
 from demi.render.clusters.chart.faults import FaultPeriod, join_words
 from demi.render.clusters.chart.model import Chart
@@ -147,7 +148,7 @@ class ListedSteps:
                 if step.event is not None:
                     yield Sentence(step.position, describe_wait(step))
                 continue
-            seconds = step.seconds - earlier.seconds
+            seconds = measure_gap(earlier, step)
             is_told = any(one.step < step.position <= one.repair_step for one in told)
             if seconds > LONG_WAIT_SECONDS and not is_told:
                 before = min(step.position, failure) - 1

@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from demi.core.clusters.client_lines import OK
 from demi.core.clusters.operations import Call
-from demi.core.events import Kind
+from demi.core.events import FILL, Kind
 from demi.core.locations import WORKLOAD_CLIENT
 from demi.core.target import EPISODES
 from demi.faults import kinds
@@ -81,7 +81,7 @@ class Chart:
     used: Sequence[Term] = ()
     """The periods in which one server has answered the writes of all clients."""
     inputs: Sequence[Input] = ()
-    """Those of a minimized run, which the failure needs. An original has too many to show."""
+    """Those of a minimized run, which the failure needs. Of the many of an original, only the fills."""
     causes: Sequence[Call] = ()
     """The operations that the wrong result contradicts."""
     reproducer: Reproducer | None = None
@@ -217,7 +217,7 @@ def _make_chart(trace: Trace) -> Chart | None:
     terms = [term for term in terms if term.evidence != IS_USED]
     writes = [one for one in operations if effects.is_write(one.name)]
     confirmed = [part for term in terms for part in _split_at_outages(term, writes)]
-    inputs = list_inputs(trace) if trace.header.parent else []
+    inputs = [one for one in list_inputs(trace) if trace.header.parent or one.label == FILL]
     return Chart(
         trace,
         servers,

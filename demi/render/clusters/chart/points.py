@@ -4,17 +4,19 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from demi.core.events import Kind
+from demi.core.events import FILL, Kind
 from demi.faults import kinds
 from demi.faults.clusters.point_remarks import OVER, REACHED, has_remark
 from demi.faults.clusters.points import (
     KILL,
     KILL_AFTER,
     LOST_RESPONSE,
+    PAIR_SEPARATOR,
     PAUSE,
     parse_point,
     read_callers,
 )
+from demi.faults.recognize import kind_of_entry
 from demi.render.clusters.chart.faults import FaultPeriod
 from demi.trace.model import Trace
 
@@ -34,15 +36,26 @@ def with_effects_of_points(trace: Trace, faults: Sequence[FaultPeriod]) -> list[
 def _list_effects(trace: Trace, fault: FaultPeriod) -> Iterator[FaultPeriod]:
     (node,) = fault.nodes
     later = enumerate(trace.entries[fault.step - 1 :], fault.step)
-    own = [(step, entry) for step, entry in later if entry.name.node == node]
+    own = [
+        (step, entry)
+        for step, entry in later
+        if entry.name.node == node or entry.name.label == FILL
+    ]
+    # A later point on the same server takes the place of one that has not been reached.
+    settings = (step for step, entry in own[1:] if kind_of_entry(entry) in kinds.POINTS)
+    replaced = next(settings, len(trace) + 1)
     effect = parse_point(trace.entries[fault.step - 1].external()).effect
-    reached = next((step for step, entry in own if has_remark(entry.log, REACHED)), 0)
+    remark = f"{REACHED}{node} "
+    reached = next((at for at, one in own if at < replaced and has_remark(one.log, remark)), 0)
     if not reached:
         yield fault._replace(remark="that call never comes")
         return
     ends = (at for at, one in own if has_remark(one.log, OVER) or one.name.kind == Kind.RESTART)
     over = next((step for step in ends if step > reached), 0)
     fault = fault._replace(step=reached)
+    for line in trace.entries[reached - 1].log:
+        if line.startswith(remark) and PAIR_SEPARATOR in line:
+            fault = fault._replace(sentence=line.removeprefix(REACHED))
     if fault.kind is kinds.REQUEST_POINT and trace.violation is not None:
         callers = read_callers(trace.violation.detail.advice)[:LINES_SHOWN]
         lines = " < ".join(f"{file}:{line} in {function}" for file, line, function in callers)

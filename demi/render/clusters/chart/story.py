@@ -97,8 +97,8 @@ def tell_story(chart: Chart) -> list[StoryEvent]:
     roles = [*_describe_leaders(chart), *_describe_used_servers(chart)]
     events = [
         *(StoryEvent(step, Rank.WRITE, text) for step, text in follow_job(chart)),
-        *_describe_faults(chart),
         *_describe_inputs(chart),
+        *_describe_faults(chart),
         *_describe_announcement(chart),
         *_describe_clues(chart, writes),
     ]
@@ -135,8 +135,8 @@ def _tell_reproducer(chart: Chart, listed: ListedSteps) -> list[StoryEvent]:
         *_as_messages(describe_messages_before_faults(chart)),
         *_describe_awaited_steps(chart, waits, roles),
         *(StoryEvent(step, Rank.WRITE, text) for step, text in follow_job(chart)),
+        *_describe_inputs(chart),  # A kill within a fill follows that fill's writes.
         *_describe_faults(chart, listed),
-        *_describe_inputs(chart),
         *as_needed(listed.describe_operations(with_cited=anomaly is None)),
         *as_needed(listed.describe_waits()),
         *_describe_late_messages(chart),
