@@ -61,7 +61,7 @@ class CompactionWatch:
         self._busy: set[str] = set()
         """The families that change with every few writes."""
         self._looks = 0
-        self._saved_at = -RECENT_LOOKS
+        self._changed_at: dict[str, int] = {}
         self._suspects: set[str] = set()
 
     def begin(self, sizes: Mapping[str, int]) -> None:
@@ -77,15 +77,16 @@ class CompactionWatch:
             totals[_name_family(path)] += size
         return totals
 
-    def sees_compaction(self, sizes: Mapping[str, int], *, has_written: bool = True) -> bool:
-        """Take a look. Without `has_written`, the clients have made no write since the one before."""
+    def has_begun_snapshot(self, sizes: Mapping[str, int]) -> bool:
+        """Take the last look at a server that has been killed."""
+        return self.sees_compaction(sizes) or bool(self._suspects)
+
+    def sees_compaction(self, sizes: Mapping[str, int]) -> bool:
+        """Take a look, some writes after the one before."""
         self._looks += 1
         changed = {path for path, size in sizes.items() if self._sizes.get(path) != size}
         families = {*map(_name_family, changed)}
-        if has_written:
-            self._note_changes(families)
-        if families - self._busy:
-            self._saved_at = self._looks
+        self._note_changes(families)
         # Only the next look tells a snapshot from a file that is rewritten at every write.
         has_snapshot = bool(self._suspects - families - self._busy)
         self._suspects = {one for one in families - self._busy if _SNAPSHOT.search(one)}
@@ -102,6 +103,7 @@ class CompactionWatch:
 
     def _note_changes(self, families: set[str]) -> None:
         self._changes_in_a_row = Counter({one: self._changes_in_a_row[one] + 1 for one in families})
+        self._changed_at.update(dict.fromkeys(families, self._looks))
         often = self._changes_in_a_row.items()
         self._busy.update(family for family, count in often if count > LEAST_GROWTHS)
 
@@ -110,5 +112,8 @@ class CompactionWatch:
         if len(growths) < LEAST_GROWTHS or total >= SHRUNK_SHARE * self._peaks.get(family, 0):
             return False
         self._peaks[family] = total
-        is_saved_elsewhere = self._looks - self._saved_at < RECENT_LOOKS
+        is_saved_elsewhere = any(
+            self._looks - look < RECENT_LOOKS and other != family and other not in self._busy
+            for other, look in self._changed_at.items()
+        )
         return is_saved_elsewhere or total > 2 * max(growths)

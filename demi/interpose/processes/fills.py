@@ -7,7 +7,7 @@ a server compacts its files, fails, or reaches a fault point, so that the run ca
 
 from __future__ import annotations
 
-from collections import defaultdict
+from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING
 
 from demi.core.clusters.client_lines import COMPACTS, FILL_BEGINNING, FILL_OVER, OK, STOP_FILL
@@ -23,13 +23,6 @@ CALLS_PER_LOOK = 4
 """The files are measured whenever so many of the fill's calls have succeeded."""
 MAX_SYSTEM_CALLS = 600_000
 """A fill is stopped after so many, which take about half a CPU minute."""
-
-
-class FillWatches:
-    """What the fills of one run have learnt about each server's files."""
-
-    def __init__(self) -> None:
-        self.by_node = defaultdict[int, CompactionWatch](CompactionWatch)
 
 
 class FillStep:
@@ -55,7 +48,7 @@ class FillStep:
         self._client.on_send = None  # Reading the stack of each send would double the cost.
         last_call = world.count_system_calls() + MAX_SYSTEM_CALLS
         for host in self._servers:
-            world.fill_watches.by_node[host.index].begin(measure_files(host))
+            world.compaction_watches[host.index].begin(measure_files(host))
         self._add(world.take_one(self._whole.event))
         self._is_over |= FILL_BEGINNING not in self._lines[self._client.index]
         while not self._is_over and (event := self._choose()) is not None:
@@ -63,10 +56,12 @@ class FillStep:
             self._add(world.take_one(event))
             is_due = self._successes // CALLS_PER_LOOK > successes // CALLS_PER_LOOK
             if is_due and not self._is_stopped:
-                self._look()
+                self._look(CompactionWatch.sees_compaction)
             if world.count_system_calls() > last_call:
                 self._stop()
-        if has_remark(self._remarks):
+        if has_remark(self._remarks) or self._whole.failure is not None:
+            if not self._is_stopped:
+                self._look(CompactionWatch.has_begun_snapshot)
             self._stop()
         return self._join()
 
@@ -103,14 +98,13 @@ class FillStep:
             self._whole.failure = step.failure
             self._is_over = True
 
-    def _look(self) -> None:
-        watches = self._world.fill_watches.by_node
-        names = [
-            host.name
+    def _look(self, is_compacting: Callable[[CompactionWatch, Mapping[str, int]], bool]) -> None:
+        watches = self._world.compaction_watches
+        lines = [
+            f"{host.name} {COMPACTS}"
             for host in self._servers
-            if host.up and watches[host.index].sees_compaction(measure_files(host))
+            if is_compacting(watches[host.index], measure_files(host))
         ]
-        lines = [f"{name} {COMPACTS}" for name in names]
         self._lines[self._client.index] += lines
         self._remarks += lines
         if lines:

@@ -37,10 +37,11 @@ from demi.interpose.network.ports import PendingConnection
 from demi.interpose.network.streams import WirePacket
 from demi.interpose.notices import Notices
 from demi.interpose.processes.assertions import AssertionLog
+from demi.interpose.processes.compactions import CompactionWatch
 from demi.interpose.processes.containment import holds_file_lock, stays_inside
 from demi.interpose.processes.faults.accepting import workers_of
 from demi.interpose.processes.faults.targeted_faults import AimedFaults
-from demi.interpose.processes.fills import FillStep, FillWatches
+from demi.interpose.processes.fills import FillStep
 from demi.interpose.processes.holds.function_traps import watch_node
 from demi.interpose.processes.holds.node import Survey
 from demi.interpose.processes.holds.programs import follow_plan
@@ -270,7 +271,7 @@ class ProcessWorld(ProcessInspection):
         self.finished = set()
         self.assertions = AssertionLog()
         self.function_coverage = {}
-        self.fill_watches = FillWatches()
+        self.compaction_watches = [CompactionWatch() for _ in self.names]
         self._refusals = Refusals()
         self._outside = AimedFaults(self, self.net, self._aimed)
         step.boot_logs = self._boot_all()

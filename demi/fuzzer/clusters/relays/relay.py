@@ -96,7 +96,8 @@ class Relay:
             # Some servers cut their log only at the second compaction, and some fail at one after a snapshot.
             plan = [(first, self._plan.rest), *((end, ()) for end in ends)]
             if repetitions:
-                leg = self._draws.below(len(plan))
+                # A compaction of its own would replace the snapshot that the second carrier has received.
+                leg = self._draws.choice([0, 2] if ends[0] is End.RESTART else [0, 1, 2])
                 plan[leg] = plan[leg][0], self._list_period()
                 yield from self._write(self._plan.rest if leg == 0 else ())
         for end, stretches in plan:

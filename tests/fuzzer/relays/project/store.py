@@ -1,0 +1,297 @@
+"""A store of lists with snapshots, replicated by Raft. Words in the file `switches` change it.
+
+    python3 store.py switches OWN_ADDRESS ADDRESS...
+
+With `primary`, the first server leads for good and waits for no backup, and every server answers reads.
+"""
+
+import json
+import os
+import random
+import select
+import socket
+import sys
+import time
+
+WORDS = dict(word.partition("=")[::2] for word in open(sys.argv[1]).read().split())  # noqa: SIM115
+ME, *ALL = sys.argv[2:]
+PEERS = [one for one in ALL if one != ME]
+EVERY = int(WORDS.get("every", 40))
+IS_FIXED = "primary" in WORDS
+QUORUM = 1 if IS_FIXED else len(ALL) // 2 + 1
+BATCH = 1 if "slow_catch_up" in WORDS else 100
+
+
+def save(name, text, *, syncs=True, in_place=False):
+    with open(name if in_place else f"{name}.new", "w") as file:
+        file.write(text)
+        file.flush()
+        if syncs:
+            os.fsync(file.fileno())
+    if not in_place:
+        os.rename(f"{name}.new", name)
+    folder = os.open(".", os.O_RDONLY)
+    os.fsync(folder)
+    os.close(folder)
+
+
+def load(name, default):
+    if not os.path.exists(name):
+        return default
+    with open(name) as file:
+        return json.load(file)
+
+
+def perform(data, verb, key, value):
+    if verb == "put":
+        data[key] = [value]
+    elif verb == "add":
+        data.setdefault(key, []).append(value)
+    elif verb == "take" and data.get(key):
+        return data[key].pop(0)
+    return None
+
+
+class Server:
+    def __init__(self):
+        self.term, self.vote = load("state", [0, ""])
+        self.snapshot = load("snapshot", [0, 0, "{}"])
+        self.base, self.base_term, text = self.snapshot
+        self.data = {} if "not_restored" in WORDS else json.loads(text)
+        self.commit = self.applied = self.base
+        self.entries = []
+        self.read_log()
+        self.role, self.votes, self.waiting, self.round = "follower", set(), [], 0
+        self.next = self.match = self.heard = {}
+        self.network = socket.socket(type=socket.SOCK_DGRAM)
+        self.network.bind(("", 7000))
+        self.wait()
+        if IS_FIXED and ALL[0] == ME:
+            self.lead()
+
+    # ---- files
+
+    def read_log(self):
+        with open("log", "a+") as file:
+            file.seek(0)
+            lines = [json.loads(line) for line in file if line.endswith("\n")]
+        for index, *entry in lines:
+            if index == self.base and entry[0] != self.base_term:
+                break  # A received snapshot has replaced this log.
+            if self.base < index <= self.last() + 1:
+                self.entries[index - self.base - 1 :] = [entry]
+        self.rewrite_log()
+
+    def rewrite_log(self):
+        save("log", self.format(self.base + 1, self.entries))
+        self.file = open("log", "a")  # noqa: SIM115
+
+    def format(self, first, entries):
+        return "".join(json.dumps([index, *one]) + "\n" for index, one in enumerate(entries, first))
+
+    def add(self, first, entries):
+        self.entries[first - self.base - 1 :] = entries
+        self.file.write(self.format(first, entries))
+        self.file.flush()
+        if "no_sync" not in WORDS:
+            os.fsync(self.file.fileno())
+        if "rotates" in WORDS:
+            self.write_diary(entries)
+
+    def write_diary(self, entries):
+        with open("diary.log", "a") as file:
+            print(entries, file=file)
+            is_long = file.tell() > 1000
+        if is_long and WORDS["rotates"]:
+            os.rename("diary.log", "diary.log.1")
+        elif is_long:
+            os.truncate("diary.log", 0)
+
+    def use_snapshot(self, snapshot, entries, *, saves=True):
+        self.snapshot, self.entries = snapshot, entries
+        self.base, self.base_term, _ = snapshot
+        if saves:
+            syncs = "unsynced_snapshot" not in WORDS
+            save("snapshot", json.dumps(snapshot), syncs=syncs, in_place="in_place" in WORDS)
+            self.rewrite_log()
+
+    # ---- replication
+
+    def last(self):
+        return self.base + len(self.entries)
+
+    def term_at(self, index):
+        return self.entries[index - self.base - 1][0] if index > self.base else self.base_term
+
+    def wait(self):
+        self.deadline = time.monotonic() + random.uniform(1.0, 2.0)
+
+    def send(self, peer, *words):
+        self.network.sendto(json.dumps([self.term, *words]).encode(), (peer, 7000))
+
+    def lead(self):
+        print(f"became leader in term {self.term}", flush=True)
+        self.role = "leader"
+        self.next = dict.fromkeys(PEERS, self.last() + 1)
+        self.match, self.heard = dict.fromkeys(PEERS, 0), dict.fromkeys(PEERS, 0)
+        if "no_first_entry" not in WORDS:
+            self.add(self.last() + 1, [[self.term, "nothing", "", 0]])
+        self.broadcast()
+
+    def broadcast(self):
+        self.deadline = time.monotonic() + (0.1 if BATCH == 1 else 0.4)
+        for peer in PEERS:
+            before = self.next[peer] - 1
+            if before < self.base and "no_transfer" not in WORDS:
+                self.send(peer, "install", self.round, self.snapshot)
+                continue
+            before = max(before, self.base)
+            entries = self.entries[before - self.base :][:BATCH]
+            self.send(
+                peer, "append", self.round, before, self.term_at(before), entries, self.commit
+            )
+
+    def tick(self):
+        if self.role == "leader":
+            self.broadcast()
+            return
+        self.wait()
+        if not IS_FIXED:
+            self.term, self.vote, self.role, self.votes = self.term + 1, ME, "candidate", {ME}
+            save("state", json.dumps([self.term, self.vote]))
+            for peer in PEERS:
+                self.send(peer, "campaign", self.term_at(self.last()), self.last())
+
+    def receive(self, peer, term, kind, *words):
+        if term > self.term:
+            self.term, self.vote, self.role = term, "", "follower"
+            save("state", json.dumps([self.term, self.vote]))
+        if term == self.term:
+            getattr(self, f"on_{kind}")(peer, *words)
+        elif kind != "answer":
+            self.send(peer, "answer", 0, False, 0)
+
+    def on_campaign(self, peer, *newest):
+        if newest >= (self.term_at(self.last()), self.last()) and self.vote in ("", peer):
+            self.vote = peer
+            save("state", json.dumps([self.term, self.vote]))
+            self.wait()
+            self.send(peer, "vote")
+
+    def on_vote(self, peer):
+        self.votes.add(peer)
+        if self.role == "candidate" and len(self.votes) >= QUORUM:
+            self.lead()
+
+    def on_install(self, peer, number, snapshot):
+        self.role = "follower"
+        self.wait()
+        index, term, text = snapshot
+        if index > self.commit and (index > self.last() or self.term_at(index) != term):
+            self.use_snapshot(snapshot, [], saves="install_not_saved" not in WORDS)
+            self.commit = self.applied = index
+            if "install_not_loaded" not in WORDS:
+                self.data = json.loads(text)
+        self.send(peer, "answer", number, True, index)
+
+    def on_append(self, peer, number, before, term, entries, commit):
+        self.role = "follower"
+        self.wait()
+        if before > self.last() or (before > self.base and self.term_at(before) != term):
+            self.send(peer, "answer", number, False, min(before - 1, self.last()))
+            return
+        for index, entry in enumerate(entries, before + 1):
+            if index > self.last() or (index > self.base and self.term_at(index) != entry[0]):
+                self.add(index, entries[index - before - 1 :])
+                break
+        self.commit = max(self.commit, min(commit, before + len(entries)))
+        self.send(peer, "answer", number, True, before + len(entries))
+
+    def on_answer(self, peer, number, is_ok, index):
+        if self.role == "leader":
+            self.heard[peer] = max(self.heard[peer], number)
+            self.match[peer] = max(self.match[peer], index if is_ok else 0)
+            self.next[peer] = max(self.match[peer], min(index, self.last())) + 1
+
+    def apply(self):
+        if self.role == "leader":
+            index = sorted([self.last(), *self.match.values()])[-QUORUM]
+            if index > self.commit and self.term_at(index) == self.term:
+                self.commit = index
+        results = {}
+        while self.applied < self.commit:
+            self.applied += 1
+            results[self.applied] = perform(
+                self.data, *self.entries[self.applied - self.base - 1][1:]
+            )
+        self.waiting = [one for one in self.waiting if not self.answer(results, *one)]
+        if 0 < EVERY <= self.applied - self.base:
+            snapshot = [self.applied, self.term_at(self.applied), json.dumps(self.data)]
+            self.use_snapshot(snapshot, self.entries[self.applied - self.base :])
+
+    # ---- clients
+
+    def request(self, client, verb, key, value):
+        if verb == "get" and IS_FIXED:
+            reply(client, self.look_up(key))
+        elif self.role != "leader":
+            reply(client, error="not the leader")
+        else:
+            self.round += 1
+            if verb != "get":
+                self.add(self.last() + 1, [[self.term, verb, key, value]])
+            self.waiting.append((client, self.last(), self.round, key if verb == "get" else None))
+            self.broadcast()
+
+    def look_up(self, key):
+        return self.data.get(key, [])[: int(WORDS.get("page", 10**9))]
+
+    def answer(self, results, client, index, number, key):
+        if self.role != "leader":
+            reply(client, error="the leadership has changed")
+            return True
+        is_heard = sorted([self.round, *self.heard.values()])[-QUORUM] >= number
+        is_current = self.applied >= index and self.term_at(self.commit) == self.term
+        if is_current and (is_heard or key is None):
+            reply(client, results.get(index) if key is None else self.look_up(key))
+            return True
+        return False
+
+
+def reply(client, value=None, error=""):
+    try:  # noqa: SIM105
+        client.sendall(json.dumps([error, value]).encode() + b"\n")
+    except OSError:
+        pass
+
+
+def main():
+    server = Server()
+    listener = socket.create_server(("", 7001))
+    sockets = [server.network, listener]
+    while True:
+        server.apply()
+        seconds = max(0.0, server.deadline - time.monotonic())
+        for ready in select.select(sockets, [], [], seconds)[0]:
+            if ready is server.network:
+                data, (peer, _) = ready.recvfrom(65000)
+                server.receive(peer, *json.loads(data))
+            elif ready is listener:
+                sockets.append(listener.accept()[0])
+            elif line := receive_line(ready):
+                server.request(ready, *json.loads(line))
+            else:
+                sockets.remove(ready)
+                ready.close()
+        if time.monotonic() >= server.deadline:
+            server.tick()
+
+
+def receive_line(client):
+    try:
+        return client.recv(1000)
+    except OSError:
+        return b""
+
+
+main()

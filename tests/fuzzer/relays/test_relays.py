@@ -1,0 +1,138 @@
+"""A relay shows the mistakes in snapshots and logs, and blames no store for its own load."""
+
+import re
+import shutil
+from functools import partial
+from pathlib import Path
+
+import pytest
+from small_cluster import ENVIRONMENT
+
+from tests.verdicts.guarantees.projects import Project
+
+pytestmark = [pytest.mark.slow, pytest.mark.needs("ptrace")]
+REGISTERS = "write=ops.write, read=ops.read_key"
+SET = "add=ops.add, read=ops.read_all"
+WORKLOADS = {
+    "registers": REGISTERS,
+    "stale keys": f"{REGISTERS}, stale_reads=True",
+    "set": SET,
+    "log": "append=ops.add, read=ops.read_all",
+    "queue": "enqueue=ops.add, dequeue=ops.take",
+}
+KILLS, POWER_LOSS, PLAIN = 0, 2, 4
+"""The seeds whose relays have each style."""
+
+
+class Store(Project):
+    def __init__(self, folder, monkeypatch, switches="", options=REGISTERS, servers=3):
+        self.folder = folder
+        self._monkeypatch = monkeypatch
+        shutil.copytree(Path(__file__).with_name("project"), folder, dirs_exist_ok=True)
+        names = [f"n{number + 1}" for number in range(servers)]
+        command = "python3 -S store.py switches {%s} " + " ".join(f"{{{one}}}" for one in names)
+        commands = {name: command % name for name in names}
+        (folder / "target.py").write_text(
+            "import demi\nimport operations as ops\n"
+            f"target = demi.replicated('store', {commands}, connect=ops.connect, {options})\n"
+        )
+        self.plant(switches)
+
+    def plant(self, defects):
+        (self.folder / "switches").write_text(defects)
+
+    def relay(self, seed=PLAIN, tactics="", options="--each --no-minimize"):
+        """Make one relay, and return the rows that it has broken."""
+        self._monkeypatch.setitem(ENVIRONMENT, "DEMI_TACTICS", f"relay,-last_power_loss,{tactics}")
+        self.demi(f"fuzz target.py --seed {seed} -n 1 -j 1 --no-coverage {options}")
+        return {*self.list_rows("broken"), *self.list_rows("possibly broken")}
+
+    def reason(self, row):
+        return self.table()[row]["reason"]
+
+
+@pytest.fixture
+def store(tmp_path, monkeypatch):
+    return partial(Store, tmp_path, monkeypatch)
+
+
+@pytest.mark.parametrize(
+    ("mistake", "seed", "rows"),
+    [
+        ("not_restored", PLAIN, {"durability", "compaction"}),
+        ("install_not_loaded", PLAIN, {"durability", "compaction"}),
+        ("install_not_saved", POWER_LOSS, {"durability", "compaction"}),
+        ("in_place", KILLS, {"restart", "compaction"}),
+        ("unsynced_snapshot", POWER_LOSS, {"restart", "compaction"}),
+        ("no_transfer", PLAIN, {"majority", "catch_up"}),
+        ("no_first_entry every=0", PLAIN, {"majority"}),
+    ],
+)
+def test_each_mistake_breaks_its_rows(store, mistake, seed, rows):
+    assert store(mistake).relay(seed) == rows
+
+
+@pytest.mark.parametrize("seed", [KILLS, POWER_LOSS, PLAIN])
+def test_the_correct_twin_holds_in_the_new_rows(store, seed):
+    project = store()
+    assert not project.relay(seed)
+    assert {"compaction", "catch_up"} <= {*project.list_rows("held")}
+
+
+@pytest.mark.parametrize("workload", [*WORKLOADS][1:])
+def test_every_workload_that_stores_data_gets_a_relay(store, workload):
+    project = store("not_restored", WORKLOADS[workload])
+    assert "compaction" in project.relay(POWER_LOSS)
+    project.plant("")
+    assert not project.relay(POWER_LOSS)
+    assert "compaction" in project.list_rows("held")
+
+
+@pytest.mark.parametrize("servers", [1, 2, 3])
+def test_a_primary_and_its_backups_are_restarted_instead(store, servers):
+    project = store("primary not_restored", SET, servers)
+    assert project.relay() & {"compaction", "catch_up"}
+    project.plant("primary")
+    assert not project.relay()
+    held = {"compaction", "catch_up"} if servers > 1 else {"compaction"}
+    assert held <= {*project.list_rows("held")}
+
+
+def test_a_backup_that_gets_no_snapshot_does_not_catch_up(store):
+    assert store("primary no_transfer", SET, 2).relay() == {"replicas_agree", "catch_up"}
+
+
+@pytest.mark.parametrize("habit", ["rotates", "rotates=copy", "slow_catch_up"])
+def test_a_store_that_never_compacts_is_not_blamed(store, habit):
+    project = store(f"every=0 {habit}")
+    assert not project.relay()
+    assert "durability" in project.list_rows("held")
+    assert project.reason("compaction").startswith(
+        "no server compacted its files in 162 writes; lower"
+    )
+
+
+def test_a_read_that_returns_only_one_page_ends_the_fill(store):
+    project = store("every=0 page=155", SET)
+    assert not project.relay()
+    assert "reads failed or lacked values" in project.reason("compaction")
+
+
+@pytest.mark.parametrize(
+    ("options", "untested"),
+    [("faults=['isolate']", {"compaction": "add crash to faults="}), ("endpoints=['n1']", {})],
+)
+def test_a_store_gets_the_legs_that_it_allows(store, options, untested):
+    is_primary = "endpoints" in options
+    project = store("primary" if is_primary else "", f"{REGISTERS}, {options}")
+    assert not project.relay()
+    assert {row: project.reason(row) for row in untested} == untested
+    assert ("compaction" if is_primary else "catch_up") in project.list_rows("held")
+
+
+def test_a_threshold_of_a_thousand_is_reached_without_a_change(store):
+    project = store("every=1000 not_restored")
+    assert project.relay(tactics="long_fill") == {"durability", "compaction"}
+    assert project.demi("replay 1") == 1
+    project.demi("view 1")
+    assert re.search(r"\b9\d\d writes; n\d (and n\d )?compacts? (its|their) files", project.text)
