@@ -167,7 +167,7 @@ def _can_lose_power(means: Means) -> bool:
 KINDS = {
     EPISODES: RunKind(8, _has_choices, _draw_episodes),
     CHAIN: RunKind(14, _has_failover, _follow_chain),
-    RELAY: RunKind(9, lambda means: means.course is not None, _follow_relay, opens_itself=True),
+    RELAY: RunKind(10, lambda means: means.course is not None, _follow_relay, opens_itself=True),
     LONG_PARTITION: RunKind(4, _needs_no_leader, _hold_partition),
     "smallest_faults": RunKind(3, _has_long_faults, _as_script(scripts.order_smallest)),
     "leader_pairs": RunKind(1, _has_long_faults, _as_script(scripts.pair_on_leader)),
@@ -178,8 +178,9 @@ KINDS = {
     "upgrades": RunKind(7, lambda means: means.has_upgrades, _as_script(scripts.roll_upgrades)),
     "no_faults": RunKind(1, lambda means: not _has_choices(means), _work_without_faults),
 }
-"""Chains get two runs of five, which `benchmarks/clusters/mistakes.py` has chosen. Actions get a third, since
-a search has to perform each of them and only their scripts are sure to. The other weights are guesses."""
+"""Chains get over a third of the runs, which `benchmarks/clusters/mistakes.py` has chosen. Any ten runs in a
+row must have one, and a relay after their first three. Actions get a quarter, since a search has to perform
+each of them and only their scripts are sure to. The other weights are guesses."""
 
 
 def choose_cluster_run(
@@ -205,7 +206,7 @@ def choose_cluster_run(
     weights = weigh_kinds(means, subject.world.names)
     # A selected kind that this target cannot have leaves the search as it is.
     weights = {name: weight for name, weight in weights.items() if name in selected} or weights
-    name, number = deal("kind of run", weights, turn.number, opens=True)
+    name, number = deal("kind of run", weights, turn.number, opens=True, regular=(CHAIN, RELAY))
     dealt = Turn(means, number, turn.number)
     # Only these runs know that the cluster replaces a leader.
     assumes_failover = name in (CHAIN, RELAY) and bool(trial.failover and trial.failover.has_leader)

@@ -7,17 +7,15 @@ a server compacts its files, fails, or reaches a fault point, so that the run ca
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Mapping, Sequence
+from typing import Protocol
 
 from demi.core.clusters.client_lines import COMPACTS, FILL_BEGINNING, FILL_OVER, OK, STOP_FILL
 from demi.core.events import FIRST_EXTERNAL, Event, Kind
 from demi.core.world import Step
 from demi.faults.clusters.point_remarks import REMARK, has_remark
 from demi.interpose.processes.compactions import CompactionWatch, measure_files
-
-if TYPE_CHECKING:
-    from demi.interpose.processes.world import ProcessWorld
+from demi.interpose.processes.supervisor import Supervisor
 
 CALLS_PER_LOOK = 4
 """The files are measured whenever so many of the fill's calls have succeeded."""
@@ -25,15 +23,32 @@ MAX_SYSTEM_CALLS = 600_000
 """A fill is stopped after so many, which take about half a CPU minute."""
 
 
+class FilledWorld(Protocol):
+    """What a fill needs of `ProcessWorld`."""
+
+    kernel: Supervisor
+    compaction_watches: list[CompactionWatch]
+
+    def enabled(self) -> Sequence[Event]: ...
+
+    def due(self, event: Event) -> float: ...
+
+    def take_one(self, event: Event) -> Step: ...
+
+    def tell(self, event: Event, line: str) -> Step: ...
+
+    def count_system_calls(self) -> int: ...
+
+
 class FillStep:
     """Joins the steps of one fill."""
 
-    def __init__(self, world: ProcessWorld, event: Event) -> None:
+    def __init__(self, world: FilledWorld, event: Event) -> None:
         self._world = world
         self._client = world.kernel.hosts[event[1]]
         self._servers = [host for host in world.kernel.hosts if host is not self._client]
         self._whole = Step(event, wide=True)
-        self._lines: list[list[str]] = [[] for _ in world.names]
+        self._lines: list[list[str]] = [[] for _ in world.kernel.hosts]
         self._remarks: list[str] = []
         self._new: dict[Event, None] = {}
         """The messages and timers that the fill has created and that are still pending, oldest first."""

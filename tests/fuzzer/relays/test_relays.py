@@ -8,6 +8,9 @@ from pathlib import Path
 import pytest
 from small_cluster import ENVIRONMENT
 
+from demi.render.clusters.chart.model import chart_of
+from demi.render.clusters.chart.story import tell_story
+from demi.trace.codec import load
 from tests.verdicts.guarantees.projects import Project
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("ptrace")]
@@ -134,5 +137,17 @@ def test_a_threshold_of_a_thousand_is_reached_without_a_change(store):
     project = store("every=1000 not_restored")
     assert project.relay(tactics="long_fill") == {"durability", "compaction"}
     assert project.demi("replay 1") == 1
-    project.demi("view 1")
-    assert re.search(r"\b9\d\d writes; n\d (and n\d )?compacts? (its|their) files", project.text)
+    story = [
+        event.text
+        for event in tell_story(chart_of(load(next(project.folder.glob("traces/*.jsonl")))))
+    ]
+    assert re.fullmatch(
+        r"9\d\d writes; .*compacts? .* files", next(one for one in story if "writes" in one)
+    )
+
+
+def test_every_third_run_ends_with_a_power_loss(store, monkeypatch):
+    project = store("no_sync every=0")
+    monkeypatch.setitem(ENVIRONMENT, "DEMI_TACTICS", "restarts")
+    project.demi("fuzz target.py --seed 300 -n 3 -j 1 --no-coverage --each --no-minimize")
+    assert project.list_rows("possibly broken") == ["power_loss"]

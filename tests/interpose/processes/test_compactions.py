@@ -1,0 +1,65 @@
+"""A compaction is told from a rotation, and from a file that changes with every write."""
+
+import pytest
+
+from demi.interpose.processes.compactions import CompactionWatch
+
+LOOKS = range(1, 40)
+
+
+def list_compactions(files_at):
+    watch = CompactionWatch()
+    watch.begin(files_at(0))
+    return [look for look in LOOKS if watch.sees_compaction(files_at(look))]
+
+
+def beside_a_snapshot(look):
+    return {"n1/wal": 100 * (look % 20), "n1/state.bin": 50 * (look // 20)}
+
+
+def in_a_file_of_fixed_size(look):
+    return {"n1/raft.db": 1 << 20} | ({"n1/snapshots/2-8192/state.bin": 70} if look >= 20 else {})
+
+
+def in_segments(look):
+    first = 0 if look < 20 else 4
+    segments = {f"n1/{number:06}.log": 400 for number in range(first, look // 4)}
+    return segments | {f"n1/{look // 4:06}.log": 100 * (look % 4), "n1/base": first}
+
+
+def into_a_shorter_log(look):
+    return {"n1/store.aof": 100 * look if look < 20 else 500 + 100 * (look - 20)}
+
+
+@pytest.mark.parametrize(
+    "files_at", [beside_a_snapshot, in_a_file_of_fixed_size, in_segments, into_a_shorter_log]
+)
+def test_a_compaction_is_seen_at_once(files_at):
+    assert list_compactions(files_at)[0] in (20, 21)
+
+
+def rotates(look):
+    older = {"n1/server.log.1": 1000} if look >= 10 else {}
+    return {"n1/data": 100 * look, "n1/server.log": 100 * (look % 10)} | older
+
+
+def is_emptied(look):
+    return {"n1/data": 100 * look, "n1/server.log": 100 * (look % 7)}
+
+
+def starts_new_segments(look):
+    return {
+        f"n1/{number:06}.log": min(1000, 100 * look - 1000 * number)
+        for number in range(look // 10 + 1)
+    }
+
+
+def saves_everything_at_each_write(look):
+    return {"n1/snapshot.json": 100 * look}
+
+
+@pytest.mark.parametrize(
+    "files_at", [rotates, is_emptied, starts_new_segments, saves_everything_at_each_write]
+)
+def test_other_changes_are_none(files_at):
+    assert list_compactions(files_at) == []
