@@ -2,7 +2,7 @@
 
 There are two signs, since a log may lie in a file of fixed size and a snapshot may have any name:
 
-- A file with the name of a snapshot is new, or has changed although it does not do so at every write.
+- A file with the name or in the folder of a snapshot is new, or has changed, but not at every write.
 - A log that has been growing shrinks to a fraction, and its content has gone somewhere: into another file, or
   into a shorter form of itself. All files whose names differ only in a number count as one log, so a log that
   merely rotates does not shrink that far, and one that is merely emptied has kept nothing.
@@ -19,7 +19,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 
 from demi.interpose.processes.kernel.node import ProcessNode
-from demi.linux.disk_calls import is_data, pattern_of
+from demi.linux.disk_calls import BLOCK_BYTES, is_data, pattern_of
 
 SHRUNK_SHARE = 0.4
 """A log that rotates with one older copy falls to half of its size."""
@@ -34,14 +34,13 @@ _COPY = re.compile(r"([._-](#|old|bak|gz|prev))+(?=\.\w+$|$)")
 def measure_files(host: ProcessNode) -> dict[str, int]:
     """Return the size of each file in the folders in which a node has written, by a path below the run's."""
     sizes = {}
-    run_folder = host.own[1]
     for folder in {*host.changed_folders, *host.written_folders}:
         if not (folder and is_data(f"{folder}/")):
             continue
         with suppress(OSError), os.scandir(host.in_real_folder(f"{folder}/")) as entries:
             for entry in entries:
                 if entry.is_file(follow_symlinks=False):
-                    sizes[entry.path.removeprefix(run_folder)] = entry.stat().st_size
+                    sizes[entry.path.removeprefix(host.own[1])] = entry.stat().st_size
     return sizes
 
 
@@ -89,7 +88,8 @@ class CompactionWatch:
         self._note_changes(families)
         # Only the next look tells a snapshot from a file that is rewritten at every write.
         has_snapshot = bool(self._suspects - families - self._busy)
-        self._suspects = {one for one in families - self._busy if _SNAPSHOT.search(one)}
+        snapshots = (path for path in changed if self._is_snapshot(path, sizes[path]))
+        self._suspects = {*map(_name_family, snapshots)} - self._busy
         totals = self._add_up(sizes)
         has_cut_log = any(self._is_cut(family, totals.get(family, 0)) for family in self._growths)
         for family, total in totals.items():
@@ -100,6 +100,13 @@ class CompactionWatch:
         self._sizes = sizes
         self._totals = totals
         return has_snapshot or has_cut_log
+
+    def _is_snapshot(self, path: str, size: int) -> bool:
+        """A database in the folder of the snapshots grows now and then, by whole pages."""
+        *folders, name = path.split("/")
+        if path not in self._sizes:
+            return any(map(_SNAPSHOT.search, [*folders[-2:], name]))
+        return bool(_SNAPSHOT.search(name)) and size % BLOCK_BYTES > 0
 
     def _note_changes(self, families: set[str]) -> None:
         self._changes_in_a_row = Counter({one: self._changes_in_a_row[one] + 1 for one in families})

@@ -78,6 +78,8 @@ class FillStep:
             if not self._is_stopped:
                 self._look(CompactionWatch.has_begun_snapshot)
             self._stop()
+        for host in world.kernel.hosts:
+            host.history()  # This folds their messages into a digest, which a checkpoint saves much faster.
         return self._join()
 
     def _choose(self) -> Event | None:

@@ -54,12 +54,23 @@ def starts_new_segments(look):
     }
 
 
+def grows_beside_the_snapshots(look):
+    return {"n1/wal/0.wal": 1 << 26, "n1/snap/db": 32_768 << look // 15}
+
+
 def saves_everything_at_each_write(look):
     return {"n1/snapshot.json": 100 * look}
 
 
 @pytest.mark.parametrize(
-    "files_at", [rotates, is_emptied, starts_new_segments, saves_everything_at_each_write]
+    "files_at",
+    [
+        rotates,
+        is_emptied,
+        starts_new_segments,
+        grows_beside_the_snapshots,
+        saves_everything_at_each_write,
+    ],
 )
 def test_other_changes_are_none(files_at):
     assert list_compactions(files_at) == []

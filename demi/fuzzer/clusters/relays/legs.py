@@ -33,8 +33,8 @@ ASSUMED_FAILOVER_SECONDS = 1.0
 """It paces the requests to a cluster in which the trial has seen no takeover."""
 PATIENT_FAILOVERS = 8
 """Service that no promise covers is awaited for so many failover times, beside the clients' timeouts."""
-REREADS = 4
-"""A server that lacks data is read so many more times, with growing pauses, since it may be catching up."""
+REREAD_PAUSES = 0.5, 1.5, 4.0
+"""A server that lacks data is read again after each of these, since it may be catching up."""
 
 
 class Course(NamedTuple):
@@ -176,10 +176,10 @@ class Legs:
         for server in self._list_callees():
             if server not in readers and (yield from self.caller.ask(server, CHECK)):
                 readers.append(server)
-        for attempt in range(REREADS):
+        for seconds in REREAD_PAUSES:
             if self.has_failed() or not self.sees_loss():
                 break
-            yield from self.run.work(self.course.failover_seconds * 2**attempt)
+            yield from self.run.work(seconds)
             for server in readers:
                 yield from self.caller.ask(server, CHECK)
         return [] if self.has_failed() or self.sees_loss() else readers

@@ -44,6 +44,8 @@ STRETCHES = (
 )
 """Libraries ship with thresholds of 100, 1,000, 8,192 and 10,000 entries. Some keep 10,240 entries behind a
 snapshot, and look at their threshold only every two to four minutes."""
+_WITHOUT_CHECKPOINT = {5, 6, 7, 8, 9, 11, 13}
+"""After so many stretches no common threshold is near, and a checkpoint would cost as much as a stretch."""
 MOST_WRITES = sum(stretch.writes for stretch in STRETCHES)
 
 
@@ -97,9 +99,12 @@ class _Flight:
         self.obstacle = "" if is_served else FAILED_WRITES
         while not self.obstacle:
             self.inputs.append(len(run.session.injected))
-            if len(self.done) >= self._known:
+            is_last = len(self.done) == len(self._stretches)
+            if is_last or (
+                len(self.done) >= self._known and len(self.done) not in _WITHOUT_CHECKPOINT
+            ):
                 mark_branch_point(run.world)
-            if len(self.done) == len(self._stretches):
+            if is_last:
                 return
             if count_system_calls(run.world) > MAX_SYSTEM_CALLS:
                 self.obstacle = TOO_COSTLY
