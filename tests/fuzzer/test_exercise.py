@@ -35,6 +35,7 @@ def full_record() -> Exercise:
         "attempts": {ANY_FAULT: 1},
         "effects": {ANY_FAULT: 1},
         "pairs": {("a", "b")},
+        "fills": {(162, "")},
         "guarantees_broken": {BrokenRun("durability", 7, "nothing_lost", True)},
     }
     by_type = {"int": 1, "float": 1.5, "bool": True, "str": "a", "set[str]": {"a"}}
