@@ -100,6 +100,72 @@ def register_history(
     return done
 
 
+FUNCTIONS = {
+    "five values": ["read", "write", "cas"],
+    "unique values": ["read", "write", "cas"],
+    "appends": ["get", "get", "append", "append", "append", "put"],
+    "set": ["add"],
+}
+SET_READS = 20  # Each has all elements, so a share of the operations would make the file quadratic.
+
+
+def draw_events(
+    kind: str, size: int, clients: int, unknown: float, seed: int = 1
+) -> list[dict[str, Any]]:
+    """Return a linearizable history of one key as JSON objects. `kind` is a key of `FUNCTIONS`.
+
+    `unknown` is the share of operations whose client gives up, half of them after they took effect.
+    """
+    draw = random.Random(seed)
+    state: Any = {"appends": "", "set": []}.get(kind)
+    idle = [*range(clients)]
+    pending: dict[int, dict[str, Any]] = {}
+    events = []
+    begun = 0
+    while begun < size or pending:
+        if idle and begun < size and (not pending or draw.random() < 0.5):
+            begun += 1
+            f = draw.choice(FUNCTIONS[kind])
+            if kind == "set" and begun % max(size // SET_READS, 2) == 0:
+                f = "read"
+            new = draw.randrange(5) if kind == "five values" else begun
+            texts = dict.fromkeys(("put", "append"), f"x{new}y")
+            value = {"read": None, "get": None, "cas": [state, new], **texts}.get(f, new)
+            call = {"process": idle.pop(), "f": f, "value": value}
+            pending[call["process"]] = call
+            events.append(call | {"type": "invoke"})
+            continue
+        call = draw.choice([*pending.values()])
+        is_unknown = draw.random() < unknown / 2
+        if "type" not in call and not is_unknown:
+            state = _take_effect(call, state)
+            continue
+        del pending[call["process"]]
+        events.append(call | {"type": "info"} if is_unknown else call)
+        idle.append(call["process"] + clients * is_unknown)
+    return events
+
+
+def _take_effect(call: dict[str, Any], state: Any) -> Any:
+    f = call["f"]
+    value = call["value"]
+    call["type"] = "fail" if f == "cas" and state != value[0] else "ok"
+    if f in ("read", "get"):
+        call["value"] = [*state] if isinstance(state, list) else state
+    elif f == "add":
+        state.append(value)
+    elif call["type"] == "ok":
+        return state + value if f == "append" else value[1] if f == "cas" else value
+    return state
+
+
+def spoil_late_read(kind: str, events: list[dict[str, Any]]) -> None:
+    """Make a read after nine tenths of the history return an early result, or of five values a sixth."""
+    reads = [event for event in events if event["f"] in ("read", "get") and event["type"] == "ok"]
+    early = 5 if kind == "five values" else reads[len(reads) // 10]["value"]
+    reads[len(reads) * 9 // 10]["value"] = early
+
+
 def transactions(size: int, clients: int, seed: int) -> list[Operation]:
     """Serial transactions of up to 4 steps over rotating keys, reported with some overlap."""
     draw = random.Random(seed)

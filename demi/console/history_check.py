@@ -34,7 +34,7 @@ from demi.history.linearizability import (
     infer_initial_value,
 )
 from demi.history.models import MODELS, KeyValue, Lock, Model, Register
-from demi.history.operations import FAIL, OK, Operation, brief, hashable, pair
+from demi.history.operations import FAIL, OK, Operation, brief, hashable
 from demi.history.readers import HistoryFile, OrderedHistory
 from demi.history.transactions import Anomaly
 
@@ -138,7 +138,7 @@ class HistoryCheck:
         return self._suggest({"--max-time": f"{self.seconds * 10:g}s"})
 
     def _check_order(self, history: OrderedHistory) -> Iterator[Message]:
-        operations = pair(history.events)
+        operations = history.operations
         if self.model in WORKLOADS:
             return self._check_transactions(operations)
         if self.model == BANK:
@@ -188,7 +188,8 @@ class HistoryCheck:
             Judgement.NO: "not linearizable",
             Judgement.UNKNOWN: "unknown: the budget ran out before there was a verdict.",
         }[answer]
-        commands = [self._suggest_more_time()] if answer is Judgement.UNKNOWN else []
+        lacks_time = answer is Judgement.UNKNOWN and not any(part.lacks_memory for part in findings)
+        commands = [self._suggest_more_time()] if lacks_time else []
         only_grows = all(operation.f != "remove" for operation in operations)
         if model.name == "set" and only_grows and answer is not Judgement.YES:
             text = f"{text.rstrip('.')}; the model {GROWING_SET} allows stale reads"

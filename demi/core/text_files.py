@@ -14,6 +14,7 @@ from pathlib import Path
 from demi.core.errors import DemiError, TraceError
 
 BYTES_MAX = 1 << 30  # parsing holds several copies of a file in memory
+_PART_BYTES = 1 << 20
 GZIP_MAGIC = b"\x1f\x8b"
 SAVE_AS_UTF_8 = "save the file as UTF-8, or convert it with iconv -f ITS_ENCODING -t UTF-8"
 
@@ -55,7 +56,7 @@ def _read_bytes(path: Path, kind: type[DemiError]) -> bytes:
         with path.open("rb") as raw:
             size = os.fstat(raw.fileno()).st_size
             if size <= BYTES_MAX:
-                data = raw.read(BYTES_MAX + 1)
+                data = _read_up_to_limit(raw)
         if data.startswith(GZIP_MAGIC):
             data = _decompress(data)
     except (OSError, EOFError, ValueError) as error:
@@ -69,13 +70,21 @@ def _read_bytes(path: Path, kind: type[DemiError]) -> bytes:
     return data
 
 
+def _read_up_to_limit(stream: io.BufferedIOBase) -> bytes:
+    """Read until the end, or until just past the limit. One `read` would reserve all of the limit at once."""
+    data = io.BytesIO()
+    while data.tell() <= BYTES_MAX and (part := stream.read(_PART_BYTES)):
+        data.write(part)
+    return data.getvalue()
+
+
 def _decompress(data: bytes) -> bytes:
     """Decompress gzip data, up to the size limit. Raises ValueError if it is corrupt."""
     import gzip  # imported lazily to keep start-up fast
     import zlib
 
     try:
-        return gzip.GzipFile(fileobj=io.BytesIO(data)).read(BYTES_MAX + 1)
+        return _read_up_to_limit(gzip.GzipFile(fileobj=io.BytesIO(data)))
     except zlib.error as error:
         raise ValueError(str(error)) from None
 

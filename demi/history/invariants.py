@@ -31,9 +31,9 @@ from demi.history.cycles import (
     topological_order,
 )
 from demi.history.dependencies import LISTS, REGISTERS, ListAppend, RwRegister
+from demi.history.effort import STEPS_PER_SECOND
 from demi.history.just_in_time import PendingOperation, Sweep, initial_sweep
 from demi.history.linearizability import (
-    STEPS_PER_SECOND,
     Judgement,
     PartFinding,
     check_linearizable,

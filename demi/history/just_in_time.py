@@ -19,14 +19,17 @@ from __future__ import annotations
 
 from collections.abc import Hashable, Iterable
 from dataclasses import dataclass, replace
+from sys import getsizeof
 from typing import Any, NamedTuple
 
+from demi.history.effort import Effort
 from demi.history.models import Model, Refused
 
 # The counts of operations with an unknown outcome are packed into one integer, `used`, with a field
 # for each kind. The top bit of each field stays free as a guard for `Visited.is_new`.
 FIELD_BITS = 24
 COUNT_MASK = (1 << FIELD_BITS - 1) - 1
+_FIELD_MODULUS = (1 << FIELD_BITS) - 1
 
 
 def count_increment(kind: int) -> int:
@@ -45,11 +48,7 @@ def count_of(used: int, kind: int) -> int:
 
 def total_count(used: int) -> int:
     """Return how many unknown-outcome operations have taken effect, by summing the bit fields of `used`."""
-    found = 0
-    while used:
-        found += used & COUNT_MASK
-        used >>= FIELD_BITS
-    return found
+    return used % _FIELD_MODULUS  # as a number's digits add up to its remainder by 9
 
 
 class VisitedStates:
@@ -60,7 +59,9 @@ class VisitedStates:
 
     def __init__(self, kinds: int) -> None:
         """Start with no states, for this number of kinds of operations with an unknown outcome."""
-        self._guards = sum(1 << FIELD_BITS * kind + FIELD_BITS - 1 for kind in range(kinds))
+        ones = (count_increment(kinds) - 1) // _FIELD_MODULUS  # a count of 1 for each kind
+        self._guards = ones << FIELD_BITS - 1
+        self._compared = 0
         self._least: dict[Hashable, list[int]] = {}
 
     def is_new(self, state: Hashable, used: int) -> bool:
@@ -71,12 +72,19 @@ class VisitedStates:
             return True
         guards = self._guards
         most = used | guards
+        self._compared += len(known)
         for least in known:
             # One subtraction compares all fields: a guard bit survives unless its field borrows.
             if (most - least) & guards == guards:
                 return False
         known.append(used)
         return True
+
+    def take_comparisons(self) -> int:
+        """Return how many counts `is_new` has had to compare since the last call."""
+        compared = self._compared
+        self._compared = 0
+        return compared
 
 
 CONFIGURATIONS_MAX = 20_000  # per return during a run; more would take seconds per step
@@ -140,10 +148,6 @@ class Sweep:
             return self
         return Sweep(self.model, self.configurations, (*self.pending, operation), self.unknown)
 
-    def after_return(self, slot: int, result: object, cap: int = CONFIGURATIONS_MAX) -> Sweep:
-        """Return the sweep after an operation succeeded with this result."""
-        return self.advance(slot, result, cap)[0]
-
     def after_failure(self, slot: int) -> Sweep:
         """Return the sweep after an operation failed, without the configurations in which it took effect."""
         if self.lost:
@@ -189,16 +193,15 @@ class Sweep:
         kept = tuple([entry for entry in found if visited.is_new(entry[:3], entry[3])])
         return Sweep(self.model, kept, self._pending_without(slot), unknown)
 
-    def advance(self, slot: int, result: object, cap: int) -> tuple[Sweep, int]:
-        """Return the checker's state after the operation in `slot` returned `result`, and the number of
-        configurations visited to compute it.
+    def after_return(self, slot: int, result: object, effort: Effort | None = None) -> Sweep:
+        """Return the sweep after the operation in `slot` succeeded with this result.
 
-        If that would exceed `cap`, the resulting sweep is `lost`. Configurations that have used
-        fewer operations with an unknown outcome are advanced first, so that they subsume the
-        others.
+        It is `lost` if that takes more than `effort`, or without one more than `CONFIGURATIONS_MAX`
+        configurations. Those that have used fewer operations with an unknown outcome are advanced
+        first, so that they subsume the others.
         """
         if self.lost:
-            return self, 0
+            return self
         pending = {
             entry.slot: entry for entry in sorted(self.pending, key=lambda entry: entry.back)
         }
@@ -217,9 +220,15 @@ class Sweep:
                 if not visited.is_new(entry[:3], entry[3]):
                     continue
                 steps += 1
-                if steps > cap:
-                    return Sweep(self.model, (), lost=True), steps
                 state, done, predictions, used = entry
+                if effort is None:
+                    may_go_on = steps <= CONFIGURATIONS_MAX
+                else:
+                    tried = 0 if done >> slot & 1 else len(pending) + len(self.unknown)
+                    size = getsizeof(state) + getsizeof(used)
+                    may_go_on = effort.spend(tried, visited.take_comparisons(), tried, size)
+                if not may_go_on:
+                    return Sweep(self.model, (), lost=True)
                 if done >> slot & 1:
                     if self._matches_prediction(predictions, ended):
                         rest = (state, done & ~(1 << slot), _without_slot(predictions, slot), used)
@@ -232,7 +241,7 @@ class Sweep:
                         waiting.setdefault(count + 1, []).extend(further)
                 stack += reversed(successors)
             del waiting[count]
-        return Sweep(self.model, tuple(found), self._pending_without(slot), self.unknown), steps
+        return Sweep(self.model, tuple(found), self._pending_without(slot), self.unknown)
 
     def _pending_without(self, slot: int) -> tuple[PendingOperation, ...]:
         """Return the pending operations except the one in `slot`."""

@@ -1,7 +1,8 @@
 """Check whether a complete history is linearizable (Herlihy and Wing, TOPLAS 1990).
 
-Linearizability is a local property, so each key is checked separately. Two algorithms take turns,
-with a budget that quadruples each round: a depth-first search, which is fast when the history is
+Linearizability is a local property, so each key is checked separately. Unique values need no search
+(`versions.py`), and neither does a set that only grows (`set_order.py`). Otherwise two algorithms take
+turns, with a budget that quadruples each round: a depth-first search, which is fast when the history is
 linearizable, and just-in-time linearization (`just_in_time.py`), which is fast when it is not.
 
 The search is that of Wing and Gong (JPDC 1993), with Lowe's memoization (2017). The next operation
@@ -12,8 +13,7 @@ the one that finishes first is tried. When dozens of operations overlap, some hi
 operations take effect as early as possible and others if they do so as late as possible, so both
 are tried.
 
-The budget is given in seconds but counted in steps, so the verdict does not depend on the machine.
-If neither algorithm finishes, the verdict is *unknown*.
+If neither algorithm finishes within the limits of `effort.py`, the verdict is *unknown*.
 """
 
 from __future__ import annotations
@@ -21,8 +21,10 @@ from __future__ import annotations
 from collections.abc import Hashable, Sequence
 from dataclasses import dataclass, replace
 from enum import Enum
+from sys import getsizeof
 from typing import Any
 
+from demi.history.effort import MEGABYTES_MAX, STEPS_PER_SECOND, Effort
 from demi.history.just_in_time import (
     PendingOperation,
     Sweep,
@@ -31,8 +33,10 @@ from demi.history.just_in_time import (
     count_of,
     initial_sweep,
 )
-from demi.history.models import KeyValue, Model, Refused, Register
+from demi.history.models import KeyValue, Model, Refused, Register, Set
 from demi.history.operations import FAIL, OK, Operation, brief
+from demi.history.set_order import SetOrder
+from demi.history.versions import Versions
 
 _NEVER = 1 << 62  # later than every position
 
@@ -43,24 +47,22 @@ class SearchedOrders:
 
     Attributes:
         holds: Whether one exists, or None if the budget ran out.
-        steps: The number of steps used.
         last: If none exists, the operation whose return no order gets past.
     """
 
     holds: bool | None
-    steps: int
     last: Operation | None = None
 
 
 def search(
-    model: Model, operations: Sequence[Operation], steps: int, *, late: bool = False
+    model: Model, operations: Sequence[Operation], effort: Effort, *, late: bool = False
 ) -> SearchedOrders:
-    """Search for a linearization within a budget of steps.
+    """Search for a linearization within a budget.
 
     `operations` are sorted by invocation; those without `back` need not take effect. With `late`,
     orders in which operations take effect as late as possible are tried first.
     """
-    return _Search(model, operations, late).run(steps)
+    return _Search(model, operations, late).run(effort)
 
 
 _Move = tuple[int, Any, int]
@@ -104,10 +106,10 @@ class _Search:
                 kinds.setdefault((operation.f, operation.argument), []).append(operation.call)
         self._kinds = [(f, argument, sorted(calls)) for (f, argument), calls in kinds.items()]
         self._furthest = (0, 0)  # the position and entry of the latest return reached
+        self._tried = 0  # how many operations the last call of `_moves` has tried
 
-    def run(self, steps: int) -> SearchedOrders:
-        """Search for a linearization, backtracking as needed, for at most `steps` steps."""
-        left = steps
+    def run(self, effort: Effort) -> SearchedOrders:
+        """Search for a linearization, backtracking as needed, for as long as `effort` allows."""
         size = len(self._operations)
         visited = VisitedStates(len(self._kinds))
         state = self._model.initial
@@ -120,16 +122,11 @@ class _Search:
         while base < size:
             if not moves:
                 if not trail:
-                    return SearchedOrders(
-                        False, steps - left, self._operations[(self._furthest[1] - 1) >> 1]
-                    )
+                    return SearchedOrders(False, self._operations[(self._furthest[1] - 1) >> 1])
                 entry, state, base, window, used, moves = trail.pop()
                 if entry:
                     self._relink(entry)
                 continue
-            if not left:
-                return SearchedOrders(None, steps)
-            left -= 1
             entry, after, more = moves.pop()
             position = base
             wide = window
@@ -148,7 +145,10 @@ class _Search:
             if entry:
                 self._unlink(entry)
             moves = self._moves(state, used)
-        return SearchedOrders(True, steps - left)
+            state_bytes = getsizeof(state) + getsizeof(used)
+            if not effort.spend(self._tried, visited.take_comparisons(), len(moves), state_bytes):
+                return SearchedOrders(None)
+        return SearchedOrders(True)
 
     def _moves(self, state: object, used: int) -> list[_Move]:
         """Return the operations that can take effect next, with the most promising one last."""
@@ -161,7 +161,9 @@ class _Search:
         pure = self._model.pure
         found: dict[int, _Move] = {}
         entry = following[0]
+        tried = 0
         while entry & 1:  # up to the first return
+            tried += 1
             operation = operations[entry >> 1]
             try:
                 after, answer = apply(state, operation.f, operation.argument)
@@ -170,6 +172,7 @@ class _Search:
                 continue
             if agrees(operation.f, answer, operation.result):
                 if operation.f in pure:
+                    self._tried = tried
                     return [(entry, after, 0)]
                 same = alike[entry >> 1]
                 other = found.get(same)
@@ -187,6 +190,7 @@ class _Search:
                     continue
                 moves.append((0, after, count_increment(kind)))
         moves += reversed(found.values())
+        self._tried = tried + len(self._kinds) + len(moves)
         if self._late and len(moves) > 1:
             urgent = operations[(entry - 1) >> 1]
             moves.sort(key=lambda move: self._rank(move, urgent, entry), reverse=True)
@@ -222,12 +226,11 @@ class _Search:
             following[before[entry]] = before[following[entry]] = entry
 
 
-STEPS_PER_SECOND = 100_000
-"""Roughly the speed of one laptop core. A slower machine takes longer and gives the same verdict."""
 SECONDS = 10.0  # the default budget for all keys together
 _FIRST_STEPS = 2_000  # the smallest budget for one key in the first round
 _STEPS_PER_OPERATION = 4  # an easy history needs one or two
 _GROWTH = 4
+_EXPLANATION_STEPS = 20_000  # for the values that were possible, once a violation is certain
 
 
 class Judgement(Enum):
@@ -247,6 +250,7 @@ class PartFinding:
         last: The operation whose result no order explains. The shortest failing prefix ends there.
         text: A one-line explanation.
         prefix: The operations of that prefix, in order of invocation.
+        lacks_memory: Whether the verdict is unknown however much time there is.
     """
 
     answer: Judgement
@@ -255,6 +259,7 @@ class PartFinding:
     last: Operation | None = None
     text: str = ""
     prefix: tuple[Operation, ...] = ()
+    lacks_memory: bool = False
 
 
 def check_linearizable(
@@ -266,15 +271,20 @@ def check_linearizable(
         keys.setdefault(operation.key, []).append(operation)
     left = int(seconds * STEPS_PER_SECOND)
     found: dict[Hashable, PartFinding] = {}
+    for key, key_operations in keys.items():
+        if finding := _check_without_search(model, key, key_operations):
+            found[key] = finding
     factor = 1
     while len(found) < len(keys):
         for key, key_operations in keys.items():
             if key not in found:
                 steps = factor * max(_FIRST_STEPS, _STEPS_PER_OPERATION * len(key_operations))
-                finding, spent = _check_key(model, key, key_operations, min(steps, max(left, 0)))
+                finding, spent = _check_key(model, key, key_operations, steps, left)
                 left -= spent
-                if finding.answer is not Judgement.UNKNOWN or left <= 0:
+                if finding.answer is not Judgement.UNKNOWN or finding.lacks_memory:
                     found[key] = finding
+                elif left <= 0:
+                    found[key] = replace(finding, text=f"{finding.text} within {seconds:g} s")
         factor *= _GROWTH
     return [found[key] for key in keys]
 
@@ -313,8 +323,27 @@ def infer_initial_value(
     # Zero is a usual initial value. Any other is far more likely to come from the failed write.
     if value != 0 and any(find_failed_write(read, operations) for read in broken):
         return None
+    if not all(_may_see_initial(read.key, value, operations) for read in broken):
+        return None
     other = check_linearizable(replace(model, initial=value), operations, seconds=seconds)
     return value if combine_verdicts(other) is Judgement.YES else None
+
+
+def _may_see_initial(key: object, value: object, operations: Sequence[Operation]) -> bool:
+    """Return whether an operation that sees a value has begun before the key was first overwritten."""
+    own = [
+        operation for operation in operations if operation.key == key and operation.status != FAIL
+    ]
+    overwrites = (entry for entry in own if entry.f not in ("read", "get", "append"))
+    end = min((entry.back for entry in overwrites if entry.back is not None), default=_NEVER)
+    for operation in own:
+        if operation.call > end:
+            break
+        seen = operation.argument[0] if operation.f == "cas" else operation.result
+        is_continued = isinstance(seen, str) and isinstance(value, str) and seen.startswith(value)
+        if seen == value or is_continued:
+            return True
+    return False
 
 
 def find_failed_write(read: Operation, operations: Sequence[Operation]) -> Operation | None:
@@ -339,32 +368,71 @@ def _writes_value(operation: Operation, value: object) -> bool:
     return operation.f in ("write", "put", "append") and operation.argument == value
 
 
+def _check_without_search(
+    model: Model, key: object, operations: list[Operation]
+) -> PartFinding | None:
+    """Return the verdict on one key, or None if it needs a search."""
+    happened = [operation for operation in operations if operation.status != FAIL]
+    checker: Versions | SetOrder
+    # A subclass may have changed what the operations do.
+    if type(model) is Register or type(model) is KeyValue:
+        checker = Versions(model, happened)
+    elif model == Set():
+        checker = SetOrder(happened)
+    else:
+        return None
+    if not checker.can_decide():
+        return None
+    found = checker.find_contradiction()
+    if found is None:
+        return PartFinding(Judgement.YES, key, len(operations))
+    text = f"{found.operation.text}; no order explains it: {found.reason}"
+    return _report_violation(key, operations, found.operation, text)
+
+
 def _check_key(
-    model: Model, key: object, operations: list[Operation], steps: int
+    model: Model, key: object, operations: list[Operation], steps: int, left: int
 ) -> tuple[PartFinding, int]:
-    """Check one key, allowing each algorithm `steps` steps. Return the verdict and the steps used."""
+    """Search one key, allowing each algorithm `steps` steps and all of them together `left`.
+
+    Returns the verdict and the steps used.
+    """
     counted = relevant_operations(model, operations)
-    found = search(model, counted, steps)
-    spent = 0
+    efforts: list[Effort] = []
+
+    def allow(most: int) -> Effort:
+        efforts.append(Effort(min(most, left - sum(effort.steps for effort in efforts))))
+        return efforts[-1]
+
+    found = search(model, counted, allow(steps))
     if found.holds is None:
-        spent = found.steps
-        found = search(model, counted, steps, late=True)
-    spent += found.steps
-    if found.holds:
-        return PartFinding(Judgement.YES, key, len(operations)), spent
-    answer, sweep, failing, more = check_just_in_time(model, counted, steps)
-    spent += more
-    if answer is Judgement.YES:
-        return PartFinding(Judgement.YES, key, len(operations)), spent
-    last = failing or found.last
-    if last is None:
-        text = "too many operations overlap to decide this within the time limit"
-        return PartFinding(Judgement.UNKNOWN, key, len(operations), None, text), spent
-    text = explain_failure(last, sweep) if failing else f"{last.text}; no order explains it"
-    prefix = tuple(
-        operation for operation in operations if operation.call <= (last.back or last.call)
-    )
-    return PartFinding(Judgement.NO, key, len(operations), last, text, prefix), spent
+        found = search(model, counted, allow(steps), late=True)
+    answer = Judgement.YES
+    failing = None
+    if not found.holds:
+        effort = allow(steps if found.last is None else _EXPLANATION_STEPS)
+        answer, sweep, failing = check_just_in_time(model, counted, effort)
+    if failing is not None:
+        finding = _report_violation(key, operations, failing, explain_failure(failing, sweep))
+    elif found.last is not None:
+        text = f"{found.last.text}; no order explains it"
+        finding = _report_violation(key, operations, found.last, text)
+    elif answer is Judgement.YES:
+        finding = PartFinding(answer, key, len(operations))
+    else:
+        lacks_memory = all(effort.lacks_memory for effort in efforts)
+        text = "too many operations overlap or have an unknown outcome to decide"
+        text += f" within {MEGABYTES_MAX} MB" if lacks_memory else ""
+        finding = PartFinding(answer, key, len(operations), text=text, lacks_memory=lacks_memory)
+    return finding, sum(effort.steps for effort in efforts)
+
+
+def _report_violation(
+    key: object, operations: list[Operation], last: Operation, text: str
+) -> PartFinding:
+    end = last.back or last.call
+    prefix = tuple(operation for operation in operations if operation.call <= end)
+    return PartFinding(Judgement.NO, key, len(operations), last, text, prefix)
 
 
 def relevant_operations(model: Model, operations: Sequence[Operation]) -> list[Operation]:
@@ -389,12 +457,11 @@ def relevant_operations(model: Model, operations: Sequence[Operation]) -> list[O
 
 
 def check_just_in_time(
-    model: Model, operations: Sequence[Operation], steps: int
-) -> tuple[Judgement, Sweep, Operation | None, int]:
+    model: Model, operations: Sequence[Operation], effort: Effort
+) -> tuple[Judgement, Sweep, Operation | None]:
     """Check a history by just-in-time linearization.
 
-    Returns the verdict, the last non-empty sweep, the operation whose return emptied it (if any),
-    and the number of steps used.
+    Returns the verdict, the last non-empty sweep, and the operation whose return emptied it (if any).
     """
     boundaries = [(operation.call, operation, True) for operation in operations]
     boundaries += [
@@ -402,7 +469,6 @@ def check_just_in_time(
     ]
     boundaries.sort(key=lambda end: end[0])
     sweep = initial_sweep(model)
-    left = steps
     slots: dict[int, int] = {}
     for _, operation, is_call in boundaries:
         if is_call:
@@ -413,16 +479,17 @@ def check_just_in_time(
             )
             sweep = sweep.after_invoke(begun)
             if not known:
+                effort.spend(len(sweep.configurations) + len(sweep.unknown), 0, 0, 0)
                 sweep = sweep.after_timeout(slot)
             continue
-        after, spent = sweep.advance(slots.pop(operation.call), operation.result, left)
-        left -= spent
+        effort.release_memory()
+        after = sweep.after_return(slots.pop(operation.call), operation.result, effort)
         if after.lost:
-            return Judgement.UNKNOWN, sweep, None, steps
+            return Judgement.UNKNOWN, sweep, None
         if not after.configurations:
-            return Judgement.NO, sweep, operation, steps - left
+            return Judgement.NO, sweep, operation
         sweep = after
-    return Judgement.YES, sweep, None, steps - left
+    return Judgement.YES, sweep, None
 
 
 def explain_failure(failing: Operation, sweep: Sweep) -> str:

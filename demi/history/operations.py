@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Hashable, Mapping, Sequence
 from dataclasses import dataclass
+from operator import itemgetter
 from typing import Any, NamedTuple
 
 from demi.core.errors import ContractError
@@ -103,6 +104,7 @@ READS = frozenset({"read", "get", "dequeue", "txn"})
 
 _MAX_VALUE_LENGTH = 60
 _LAST_ELEMENTS = 3
+_SCALARS = frozenset({int, str, float, bool, type(None)})
 
 
 def _format_steps(steps: object, is_unknown: bool = False) -> str:
@@ -132,7 +134,11 @@ def brief(value: object) -> str:
 
 def hashable(value: object) -> object:
     """Convert lists, sets and dicts recursively into tuples and frozensets, for use in a model's state."""
+    if type(value) in _SCALARS:
+        return value
     if isinstance(value, (list, tuple)):
+        if _SCALARS.issuperset(map(type, value)):  # A set's read can have 100,000 elements.
+            return tuple(value)
         return tuple(hashable(part) for part in value)
     if isinstance(value, (set, frozenset)):
         return frozenset(hashable(part) for part in value)
@@ -199,6 +205,12 @@ class Journal:
             )
         self.events += (ClientEvent(process, kind, begun.f, hashable(value), begun.key),)
         self._open = tuple(pending for pending in self._open if pending is not begun)
+
+
+def list_by_return(operations: Sequence[Operation]) -> list[tuple[int, Operation]]:
+    """Return the operations that have returned, in that order, each after the position of its return."""
+    returns = [(entry.back, entry) for entry in operations if entry.back is not None]
+    return sorted(returns, key=itemgetter(0))
 
 
 def pair(events: Sequence[ClientEvent]) -> list[Operation]:

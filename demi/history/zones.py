@@ -19,20 +19,26 @@ class Zone(NamedTuple):
 
 
 class Zones:
-    """The zones of one register, which holds None at first. Positions in the history count from 1."""
+    """The zones of one register, which holds `initial` at first. Positions in the history count from 1."""
 
-    def __init__(self) -> None:
-        self._zones: dict[object, Zone] = {None: Zone(None, 0, 0, 0)}  # in the order of `last_end`
+    def __init__(self, initial: object = None) -> None:
+        self._zones = {initial: Zone(initial, 0, 0, 0)}  # in the order of `last_end`
 
     def __contains__(self, value: object) -> bool:
         return value in self._zones
 
-    def add(self, value: object, began: int, ended: int) -> Zone | None:
+    def remove(self, value: object) -> None:
+        del self._zones[value]
+
+    def add(self, value: object, began: int, ended: int, since: int | None = None) -> Zone | None:
         """Note that a value was current at some time between two positions, of which `ended` is the
         latest so far. Return the zone of another value that rules this out, or None.
+
+        `since` is the earliest end among the value's operations, if not all of them have been added.
         """
-        known = self._zones.pop(value, Zone(value, ended, began, ended))
-        zone = Zone(value, known.first_end, max(known.last_beginning, began), ended)
+        known = self._zones.pop(value, None) or Zone(value, ended, began, ended)
+        first_end = known.first_end if since is None else since
+        zone = Zone(value, first_end, max(known.last_beginning, began), ended)
         self._zones[value] = zone
         for other in reversed(self._zones.values()):
             if other.last_end < zone.first_end:

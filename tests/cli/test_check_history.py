@@ -56,14 +56,15 @@ def test_what_does_not_ends_with_1_and_the_smallest_failing_prefix(demi: Demi) -
 
 
 def test_what_nobody_could_tell_ends_with_5(demi: Demi) -> None:
-    lines = [f"{i} :invoke :write {i}" for i in range(9)] + [
+    lines = [f"{i} :invoke :write {i % 8}" for i in range(9)] + [
         "r :invoke :read nil",
         "r :ok :read 77",
     ]
-    lines += [f"{i} :ok :write {i}" for i in range(9)]
+    lines += [f"{i} :ok :write {i % 8}" for i in range(9)]
     done = demi("check-history", demi.write("h.txt", "\n".join(lines)), "--max-time", "0.001s")
     assert done.code == 5
     assert "unknown: the budget ran out" in done.out
+    assert "within 0.001 s" in " ".join(done.out.split())
     assert done.next == ["demi check-history h.txt --max-time 0.01s"]
 
 

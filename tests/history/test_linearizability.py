@@ -10,6 +10,7 @@ import pytest
 
 import demi
 from demi import Context, Node, TargetError
+from demi.history.effort import Effort
 from demi.history.just_in_time import PendingOperation, initial_sweep
 from demi.history.linearizability import (
     Judgement,
@@ -132,8 +133,8 @@ def test_all_checkers_agree_with_brute_force(name: str) -> None:
         expected = brute(model, operations)
         verdicts[expected] += 1
         counted = relevant_operations(model, operations)
-        found = search(model, counted, STEPS)
-        answer, _, broke, _ = check_just_in_time(model, counted, STEPS)
+        found = search(model, counted, Effort(STEPS))
+        answer, _, broke = check_just_in_time(model, counted, Effort(STEPS))
         assert (found.holds, found.last) == (expected, broke), events
         assert (answer is Judgement.YES) is expected, events
         answer = Judgement.YES if expected else Judgement.NO
@@ -187,12 +188,13 @@ def test_the_smallest_failing_prefix_ends_where_no_order_is_left() -> None:
 
 
 def test_beyond_the_budget_the_answer_is_unknown_and_never_no() -> None:
-    lines = [f"p{i} invoke write {i}" for i in range(9)]
+    lines = [f"p{i} invoke write {i}" for i in range(8)]
+    lines += ["p8 invoke write 0"]  # Unique values would need no search.
     lines += ["r invoke read", "r ok read 99"]  # wrong, but 9 writes overlap
     lines += [f"p{i} ok write" for i in range(9)]
     (finding,) = check_linearizable(Register(), history(*lines), seconds=0.01)
     assert finding.answer is Judgement.UNKNOWN
-    assert "too many operations overlap" in finding.text
+    assert finding.text.endswith("to decide within 0.01 s")
     (finding,) = check_linearizable(Register(), history(*lines))
     assert finding.answer is Judgement.NO
 

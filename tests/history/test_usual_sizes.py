@@ -7,6 +7,7 @@ import random
 import pytest
 from histories import register_history
 
+from demi.history.effort import Effort
 from demi.history.invariants import find_anomalies, find_order
 from demi.history.linearizability import (
     Judgement,
@@ -80,11 +81,14 @@ def test_both_checkers_give_the_same_answer_at_the_same_operation() -> None:
     both = 0
     for seed in range(1, 81, 2):
         counted = relevant_operations(Register(), register_history(seed, corrupt=True))
-        found = search(Register(), counted, STEPS)
-        answer, _, broke, _ = check_just_in_time(Register(), counted, STEPS)
+        found = search(Register(), counted, Effort(STEPS))
+        answer, _, broke = check_just_in_time(Register(), counted, Effort(STEPS))
         if found.holds is None or answer is Judgement.UNKNOWN:
             continue
         both += 1
         assert (found.holds, found.last) == (answer is Judgement.YES, broke), seed
-        assert search(Register(), counted, 10 * STEPS, late=True).holds in (found.holds, None), seed
+        assert search(Register(), counted, Effort(10 * STEPS), late=True).holds in (
+            found.holds,
+            None,
+        ), seed
     assert both > 20

@@ -89,7 +89,6 @@ def check_history(
     from demi.console.history_check import HistoryCheck, detect_model
     from demi.core.text_files import read_text
     from demi.engine.loading.settings import seconds
-    from demi.history.operations import pair
     from demi.history.readers import read_history_file
     from demi.trace.foreign import HISTORY_FORMATS, is_trace
 
@@ -108,14 +107,15 @@ def check_history(
 
         return int(check_service(session, file, text, service, budget))
     try:
-        history = _history_in_trace(text, file) or read_history_file(text, form, keyed=keyed)
+        with session.progress() as progress, progress.ticking(f"reading {file.name}"):
+            history = _history_in_trace(text, file) or read_history_file(text, form, keyed=keyed)
     except TraceError as error:
         if not is_trace(text):
             _reject_other_kind(text, file)
         raise TraceError(
             error.what, where=f"{file}, {error.where}".rstrip(", "), remedy=error.remedy
         ) from None
-    operations = pair(history.as_written.events)
+    operations = history.as_written.operations
     if not operations:
         _reject_other_kind(text, file)
         raise TraceError("the history holds no operation", where=str(file), remedy=HISTORY_FORMATS)
@@ -140,12 +140,15 @@ def check_history(
         options["--keyed" if keyed else "--not-keyed"] = ""
     check = HistoryCheck(file, chosen, level, initial, order, budget, session.verbose, options)
     try:
-        for message in check.check_file(history):
-            session.writer.emit(message)
+        doing = f"checking {plural(len(operations), 'operation')}"
+        with session.progress() as progress, progress.ticking(doing):
+            messages = [*check.check_file(history)]
     except UsageError as error:  # about a line of the file
         where = f"{file}, {error.where}" if error.where.startswith("line") else error.where
         raise UsageError(error.what, where=where, remedy=error.remedy) from None
-    return cast(int, message.data["exit"])
+    for message in messages:
+        session.writer.emit(message)
+    return cast(int, messages[-1].data["exit"])
 
 
 def _history_in_trace(text: str, file: Path) -> HistoryFile | None:
