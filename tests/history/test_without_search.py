@@ -83,7 +83,7 @@ def decide(model: Model, operations: list[Operation]) -> PartFinding:
 
 @pytest.mark.slow_after(1)
 @pytest.mark.parametrize(
-    "model", [KeyValue(), KeyValue(initial="a."), Register(), Register(initial=-1), Set()], ids=repr
+    "model", [KeyValue(), KeyValue(initial="a."), Register(), Register(initial=-1), Set()]
 )
 def test_the_verdict_is_that_of_brute_force_and_ends_where_a_search_does(model: Model) -> None:
     draw = random.Random(1)
