@@ -45,6 +45,7 @@ from demi.engine.prepare import HuntMode, PreparedHunt, ViolationFilter, prepare
 from demi.engine.rechecking.recheck import MAX_ORDERS, recheck
 from demi.engine.rechecking.recheck_request import TEST_VARIATIONS
 from demi.engine.searching.refinding import follow_older_trace, is_older
+from demi.engine.verdict import find_unexcused
 from demi.interpose.python.process_setup import require
 from demi.render.lanes import render
 from demi.scheduler.replay import Driver, follow, replay
@@ -216,7 +217,7 @@ def _describe_failure(
 
 
 def _describe_pass(finished: HuntFinished) -> tuple[str, ...]:
-    """Summarize a search without a failure. Raise DemiError if it has not tested anything."""
+    """Summarize a search without a failure. Raise DemiError if it is inconclusive."""
     from demi.console.activity import activity_in_one_line
 
     result = finished.result
@@ -231,11 +232,8 @@ def _describe_pass(finished: HuntFinished) -> tuple[str, ...]:
         )
     if result.refused:
         raise result.refused[0].error
-    # A test may want no more than that its single possible run passes, or that nothing crashes.
-    if result.blind is not None and result.blind.gap not in (Gap.NO_CHOICE, Gap.NO_INVARIANT):
-        raise InconclusiveError(f"tests nothing: {result.blind.why}", remedy=result.blind.remedy)
-    notes = [activity_in_one_line(result)]
     paths = {found.violation.fingerprint: found.path for found in finished.advisories}
+    notes = []
     for advisory in result.advisories:
         violation = advisory.first.violation
         if violation.severity.fails(strict=True):
@@ -244,9 +242,17 @@ def _describe_pass(finished: HuntFinished) -> tuple[str, ...]:
                 f"{violation.severity.label} {violation.fingerprint} ({violation.detail.text})"
                 + (f", only if {violation.detail.condition}" if violation.detail.condition else "")
                 + (f"; saved as {path}" if path else "")
-                + "; it fails the test only with strict=True or --demi-strict"
             )
-    return tuple(notes)
+    # A test may want no more than that its single possible run passes.
+    record = replace(result.activity, is_systematic=True)
+    gap = result.blind
+    if gap is not None and gap.gap is Gap.NO_CHOICE:
+        gap = record.inconclusive
+    if gap is None:
+        return activity_in_one_line(result), *notes
+    what = "\n".join([gap.why, *notes]) if gap.gap is Gap.POSSIBLE else f"tests nothing: {gap.why}"
+    remedy = gap.remedy.replace("--strict", "strict=True")
+    raise InconclusiveError(what, remedy=remedy.replace("--invariant crash", 'expect="crash"'))
 
 
 def failed_test(message: str, trace: Trace, commands: Sequence[str]) -> FailedTest:
@@ -433,6 +439,7 @@ def _replay_as_test(
             warnings.simplefilter("ignore", NothingTested)  # it is reported below
             replayed = replay_with_api(trace, loaded.target, lenient=True)
         is_strict = project.settings(loaded.spec, options.given).strict
+        is_unexcused = any(find_unexcused(filter(None, [replayed.violation])))
     shown = path.relative_to(options.root) if path.is_relative_to(options.root) else path
     arguments = [shown, *target_options(loaded, trace)]
     seen = replayed.violation
@@ -450,7 +457,7 @@ def _replay_as_test(
     was_kept_for = (
         seen is not None and trace.violation and trace.violation.severity is seen.severity
     )
-    if seen is None or not seen.severity.fails(strict=bool(is_strict or was_kept_for)):
+    if seen is None or not (seen.severity.fails(bool(is_strict or was_kept_for)) or is_unexcused):
         return None, False
     changed, today = changed_settings(loaded.target, config)
     message = (

@@ -16,6 +16,7 @@ from demi.engine.loading.loader import LoadedTarget
 from demi.engine.loading.settings import Settings
 from demi.engine.searching.findings import trace_path
 from demi.engine.status import ProgressStats
+from demi.engine.verdict import find_unexcused
 from demi.operation_orders.tree import Node
 from demi.scheduler.execute import Subject
 from demi.trace.codec import digest, save
@@ -58,6 +59,8 @@ def explore_outcomes(
         with session.progress() as line:
             line.update("making the control run")
             record = exploration.weigh_evidence()
+        seen = filter(None, (trace.violation for trace in keeper.findings.values()))
+        record.unexcused = find_unexcused(seen)
     report = OutcomeSummary(
         exploration,
         name,

@@ -28,7 +28,7 @@ from demi.console.writer import DetailWriter, Line
 from demi.core.atomic_write import remove
 from demi.core.errors import DivergenceError, EngineGone
 from demi.core.exercise import Exercise
-from demi.core.invariant import worst_first
+from demi.core.invariant import Violation, worst_first
 from demi.dpor.tally import SearchEnd
 from demi.engine.clusters.point_exploration import PointExploration, PointFinding
 from demi.engine.clusters.points import Pool, start_workers
@@ -39,6 +39,7 @@ from demi.engine.loading.project import load_entry_point
 from demi.engine.loading.settings import Settings
 from demi.engine.searching.findings import EnteredViolation, enter_violation
 from demi.engine.status import ProgressStats
+from demi.engine.verdict import find_unexcused
 from demi.fuzzer.clusters.points.causes import Cause
 from demi.scheduler.execute import Subject
 
@@ -94,7 +95,9 @@ def explore_points(
     ):
         with session.progress() as line:
             line.update("making the control run")
-            record = exploration.weigh_evidence()
+            record = replace(
+                exploration.weigh_evidence(), unexcused=find_unexcused(keeper.unaccepted)
+            )
     report = PointSummary(
         exploration,
         name,
@@ -119,6 +122,8 @@ class _Keeper:
     settings: Settings
     exploration: PointExploration
     rest: Path
+    unaccepted: list[Violation] = field(default_factory=list)
+    """The reported violations that are neither in the baseline nor marked as known."""
     _entered: list[tuple[Cause, EnteredViolation]] = field(default_factory=list)
     _errors: list[Exception] = field(default_factory=list)
     _recorded: int = 0
@@ -202,6 +207,8 @@ class _Keeper:
         for position, (cause, finding) in enumerate(found):
             is_failure = finding.violation.severity.fails(settings.strict)
             fails = is_failure and not is_accepted(cause, finding)
+            if not is_accepted(cause, finding):
+                self.unaccepted.append(finding.violation)
             commands = next_commands(self.loaded, self.subject, finding)
             writer = DetailWriter(session.writer) if position else session.writer
             if position:

@@ -13,9 +13,9 @@ from demi.console.messages import command, summary
 from demi.console.progress import ProgressLine
 from demi.console.writer import Line, Message
 from demi.core.errors import ExitCode
-from demi.core.exercise import Exercise
+from demi.core.exercise import Exercise, Gap
 from demi.core.formatting import count, pace, plural
-from demi.core.invariant import Verdict
+from demi.core.invariant import CRASH, Verdict
 from demi.dpor.tally import SearchEnd, SearchProgress
 from demi.engine.explore import (
     DEFAULT_SECONDS,
@@ -268,10 +268,13 @@ class ExplorationSummary:
         target = (self.job.loaded.spec, *self.options)
         if result.violations:
             text = (
-                "no failure was found in what was explored, but a run ends at a possible violation"
-                " or a note; --each continues with the other runs, and --strict makes these fail"
+                "no failure was found in what was explored, but a run ends at a possible or known"
+                " violation, or a note; --each continues with the other runs"
             )
-            return [Line("result", text, "warn")], []
+            remedies = [Line("remedy", "; ".join(self.record.unexcused))] * any(
+                self.record.unexcused
+            )
+            return [Line("result", text, "warn"), *remedies], []
         if not result.depth and result.ended is SearchEnd.DONE:
             line = Line("nothing", "ran, because no event is enabled within these bounds", "bad")
             return [line], [command("explore", *target, "--items", 2)]
@@ -283,6 +286,8 @@ class ExplorationSummary:
             ]
         if (gap := self.record.inconclusive) is not None:
             lines = [Line("nothing", f"was tested: {gap.why}", "bad"), Line("remedy", gap.remedy)]
+            if gap.gap is Gap.NO_INVARIANT:
+                return lines, [_extend_command_line("--invariant", CRASH)]
             longer = _extend_command_line("--bound", f"steps={gap.steps}")
             return lines, [longer if gap.steps else command("run", *target)]
         if result.verdict is Verdict.EXHAUSTED:

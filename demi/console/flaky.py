@@ -331,6 +331,8 @@ def summarize(
         gap.gap is Gap.UNCONFIRMED or (gap.gap is Gap.UNCHECKED and not untested)
     ):
         lines.append(Line("unclear", gap.why, "warn"))
+    if gap is not None and gap.gap is Gap.POSSIBLE:
+        lines += Line("unclear", gap.why, "warn"), Line("remedy", gap.remedy)
     lines += baseline_lines(search.ledger, search.added)
     lines += _fault_lines(results)
     lines += _limit_lines(results)

@@ -116,6 +116,7 @@ def summarize(prepared: PreparedHunt, finished: HuntFinished) -> Message:
     if plan.profile.steady_clients is not None:
         table = guarantee_lines(finished.guarantees)
         is_conclusive = verdict in (HuntVerdict.NOT_FOUND, HuntVerdict.VIOLATED)
+        is_conclusive |= inconclusive is not None and inconclusive.gap is Gap.POSSIBLE
         lines = arrange(lines, table, result.activity, reach, is_conclusive=is_conclusive)
     return summary(
         verdict.value,
@@ -229,9 +230,9 @@ def verdict_lines(
 
 
 def advisory_lines(advisories: Sequence[Advisory], known: Sequence[Identity] = ()) -> list[Line]:
-    """Count the violations that did not fail the search, and say how to make them fail it."""
+    """Count the violations that are no certain failures."""
     lines = []
-    would_fail = False
+    has_notes = False
     for advisory in advisories:
         violation = advisory.first.violation
         text = f"{violation.fingerprint} in {plural(advisory.count, 'run')}"
@@ -241,10 +242,9 @@ def advisory_lines(advisories: Sequence[Advisory], known: Sequence[Identity] = (
             lines.append(Line(violation.severity.value, text, "head"))
         else:
             lines.append(Line(violation.severity.value, text, "warn"))
-            would_fail = True
-    if would_fail:
-        text = "notes and possible violations change the exit code only with --strict"
-        lines.append(Line("", text))
+            has_notes |= violation.severity is Severity.NOTE
+    if has_notes:
+        lines.append(Line("", "notes change the exit code only with --strict"))
     return lines
 
 
@@ -526,7 +526,9 @@ def _close_gap(
     if inconclusive.steps:
         return [*_with_steps(base, inconclusive.steps), *same, "-n", format_runs(runs)]
     if inconclusive.gap is Gap.NO_INVARIANT:
-        return ["fuzz", spec, *options, "--expect", CRASH]
+        return ["fuzz", spec, *options, "--invariant", CRASH]
+    if inconclusive.gap is Gap.POSSIBLE:
+        return [*base, *same, "--seed", plan.seed, "-n", format_runs(runs), "--strict"]
     may_be_chance = inconclusive.gap in (Gap.NO_INPUT, Gap.NO_FAULT, Gap.NO_PAIR, Gap.NO_WRITE)
     if may_be_chance and finished.result.runs < LOOK_RUNS:
         return [*base, *same, "-n", format_runs(max(runs, 10 * LOOK_RUNS))]

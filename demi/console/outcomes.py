@@ -246,7 +246,7 @@ class OutcomeSummary:
 
     def _describe_result(self) -> Line:
         if self._has_violation:
-            return Line("result", "only known or possible violations were found", "warn")
+            return Line("result", "only known violations or notes were found", "warn")
         if self.exploration.is_complete:
             return Line("result", "no violation in any order of these operations", "good")
         return Line("result", "no violation in the orders that were run. This is not a proof.")

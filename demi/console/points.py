@@ -141,7 +141,7 @@ class PointSummary:
         if gap := self.record.inconclusive:
             lines += Line("result", f"inconclusive: {gap.why}.", "bad"), Line("remedy", gap.remedy)
         elif judged and not self.failures:
-            found = "only possible or known violations" if exploration.findings else "no violation"
+            found = "only known violations" if exploration.findings else "no violation"
             lines.append(Line("result", f"{found} in these trials. This is not a proof."))
         commands = [] if self.failures else [command("fuzz", *self.target)]
         if self.rest is not None:

@@ -393,6 +393,7 @@ def record_violations(job: ExplorationJob, result: Result) -> Iterator[Trace]:
 def record_exercise(job: ExplorationJob, bounds: Bounds, result: Result) -> Exercise:
     """Return the record of what an exploration has exercised, from runs of its inputs within its bounds."""
     from demi.dpor.tally import SearchEnd
+    from demi.fuzzer.completion import lacks_invariant
     from demi.fuzzer.sampling import sample_orders
 
     if result.violations or not result.depth or result.ended is SearchEnd.INTERRUPTED:
@@ -400,6 +401,7 @@ def record_exercise(job: ExplorationJob, bounds: Bounds, result: Result) -> Exer
     subject = job.subject
     step_limit = 0 if result.executions or result.complete else bounds.steps or 0
     record = sample_orders(subject, job.prefix, job.program, job.seed, result.depth, step_limit)
+    record.lacks_invariant = lacks_invariant(subject)
     if not has_fault_points(subject):
         return record
     from demi.fuzzer.clusters.control import complete_evidence  # Only clusters need it.

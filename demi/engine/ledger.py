@@ -19,6 +19,7 @@ from demi.core.real_time import SLOWDOWN
 from demi.engine.events import FindingMatch
 from demi.engine.loading.project import Project
 from demi.engine.loading.settings import Settings
+from demi.engine.verdict import find_unexcused
 from demi.store.baseline import Baseline, KnownFinding
 
 if TYPE_CHECKING:
@@ -119,6 +120,11 @@ class Ledger:
     def failures(self) -> list[Identity]:
         """The findings that fail the command."""
         return [entry.identity for entry in self.entries if self.fails(entry.identity)]
+
+    def find_unexcused(self) -> tuple[str, str]:
+        """Return the value of `Exercise.unexcused`, for a command that can write the baseline."""
+        seen = () if self.failures else (entry.identity for entry in self.entries)
+        return find_unexcused(seen, self.baseline.identities, "accept it with --baseline")
 
     def count_known(self) -> int:
         """Return how many entries of the baseline the command has seen again."""

@@ -1,17 +1,23 @@
 """Turn what a command has found and exercised into its verdict and its exit code.
 
 `decide` is the only function that does so. It wants evidence for "not found": a search that brings no
-record of its runs is inconclusive.
+record of its runs is inconclusive. So is one in which a run has failed under an assumption of demi's own,
+until the user says whether that assumption holds.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sized
+from collections.abc import Iterable, Sequence, Sized
 from enum import StrEnum
+from pathlib import Path
 from typing import NamedTuple
 
+from demi.core.assumptions import find_denial
 from demi.core.errors import ExitCode
 from demi.core.exercise import Exercise, Gap, Inconclusive
+from demi.core.identity import Identity, identify, is_covered
+from demi.core.invariant import Severity, Violation
+from demi.store.baseline import FILE_NAME, Baseline, KnownFinding
 
 _NO_EVIDENCE = Inconclusive(
     "no run was finished and checked",
@@ -80,7 +86,9 @@ def decide(
     """
     has_runs = bool(evidence.runs or evidence.pairs)
     gap = evidence.inconclusive
-    if is_nothing_selected and not (evidence.unchecked or evidence.unconfirmed):
+    if is_nothing_selected and not (
+        evidence.unchecked or evidence.unconfirmed or any(evidence.unexcused)
+    ):
         gap = None
     elif gap is None and not has_runs:
         gap = _NO_EVIDENCE
@@ -95,6 +103,32 @@ def decide(
     if gap is None:
         return Decision(HuntVerdict.NOT_FOUND)
     return Decision(HuntVerdict.NOTHING_TESTED if has_runs else HuntVerdict.NOTHING_RAN, gap)
+
+
+def find_unexcused(
+    seen: Iterable[Violation | Identity], known: Sequence[Identity] | None = None, excuse: str = ""
+) -> tuple[str, str]:
+    """Return the value of `Exercise.unexcused` for a command that has no failure.
+
+    Args:
+        seen: All that the command has found.
+        known: The findings that the user has excused. By default, they are those of the baseline.
+        excuse: How this command accepts a finding, if it has an option for that.
+    """
+    for finding in seen:
+        if finding.severity is not Severity.POSSIBLE:
+            continue
+        if known is None:
+            known = Baseline.load(Path.cwd()).identities
+        identity = finding if isinstance(finding, Identity) else identify(finding)
+        if is_covered(identity, known):
+            continue
+        condition = "" if isinstance(finding, Identity) else finding.detail.condition
+        why = f"{identity.fingerprint} has occurred, and is a bug if {condition or 'its assumption holds'}"
+        entry = ", ".join(KnownFinding(identity).list_fields())
+        excuse = excuse or find_denial(condition) or f"give {FILE_NAME} a [[finding]] with {entry}"
+        return why, f"if that is so, fix it (--strict makes it a failure); if not, {excuse}"
+    return "", ""
 
 
 def completed_runs(count: int, unchecked: dict[str, str] | None = None) -> Exercise:

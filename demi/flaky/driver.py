@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from demi.core.invariant import Severity, Violation
 from demi.faults import kinds
 from demi.faults.recognize import kind_of_entry
 from demi.flaky.fault_search import search_for
 from demi.flaky.runs import Runner
 from demi.flaky.search import Budget, Finding, Leaks, Status
-from demi.fuzzer.driver import DefaultDriver, KeepGoing, RecheckResult, always
+from demi.fuzzer.driver import DefaultDriver, KeepGoing, RecheckResult, always, is_same_violation
+from demi.fuzzer.hold_plans import DELAYS
 from demi.interpose.processes.faults.client_faults import GIVES_UP, NO_TIMEOUT
 from demi.scheduler.execute import Subject
 from demi.trace.model import Trace
@@ -33,7 +35,7 @@ class SuiteDriver(DefaultDriver):
         keep_going: KeepGoing = always,
         least: int = 0,
     ) -> RecheckResult:
-        """Search the trace's test, with delays only if the trace needed one."""
+        """Search the trace's test. All delays are tried, since a sleep only postpones a race."""
         inputs = [entry for entry in trace.entries if entry.is_external]
         others = [entry for entry in inputs if kind_of_entry(entry) is not kinds.CONNECTION_FAULT]
         arguments = [entry.msg for entry in others if isinstance(entry.msg, dict)]
@@ -41,12 +43,9 @@ class SuiteDriver(DefaultDriver):
         if run is None:
             return RecheckResult(None, 0, "the trace runs no test")
         is_fault = len(arguments) < len(inputs)
-        delay = max(float(one.get("seconds", 0)) for one in [{}, *arguments] if one is not run)
         leaks = Leaks.NONE if "leaks" not in run else Leaks.NEW if run["leaks"] else Leaks.ALL
         seed = trace.header.discovery[0] if trace.header.discovery else 1
-        budget = Budget(
-            attempts, seed, 0.0, 0.0, max(delay, 0.1) if delay else 0.0, leaks, is_fault
-        )
+        budget = Budget(attempts, seed, 0.0, 0.0, max(DELAYS), leaks, is_fault)
         runs = 0
 
         def on_run(count: int) -> None:
@@ -66,13 +65,24 @@ class SuiteDriver(DefaultDriver):
         if result.unconfirmed:
             reason = f"the test failed once, but not again ({result.unconfirmed[0]})"
             return RecheckResult(None, result.runs, reason)
-        condition = trace.violation.detail.condition if trace.violation else ""
-        found = [one.run.violation for one in result.findings if _counts(one, condition, delay)]
-        return RecheckResult(next(iter(found), None), result.runs)
+        recorded = trace.violation
+        for finding in result.findings:
+            if _counts(finding, recorded):
+                return RecheckResult(finding.run.violation, result.runs)
+        for seen in filter(None, (finding.run.violation for finding in result.findings)):
+            if seen.severity is Severity.NOTE and is_same_violation(recorded, seen):
+                reason = (
+                    f"the test still fails in the same way if {seen.detail.condition};"
+                    " wait for the event itself, or for longer"
+                )
+                return RecheckResult(None, result.runs, reason)
+        return RecheckResult(None, result.runs)
 
 
-def _counts(finding: Finding, condition: str, delay: float) -> bool:
-    """Return whether a finding shows that a recorded one, with its condition and delay, is not fixed."""
+def _counts(finding: Finding, recorded: Violation | None) -> bool:
+    """Return whether a finding shows that a recorded one is not fixed."""
     if finding.run.outcome.doubt in _DOUBTS:
-        return finding.run.outcome.doubt in condition
-    return finding.severity.fails() or bool(delay)
+        return recorded is not None and finding.run.outcome.doubt in recorded.detail.condition
+    if finding.severity is Severity.NOTE:
+        return recorded is not None and recorded.severity is Severity.NOTE
+    return True

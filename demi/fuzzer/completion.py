@@ -6,6 +6,7 @@ from dataclasses import replace
 
 from demi.core.errors import DemiError
 from demi.core.exercise import MIN_RUNS_FOR_VERDICT, STEPS_FACTOR, Exercise
+from demi.core.invariant import CRASH
 from demi.core.world import diagnostics_of
 from demi.fuzzer.instrumentation import modules_to_try
 from demi.fuzzer.plan import FuzzPlan, generate, without_faults
@@ -23,15 +24,16 @@ EXAMPLES = ("raft", "sdn")
 """The built-in targets whose plain command runs corrected code."""
 
 
-def lacks_invariant(subject: Subject, plan: FuzzPlan) -> bool:
-    """Return whether the target checks nothing, although the search does not look only for crashes."""
+def lacks_invariant(subject: Subject, wanted: str = "") -> bool:
+    """Return whether the target checks nothing, although the user does not look only for crashes."""
     checks = [one for one in subject.invariants if getattr(one, "can_be_violated", True)]
-    return not (checks or plan.wanted or subject.world.capabilities.fatal_lines)
+    is_meant = wanted or CRASH in (subject.target.judged or ())
+    return not (checks or is_meant or subject.world.capabilities.fatal_lines)
 
 
 def complete_record(subject: Subject, plan: FuzzPlan, record: Exercise) -> Exercise:
     """Return the record of a search that has ended without a failure, ready for its verdict."""
-    record = replace(record, lacks_invariant=lacks_invariant(subject, plan))
+    record = replace(record, lacks_invariant=lacks_invariant(subject, plan.wanted))
     has_statements = record.runs < MIN_RUNS_FOR_VERDICT and modules_to_try(subject, plan)
     if (
         has_statements

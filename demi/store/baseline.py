@@ -52,6 +52,10 @@ class KnownFinding(NamedTuple):
 
     def as_toml(self) -> str:
         """Return the entry's `[[finding]]` table."""
+        return "\n".join(["[[finding]]", *self.list_fields(), ""])
+
+    def list_fields(self) -> list[str]:
+        """Return the lines of that table."""
         identity = self.identity
         values: dict[str, object] = {
             "fingerprint": identity.fingerprint,
@@ -66,8 +70,7 @@ class KnownFinding(NamedTuple):
             values["tables"] = identity.tables
         values["flaky"] = identity.is_flaky
         values["test"] = self.test
-        lines = [f"{key} = {_toml(value)}" for key, value in values.items() if value]
-        return "\n".join(["[[finding]]", *lines, ""])
+        return [f"{key} = {_toml(value)}" for key, value in values.items() if value]
 
 
 def _toml(value: object) -> str:

@@ -1,4 +1,4 @@
-"""Possible violations, notes and accepted anomalies are reported without failing a search."""
+"""Possible violations, notes and accepted anomalies are reported, and do not end a search."""
 
 from __future__ import annotations
 
@@ -26,13 +26,14 @@ def fuzz(kinds: str, *options: object) -> Output:
 def test_an_advisory_is_saved_minimized_and_shown_once(kind: str) -> None:
     done = fuzz(f"fine,fine,{kind}")
     (advisory,) = done.all("advisory")
-    assert (done.code, done.summary["outcome"], done.summary["runs"]) == (0, "not found", 60)
+    code, outcome = (5, "unknown") if kind == "possible" else (0, "not found")
+    assert (done.code, done.summary["outcome"], done.summary["runs"]) == (code, outcome, 60)
     assert not done.all("violation") and advisory["severity"] == kind
     trace = load(Path(advisory["minimized"]["saved"]))
     assert len(trace) == 1 and trace.violation.severity == kind
     (counted,) = done.summary["advisories"]
     assert counted["runs"] == done.summary["ends"]["violation"] > 1
-    assert run_json("replay", 1).code == 0
+    assert run_json("replay", 1).code == code
     assert run_json("replay", 1, "--strict").code == 1
 
 
@@ -41,6 +42,30 @@ def test_strict_makes_an_advisory_a_failure(kind: str) -> None:
     done = fuzz(f"fine,fine,{kind}", "--strict")
     assert done.code == 1 and done.summary["runs"] < 60
     assert [violation["severity"] for violation in done.all("violation")] == [kind]
+
+
+@pytest.mark.parametrize("command", ["fuzz -n 20 -j 1", "run", "explore", "replay 1", "again"])
+def test_a_possible_violation_is_inconclusive_until_it_is_excused(command, project_folder) -> None:
+    remedy = fuzz("possible").summary["inconclusive"]["remedy"]
+    verb, *options = command.split()
+    if verb not in ("replay", "again"):
+        options += "graded.py", "--kinds", "possible", "--seed", "1"
+    done = run_text(verb, *options)
+    assert done.code == 5 and "demi-baseline.toml" in done.text
+    fields = remedy.partition("[[finding]] with ")[2].replace(", ", "\n")
+    (project_folder / "demi-baseline.toml").write_text(f"[[finding]]\n{fields}\n")
+    assert run_text(verb, *options).code == 0
+
+
+def test_an_excuse_does_not_cover_the_certain_failure(project_folder: Path) -> None:
+    entry = '[[finding]]\nfingerprint = "Graded/failure"\nseverity = "possible"\n'
+    (project_folder / "demi-baseline.toml").write_text(entry)
+    assert [fuzz(kinds).code for kinds in ("fine,conditional", "fine,failure")] == [0, 1]
+
+
+@pytest.mark.parametrize("options", [(), ("--each",)])
+def test_new_only_excuses_a_possible_violation_from_the_second_search_on(options) -> None:
+    assert [fuzz("fine,possible", "--new-only", *options).code for _ in range(2)] == [5, 0]
 
 
 def test_an_accepted_anomaly_is_only_counted_even_in_strict_mode(project_folder: Path) -> None:

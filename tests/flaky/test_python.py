@@ -155,3 +155,34 @@ def test_other_releases_of_python(project: Project, version: str) -> None:
     assert project.search(python, "lock_order.py").held_lines == ["log_lock.acquire()"]
     project.add("seats.py")  # Without the GIL, a hold under the first lock fails it too.
     assert [sleep["line"] for sleep in project.search(python, "seats.py").finding["sleeps"]] == [13]
+
+
+RACE = """
+import threading
+import time
+
+
+def test_worker_has_finished():
+    results = []
+    worker = threading.Thread(target=lambda: results.append(1))
+    worker.start()
+    pass
+    assert results == [1]
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("fix", "verdict"),
+    [("time.sleep(0.001)", "still"), ("time.sleep(0.5)", "unclear"), ("worker.join()", "gone")],
+)
+def test_a_sleep_is_no_fix(project, fix, verdict):
+    project.add("test_race.py", RACE)
+    assert project.search("pytest", "test_race.py").code == 1
+    project.add("test_race.py", RACE.replace("pass", fix))
+    again = project.demi("again")
+    assert (again.of("again")[0]["verdict"], again.code) == (verdict, 0 if verdict == "gone" else 5)
+    if verdict == "still":
+        assert project.search("pytest", "test_race.py").code == 5
+        assert project.search("pytest", "test_race.py", options="--baseline").code == 0
+        assert project.demi("again").code == 0

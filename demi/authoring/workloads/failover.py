@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 
+from demi.core.assumptions import HAS_FAILOVER
 from demi.core.invariant import FAILOVER, Detail, Memory, View
 from demi.core.locations import WORKLOAD_CLIENT
 from demi.faults import kinds
@@ -13,7 +14,6 @@ from demi.history.workloads.ledger import Ledger
 
 YOUNG_SECONDS = 30.0
 """Servers may still be finding each other for so long. Redis Sentinel needs ten seconds."""
-ASSUMPTION = "the others must take writes while one server is away; failover=SECONDS states that"
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,7 +64,7 @@ class Failover:
         if late is None:
             return memory or ledger.has_failed_over(victim), None
         if self.seconds is None:
-            return memory, replace(late, condition=ASSUMPTION)
+            return memory, replace(late, condition=HAS_FAILOVER)
         age = view.run_facts().now() - ledger.fault_seconds
         if age < YOUNG_SECONDS and WORKLOAD_CLIENT not in late.nodes:
             advice = (

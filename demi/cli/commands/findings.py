@@ -193,7 +193,7 @@ def _describe(finding: Finding) -> list[Line]:
     title = f"{finding.fingerprint} in {finding.target}, {plural(finding.events, 'event')}"
     lines = [Line("finding", f"{finding.id}: {title}", "bad"), Line("", finding.text)]
     if (severity := finding.severity) is not Severity.FAILURE:
-        lines.append(Line("severity", f"{severity.value}; it fails a search only with --strict"))
+        lines.append(Line("severity", f"{severity.value}; it gives exit code 1 only with --strict"))
     lines.append(
         Line("seen", f"{plural(finding.seen, 'time')}, first {_describe_sighting(finding.first)}")
     )

@@ -47,6 +47,7 @@ from demi.engine.rechecking.recheck_request import (
     UNKNOWN_DISCOVERY_RUNS,
     RecheckRequest,
 )
+from demi.engine.verdict import find_unexcused
 from demi.faults.clusters.points import find_point
 from demi.fuzzer.clusters.conclusion import conclude_run, take_over
 from demi.fuzzer.clusters.control import weigh_chosen_runs
@@ -194,6 +195,7 @@ class ClusterRecheck:
         where: The kind of run that has shown it.
         run: The trace of that run, or of a passing one if that was asked for.
         milder: The fingerprints of the violations that need an assumption which the finding does not.
+        unexcused: Why the first of those that the user has not excused keeps the finding from being gone.
         obstacle: Why the check could not be completed, other than for lack of time.
         is_sample: Only a fixed number of variations was asked for.
         early_answer: What the first runs have shown, once they have passed.
@@ -215,6 +217,7 @@ class ClusterRecheck:
     run: Trace | None = None
     missed_events: Counter[str] = field(default_factory=Counter)
     milder: Counter[str] = field(default_factory=Counter)
+    unexcused: str = ""
     obstacle: str = ""
     has_timed_out: bool = False
     early_answer: str = ""
@@ -229,7 +232,7 @@ class ClusterRecheck:
     @property
     def suggests_fix(self) -> bool:
         """Whether the passes are so unlikely on the faulty program that a later failure is a return."""
-        if not self.calibration.can_fail:
+        if self.unexcused or not self.calibration.can_fail:
             return False
         passing_share = 1 - len(self.calibration.failed) / self.calibration.runs
         return passing_share**self.passes <= MAX_CHANCE_OF_PASSES
@@ -254,6 +257,11 @@ class ClusterRecheck:
         if self.has_timed_out:
             return f"{text}, but the time ran out before all {self.planned} runs were made"
         return f"{text}. {self.calibration}"
+
+    def note_milder(self, seen: Violation) -> None:
+        """Count a violation that needs an assumption which the finding does not."""
+        self.milder[f"{seen.fingerprint} ({seen.severity.value})"] += 1
+        self.unexcused = self.unexcused or "; ".join(filter(None, find_unexcused([seen])))
 
     def find_lost_timing(self) -> str:
         """Return why the passes say little about a failure that needs a fault at the right moment, or ""."""
@@ -651,7 +659,7 @@ class _Check:
             return
         result.is_still = is_same_failure(recorded, seen)
         if _is_milder(recorded, seen):
-            result.milder[f"{seen.fingerprint} ({seen.severity.value})"] += 1
+            result.note_milder(seen)
             return
         others = self._find_other_handlers(trial) if result.is_still else ()
         name = name_failure(seen, others)

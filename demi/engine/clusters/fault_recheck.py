@@ -34,8 +34,16 @@ def recheck_faults(
 ) -> ClusterRecheck:
     """Check the trace of a cluster in its scenario, around its fault point, or with variations."""
     with with_config(recorded, with_full_waits(recorded.target, recorded.config)) as own:
+        result: ClusterRecheck
         if (order := explored_order_of(trace)) is not None:
-            return recheck_outcome(own, trace, order, request, progress, records_pass=records_pass)
-        if (point := find_point(trace.entries)) is not None:
-            return recheck_point(own, trace, point, request, progress, records_pass=records_pass)
-        return recheck_cluster(own, trace, request, progress, records_pass=records_pass)
+            result = recheck_outcome(
+                own, trace, order, request, progress, records_pass=records_pass
+            )
+        elif (point := find_point(trace.entries)) is not None:
+            result = recheck_point(own, trace, point, request, progress, records_pass=records_pass)
+        else:
+            result = recheck_cluster(own, trace, request, progress, records_pass=records_pass)
+    # The check has gone on after that violation, since a later run might have shown a certain one.
+    if result.unexcused and not result.is_still:
+        result.obstacle = result.unexcused
+    return result

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
+from dataclasses import replace
 
 from demi.core.invariant import Verdict
 from demi.dpor.result import Result
@@ -15,13 +16,14 @@ from demi.engine.clusters.outcome_exploration import (
     ScenarioOutcomes,
 )
 from demi.engine.results import Exploration, Found, Run, ScenarioOutcome
+from demi.engine.verdict import find_unexcused
 from demi.scheduler.execute import Subject
 
 
 def explore_outcomes(
     subject: Subject, exploration: OutcomeExploration, progress: Callable[[str, int], object] | None
 ) -> Exploration:
-    """Return the result. A possible violation is an outcome, but none of its `violations`."""
+    """Return the result. A possible violation is an outcome, and leaves it `blind`."""
     began = time.monotonic()
     outcomes = list[ScenarioOutcome]()
     found = dict[str, Found]()
@@ -34,7 +36,11 @@ def explore_outcomes(
     with exploration:
         for explored in exploration.explore():
             outcomes += _list_outcomes(subject, exploration, explored, found)
-    gap = None if found else exploration.weigh_evidence().inconclusive
+    gap = None
+    if not found:
+        seen = filter(None, (outcome.run.violation for outcome in outcomes))
+        unexcused = find_unexcused(seen, known=())
+        gap = replace(exploration.weigh_evidence(), unexcused=unexcused).inconclusive
     verdict = Verdict.EXHAUSTED if exploration.end is SearchEnd.DONE else Verdict.NOT_FOUND
     limits = [one.describe_bound() for one in exploration.scenarios]
     limits += (flaw for one in exploration.scenarios for flaw in one.search.flaws)

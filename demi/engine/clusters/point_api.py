@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterable
 from contextlib import closing
+from dataclasses import replace
 
 from demi.core.invariant import Verdict, worst_first
 from demi.dpor.result import Result
@@ -13,6 +14,7 @@ from demi.engine.clusters.point_exploration import PointExploration
 from demi.engine.clusters.points import record_cause, start_workers
 from demi.engine.explore import Procedure
 from demi.engine.results import Exploration, Found
+from demi.engine.verdict import find_unexcused
 from demi.scheduler.execute import Subject
 from demi.trace.model import Trace
 
@@ -25,7 +27,7 @@ def explore_points(
     make_found: Callable[[Subject, Trace], Found],
     progress: Callable[[str, int], object] | None,
 ) -> Exploration | None:
-    """Return the result, or None if the target has no points. A possible violation is only a note."""
+    """Return the result, or None if the target has no points. A possible violation leaves it `blind`."""
     exploration = PointExploration(subject, chosen, seed, procedure)
     began = time.monotonic()
     failing = []
@@ -61,7 +63,8 @@ def explore_points(
 
 
 def _find_gap(exploration: PointExploration) -> str:
-    if gap := exploration.weigh_evidence().inconclusive:
+    unexcused = find_unexcused((cause.violation for _, cause in exploration.findings), known=())
+    if gap := replace(exploration.weigh_evidence(), unexcused=unexcused).inconclusive:
         return gap.why
     return "" if exploration.count_judged() else exploration.explain_nothing()
 

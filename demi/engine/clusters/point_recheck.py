@@ -273,5 +273,5 @@ def _record_evidence(
                 else "a run without a point"
             )
             return cause
-        result.milder[f"{violation.fingerprint} ({violation.severity.value})"] += 1
+        result.note_milder(violation)
     return None

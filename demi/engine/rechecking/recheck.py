@@ -296,7 +296,8 @@ def interpret_replay(
         return Reproduction(STILL, "replaying it still crashes the process")
     if "summary" in messages and "outcome" in messages.get("orders", ()):
         return _interpret_cluster(messages["orders"], messages["summary"])
-    if "summary" not in messages or code not in (ExitCode.OK, ExitCode.VIOLATION):
+    is_possible = code == ExitCode.NOTHING and messages.get("summary", {}).get("fingerprint")
+    if "summary" not in messages or not (is_possible or code in (ExitCode.OK, ExitCode.VIOLATION)):
         error = messages.get("error", {"what": f"the process exited with {code}", "remedy": ""})
         return Reproduction(UNCLEAR, str(error["what"]), str(error["remedy"]))
     replay = messages.get("replay")

@@ -31,6 +31,7 @@ from demi.engine.events import (
 )
 from demi.engine.prepare import HuntJob
 from demi.engine.searching.deferred import DeferredFailures, SavedRun
+from demi.engine.verdict import find_unexcused
 from demi.fuzzer.results import (
     Advisory,
     FoundRun,
@@ -383,6 +384,17 @@ class FindingCollector:
                     finding = self._process(path, trace, minimize=worth_it)
                     self.advisories.append(finding)
             yield from self._emit(AdvisoryReported(self.job, advisory, finding))
+
+    def note_unexcused(self, result: HuntResult) -> HuntResult:
+        """Return a result whose record has the possible violation that keeps it from passing, if any."""
+        seen = [advisory.first.violation for advisory in result.advisories]
+        if self.job.new_only:  # That option excuses what the store had before this search.
+            matches = [*self.known, *(one.match for one in self.advisories if one.match)]
+            old = {match.finding.fingerprint for match in matches if not match.is_new}
+            old -= {match.finding.fingerprint for match in matches if match.is_new}
+            seen = [violation for violation in seen if violation.fingerprint not in old]
+        unexcused = find_unexcused(() if result.found else seen, self.job.plan.known)
+        return replace(result, activity=replace(result.activity, unexcused=unexcused))
 
     def _record(self, found: FoundRun, *, minimize: bool = True) -> tuple[Path, Trace]:
         """Record, confirm and save a violating run. Ctrl-C gives up only the confirmation."""

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 
 from demi.core.atomic_write import remove
 from demi.core.errors import ContractError, DemiError
-from demi.core.exercise import Exercise, Gap, Inconclusive
+from demi.core.exercise import HINT_ADD_INVARIANT, Exercise, Gap, Inconclusive
 from demi.core.formatting import plural
 from demi.core.target import EPISODES
 from demi.core.world import SupportsPrograms, supports
@@ -60,10 +60,7 @@ MAX_DISTINCT_VIOLATIONS = 100
 """The number of fingerprints that a search with `--each` collects."""
 MAX_ODD_SHARE = 0.1
 """If more of the runs end in an error, the others may be no fair sample."""
-NO_INVARIANT = (
-    "the target has no invariant, so only a crash can be detected: add an invariant with"
-    " @target.invariant, or look only for crashes with --expect crash"
-)
+NO_INVARIANT = f"the target has no invariant, so only a crash can be detected: {HINT_ADD_INVARIANT}"
 
 
 def run_hunt(prepared: PreparedHunt, listener: Listener = ignore_event) -> HuntFinished:
@@ -109,7 +106,7 @@ def _run_hunt(prepared: PreparedHunt, listener: Listener, may_change_seeds: bool
         listener(Notice(text))
     for text in driver_for(prepared.loaded.target).describe_plan(prepared.config):
         listener(Notice(text))
-    if lacks_invariant(prepared.subject, prepared.plan):
+    if lacks_invariant(prepared.subject, prepared.plan.wanted):
         listener(Notice(NO_INVARIANT))
     if before is not None:
         text = f"continuing after {plural(before.runs, 'run')}"
@@ -146,7 +143,10 @@ def _run_hunt(prepared: PreparedHunt, listener: Listener, may_change_seeds: bool
     for text in store.ledger.baseline_advice():
         listener(Notice(text, is_warning=True))
     if finished.job.plan.profile.steady_clients is not None:
-        rows = tabulate_guarantees(finished, decide_result(finished.result).gap)
+        # A possible violation has its own row, and takes nothing from the others.
+        record = replace(finished.result.activity, unexcused=("", ""))
+        gap = decide_result(replace(finished.result, activity=record)).gap
+        rows = tabulate_guarantees(finished, gap)
         finished = replace(finished, guarantees=rows)
         store.save_guarantees(rows)
     if finished.errors:

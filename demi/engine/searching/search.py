@@ -203,6 +203,7 @@ def hunt(
     result = yield from collector.process_postponed(result, minimize=not collector.findings)
     yield from collector.report_advisories(result)
     result, is_complete = _complete_evidence(job, result, collector, listener)
+    result = collector.note_unexcused(result)
     return HuntFinished(
         job,
         replace(

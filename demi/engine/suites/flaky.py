@@ -442,6 +442,7 @@ class SuiteSearch:
         ):
             unchecked["--faults"] = "no test has met a fault; check that one talks to the server"
         record = completed_runs(sum(result.runs for result in searched), unchecked)
+        record.unexcused = self.ledger.find_unexcused()
         record.unconfirmed = {
             f"a failure of {result.test}": f"the same schedule did not fail again ({summary})"
             for result in results

@@ -114,6 +114,7 @@ def conclude_races(
     else:
         warnings += ledger.baseline_advice()
     exercise = exercise_of(report)
+    exercise.unexcused = ledger.find_unexcused()
     is_left_out = bool(report.unchanged or report.elsewhere)
     decision = decide(
         ledger.failures,

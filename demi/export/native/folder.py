@@ -60,7 +60,7 @@ A simulation has found this:
 
 `python3 run.py` starts the same servers and clients without any simulation, injects the faults below, and
 checks the clients' history. It makes five attempts (`-n` changes that) and one control without faults. It
-exits with 1 if an attempt has failed in the same way, with 5 if attempts have only failed in other ways,
+exits with 1 if an attempt has failed in the same way, with 5 if none has, which refutes nothing,
 and with 2 if it cannot run. The merged output of each attempt is kept in `logs/`.
 
 {faults}

@@ -122,9 +122,7 @@ def _repeat(plan: dict[str, Any], folder: Path, attempts: int) -> int:
         print(
             "A pass refutes nothing: real time may not have met the order that the failure needs."
         )
-    return (
-        REPRODUCED if hits else 0 if ready > missed and not (others or unjudged) else INCONCLUSIVE
-    )
+    return REPRODUCED if hits else INCONCLUSIVE
 
 
 def _attempt(folder: Path, title: str, pace: float, number: int, has_faults: bool) -> str:

@@ -12,6 +12,7 @@ from math import inf
 from typing import Any
 
 from demi.confinement.scope import confine_connections
+from demi.core.assumptions import PREEMPTS_STATEMENTS
 from demi.core.events import THREAD_STOPPED_PREFIX, Event, Kind, remove_sorted
 from demi.core.invariant import Failure, Severity, Violation
 from demi.core.world import STATEMENTS, Capabilities, PlaceVisit, RunDiagnostics, Step, node_names
@@ -69,9 +70,6 @@ INSTRUMENTED_SLOWDOWN = 5
 """A step may take so many times longer if demi has added preemption points that nobody asked for."""
 
 _TURN = "its turn to resume"
-_UNREQUESTED_PREEMPTION = (
-    "a thread is preempted between statements of a module that is not in switches"
-)
 _COLLECTED = "the garbage collector runs in a thread that holds a lock"
 _SLOWED = "the preemption points between statements do not just slow the thread down"
 _IMPORTING = "threads are the first to import a package, and at the same time"
@@ -588,7 +586,7 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
         resumes = [event for event, task in self._resumes.items() if task in host.preempted]
         self.current.preempted = sorted(resumes)
         if self._images[host.index].program.tentative_switches:
-            self._condition = self._condition or _UNREQUESTED_PREEMPTION
+            self._condition = self._condition or PREEMPTS_STATEMENTS
         for place in host.stopped_at:
             self._log.append(THREAD_STOPPED_PREFIX + place.description)
             if place.needs_free_threading:
