@@ -312,7 +312,7 @@ class ExplorationSummary:
         scope = "anywhere" if result.complete else "within these bounds"
         scope += f", {result.given}" if result.given else ""
         if not self.job.subject.invariants:
-            return Line("result", f"no crash {scope}; the target has no invariant to check", "warn")
+            return Line("result", f"no crash {scope}; no invariant was checked")
         if result.sound:
             unit = _UNITS.get(result.algorithm, "class")
             return Line("result", f"no violation {scope}: every {unit} was explored", "good")

@@ -63,7 +63,7 @@ target = demi.actors("t", {"a": N, "b": N}, steps=40)
 def rests(view): return None
 """
 CASES = {
-    "invariant": (NODES + INPUT, "the target has no invariant", "--expect crash"),
+    "invariant": (NODES + INPUT, "the target has no invariant", "--invariant crash"),
     "order": (NODES + HOLDS, "all runs are identical", "demi run"),
     "path": (
         SERVICES.replace("PORT", "80").replace("PATH", "/itemz"),
@@ -117,7 +117,7 @@ def test_others_make_all_their_runs(demi: Demi, text: str) -> None:
     ("name", "code", "says"),
     [
         ("path", 5, r"nothing was tested: no request was answered well: (\d+) of \1 got 404"),
-        ("invariant", 0, "result no crash anywhere; the target has no invariant"),
+        ("invariant", 5, "nothing was tested: the target has no invariant"),
     ],
 )
 def test_an_exploration_that_could_show_nothing_says_so(
@@ -168,7 +168,7 @@ def test_the_plain_search_tries_a_timeout_that_the_default_timers_exclude(demi: 
     Path(demi.folder, "t.py").write_text(PATIENT)
     done = demi("fuzz", "t.py", "--seed", 1, "-n", 29)
     said = " ".join(done.out.split())
-    assert done.code == 0 and "POSSIBLE " in said and "waits" in said and "timers=free" not in said
+    assert done.code == 5 and "POSSIBLE " in said and "waits" in said and "timers=free" not in said
     assert "only if a timer of client overtakes a message by more than 1 s" in said
 
 

@@ -46,7 +46,7 @@ def fuzz(project_folder, monkeypatch):
 def test_it_is_minimized_after_the_last_run(fuzz):
     done = fuzz("True", 4)
     (advisory,) = done.all("advisory")
-    assert (done.code, done.summary["runs"]) == (0, 4) and advisory["minimized"]
+    assert (done.code, done.summary["runs"]) == (5, 4) and advisory["minimized"]
 
 
 def test_it_is_not_minimized_if_a_run_fails_which_then_is_the_latest_finding(fuzz):

@@ -102,7 +102,7 @@ def test_giving_up_is_reported_once(project: Project) -> None:
         "    raise ConnectionError\n",
     )
     answer = project.search(sys.executable, "plain.py", options="--with redis --faults -n 20")
-    assert (answer.code, answer.finding["condition"]) == (0, GIVES_UP)
+    assert (answer.code, answer.finding["condition"]) == (5, GIVES_UP)
     assert answer.of("summary")[0]["faults"]["tried_of_first_round"] == 15
     project.assert_replays(answer)
 

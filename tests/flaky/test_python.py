@@ -69,7 +69,7 @@ def test_a_failure_that_needs_time_is_graded_by_its_least_delay(
 ) -> None:
     project.add("test_it.py", (CASES / "assumes_speed.py").read_text().replace("0.2", sleep))
     answer = project.search(*PYTEST, "test_it.py")
-    assert (answer.code, answer.finding["severity"]) == (0, severity)
+    assert (answer.code, answer.finding["severity"]) == (0 if severity == "note" else 5, severity)
     assert [hold["seconds"] for hold in answer.finding["holds"]] == [seconds]
 
 

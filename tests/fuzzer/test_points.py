@@ -212,7 +212,7 @@ def test_a_finding_repeats_on_the_real_kernel(store, defect, phase, effect, call
 def test_a_failure_of_the_first_start_is_possible_and_minimizes(store):
     store.plant("first_start has_timer")
     store.select(FIRST_START, KILL, "identity")
-    assert store.demi("explore target.py --max-time 0") == 0, store.text
+    assert store.demi("explore target.py --max-time 0") == 5, store.text
     found = store.only("advisory")
     assert "first start" in found["only_if"] and "the identity is empty" in found["text"]
     assert found["minimized"]["externals"] == 1

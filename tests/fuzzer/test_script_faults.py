@@ -105,7 +105,7 @@ def test_giving_up_is_never_a_violation_and_the_combinations_are_counted(tmp_pat
     target = demi.processes("quitter", nodes, faults=["cut", "crash"])
     hunt = demi.fuzz(target, seed=1, runs=40, minimize=False)
     counts = hunt.activity.combinations
-    assert hunt.exit_code == 0
+    assert hunt.advisories and hunt.exit_code == 5
     assert counts["tried_of_first_round"] == counts["first_round"] > 0
     assert not {"aimed_fault", "single_fault", "second_fault", "outage"} & {*hunt.activity.tactics}
 

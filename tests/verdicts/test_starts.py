@@ -65,7 +65,7 @@ def test_a_native_export_restarts_a_server_and_sees_its_loop(tmp_path, is_fixed)
         project.edit("native/nodes/standby/standby.py", "sys.exit(", fails_once)
     script = [sys.executable, "-I", "-S", str(tmp_path / "native" / "run.py"), "-n", "1"]
     done = subprocess.run(script, capture_output=True, text=True, check=False)
-    assert done.returncode == int(not is_fixed), done.stdout + done.stderr
+    assert done.returncode == (5 if is_fixed else 1), done.stdout + done.stderr
 
 
 @pytest.mark.parametrize(("age", "is_young"), [(2, True), (40, False)])

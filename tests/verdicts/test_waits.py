@@ -164,7 +164,7 @@ def test_a_search_goes_on_without_an_assumption_that_ends_every_run(tmp_path):
     answers = (project.fuzz(f"-n 1 --seed {seed}") for seed in range(2, 12))
     answer = next(one for one in answers if "crash" in str(one.lines["summary"]["advisories"]))
     summary = answer.lines["summary"]
-    assert (answer.code, summary["runs"], summary["activity"]["judged"]["runs"]) == (0, 2, 1)
+    assert (answer.code, summary["runs"], summary["activity"]["judged"]["runs"]) == (5, 2, 1)
 
 
 @pytest.mark.parametrize(
@@ -180,7 +180,7 @@ def test_so_does_a_search_that_no_violation_pauses(tmp_path, option, program):
     rest = "from demi.engine.searching import assumptions\nassumptions.RUNS_WITH_ASSUMPTIONS = 2"
     project = SmallProject(tmp_path, f'{{"n1": "python3 -S {program}"}}', options, rest)
     answer = project.demi(f"fuzz target.py -j 1 --no-coverage --seed 0 -n 4 {option}")
-    assert answer.code == int("forgets" in program), answer
+    assert answer.code == (1 if "forgets" in program else 5), answer
     assert answer.lines["summary"]["advisories"]
 
 

@@ -56,7 +56,7 @@ def test_a_crash_between_two_commits_is_possible_and_gone_in_a_transaction(proje
         done.text
     )
     path, trace = only_trace(project)
-    assert done.code == 0 and STORY in trace.violation.detail.text
+    assert done.code == 5 and STORY in trace.violation.detail.text
     assert "ext:crash(api)#1" in [entry.id for entry in trace.entries]
     assert "POSSIBLE Serial/half done" in project("view", path).text
     assert "still" in project("again", 1).text

@@ -125,7 +125,7 @@ def test_a_retry_after_a_lost_response_needs_a_stable_key(project, headers, caug
     assert (
         found == [("possible", "Serial/sent twice: POST pay.example/charges in pay")] * is_doubled
     )
-    assert done.code == 0, done.text
+    assert done.code == (5 if is_doubled else 0), done.text
 
 
 @pytest.mark.slow

@@ -92,7 +92,7 @@ def test_a_crash_names_both_lines_and_fails_only_if_strict(tmp_path):
         project.race("-k", "transfer", "--demi-races-without", "faults").returncode == ExitCode.OK
     )
     assert not found(project)
-    assert project.race("-k", "transfer").returncode == ExitCode.OK
+    assert project.race("-k", "transfer").returncode == ExitCode.NOTHING
     source = (project.folder / "market.py").read_text().splitlines()
     debit = next(number for number, line in enumerate(source, 1) if "balance - 10" in line)
     story = (

@@ -164,9 +164,9 @@ def test_in_a_burst_a_read_overtakes_the_replication(write, fresh_reads):
 
 @with_processes
 @pytest.mark.parametrize("arguments", ["transact=transact", KEYS], ids=["lists", "registers"])
-def test_a_store_with_rows_for_only_the_steady_keys_still_passes(write, arguments):
+def test_a_store_with_rows_for_only_the_steady_keys_is_inconclusive(write, arguments):
     cluster = write(arguments, "two-rows")
-    assert cluster.fuzz() == 0
+    assert cluster.fuzz() == 5
     assert NO_NEW_KEYS in cluster.text
 
 
@@ -249,7 +249,7 @@ def test_a_native_export_makes_the_requested_write(write):
 
 @with_processes
 @pytest.mark.parametrize("arguments", ["transact=transact", KEYS], ids=["lists", "registers"])
-def test_a_store_whose_keys_share_a_place_still_passes(write, arguments):
+def test_a_store_whose_keys_share_a_place_is_inconclusive(write, arguments):
     cluster = write(arguments, "shared-rows")
-    assert cluster.fuzz("-n 2") == 0
+    assert cluster.fuzz("-n 2") == 5
     assert NO_NEW_KEYS in cluster.text
