@@ -43,5 +43,7 @@ def test_a_file_gets_a_setting_unless_the_braces_are_its_own(file, text, expecte
 @pytest.mark.parametrize(("level", "code"), [("high", 0), ("low", 1)])
 def test_a_setting_that_no_command_names_reaches_the_program(tmp_path, level, code):
     (tmp_path / "target.py").write_text(TARGET)
-    done = run_demi(["run", "target.py", "--set", f"level={level}"], tmp_path, os.environ)
+    done = run_demi(
+        ["run", "target.py", "--invariant=crash", "--set", f"level={level}"], tmp_path, os.environ
+    )
     assert done.returncode == code, done

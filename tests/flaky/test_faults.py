@@ -88,7 +88,7 @@ def test_a_first_fault_that_only_moves_the_second_is_removed(project: Project) -
 
 def test_a_hang_on_a_half_open_connection_is_possible(project: Project) -> None:
     answer = search(project, "half_open.py", "-n 10")
-    assert (answer.code, answer.finding["condition"]) == (0, NO_TIMEOUT)
+    assert (answer.code, answer.finding["condition"]) == (5, NO_TIMEOUT)
     assert answer.finding["at"].startswith("half_open.py:")
 
 
@@ -165,4 +165,4 @@ def test_a_crash_does_not_swallow_the_end_of_a_connection_that_is_closed(project
         "    server.recv(99)\n",
     )
     answer = project.search(sys.executable, "quit.py", options="--with redis --faults -n 30")
-    assert (answer.code, answer.finding["condition"]) == (0, NO_TIMEOUT)
+    assert (answer.code, answer.finding["condition"]) == (5, NO_TIMEOUT)

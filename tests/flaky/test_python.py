@@ -178,11 +178,11 @@ def test_worker_has_finished():
 )
 def test_a_sleep_is_no_fix(project, fix, verdict):
     project.add("test_race.py", RACE)
-    assert project.search("pytest", "test_race.py").code == 1
+    assert project.search(*PYTEST, "test_race.py").code == 1
     project.add("test_race.py", RACE.replace("pass", fix))
     again = project.demi("again")
     assert (again.of("again")[0]["verdict"], again.code) == (verdict, 0 if verdict == "gone" else 5)
     if verdict == "still":
-        assert project.search("pytest", "test_race.py").code == 5
-        assert project.search("pytest", "test_race.py", options="--baseline").code == 0
+        assert project.search(*PYTEST, "test_race.py").code == 5
+        assert project.search(*PYTEST, "test_race.py", options="--baseline").code == 0
         assert project.demi("again").code == 0
