@@ -35,6 +35,7 @@ FLAGS = (
     "--disable-sync",
     "--disable-dev-shm-usage",
     "--no-proxy-server",
+    "--disable-features=IsolateSandboxedIframes",  # so that `enter_frame` reaches the run
     "--window-size=1400,1000",
     "--remote-debugging-port=0",
 )
@@ -66,6 +67,7 @@ class Page:
         self.errors: list[str] = []
         self._loaded = False
         self._sent = 0
+        self._frame: dict[str, int] = {}
         self._profile = tempfile.TemporaryDirectory(ignore_cleanup_errors=True)
         self._browser = subprocess.Popen(
             [CHROMIUM, *FLAGS, f"--user-data-dir={self._profile.name}", "about:blank"],
@@ -134,8 +136,19 @@ class Page:
     def open(self, address: str) -> None:
         """Go there, and wait until it is loaded."""
         self._loaded = False
+        self._frame = {}
         self._call("Page.navigate", url=address)
         self.loaded()
+
+    def resize(self, width: int, height: int) -> None:
+        size = {"width": width, "height": height, "deviceScaleFactor": 1, "mobile": False}
+        self._call("Emulation.setDeviceMetricsOverride", **size)
+
+    def enter_frame(self) -> None:
+        """From now on, `ask` reads the document of the page's frame."""
+        (child,) = self._call("Page.getFrameTree")["frameTree"]["childFrames"]
+        world = self._call("Page.createIsolatedWorld", frameId=child["frame"]["id"])
+        self._frame = {"contextId": world["executionContextId"]}
 
     def loaded(self) -> None:
         """Wait for the next page, such as after a click on a link."""
@@ -180,7 +193,11 @@ class Page:
     def ask(self, expression: str) -> Any:
         """The value of a JavaScript expression on the page, or what its promise gives."""
         result = self._call(
-            "Runtime.evaluate", expression=expression, returnByValue=True, awaitPromise=True
+            "Runtime.evaluate",
+            expression=expression,
+            returnByValue=True,
+            awaitPromise=True,
+            **self._frame,
         )
         assert "exceptionDetails" not in result, result["exceptionDetails"]
         return result["result"].get("value")
@@ -216,6 +233,7 @@ class Page:
     def press(self, key: str) -> None:
         """One key."""
         more = {"text": "\r", "windowsVirtualKeyCode": 13} if key == "Enter" else {}
+        more = {"windowsVirtualKeyCode": 40} if key == "ArrowDown" else more
         for kind in ("keyDown", "keyUp"):
             self._call("Input.dispatchKeyEvent", type=kind, key=key, **more)
 

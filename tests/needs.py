@@ -99,6 +99,7 @@ NEEDS: dict[str, Callable[[], str]] = {
     "busybox": _command("busybox"),
     "node": _program("node"),
     "browser": _program("chromium", "chromium-browser", "chrome"),
+    "firefox": _program("firefox", "firefox-esr"),
     "install": lambda: "",  # A package index; only the installation itself can tell.
 }
 """For each need, a function that returns why it is absent, or an empty string."""
@@ -106,6 +107,8 @@ NEEDS: dict[str, Callable[[], str]] = {
 OPTIONAL = (
     # Servers that `.ci/install-servers` leaves out, because Debian lacks them or they take minutes.
     *("consul", "mongod", "mysqld", "nginx", "patroni", "POX", "rabbitmq", "Spark"),
+    # CI has Chromium for the same tests.
+    "firefox",
     # Its package starts a service.
     "ovs-testcontroller",
     # Debian 12 has only its first version. The tests of the reader use its stored answers.

@@ -14,6 +14,7 @@ import signal
 import sys
 import tempfile
 import traceback
+from contextlib import closing
 from dataclasses import dataclass
 
 from demi import __version__
@@ -288,7 +289,7 @@ def perform(words: list[str], own_process: bool = False) -> int:
     for _, _, name, value in secret_arguments(words):
         session.writer.masker.learn_config({name: value})
     try:
-        with showing_long_work(lambda: session.quiet):
+        with closing(session), showing_long_work(lambda: session.quiet):
             result = get_command(
                 make_app(words)
             )(  # calling the app itself would replace sys.excepthook

@@ -49,7 +49,7 @@ from demi.engine.events import (
 )
 from demi.engine.loading.settings import UNLIMITED
 from demi.engine.prepare import PreparedHunt, worker_count
-from demi.engine.status import ProgressStats
+from demi.engine.status import CONFIRMING, ProgressStats
 from demi.fuzzer.results import FoundRun, HuntProgress
 
 if TYPE_CHECKING:
@@ -121,6 +121,7 @@ class HuntReporter:
             case SearchStopped():
                 self._show_stop(event)
             case ViolationSeen():
+                session.report_phase(CONFIRMING)
                 self._announce(event.found)
             case ConfirmProgress():
                 self._show_confirmation(event)

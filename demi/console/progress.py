@@ -79,11 +79,9 @@ class ProgressLine:
         return self
 
     def __exit__(self, *error: object) -> None:
-        """Stop the live progress line and remove the status file."""
+        """Stop the live progress line."""
         if self._live is not None:
             self._live.stop()
-        if self._status_file is not None:
-            self._status_file.remove()
 
     def _uses_color(self) -> bool:
         """Return whether the progress line on standard error is coloured."""

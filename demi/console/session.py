@@ -100,16 +100,23 @@ class CommandSession:
         """Return a progress line, to be used as a context manager."""
         return ProgressLine(self.quiet, self.color)
 
-    @property
-    def is_watched(self) -> bool:
-        """Whether a dashboard is running that shows the progress of searches."""
-        folder = self.project.store_folder()
-        return folder is not None and StatusFile(folder, "").is_watched
+    @cached_property
+    def status(self) -> StatusFile:
+        """Where a dashboard reads what this command's search does."""
+        return StatusFile(self.project.store_folder())
+
+    def report_phase(self, phase: str) -> None:
+        if "status" in vars(self):  # A command without a search may have no project.
+            self.status.enter(phase)
+
+    def close(self) -> None:
+        if "status" in vars(self):
+            self.status.remove()
 
     def search_progress(self, title: str, full_screen: bool) -> ProgressLine:
         """Return the progress display of a search, which the dashboard can see as well."""
-        folder = self.project.store_folder()
-        status = StatusFile(folder, title) if folder else None
+        status = self.status
+        status.begin(title)
         if full_screen and not self.quiet:
             if has_screen():
                 from demi.console.progress import Screen

@@ -33,6 +33,7 @@ from demi.engine.events import (
 )
 from demi.engine.loading.loader import LoadedTarget
 from demi.engine.loading.project import target_options
+from demi.engine.status import MINIMIZING
 from demi.fuzzer.run import ends_process
 
 if TYPE_CHECKING:
@@ -245,6 +246,7 @@ class MinimizeReporter:
     def __call__(self, event: HuntEvent) -> None:
         """Show a progress event on the progress line. Any other event removes that line."""
         if isinstance(event, MinimizeProgress):
+            self._session.report_phase(MINIMIZING)
             if not self._is_showing:
                 self._progress = self._session.progress().__enter__()
                 self._is_showing = True

@@ -6,7 +6,6 @@ Each function runs in a thread of its own, so reading a long trace delays no oth
 from __future__ import annotations
 
 import asyncio
-import re
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import contextmanager, suppress
@@ -24,17 +23,22 @@ from starlette.requests import Request
 from starlette.responses import HTMLResponse, RedirectResponse, Response, StreamingResponse
 from starlette.routing import Route
 
+from demi.core.clusters.guarantees import SHARED_CAUSES
 from demi.core.errors import DemiError, StoreError, TraceError, UsageError
-from demi.dashboard.hunts import Hunts, SearchMonitor, WhatIfRunner
-from demi.engine.loading.references import finding_target_options
+from demi.dashboard.hunts import Hunts, SearchMonitor
+from demi.dashboard.what_if import PREFIX, KeptRun, WhatIfRunner
+from demi.engine.loading.references import find_finding_of, finding_target_options
+from demi.engine.loading.sources import read_source
 from demi.export import html
-from demi.export.html import write_small
+from demi.export.diagram_svg import write_small
 from demi.export.steps import Source
+from demi.render.explanation import Explanation
+from demi.render.headline import describe_no_choice, is_minimized
 from demi.store import findings as table
-from demi.store.database import Store, campaigns, exists, open_store
+from demi.store.database import Store, campaign, campaigns, exists, list_findings_of, open_store
+from demi.store.guarantees import list_tables
 from demi.trace.codec import load, trace_files
 from demi.trace.masking import mask_trace
-from demi.trace.model import Trace
 
 PAGE_ROWS = 50  # findings on one page
 SEEN_MAX = 100  # sightings and hunts that are listed
@@ -74,8 +78,9 @@ class Site:
         """Set up the template environment, with automatic escaping."""
         loader = PackageLoader("demi.dashboard", "pages")
         self.pages = Environment(loader=loader, autoescape=True, undefined=StrictUndefined)
+        self.pages.globals["shared_causes"] = SHARED_CAUSES
         self.pages.filters["day"] = lambda timestamp: time.strftime(
-            "%Y-%m-%d %H:%M", time.gmtime(timestamp)
+            "%Y-%m-%d %H:%M UTC", time.gmtime(timestamp)
         )
 
     @contextmanager
@@ -89,25 +94,26 @@ class Site:
         text = self.pages.get_template(f"{name}.html").render(project=self.root.name, **values)
         return HTMLResponse(text)
 
-    def run(self, name: str) -> tuple[Path, str]:
-        """Return the file and the `--target` of a finding's number, `instead-N` or a trace's name."""
+    def run(self, name: str) -> KeptRun:
+        """Return the run with a finding's number, an experiment's name or a trace's name."""
         if name.isascii() and name.isdigit():
             with self.findings() as store:
                 stored = table.finding(store, int(name[:9]))
-            return stored.trace, "".join(
-                finding_target_options(stored, self.store.parent, self.root)[1:]
-            )
-        other = re.fullmatch(r"instead-(\d{1,6})", name)
-        if other and 0 < int(other[1]) <= len(self.asker.runs):
-            return self.asker.runs[int(other[1]) - 1][0], ""
+            return KeptRun(stored.trace, f"finding {name}", self.find_target(stored))
+        if name.startswith(PREFIX) and "." not in name:
+            return self.asker.find(name)
         file = self.traces / name
         if name.endswith((".jsonl", ".jsonl.gz")) and file.resolve().is_relative_to(
             self.traces.resolve()
         ):
-            return file, ""
+            return KeptRun(file, name, "")
         raise UsageError(
             f"there is no run {name!r}", remedy="give the number of a finding, or a trace file"
         )
+
+    def find_target(self, finding: table.Finding) -> str:
+        """Return the value of `--target` for a finding, or "" if it needs none."""
+        return "".join(finding_target_options(finding, self.store.parent, self.root)[1:])
 
 
 Form = dict[str, str]
@@ -179,8 +185,11 @@ def findings(site: Site, request: Request) -> Response:
     number = query.get("page", "1")
     page = int(number[:6]) if number.isascii() and number.isdigit() else 1
     with site.findings() as store:
-        found = table.select_findings(store, wanted, PAGE_ROWS, PAGE_ROWS * (max(1, page) - 1))
         counts = table.counts(store, wanted)
+        total = counts.get(wanted.state, 0) if wanted.state else sum(counts.values())
+        pages = -(-total // PAGE_ROWS)
+        page = max(1, min(page, pages))
+        found = table.select_findings(store, wanted, PAGE_ROWS, PAGE_ROWS * (page - 1))
         names = table.targets(store)
 
     def address(**changed: object) -> str:
@@ -188,7 +197,6 @@ def findings(site: Site, request: Request) -> Response:
         chosen = {"target": wanted.target, "state": wanted.state, "words": wanted.words, **changed}
         return "/?" + urlencode({name: value for name, value in chosen.items() if value})
 
-    total = counts.get(wanted.state, 0) if wanted.state else sum(counts.values())
     return site.page(
         "findings",
         title="Findings",
@@ -197,7 +205,7 @@ def findings(site: Site, request: Request) -> Response:
         targets=names,
         wanted=wanted,
         page=page,
-        pages=-(-total // PAGE_ROWS),
+        pages=pages,
         total=total,
         address=address,
     )
@@ -210,32 +218,27 @@ def finding(site: Site, request: Request) -> Response:
         stored = table.finding(store, number)
         seen = table.sightings(store, stored, SEEN_MAX)
         notes = table.notes(store, number)
+    source = load_source(site, str(number))
     return site.page(
         "finding",
         title=f"Finding {number}",
         one=stored,
+        is_minimized=is_minimized(source.trace),
+        rows=source.guarantees,
         seen=seen,
         notes=notes,
         link=stored.link if stored.link.startswith(("https://", "http://")) else "",
     )
 
 
-def mark(site: Site, request: Request, given: Form) -> Response:
-    """Mark a finding as known, or remove the mark."""
+def annotate(site: Site, request: Request, given: Form) -> Response:
+    """Store a finding's mark, its link and a new note. They share a form, so that none is discarded."""
     number = request.path_params["number"]
     with site.findings() as store:
         table.mark(store, number, given.get("known") == "yes", given.get("link", "")[:TEXT_MAX])
-    return redirect_to(f"/findings/{number}")
-
-
-def note(site: Site, request: Request, given: Form) -> Response:
-    """Add a comment to a finding."""
-    number = request.path_params["number"]
-    text = given.get("text", "").strip()[:TEXT_MAX]
-    if text:
-        with site.findings() as store:
+        if text := given.get("text", "").strip()[:TEXT_MAX]:
             table.add_note(store, number, text, int(time.time()))
-    return redirect_to(f"/findings/{number}")
+    return redirect_to(f"/findings/{number}#notes-head")
 
 
 def thumbnail(site: Site, request: Request) -> Response:
@@ -267,26 +270,20 @@ def traces(site: Site, request: Request) -> Response:
 
 @lru_cache(maxsize=4096)
 def _summarize_file(file: Path, changed: int, size: int) -> tuple[str, str]:
-    """Return a trace's violation and length as text. A large file is not read just for the list."""
+    """Return a trace's headline and length as text. A large file is not read just for the list."""
     if size > LISTED_MAX:
         return "", f"{size / 1e6:.1f} MB"
     try:
         trace = mask_trace(load(file))
     except DemiError as error:
         return f"cannot be read: {error.what}", ""
-    found = trace.violation
-    return (f"{found.fingerprint}: {found.detail.text}" if found else "no violation"), str(
-        len(trace)
-    )
+    return Explanation(trace).headline, str(len(trace))
 
 
 def load_source(site: Site, name: str) -> Source:
     """Load a run by its name in a URL. Raise DemiError if it does not exist."""
-    path, _ = site.run(name)
-    other = re.fullmatch(r"instead-(\d+)", name)
-    if other:
-        return Source(load(path), f"with {site.asker.runs[int(other[1]) - 1][1]}")
-    return Source(load(path), f"finding {name}" if name.isdigit() else name)
+    run = site.run(name)
+    return read_source(load(run.path), run.title, site.store)
 
 
 def run(site: Site, request: Request) -> Response:
@@ -315,20 +312,11 @@ def _two_run_names(request: Request) -> list[str]:
 def compare(site: Site, request: Request) -> Response:
     """Show two runs side by side."""
     left, right = (load_source(site, name) for name in _two_run_names(request))
-    ends = [_ending(source.trace) for source in (left, right)]
     return site.page(
         "compare",
         title=f"{left.name} and {right.name}",
-        ends=ends,
-        names=(left.name, right.name),
         address="/runs?" + urlencode([("run", name) for name in _two_run_names(request)]),
     )
-
-
-def _ending(trace: Trace) -> str:
-    """Describe in a few words whether and how a trace ends in a violation."""
-    found = trace.violation
-    return f"violates {found.fingerprint}" if found else "has no violation"
 
 
 def view(site: Site, request: Request) -> Response:
@@ -339,21 +327,33 @@ def view(site: Site, request: Request) -> Response:
 
 def instead(site: Site, request: Request, given: Form) -> Response:
     """List the events that could replace a step. Given one, run it and return the comparison's URL."""
-    name = given.get("run", "")
-    step = given.get("step", "")
-    event = given.get("event", "")
-    path, target = site.run(name)
-    if not (step.isascii() and step.isdigit()):
-        raise UsageError(
-            f"there is no step {step!r}", remedy="give the number of a step; the first is 1"
-        )
-    seed = load(path).header.hash_seed
-    answer = site.asker.ask(path, int(step[:9]), target, seed, event)
-    data: dict[str, object] = {"events": answer.events, "problem": answer.problem}
-    if answer.path:
-        other = f"instead-{len(site.asker.runs)}"
-        data["compare"] = "/compare?" + urlencode([("run", name), ("run", other)])
+    try:
+        data = _ask(site, given.get("run", ""), given.get("step", ""), given.get("event", ""))
+    except DemiError as error:  # The page's script reads this answer.
+        data = {"events": [], "text": "; ".join(filter(None, (error.what, error.remedy)))}
     return Response(msgspec.json.encode(data), media_type="application/json")
+
+
+def _ask(site: Site, name: str, step: str, event: str) -> dict[str, object]:
+    run = site.run(name)
+    trace = load(run.path)
+    if not (step.isascii() and step.isdigit() and 0 < int(step[:9]) <= len(trace)):
+        what = f"there is no step {step}" if step else "no step is given"
+        raise UsageError(what, remedy=f"give a number from 1 to {len(trace)}")
+    if not run.target and (found := find_finding_of(site.store, trace)):
+        run = run._replace(target=site.find_target(found))
+    answer = site.asker.ask(run.path, int(step[:9]), run.target, trace.header.hash_seed, event)
+    text = (
+        f"Instead of step {step}:"
+        if answer.events
+        else f"Step {step}: {describe_no_choice(trace)}."
+    )
+    data: dict[str, object] = {"events": answer.events, "text": answer.problem or text}
+    if answer.path:
+        other = KeptRun(Path(answer.path), f"with {event} in place of step {step}", run.target)
+        names = site.asker.keep(run), site.asker.keep(other)
+        data["compare"] = "/compare?" + urlencode([("run", one) for one in names])
+    return data
 
 
 # ---- hunts
@@ -362,7 +362,7 @@ def instead(site: Site, request: Request, given: Form) -> Response:
 def hunts(site: Site, request: Request) -> Response:
     """List the searches that are running, those that were started here, and earlier ones."""
     with site.findings() as store:
-        earlier = campaigns(store, SEEN_MAX)
+        earlier = [(one, list_findings_of(store, one.id)) for one in campaigns(store, SEEN_MAX)]
     return site.page(
         "hunts",
         title="Searches",
@@ -370,6 +370,16 @@ def hunts(site: Site, request: Request) -> Response:
         earlier=earlier,
         names=site.hunts.names,
     )
+
+
+def search(site: Site, request: Request) -> Response:
+    """Show one stored search with its findings and its table of guarantees."""
+    number = request.path_params["number"]
+    with site.findings() as store:
+        stored = campaign(store, number)
+        found = [table.finding(store, one) for one in list_findings_of(store, number)]
+        rows = next((one.rows for one in list_tables(store) if one.search == number), [])
+    return site.page("search", title=f"Search {number}", one=stored, found=found, rows=rows)
 
 
 def start(site: Site, request: Request, given: Form) -> Response:
@@ -401,7 +411,10 @@ def current_state(site: Site) -> dict[str, object]:
     if exists(site.store):
         with site.findings() as store:
             count = int(store.rows("SELECT COALESCE(MAX(id), 0) FROM findings")[0][0])
-    started = [{"number": search.number, "state": search.state} for search in site.hunts.started]
+    started = [
+        {"number": one.number, "state": one.state, "pid": one.process.pid}
+        for one in site.hunts.started
+    ]
     return {"newest": count, "hunts": site.watched.now(), "started": started}
 
 
@@ -431,12 +444,12 @@ PAGES: dict[str, Page] = {
     "/runs": runs,
     "/compare": compare,
     "/hunts": hunts,
+    "/searches/{number:int}": search,
     "/site.css": style,
     "/site.js": script,
 }
 CHANGES: dict[str, Change] = {
-    "/findings/{number:int}/mark": mark,
-    "/findings/{number:int}/notes": note,
+    "/findings/{number:int}": annotate,
     "/instead": instead,
     "/hunts/start": start,
     "/hunts/{number:int}/stop": stop,

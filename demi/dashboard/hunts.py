@@ -1,4 +1,4 @@
-"""Start and watch searches, and ask targets what-if questions, each in a process of its own.
+"""Start and watch searches, each in a process of its own.
 
 A search is `demi fuzz`, so it behaves as in a terminal, and a target that crashes or hangs cannot
 harm the server, which never imports the user's code. Starting a search runs code, so its target
@@ -14,16 +14,14 @@ import signal
 import subprocess
 import sys
 import tempfile
+import time
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
-import msgspec
+import psutil
 
-from demi.confinement.scope import own_process
-from demi.core.conversion import convert
-from demi.core.errors import DemiError, UsageError, nearest
-from demi.core.formatting import plural
+from demi.core.errors import UsageError, nearest
 from demi.engine.status import list_running_searches
 
 POINTS_MAX = 240  # of a curve: as many as there are pixels for
@@ -31,6 +29,15 @@ OUTPUT_MAX = 20_000  # characters of a hunt's output that are shown; its end say
 END_SECONDS = 10.0  # for a hunt to save what it found when the server ends
 FILE = re.compile(r"[\w./-]+\.(?:py|toml|ya?ml)(?::\w+)?")
 MODULE = re.compile(r"\w+(?:\.\w+)*:\w+")
+STATES = {
+    None: "running",
+    0: "nothing found",
+    1: "violation found",
+    5: "inconclusive",
+    130: "stopped",
+}
+"""By exit code."""
+_FINDING = re.compile(r"(?m)^(?:next| {4}) +demi view (\d+)$")
 OPTIONS = ("runs", "max-time", "strategy", "seed", "bug")  # of a hunt that is started here
 
 
@@ -71,12 +78,17 @@ class SearchMonitor:
             curve = self._curves.setdefault(search.pid, Curve())
             counts = figures.counts
             runs = counts.get("runs", counts.get("executions", 0))
-            curve.take(figures.seconds, runs, counts.get("states", 0))
+            try:  # The clock of the figures stands while a violation is dealt with.
+                seconds = round(time.time() - psutil.Process(search.pid).create_time())
+            except psutil.NoSuchProcess:
+                continue
+            curve.take(seconds, runs, counts.get("states", 0))
             rows.append(
                 {
                     "pid": search.pid,
                     "title": search.title,
-                    "seconds": figures.seconds,
+                    "phase": search.phase,
+                    "seconds": seconds,
                     "counts": counts,
                     "goals": figures.goals,
                     "left": figures.left,
@@ -103,8 +115,12 @@ class StartedSearch:
     def state(self) -> str:
         """The text `running`, or how the search ended."""
         code = self.process.poll()
-        ends = {None: "running", 0: "nothing found", 1: "violation found", 130: "stopped"}
-        return ends.get(code, f"ended with exit code {code}")
+        return STATES.get(code, f"ended with exit code {code}")
+
+    @property
+    def findings(self) -> list[int]:
+        """The numbers of the findings that the search's output offers to view."""
+        return sorted({*map(int, _FINDING.findall(self.output_text))})
 
     @property
     def output_text(self) -> str:
@@ -182,105 +198,3 @@ class Hunts:
                 search.process.kill()
                 search.process.wait()
         self._folder.cleanup()
-
-    @property
-    def summary(self) -> str:
-        """Say how many searches are still running."""
-        return f"{plural(sum(search.process.poll() is None for search in self.started), 'hunt')} to be ended"
-
-
-SECONDS = 60.0  # a replay that takes longer is not waited for
-
-
-class Answer(msgspec.Struct):
-    """The result of a what-if question.
-
-    events: the events that could replace the step.
-    path: the file of the alternative run.
-    absent: the number of recorded events that could not happen in it.
-    problem: why there is no result, if there is none.
-    """
-
-    events: list[str] = []
-    path: str = ""
-    absent: int = 0
-    problem: str = ""
-
-
-class WhatIfRunner:
-    """Runs what-if queries for the targets in the directory `root`, and keeps the alternative runs."""
-
-    def __init__(self, root: Path) -> None:
-        self._root = root
-        self._folder = tempfile.TemporaryDirectory(prefix="demi-instead-")
-        self.runs: list[tuple[Path, str]] = []  # with what is different in them
-
-    def ask(self, trace: Path, step: int, target: str, hash_seed: str, event: str = "") -> Answer:
-        """Ask in a new process. `target` is the value of `--target`, or "" for the trace's own."""
-        words = [str(trace.resolve()), str(step), target, self._folder.name, event]
-        environment = {**os.environ, **({"PYTHONHASHSEED": hash_seed} if hash_seed else {})}
-        try:
-            done = subprocess.run(
-                [sys.executable, "-m", "demi.dashboard.hunts", *words],
-                cwd=self._root,
-                env=environment,
-                stdin=subprocess.DEVNULL,
-                capture_output=True,
-                timeout=SECONDS,
-                check=False,
-            )
-            answer = convert(msgspec.json.decode(done.stdout), Answer)
-        except subprocess.TimeoutExpired:
-            return Answer(problem=f"no answer within {SECONDS:.0f} s")
-        except msgspec.MsgspecError:
-            return Answer(problem=f"the target's process exited with code {done.returncode}")
-        if answer.path:
-            kept = Path(answer.path).with_name(f"instead-{len(self.runs) + 1}.jsonl")
-            self.runs.append((Path(answer.path).replace(kept), f"{event} in place of step {step}"))
-        return answer
-
-    def close(self) -> None:
-        """Delete the alternative runs."""
-        self._folder.cleanup()
-
-
-def answer_question(trace: Path, step: int, target: str, folder: str, event: str) -> Answer:
-    """Answer a what-if question. This runs in the target's process."""
-    from demi.console.session import plain_session, subject_of
-    from demi.viewer.comparison import choices, open_trace
-    from demi.viewer.target_process import ReplayServer, answer
-
-    session = plain_session()
-    server = ReplayServer(lambda path: subject_of(session, path, target), folder, lambda: False)
-    _, known = answer(server, ("at", str(trace), step))
-    if known.problem:
-        return Answer(problem=known.problem)
-    possible = choices(open_trace(trace), step, known)
-    if not event:
-        return Answer([*possible])
-    if event not in possible:
-        return Answer(problem=f"{event} cannot happen in place of step {step}")
-    _, branch = answer(server, ("what if", str(trace), step, event, possible[event]))
-    return Answer([*possible], branch.path, branch.absent, branch.problem)
-
-
-def main() -> None:
-    """Print an `Answer` as JSON, for `python -m demi.dashboard.hunts TRACE STEP TARGET FOLDER EVENT`.
-
-    The target's own output is discarded. EVENT may be empty. The alternative run is saved in
-    FOLDER.
-    """
-    own_process()  # Only then is an application confined when it is loaded.
-    answers = os.dup(1)
-    nothing = os.open(os.devnull, os.O_WRONLY)
-    os.dup2(nothing, 1)
-    trace, step, target, folder, event = sys.argv[1:]
-    try:
-        found = answer_question(Path(trace), int(step), target, folder, event)
-    except DemiError as error:
-        found = Answer(problem=str(error))
-    os.write(answers, msgspec.json.encode(found))
-
-
-if __name__ == "__main__":
-    main()

@@ -27,7 +27,8 @@ from starlette.responses import PlainTextResponse, RedirectResponse, Response
 
 from demi.core.errors import UsageError
 from demi.dashboard.application import Site, create
-from demi.dashboard.hunts import Hunts, SearchMonitor, WhatIfRunner
+from demi.dashboard.hunts import Hunts, SearchMonitor
+from demi.dashboard.what_if import WhatIfRunner
 from demi.engine.status import FOLDER
 from demi.store.database import make_folder
 

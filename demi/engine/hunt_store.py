@@ -327,8 +327,7 @@ class HuntStore:
         from demi.store.guarantees import save_table
 
         if rows:
-            with suppress(OSError):  # The screen has the table all the same.
-                self._use(lambda store: save_table(store.folder, self._purpose.target, rows))
+            self._use(lambda store: save_table(store, self._ensure_hunt(store), rows))
 
     def finish(self, result: HuntResult, verdict: str) -> bool:
         """Store the verdict of the search, and return whether the search can be resumed."""

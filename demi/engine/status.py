@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import contextlib
 import os
+import time
 from collections.abc import Iterator
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 import msgspec
@@ -16,6 +17,10 @@ from demi.core.conversion import convert
 FOLDER = "live"  # inside the directory of the findings store
 
 UPDATE_SECONDS = 1.0
+
+SEARCHING = "searching"
+CONFIRMING = "confirming a violation"
+MINIMIZING = "minimizing a violation"
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,36 +54,52 @@ class LiveCampaign:
     pid: int
     title: str
     figures: ProgressStats
+    phase: str = SEARCHING
 
 
 class StatusFile:
-    """Writes this process's status file, if a dashboard has created the directory for it."""
+    """Writes this process's status file below `folder`, if a dashboard has created the directory for it.
 
-    def __init__(self, folder: Path, title: str) -> None:
-        """Choose a file below `folder`, named after this process's id, for the search called `title`.
-        Nothing is written yet.
-        """
-        self._file = folder / FOLDER / f"{os.getpid()}.json"
-        self._title = title
+    The file lasts from the first `begin` until `remove`, and so also while a violation is dealt with.
+    """
+
+    def __init__(self, folder: Path | None) -> None:
+        self._file = folder and folder / FOLDER / f"{os.getpid()}.json"
+        self._status: LiveCampaign | None = None
         self._next = 0.0
 
     @property
     def is_watched(self) -> bool:
         """Whether a dashboard is running."""
-        return self._file.parent.is_dir()
+        return self._file is not None and self._file.parent.is_dir()
 
-    def update(self, now: ProgressStats) -> None:
-        """Write the figures, at most once a second. A failure to write never ends the search."""
-        if now.seconds < self._next or not self.is_watched:
-            return
-        self._next = now.seconds + UPDATE_SECONDS
-        with contextlib.suppress(OSError):
-            write(self._file, msgspec.json.encode(LiveCampaign(os.getpid(), self._title, now)))
+    def begin(self, title: str) -> None:
+        """Say that a search runs. One that goes on after a violation keeps its figures."""
+        figures = self._status.figures if self._status else ProgressStats(0.0)
+        self._write(LiveCampaign(os.getpid(), title, figures))
+
+    def enter(self, phase: str) -> None:
+        """Say what a search does now. A command that has begun no search says nothing."""
+        if self._status is not None and self._status.phase != phase:
+            self._write(replace(self._status, phase=phase))
+
+    def update(self, figures: ProgressStats) -> None:
+        """Write the figures, at most once a second."""
+        if self._status is not None and time.monotonic() >= self._next:
+            self._next = time.monotonic() + UPDATE_SECONDS
+            self._write(replace(self._status, figures=figures, phase=SEARCHING))
+
+    def _write(self, status: LiveCampaign) -> None:
+        self._status = status
+        if self._file is not None and self.is_watched:
+            with contextlib.suppress(OSError):  # That must not end the search.
+                write(self._file, msgspec.json.encode(status))
 
     def remove(self) -> None:
-        """Delete the file, because the search has ended."""
-        with contextlib.suppress(OSError):
-            remove(self._file)
+        """Delete the file, because the command has ended."""
+        if self._file is not None and self._status is not None:
+            with contextlib.suppress(OSError):
+                remove(self._file)
 
 
 def list_running_searches(folder: Path) -> Iterator[LiveCampaign]:

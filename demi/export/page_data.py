@@ -13,15 +13,16 @@ from typing import Any
 import msgspec
 
 from demi.core.events import Kind
-from demi.export.steps import ExportedStep, lanes, violation_line
+from demi.export.steps import ExportedStep, lanes
 from demi.faults import kinds
 from demi.faults.recognize import kind_of_entry
 from demi.render.call_tree import CallPicture
-from demi.render.cells import AbbreviatedValue, brief, safe
+from demi.render.cells import UNICODE, AbbreviatedValue, brief, safe
 from demi.render.differences import Pair, Race, align, differences, races
+from demi.render.explanation import Explanation
 from demi.render.outline import Outline, least_folded, outline, with_messages
 from demi.render.payloads import shorten_sql, sql_of
-from demi.render.summary import drawing
+from demi.render.summary import VERDICT_MAX, drawing
 from demi.render.timeline import Fold, story_of
 from demi.trace.message_details import content_of, list_undelivered
 from demi.trace.model import Entry, Trace
@@ -40,8 +41,9 @@ PLACED = (*PLACES, "second", "wide", "differs")
 Data = dict[str, Any]
 
 
-def one_run(trace: Trace, shown: Sequence[ExportedStep]) -> Data:
+def one_run(explanation: Explanation, shown: Sequence[ExportedStep]) -> Data:
     """Return the page data for one run: its nodes, steps, faults, calls and violation."""
+    trace = explanation.trace
     names = lanes(trace)
     place = {name: index for index, name in enumerate(names)}
     found = trace.violation
@@ -87,8 +89,9 @@ def one_run(trace: Trace, shown: Sequence[ExportedStep]) -> Data:
     return {
         "nodes": names,
         "guilty": [place[node] for node in (found.detail.nodes if found else ()) if node in place],
+        "named": [place[node] for node in explanation.named_nodes],
         "violations": bad,
-        "verdicts": [violation_line(trace)] * len(bad),
+        "verdicts": [safe(explanation.headline, scan=VERDICT_MAX)] * len(bad),
         "start": first,
         "steps": rows,
         "down": list(down.all(len(shown))),
@@ -97,7 +100,7 @@ def one_run(trace: Trace, shown: Sequence[ExportedStep]) -> Data:
         "drawing": drawing(trace),
         "essential": sorted(step - 1 for step in telling.steps),
         "repeated": {step - 1: text for step, text in telling.repeated.items()}
-        | {step.number - 1: step.note for step in shown if step.note},
+        | {step - 1: safe(_join_lines(lines)) for step, lines in telling.notes.items()},
         **messages,
         # The calls between the servers of a cluster are mostly endless streams.
         "calls": [] if messages else _calls(trace),
@@ -130,6 +133,7 @@ def _row(
     step: ExportedStep, place: Mapping[str, int], state: Mapping[int, Data], wide: bool
 ) -> Data:
     """Return the page data for one step; `wide` says whether it also changed other nodes."""
+    same = f"{UNICODE.same} {step.repeats}" if step.repeats else ""
     return {
         "id": step.id,
         "kind": _KINDS.get(step.kind, _FAULT),
@@ -139,11 +143,15 @@ def _row(
         "causes": sorted({*step.causes, *([] if step.sent is None else [step.sent])}),
         "label": step.label or step.words,
         "words": step.words,
-        "said": _join_clauses((step.trouble, *step.locations, *step.changes, *step.sent_at)),
+        "said": _join_clauses((step.trouble, same, *step.locations, *step.changes, *step.sent_at)),
         "lost": step.trouble.startswith("lost:"),
         "wide": wide,
         "state": msgspec.Raw(msgspec.json.encode(state)) if state else None,
     }
+
+
+def _join_lines(lines: Iterable[str]) -> str:
+    return "; ".join(line.strip() for line in lines)
 
 
 def _join_clauses(parts: Iterable[str]) -> str:
@@ -158,6 +166,7 @@ def _step_details(step: ExportedStep, entry: Entry) -> Data:
         name: value
         for name, value in {
             "trouble": step.trouble,
+            "repeats": step.repeats,
             "changes": step.changes,
             "log": step.log,
             "why": step.why,
@@ -264,6 +273,8 @@ DIFFERS = {
     "race": "happens in both runs, but in a different order at its node",
 }
 """The description of each way in which an event can differ between two runs."""
+SIGNS = {"first": "◁", "second": "▷", "effect": "≠", "moved": "↕", "race": "⇄"}
+"""These stand at the rows, so that colour is not the only signal."""
 
 
 def two_runs(traces: tuple[Trace, Trace], runs: tuple[Data, Data]) -> Data:
@@ -317,6 +328,8 @@ def _join_runs(
         "steps": steps,
         "split": split,
         "marks": DIFFERS,
+        "signs": SIGNS,
+        "named": [],
         "nodes": [],
         "guilty": [],
         "start": {},
@@ -354,6 +367,7 @@ def _join_runs(
             }
         whole["nodes"] += run["nodes"]
         whole["guilty"] += [node + shift for node in run["guilty"]]
+        whole["named"] += [node + shift for node in run["named"]]
         whole["start"] |= {node + shift: fields for node, fields in run["start"].items()}
         whole["violations"] += [joined_index(index) for index in run["violations"]]
         whole["verdicts"] += run["verdicts"]

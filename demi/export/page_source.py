@@ -77,7 +77,10 @@ def source_data(explanation: Explanation, masker: Masker) -> dict[str, Any]:
 
 
 def network_data(explanation: Explanation) -> dict[str, Any]:
-    """Return the distinct drawings of the network, and by step its drawing and its switch's flow table."""
+    """Return the distinct drawings of the network, and by step its drawing and some flow tables.
+
+    These are the tables of the step's switch and of those that the violation names.
+    """
     trace = explanation.trace
     topology = explanation.topology
     if topology is None:
@@ -89,7 +92,11 @@ def network_data(explanation: Explanation) -> dict[str, Any]:
         state = story.state_after(step)
         name = trace.entries[step - 1].name
         rows = tuple(draw_network(topology, trace.header.nodes, state, NETWORK_CELLS, False))
-        switch = next((node for node in (name.node, name.peer) if node in topology.switches), "")
-        table = flow_table(state, switch, step)[-ENTRIES_MAX:]
-        networks[step - 1] = drawings.setdefault(rows, len(drawings)), switch, table
+        own = [node for node in (name.node, name.peer) if node in topology.switches][:1]
+        tables = {
+            switch: flow_table(state, switch, step)[-ENTRIES_MAX:]
+            for switch in (*own, *explanation.named_nodes)
+            if switch in topology.switches
+        }
+        networks[step - 1] = drawings.setdefault(rows, len(drawings)), [*tables.items()]
     return {"drawings": [[_pieces(row) for row in rows] for rows in drawings], "networks": networks}

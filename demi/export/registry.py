@@ -9,6 +9,7 @@ from demi.core.quoting import visible_lines
 from demi.core.target import find
 from demi.export import html
 from demi.export.chrome import write_chrome
+from demi.export.diagram_svg import write_svg
 from demi.export.dot import write_dot
 from demi.export.junit import write_junit
 from demi.export.mermaid import write_mermaid
@@ -46,7 +47,7 @@ FORMATS: dict[str, Format] = {
     "shiviz": Format(".log", "a log for ShiViz, original and minimized side by side", write_shiviz),
     "mermaid": Format(".mmd", "a sequence diagram for Markdown and wikis", write_mermaid),
     "html": Format(".html", "one page with a space-time diagram, readable offline", html.write),
-    "svg": Format(".svg", "the space-time diagram as a picture", html.write_svg),
+    "svg": Format(".svg", "the space-time diagram as a picture", write_svg),
     "chrome": Format(".json", "a timeline for Perfetto and chrome://tracing", write_chrome),
     "otlp": Format(".jsonl", "OpenTelemetry spans of steps and calls, one JSON line", write_otlp),
     "dot": Format(".dot", "the happens-before graph for Graphviz", write_dot),

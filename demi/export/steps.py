@@ -79,7 +79,7 @@ class Source:
     state: str = ""
     """That finding's state: open, known or gone."""
     guarantees: Sequence[GuaranteeRow] = ()
-    """The table of the latest search of its target, if that search has shown this finding."""
+    """The table of the latest search that has shown this finding."""
     masker: Masker = field(init=False, repr=False, compare=False)
     """Knows the trace's secrets, for masking the source that a page quotes."""
 
@@ -151,6 +151,8 @@ class ExportedStep:
     """Whether it is the deciding step."""
     line: SourceLine | None = None
     """The line of the program behind it, if that is known."""
+    repeats: int = 0
+    """The earlier step that has delivered the same message, or 0."""
 
     @property
     def text(self) -> str:
@@ -227,6 +229,7 @@ def steps(trace: Trace, causality: Causality | None = None) -> list[ExportedStep
                 sent_at=tuple(map(safe, describe_sender(entry))),
                 note=safe("; ".join(line.strip() for line in notes.get(index + 1, ()))),
                 decides=decides,
+                repeats=diff.repeats,
                 line=deciding.line
                 if deciding and decides
                 else code.get(index + 1) or next(lines, None),
@@ -304,8 +307,8 @@ def title(source: Source) -> str:
 
 
 def _verdict(trace: Trace) -> str:
-    """Return the verdict of a trace as text, or `interrupted` if it has no footer."""
-    return trace.footer.verdict.of_run if trace.footer else "interrupted"
+    """Return the verdict of a trace as text, or `truncated` if it has no footer."""
+    return trace.footer.verdict.of_run if trace.footer else "truncated"
 
 
 RACES_MAX = 8  # told; the nearest runs come first, and the first ones say it

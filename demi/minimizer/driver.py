@@ -40,13 +40,11 @@ from demi.trace.clusters.explored import explored_order_of, with_explored_order
 from demi.trace.clusters.sequence import with_sequence
 from demi.trace.codec import digest
 from demi.trace.masking import redact_trace
-from demi.trace.model import CHOSEN, REPLACED, Trace, as_stored
+from demi.trace.model import CHOSEN, MINIMIZED, REPLACED, Trace, as_stored
 
 ROUNDS_MAX = 12  # each round must shrink the run; four are typical
 
 DEFAULT = "default"  # stands for the pipeline that a target asks for
-
-MINIMIZED = "minimized"  # the strategy in the header of a result
 
 TESTING_STEPS = "steps"  # what progress is told once the faults of a cluster are minimal
 

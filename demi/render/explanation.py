@@ -21,10 +21,10 @@ from demi.core.locations import (
 from demi.render.cause import describe_pattern, find_sites_and_step, racing_statements
 from demi.render.cells import brief
 from demi.render.clusters.chart.model import chart_of
-from demi.render.clusters.chart.story import tell_story
+from demi.render.clusters.chart.story import Rank, shorten_story, tell_story
 from demi.render.clusters.code_leads import explain_lead, list_other_leads
-from demi.render.headline import list_needs_and_lead, state_violation
-from demi.render.network import topology_of
+from demi.render.headline import is_minimized, list_needs_and_lead, state_outcome, state_violation
+from demi.render.network import describe_inputs, topology_of
 from demi.render.network_picture import describe_way
 from demi.render.origin import describe_requests, is_race_of_tests
 from demi.render.reaction import describe_function, describe_reaction, reaction_of
@@ -37,6 +37,7 @@ from demi.render.sites import (
     short_place,
     statement_steps,
 )
+from demi.render.summary import LINES_MAX, describe_node_histories, nodes_to_explain
 from demi.trace.clusters.sequence import sequence_of
 from demi.trace.compiled_source import OTHER_VERSION
 from demi.trace.deciding import BASES, CODE_LEADS, LEADS, DecidingStep
@@ -85,6 +86,15 @@ class Fact(NamedTuple):
     rank: int = 0
     is_row: bool = False
     """It is cut off rather than wrapped, as the item of a list."""
+
+
+class Sentence(NamedTuple):
+    """A row of a run's story, not yet escaped. `step` is the event that it is about, or 0."""
+
+    lines: Sequence[str]
+    step: int = 0
+    time: str = ""
+    is_failure: bool = False
 
 
 class Explanation:
@@ -141,6 +151,38 @@ class Explanation:
         if deciding is None:
             return NO_BLAME if violation is not None and step == violation.step + 1 else ""
         return NO_BLAME if deciding.step == step and not deciding.frames else ""
+
+    @cached_property
+    def headline(self) -> str:
+        """The verdict with its sentence, as a report begins."""
+        violation = self._recorded.violation
+        if violation is None:
+            return state_outcome(self._recorded)
+        return f"{violation.severity.label} {state_violation(self._recorded, violation)}"
+
+    @cached_property
+    def story(self) -> list[Sentence]:
+        """The steps of a cluster's failure, or else how the nodes at issue came to their state."""
+        if (chart := self.chart) is None:
+            has_statements = any(site.statement for site in self.cause.sites)
+            is_reduced_network = self.topology is not None and is_minimized(self.trace)
+            inputs = describe_inputs(self.trace) if is_reduced_network else []
+            histories = [] if has_statements else describe_node_histories(self.trace)
+            return [Sentence([text]) for text in (*inputs, *histories)]
+        events, omission = shorten_story(tell_story(chart), LINES_MAX)
+        sentences = [Sentence([omission])] if omission else []
+        for event in events:
+            lines = [line.strip() for line in (event.text, *event.more)]
+            time = f"{chart.times[event.step]:.1f} s"
+            step = event.subject_step or event.step
+            sentences.append(Sentence(lines, step, time, event.rank is Rank.FAILURE))
+        return sentences
+
+    @cached_property
+    def named_nodes(self) -> list[str]:
+        """The nodes whose state the violation is about."""
+        violation = self.trace.violation
+        return nodes_to_explain(violation, self.trace.header.nodes) if violation else []
 
     @cached_property
     def summary(self) -> list[Fact]:

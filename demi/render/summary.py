@@ -19,11 +19,11 @@ from demi.render.clusters.chart.drawing import ChartDrawing
 from demi.render.clusters.chart.model import chart_of, name_position
 from demi.render.clusters.chart.story import format_story, format_with_chart
 from demi.render.clusters.value_story import has_value_story
-from demi.render.headline import list_needs_and_lead, state_violation
+from demi.render.headline import list_needs_and_lead, state_outcome, state_violation
 from demi.render.network import DRAWING
 from demi.render.origin import describe_requests, is_race_of_tests, user_settings
 from demi.render.timeline import ObservedState, StepDiff, story_of
-from demi.trace.model import RECORDING, Entry, Trace, original_text
+from demi.trace.model import MINIMIZED, RECORDING, Entry, Trace, original_text
 
 LINES_MAX = 40
 TWICE = " twice, in steps "
@@ -81,7 +81,7 @@ def heading(
             f"network {header.network}{' lossy' if header.lossy else ''}",
             f"timers {header.timers}",
             f"seed {header.seed}"
-            if header.strategy == "minimized"
+            if header.strategy == MINIMIZED
             else f"strategy {header.strategy or 'unknown'}, seed {header.seed}",
         ]
     size = [
@@ -151,17 +151,10 @@ def ending(
     """Return the closing rows of a rendered trace, which state its verdict. A violation is shown in full,
     followed by the explanatory lines in `stories`.
     """
-    footer = trace.footer
     violation = trace.violation
-    if footer is None:
-        said = f"no verdict: the run was interrupted after {_pluralize(len(trace), 'event')}"
-        return [Row(""), *_wrap_parts(said.split(), " ", cells, glyphs, "bad")]
     if violation is None:
-        reason = f" ({safe(footer.reason, plain)})" if footer.reason else ""
-        said = f"{footer.verdict.of_run}{reason}"
-        if RECORDING in trace.header.extra:
-            said = "no verdict: no invariant was checked when this trace was recorded"
-        return [Row(""), *_wrap_parts(said.split(), " ", cells, glyphs, "head")]
+        words = safe(state_outcome(trace), plain).split()
+        return [Row(""), *_wrap_parts(words, " ", cells, glyphs, "head" if trace.footer else "bad")]
     text = state_violation(trace, violation) if chart_of(trace) else violation.detail.text
     words = safe(text, plain, VERDICT_MAX).split(" ")
     before = safe(original_text(trace.header, violation), plain, VERDICT_MAX)

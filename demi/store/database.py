@@ -14,7 +14,7 @@ import msgspec
 
 from demi.confinement.channel import has_supervisor
 from demi.core import atomic_write
-from demi.core.errors import StoreError
+from demi.core.errors import StoreError, UsageError
 from demi.core.real_time import SLOWDOWN
 from demi.store.remote import RemoteConnection
 
@@ -55,10 +55,12 @@ CREATE INDEX verdicts_of ON verdicts (finding);
 #   classes  a digest of the event types in the minimized trace
 #   seed     NULL if no seed repeats the run
 
-_NOTES_TABLE = (
-    "CREATE TABLE IF NOT EXISTS notes (id INTEGER PRIMARY KEY, finding INTEGER NOT NULL"
-    " REFERENCES findings ON DELETE CASCADE, text TEXT NOT NULL, at INTEGER NOT NULL)"
-)  # This migrates a store without notes as it is opened.
+_ADDED_TABLES = (
+    "notes (id INTEGER PRIMARY KEY, finding INTEGER NOT NULL"
+    " REFERENCES findings ON DELETE CASCADE, text TEXT NOT NULL, at INTEGER NOT NULL)",
+    "guarantees (campaign INTEGER PRIMARY KEY REFERENCES campaigns ON DELETE CASCADE,"
+    " rows TEXT NOT NULL)",
+)  # A store without them is migrated as it is opened.
 
 
 @dataclass(frozen=True, slots=True)
@@ -123,7 +125,8 @@ def _connect(folder: Path) -> sqlite3.Connection:
         version = connection.execute("PRAGMA user_version").fetchone()[0]
         if version != VERSION:
             raise _version_error(folder, version)
-        connection.execute(_NOTES_TABLE)
+        for table in _ADDED_TABLES:
+            connection.execute(f"CREATE TABLE IF NOT EXISTS {table}")
     except BaseException:
         connection.close()
         raise
@@ -211,6 +214,24 @@ def campaigns(store: Store, most: int) -> list[StoredHunt]:
     keys = ", ".join(StoredHunt.__slots__)
     rows = store.rows(f"SELECT {keys} FROM campaigns ORDER BY id DESC LIMIT ?", most)
     return [StoredHunt(*row) for row in rows]
+
+
+def campaign(store: Store, number: int) -> StoredHunt:
+    """Return a stored search. Raise UsageError if there is none with this number."""
+    keys = ", ".join(StoredHunt.__slots__)
+    for row in store.rows(f"SELECT {keys} FROM campaigns WHERE id = ?", number):
+        return StoredHunt(*row)
+    raise UsageError(f"there is no search {number}", remedy="choose one in the list of searches")
+
+
+def list_findings_of(store: Store, number: int) -> list[int]:
+    """Return the numbers of the findings that a search has seen."""
+    rows = store.rows(
+        "SELECT DISTINCT COALESCE(same_as, findings.id) FROM sightings"
+        " JOIN findings ON findings.id = finding WHERE campaign = ? ORDER BY 1",
+        number,
+    )
+    return [row[0] for row in rows]
 
 
 def target_spec(store: Store, target: str, seed: int) -> str:

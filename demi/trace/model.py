@@ -149,6 +149,9 @@ SHARED_START = "shared_start"
 WEIGHTS = "weights"
 """The header key for the event weights of the run, unless all were 1."""
 
+MINIMIZED = "minimized"
+"""The strategy in the header of the minimizer's result."""
+
 RECORDING = "recording"
 """The header key for the format that a trace was imported from. Such a trace cannot be replayed."""
 

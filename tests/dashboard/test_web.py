@@ -10,13 +10,23 @@ import warnings
 from collections.abc import Iterator
 from pathlib import Path
 
+import msgspec
 import pytest
 from cli.conftest import Demi, in_folder
 from export.test_formats import enemy
 
-from demi.engine.status import FOLDER, ProgressStats, StatusFile, list_running_searches
+from demi.core.clusters.guarantees import GuaranteeRow, RowState
+from demi.engine.status import (
+    FOLDER,
+    MINIMIZING,
+    SEARCHING,
+    ProgressStats,
+    StatusFile,
+    list_running_searches,
+)
 from demi.store.database import Purpose, begin, open_store
 from demi.store.findings import add_note, mark, record, store_recheck_result
+from demi.store.guarantees import LATEST_TABLES, load_tables, save_table
 from demi.trace.codec import load, save
 
 pytest.importorskip("starlette", reason="pip install 'demi-debugger[web]'")
@@ -27,8 +37,9 @@ with (
     from starlette.testclient import TestClient
 
 from demi.dashboard.application import Site, create
-from demi.dashboard.hunts import Hunts, SearchMonitor, WhatIfRunner
+from demi.dashboard.hunts import Hunts, SearchMonitor
 from demi.dashboard.serving import Guard
+from demi.dashboard.what_if import WhatIfRunner
 
 ROOT = Path(__file__).parent.parent.parent
 HERE = "http://127.0.0.1"
@@ -91,10 +102,10 @@ def test_findings_are_listed_by_state_target_and_words(web: TestClient) -> None:
 
 
 def test_a_finding_can_be_marked_and_written_about(web: TestClient, site: Site) -> None:
-    page = web.post("/findings/1/notes", data={"text": "seen <b>twice</b>"}).text
-    assert "seen &lt;b&gt;twice&lt;/b&gt;" in page
     link = "https://example.org/9"
-    page = web.post("/findings/1/mark", data={"known": "yes", "link": link}).text
+    given = {"known": "yes", "link": link, "text": "seen <b>twice</b>"}
+    page = web.post("/findings/1", data=given).text
+    assert "seen &lt;b&gt;twice&lt;/b&gt;" in page
     assert f'href="{link}"' in page
     assert listed(web, "?state=known") == [2, 1]
     said = Demi(site.root).here("findings", "show", 1).out
@@ -102,7 +113,7 @@ def test_a_finding_can_be_marked_and_written_about(web: TestClient, site: Site) 
     assert "note      seen <b>twice</b>\n" in said
     assert "c0ffee" in page  # where it was seen
     assert "javascript:" not in re.findall(
-        r'href="([^"]*)"', web.post("/findings/1/mark", data={"link": "javascript:alert(1)"}).text
+        r'href="([^"]*)"', web.post("/findings/1", data={"link": "javascript:alert(1)"}).text
     )
 
 
@@ -126,8 +137,10 @@ def test_texts_of_an_enemy_are_texts(web: TestClient, site: Site) -> None:
 
 def test_two_runs_are_compared(web: TestClient, site: Site) -> None:
     page = web.get("/compare?run=1&run=2")
-    assert "finding 1 violates ElectionSafety; finding 2 violates LeaderCompleteness" in page.text
-    assert "First run: finding 1" in web.get("/runs?run=1&run=2").text
+    assert "<h1>finding 1 and finding 2</h1>" in page.text
+    both = web.get("/runs?run=1&run=2").text
+    assert "First run: finding 1" in both and "runs of different targets" not in both
+    assert "runs of different targets, raft and sdn" in web.get("/runs?run=1&run=3").text
     refused = web.get("/compare?run=1")
     assert refused.status_code == 404
     assert "a comparison needs two runs, not 1" in refused.text
@@ -139,7 +152,8 @@ def test_two_runs_are_compared(web: TestClient, site: Site) -> None:
         ("/findings/9", "there is no finding 9"),
         ("/run/..%2F.demi%2Fdemi.db", "no run"),
         ("/run/..%2F..%2Fx.jsonl", "no run"),
-        ("/run/instead-1", "no run"),
+        ("/compare?run=1&run=what-if-0123456789abcdef", "this link has expired"),
+        ("/searches/9", "there is no search 9"),
         ("/small/..%2Fx.svg", "Not Found"),
         ("/traces/gone.jsonl", "No such file"),
     ],
@@ -202,7 +216,8 @@ def test_a_hunt_is_started_seen_and_found(tmp_path: Path, site: Site, web: TestC
     )
     (hunt,) = site.hunts.started
     assert hunt.process.wait(120) == 1
-    assert "id        MutualExclusion" in web.get("/hunts").text
+    page = web.get("/hunts").text
+    assert "id        MutualExclusion" in page and '<a href="/findings/4">Finding 4</a>' in page
     assert listed(web) == [4, 3, 2, 1]
     assert [*(site.store / FOLDER).iterdir()] == []
 
@@ -215,15 +230,19 @@ def test_only_targets_of_the_project_are_started(web: TestClient, site: Site, ta
 
 
 def test_a_hunt_tells_only_while_somebody_watches(tmp_path: Path) -> None:
-    reporter = StatusFile(tmp_path, "fuzz x")
-    reporter.update(ProgressStats(1.0, {"runs": 5}))
+    reporter = StatusFile(tmp_path)
+    reporter.begin("fuzz x")
     assert not reporter.is_watched and not [*tmp_path.iterdir()]
     (tmp_path / FOLDER).mkdir()
     reporter.update(ProgressStats(2.0, {"runs": 9, "states": 3}))
     (told,) = list_running_searches(tmp_path)
     assert (told.title, told.figures.counts["runs"]) == ("fuzz x", 9)
+    reporter.enter(MINIMIZING)
     (shown,) = SearchMonitor(tmp_path).now()
-    assert shown["points"] == [(2.0, 9, 3)]
+    assert (shown["phase"], shown["points"][0][1:]) == (MINIMIZING, (9, 3))
+    reporter.begin("fuzz x")
+    (told,) = list_running_searches(tmp_path)
+    assert (told.phase, told.figures.counts["runs"]) == (SEARCHING, 9)
     reporter.remove()
     assert [*list_running_searches(tmp_path)] == []
 
@@ -266,5 +285,90 @@ def test_the_list_of_traces_says_what_is_in_each(web: TestClient, site: Site) ->
     save(load(ROOT / "traces" / "raft" / name), site.traces / name)
     (site.traces / "torn.jsonl").write_text("{}")
     text = web.get("/traces").text
-    assert "ElectionSafety: n1 and n2 are both leader of term 2" in text
+    assert "VIOLATED n1 and n2 are both leader of term 2" in text
     assert '<td data-head="Events" class="number">22</td>' in text and "cannot be read" in text
+
+
+def test_a_truncated_trace_is_never_called_a_pass(web: TestClient, site: Site) -> None:
+    lines = (ROOT / "traces/raft/raft-45.min.jsonl").read_bytes().splitlines(keepends=True)
+    (site.traces / "cut #1.jsonl").write_bytes(b"".join(lines[:10]))
+    for address in "/traces", "/run/cut%20%231.jsonl":
+        text = web.get(address).text.partition("<aside")[0]
+        assert "the trace is truncated after 9 events" in text
+        assert "no violation" not in text.lower()
+
+
+def test_each_search_keeps_its_table_and_a_broken_row_leads_to_its_finding(
+    web: TestClient, site: Site
+) -> None:
+    broken = GuaranteeRow("durability", "writes <survive>", RowState.BROKEN, 1, (1, 2))
+    held = broken._replace(state=RowState.HELD, runs=12, findings=())
+    with open_store(site.store) as store:
+        save_table(store, 1, [broken])
+        passed = begin(store, Purpose("fuzz", "raft", {}, {}), 5, 5)
+        save_table(store, passed, [held])
+    links = 'broken: findings <a href="/findings/1">1</a>, <a href="/findings/2">2</a>'
+    assert links in web.get("/searches/1").text and links in web.get("/findings/1").text
+    assert "writes &lt;survive&gt;" in web.get("/run/1").text
+    page = web.get(f"/searches/{passed}").text
+    assert "held in 12 runs" in page and "This search has no finding" in page
+    assert f'href="/searches/{passed}"' in web.get("/hunts").text
+    assert load_tables(site.store) == {"raft": [held]}
+
+
+def test_the_one_table_that_an_older_store_has_for_a_target_is_read(
+    web: TestClient, site: Site
+) -> None:
+    rows = [GuaranteeRow("durability", "writes survive", RowState.BROKEN, 1, (1,))]
+    (site.store / LATEST_TABLES).write_bytes(msgspec.json.encode({"raft": rows}))
+    assert load_tables(site.store) == {"raft": rows}
+    assert "writes survive" in web.get("/findings/1").text
+
+
+def test_the_list_and_a_finding_say_only_what_is_true(web: TestClient, site: Site) -> None:
+    assert listed(web, "?page=9") == [3, 2, 1]
+    page = web.get("/findings/1").text
+    assert "22 events, minimized" in page and " UTC" in page
+    with open_store(site.store) as store:
+        whole = load(ROOT / "traces/raft/raft-56.jsonl.gz")
+        record(store, whole, 1, 8, 8)
+    assert "not minimized" in web.get(f"/findings/{listed(web)[0]}").text
+
+
+@pytest.mark.parametrize(
+    ("run", "step", "said"),
+    [
+        ("1", "", "no step is given; give a number from 1 to 22"),
+        ("1", "23", "there is no step 23; give a number from 1 to 22"),
+        ("9", "1", "there is no finding 9"),
+    ],
+)
+def test_a_wrong_question_gets_a_sentence(web: TestClient, run: str, step: str, said: str) -> None:
+    assert said in web.post("/instead", data={"run": run, "step": step}).json()["text"]
+
+
+@pytest.mark.slow
+def test_an_experiment_is_never_shown_under_the_link_of_another(
+    web: TestClient, site: Site
+) -> None:
+    def experiment(run):
+        question = {"run": run, "step": "5"}
+        event = web.post("/instead", data=question).json()["events"][0]
+        return web.post("/instead", data={**question, "event": event}).json()["compare"]
+
+    first = experiment("1")
+    site.asker.close()
+    site.asker = WhatIfRunner(site.root)
+    assert web.get(experiment("2")).status_code == 200
+    assert "this link has expired" in web.get(first).text
+    assert experiment("1") == first
+    assert "finding 1 and with " in web.get(first).text
+
+
+@pytest.mark.slow
+def test_a_trace_without_its_target_gets_a_command_for_the_terminal(
+    web: TestClient, site: Site
+) -> None:
+    save(enemy(), site.traces / "a.jsonl")
+    text = web.post("/instead", data={"run": "a.jsonl", "step": "1"}).json()["text"]
+    assert "demi what-if traces/a.jsonl --at 1 --target FILE" in text

@@ -78,9 +78,28 @@ def test_a_hunt_is_started_watched_and_stopped_with_the_keyboard(address: str) -
         assert "interrupted" in page.ask("document.querySelector('pre').innerText")
 
 
+@pytest.mark.slow
+def test_the_end_of_a_search_erases_nothing_that_is_being_typed(address: str) -> None:
+    with Page(f"{address}hunts") as page:
+        words = "new URLSearchParams({target: 'toy.py', bug: 'forgetful', seed: 1})"
+        page.ask("document.querySelector('[name=target]').focus()")
+        page.type("half a na")
+        page.ask(f"fetch('/hunts/start', {{method: 'POST', body: {words}}}).then(() => 1)")
+        page.until("!!document.querySelector('article[data-hunt] a[href=\"/findings/1\"]')")
+        assert page.ask("document.activeElement.value") == "half a na"
+
+
 @pytest.mark.skipif(not AXE.exists(), reason="no axe-core here: make browser installs it")
 def test_every_page_can_be_used_without_a_mouse_and_without_seeing_it(address: str) -> None:
     with Page(address) as page:
-        for path in ("", "findings/1", "hunts", "traces", "compare?run=1&run=2", "findings/99"):
+        for path in (
+            "",
+            "findings/1",
+            "hunts",
+            "searches/1",
+            "traces",
+            "compare?run=1&run=2",
+            "findings/99",
+        ):
             page.open(address + path)
             assert page.faults() == [], path

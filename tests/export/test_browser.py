@@ -145,6 +145,52 @@ def test_folds_open_by_click_and_by_key_and_the_stack_chooses_the_source(
         assert page.errors == []
 
 
+@pytest.mark.slow
+def test_a_sentence_of_the_story_and_its_event_lead_to_each_other(tmp_path: Path) -> None:
+    trace = load(ROOT / "traces/processes/jetstream.jsonl.gz")
+    current = "document.querySelector('.story [aria-current]')?.innerText"
+    with Page(exported(trace, tmp_path / "bug.html")) as page:
+        assert page.ask("document.querySelector('.sentence').innerText") == "After: 5. n2 resumes"
+        page.click(".sentence")
+        assert "5. n2 resumes" in page.ask(current)
+        page.click(".story li:nth-child(5) a")
+        assert "4. add(700009) on n1: ok" in page.ask(
+            "svg.querySelector('.event.selected').textContent"
+        )
+        assert "In the story: 4. add(700009)" in text(page, "panel")
+        page.ask("search('(with 700009)')")
+        assert page.ask("hits.length")
+        page.ask("find('search').value = 'nowhere'; search('nowhere')")
+        page.click("#only-hits")
+        assert page.ask(EVENTS.format("")) == []
+        assert page.errors == []
+
+
+@pytest.mark.slow
+def test_the_page_has_duplicates_and_all_nodes_at_issue_and_keeps_the_focus(tmp_path: Path) -> None:
+    with Page(exported(load(ROOT / "traces/raft/raft-45.min.jsonl"), tmp_path / "a.html")) as page:
+        page.resize(1366, 650)
+        assert "State of n1" in text(page, "panel") and "State of n2" in text(page, "panel")
+        assert page.ask("document.querySelector('#step-20 .said').textContent").startswith("= 18")
+        page.click("#only-past")
+        page.press("k")
+        assert page.ask(EVENTS.format(".selected")) == [21]
+        page.click("#only-past")
+        page.ask(
+            "[...panel.querySelectorAll('button')].find(e => /previous/.test(e.innerText)).focus()"
+        )
+        page.press("Enter")
+        assert page.ask("document.activeElement.innerText") == "previous on the node"
+        selected = page.ask("chosen")
+        scrolled = page.ask("panel.scrollTop")
+        page.press("ArrowDown")
+        assert page.until(f"panel.scrollTop > {scrolled}") and page.ask("chosen") == selected
+        page.open(exported(load(ROOT / "traces/sdn/R1.min.jsonl"), tmp_path / "b.html").as_uri())
+        page.press("v")
+        assert "Flow table of s3" in text(page, "panel")
+        assert page.errors == []
+
+
 def test_two_runs_stand_side_by_side(tmp_path: Path) -> None:
     small = load(ROOT / "traces/raft/raft-45.min.jsonl")
     long = load(ROOT / "traces/raft/raft-45.jsonl.gz")

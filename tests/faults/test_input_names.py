@@ -16,6 +16,7 @@ from demi.faults import kinds
 from demi.faults.kinds import BY_LABEL, BY_NAME
 from demi.faults.recognize import kind_of_entry
 from demi.render.client_story import describe_fault
+from demi.render.explanation import Explanation
 from demi.render.timeline import story_of
 from demi.scheduler.execute import Subject
 from demi.trace.codec import encode, loads
@@ -87,7 +88,8 @@ def test_an_input_of_an_actor_hides_no_hang(name):
     assert [entry.name.label for entry in stored if entry.is_external] == [name]
     assert_shows_no_fault(stored)
     assert not any(
-        "fault" in row["words"].split() for row in one_run(stored, steps(stored))["steps"]
+        "fault" in row["words"].split()
+        for row in one_run(Explanation(stored), steps(stored))["steps"]
     )
     with pytest.raises(UsageError, match="cannot be made on the real kernel"):
         require_native_faults(stored)

@@ -160,7 +160,7 @@ def test_ends_without_violation_say_how() -> None:
     quiet = Trace(RunHeader("x", {}, ("n1",)), (), Footer(Verdict.NOT_FOUND, "quiescence", 0))
     assert render(quiet, 80)[-1] == "no violation (quiescence)"
     assert render(replace(quiet, footer=None), 80)[-1] == (
-        "no verdict: the run was interrupted after 0 events"
+        "no verdict: the trace is truncated after 0 events"
     )
     found = Violation("crash", Detail(("n1",), "n1 raised"), 0)
     while_starting = replace(quiet, footer=Footer(Verdict.VIOLATED, "violation", 0, found))

@@ -9,6 +9,7 @@ from demi.export.page_data import one_run
 from demi.export.report import report
 from demi.export.steps import Source as Exported
 from demi.export.steps import steps
+from demi.render.explanation import Explanation
 from demi.render.lanes import render
 from demi.render.outline import outline
 from demi.render.timeline import Story
@@ -72,6 +73,6 @@ def test_the_viewer_the_page_and_the_report_say_the_same(tmp_path: Path) -> None
     assert len(model.rows) == 5 and model.describe_repetition(4) == BEAT
     model.fold()
     assert len(model.rows) == len(TRACE) and model.describe_repetition(4) == ""
-    page = one_run(TRACE, steps(TRACE))
+    page = one_run(Explanation(TRACE), steps(TRACE))
     assert page["essential"] == [0, 3, 17, 18, 19] and page["repeated"][3] == BEAT
     assert f"| 4 | `n1!heartbeat#1` |  | `{BEAT}` |\n| 18 |" in report([Exported(TRACE)])

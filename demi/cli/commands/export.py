@@ -20,7 +20,6 @@ from demi.core.formatting import plural
 from demi.core.identity import TESTS_PREFIX, Identity, identify, is_covered
 from demi.core.quoting import visible_lines
 from demi.store.baseline import Baseline
-from demi.store.guarantees import load_tables
 
 if TYPE_CHECKING:
     from demi.export.steps import Source
@@ -87,7 +86,7 @@ def export(
       demi export traces/raft/raft-45.min.jsonl --to dot | dot -Tsvg -o bug.svg
     """
     from demi.export.registry import JOINING, find_format
-    from demi.export.steps import Source, original_of
+    from demi.export.steps import original_of
     from demi.trace.codec import load
 
     session: CommandSession = context.obj
@@ -97,6 +96,9 @@ def export(
         return _write(
             session, to, _write_scenario(session, trace, target), out, session.resolve(trace)
         )
+    from demi.engine.loading.sources import read_source
+    from demi.store.guarantees import load_tables
+
     form = find_format(to)
     trace = session.resolve(trace)
     if trace.is_dir():
@@ -118,21 +120,11 @@ def export(
         if original and first is not None:
             check_parent(run, first, original)
         is_known = _is_known(Baseline.load(Path.cwd()), run)
-        source = Source(run, trace.name, first, os.path.relpath(trace), is_known)
-        text = form.write(_with_guarantees(session, source) if to == "html" else source)
+        store = session.project.store_folder() if to == "html" else None
+        path = os.path.relpath(trace)
+        source = read_source(run, trace.name, store, original=first, path=path, is_known=is_known)
+        text = form.write(source)
     return _write(session, to, text, out, trace)
-
-
-def _with_guarantees(session: CommandSession, source: Source) -> Source:
-    """Add the table of the target's latest search, if this trace is one of that search's findings."""
-    from demi.engine.loading.references import find_finding_of
-
-    store = session.project.store_folder()
-    rows = load_tables(store).get(source.trace.header.target, [])
-    found = find_finding_of(store, source.trace) if rows else None
-    if found is None or all(found.id not in row.findings for row in rows):
-        return source
-    return replace(source, finding=found.id, guarantees=rows)
 
 
 def _write_scenario(session: CommandSession, path: Path | None, target: str) -> str:

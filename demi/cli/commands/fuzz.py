@@ -185,7 +185,7 @@ def fuzz(
         resume=resume,
         retry_old_failures=settings.seed == RANDOM and not (resume or new_only),
         saves_checkpoints=True,
-        counts_coverage=ui or session.is_watched,
+        counts_coverage=ui or session.status.is_watched,
         began=time.monotonic(),
         measures_reach=coverage,
     )

@@ -14,7 +14,6 @@ from demi.console.session import CommandSession, write_file
 from demi.console.writer import Line, Message
 from demi.core.errors import ExitCode, UsageError
 from demi.core.formatting import plural
-from demi.core.identity import TESTS_PREFIX
 from demi.engine.verdict import exit_code_of
 
 if TYPE_CHECKING:
@@ -52,6 +51,7 @@ def what_if(
     from demi.cli.refinding import LocalRun
     from demi.debugger.visits import visit_of
     from demi.engine.searching.refinding import find_older_divergence
+    from demi.render.headline import describe_no_choice
     from demi.trace.codec import load
     from demi.viewer.target_process import ReplayServer
 
@@ -87,7 +87,7 @@ def what_if(
             lines = [Line("recorded", recorded, wrap=False)]
             lines += [Line("" if n else "or", name, wrap=False) for n, name in enumerate(others)]
             if not others:
-                lines.append(Line("or", _describe_no_choice(run)))
+                lines.append(Line("or", describe_no_choice(run)))
                 if earlier := _last_choice(run, step):
                     following = command("what-if", trace, "--at", earlier)
                     lines.append(Line("next", following, wrap=False))
@@ -126,12 +126,3 @@ def _last_choice(run: Trace, before: int) -> int:
     """Return the number of the last earlier step at which several events were enabled, or 0."""
     numbered = enumerate(run.entries[: before - 1], 1)
     return max((number for number, entry in numbered if entry.en > 1), default=0)
-
-
-def _describe_no_choice(run: Trace) -> str:
-    """Say why a step has no alternative."""
-    if run.header.target.startswith(TESTS_PREFIX):
-        return (
-            "nothing else: holds, not events, order the threads of a test; demi test tries others"
-        )
-    return "nothing else, except an input or a fault"

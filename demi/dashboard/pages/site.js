@@ -29,22 +29,32 @@ function told(news) {
   }
   const live = find("live");
   if (!live) return;
-  if (!live.contains(document.activeElement)) hunts(live, news.hunts);
-  for (const one of news.started) {
-    const shown = document.querySelector(`[data-hunt="${one.number}"]`);
-    if (shown && shown.dataset.state !== one.state) location.reload(); // it has ended: show what it printed
-  }
+  hunts(live, news.hunts, news.started);
+  const shownState = one => document.querySelector(`[data-hunt="${one.number}"]`)?.dataset.state;
+  const now = news.hunts.map(hunt => hunt.pid).join();
+  if (news.started.some(one => shownState(one) !== one.state) || (running ?? now) !== now) renewEnded();
+  running = now;
 }
 
-function hunts(live, running) {
+let running; // the processes of the searches at the last news
+
+/** Shows what the searches that have ended have printed and stored. The form keeps what is being typed. */
+async function renewEnded() {
+  const text = await (await fetch(location.pathname)).text();
+  find("ended").replaceWith(new DOMParser().parseFromString(text, "text/html").getElementById("ended"));
+}
+
+function hunts(live, running, started) {
   live.replaceChildren();
-  if (!running.length) put(live, "p", "No search is running in this project.");
+  const loading = started.filter(one => one.state === "running" && !running.some(hunt => hunt.pid === one.pid));
+  for (const one of loading) put(live, "p", `Process ${one.pid} is loading its target.`);
+  if (!running.length && !loading.length) put(live, "p", "No search is running in this project.");
   for (const hunt of running) {
     const part = put(live, "article"), {counts, points} = hunt;
     put(part, "h3", hunt.title);
     const rate = hunt.seconds ? (counts.runs ?? counts.executions ?? 0) / hunt.seconds : 0;
-    const left = hunt.left >= 0 ? `, at most ${clock(hunt.left)} left` : "";
-    put(part, "p", `running for ${clock(hunt.seconds)}${left}; process ${hunt.pid}`);
+    const left = hunt.left >= 0 ? `, about ${clock(hunt.left)} of searching left` : "";
+    put(part, "p", `${hunt.phase}; running for ${clock(hunt.seconds)}${left}; process ${hunt.pid}`);
     const line = put(part, "p");
     put(line, "span", `${counted(counts.runs ?? counts.executions ?? 0)} runs`, "curve runs");
     line.append(`, ${counted(rate)} a second`);
@@ -95,9 +105,9 @@ async function ask(event) {
   const words = new URLSearchParams({run: question.dataset.run, step, event});
   find("answer").textContent = event ? `running with ${event} …` : "asking the target …";
   const answer = await fetch("/instead", {method: "POST", body: words}).then(reply => reply.json()).catch(
-    error => ({events: [], problem: `demi serve gave no answer: ${error.message}`}));
+    () => ({events: [], text: "demi serve gives no answer; start it again, and reload this page."}));
   if (answer.compare) { location.href = answer.compare; return; }
-  find("answer").textContent = answer.problem || (answer.events.length ? `Instead of step ${step}:` : `Nothing else could happen at step ${step}.`);
+  find("answer").textContent = answer.text;
   const list = find("events");
   list.replaceChildren();
   for (const one of answer.events) {

@@ -19,11 +19,13 @@ for (const name of ["id", "label", "words", "said", "lost", "state", "more", "ch
   Object.defineProperty(Step.prototype, name, {get() { return this.told[name] ?? ""; }});
 
 const {nodes} = data, count = data.steps, steps = Array.from({length: count}, (_, at) => new Step(at));
-const ROW = 28, GUTTER = 56, HEADS = 30, LANE_MIN = 74, LANE_MAX = 210, SAID_MIN = 280, FIRST = 28, LAST = 40, LETTER = 7.3;
+const isTwoRuns = !!data.runs, HEADS = isTwoRuns ? 48 : 30; // the names of two runs stand above their nodes
+const ROW = 28, GUTTER = 56, LANE_MIN = 58, LANE_MAX = 210, SAID_MIN = 280, FIRST = 28, LAST = 40, LETTER = 7.3;
 const LED_MAX = 500; // causes that are listed
 const PRINT_MAX = 2000; // events on paper; of a longer run, those in view
 const PICTURE_MAX = 250; // events of a saved picture: browsers make none that is much higher
-const SAID_LEAST = 180; // with less room for what rows say, the diagram scrolls sideways
+const TIMES_LEAST_HEIGHT = 780; // in a lower window, the chart over time begins folded
+const SAID_LEAST = isTwoRuns ? 420 : 180; // with less room for what rows say, the diagram scrolls sideways
 const LANE_READABLE = 130, MEASURED = 500; // wider lanes yield to what the first rows say
 const SPARE = 16; // rows drawn above and below what is in view, so that most scrolling draws nothing
 const NODES_ALL = 8; // of more nodes, those without any part in the run begin hidden
@@ -91,8 +93,19 @@ function draw(parent, tag, attributes, text) {
 
 // ---- what is shown, and where
 
-function arrange() {
-  const hitsOnly = find("only-hits").checked && hits.length, pastOnly = find("only-past").checked && chosen >= 0;
+/** Draws something anew, and gives the focus back to the button that had it, or else to the diagram. */
+function keepingFocus(parent, redraw) {
+  const held = parent.contains(document.activeElement) && document.activeElement !== parent ? document.activeElement : null;
+  redraw();
+  if (!held || held.isConnected) return;
+  const again = [...parent.querySelectorAll("button")].find(button => button.textContent === held.textContent);
+  (again ?? svg).focus({preventScroll: true});
+}
+
+function arrange() { keepingFocus(document.querySelector("main"), placeRows); }
+
+function placeRows() {
+  const hitsOnly = find("only-hits").checked && find("search").value !== "", pastOnly = find("only-past").checked && chosen >= 0;
   essentialOnly = essential.size > 0 && find("only-essential").checked && !hitsOnly;
   withMessages = essentialOnly && !!data.messages && find("with-messages").checked;
   const whole = !hitsOnly && !pastOnly && !essentialOnly && !hiddenNodes.size;
@@ -120,14 +133,18 @@ function arrange() {
   if (!gap && open.length && shown.length <= MEASURED) { // what rows say begins where the labels end
     const labelled = shown.filter(at => !folds.has(at) && isLabelled(at)).map(at => steps[at]);
     const reach = labelled.map(step => labelStart(step) + safe(step.label).length * LETTER + 16);
-    ends[1] = Math.min(ends[1], Math.max(lanes.get(open.at(-1)) + LAST, ...reach));
+    ends[1] = Math.min(ends[1], Math.max(lanes.get(open.at(-1)) + LAST / 2, ...reach));
   }
   width = Math.max(chart.clientWidth / scale, ends[1] + SAID_LEAST);
   space.style.height = `${shown.length * ROW * scale + 20}px`;
   space.style.width = `${width * scale}px`;
   heads.style.width = `${width * scale}px`;
-  heads.className = lane < 100 ? "narrow" : "";
+  heads.className = `${lane < 100 ? "narrow" : ""} ${isTwoRuns ? "two" : ""}`;
   heads.replaceChildren();
+  data.runs?.forEach((name, side) => {
+    const left = (side ? ends[0] : 0) + GUTTER, style = put(heads, "b", `${["first", "second"][side]}: ${name}`).style;
+    Object.assign(style, {left: `${left * scale}px`, maxWidth: `${((side ? width : ends[0]) - left) * scale}px`});
+  });
   for (const node of open) {
     const head = put(heads, "button", nodes[node], data.guilty.includes(node) ? "guilty" : "");
     head.type = "button";
@@ -185,6 +202,7 @@ function paint(only) {
     const here = rowOf(shown[row]), differs = steps[here[0]].differs || "";
     const kind = `row ${differs} ${here.includes(chosen) ? "selected" : ""} ${here.some(at => matches[at]) ? "hit" : ""}`;
     draw(rows, "rect", {class: kind, x: 0, y: row * ROW, width, height: ROW, "data-step": here[0] + 1});
+    if (differs) draw(marks, "text", {class: "sign", x: 2, y: row * ROW + ROW / 2 + 4}, data.signs[differs]);
     for (const at of here) event(marks, at, row * ROW + ROW / 2);
   }
   const active = chosen >= 0 && rowOf(shown[lower(chosen)] ?? -1).includes(chosen);
@@ -429,21 +447,54 @@ function source() {
   show(Math.max(0, frames.findIndex(frame => frame[2])));
 }
 
-/** The network after the selected event, and the flow table of its switch. */
+/** The network after the selected event, with the flow tables of its switch and of those that the violation names. */
 function network() {
   if (!data.networks?.[chosen]) return;
-  const [drawing, name, entries] = data.networks[chosen];
+  const [drawing, tables] = data.networks[chosen];
   put(panel, "h2", "Network after it");
   const picture = put(panel, "div", "", "code");
   picture.id = "network";
   for (const pieces of data.drawings[drawing]) styled(put(picture, "div"), pieces);
-  if (entries.length) put(panel, "h2", `Flow table of ${name}`);
-  const table = put(panel, "table", "", "flows");
-  for (const [match, actions, step] of entries) {
-    const row = put(table, "tr", "", step === chosen + 1 ? "changed" : "");
-    put(row, "td", match);
-    put(row, "td", actions);
-    if (step) link(put(row, "td"), `set in ${data.isStory ? "event" : "step"} ${step}`, step - 1); else put(row, "td", "from the start");
+  for (const [name, entries] of tables) {
+    put(panel, "h2", `Flow table of ${name}${entries.length ? "" : ": empty"}`);
+    const table = put(panel, "table", "", "flows");
+    for (const [match, actions, step] of entries) {
+      const row = put(table, "tr", "", step === chosen + 1 ? "changed" : "");
+      put(row, "td", match);
+      put(row, "td", actions);
+      if (step) link(put(row, "td"), `set in ${data.isStory ? "event" : "step"} ${step}`, step - 1); else put(row, "td", "from the start");
+    }
+  }
+}
+
+/** The state of a node after the selected event, with the values that this has replaced. */
+function stateTable(node) {
+  const [state, before] = stateAt(node, chosen);
+  if (!state.size) return;
+  put(panel, "h2", `State of ${nodes[node]} after it`);
+  const table = put(panel, "table");
+  for (const [field, value] of state) {
+    const row = put(table, "tr", "", before.has(field) ? "changed" : ""), old = before.get(field);
+    put(row, "td", field);
+    const cell = put(row, "td");
+    if (old !== undefined) { put(cell, "span", typeof old === "string" && old ? old : JSON.stringify(old), "before"); cell.append(" "); }
+    tree(cell, value, false);
+  }
+}
+
+const sentences = [...document.querySelectorAll(".story a")].map(anchor => ({at: stepIn(anchor.hash), row: anchor.closest("li")}));
+
+/** Marks the sentences of the story that are about the selected event, and leads back to them or to the one before it. */
+function story() {
+  for (const {row} of sentences) row.removeAttribute("aria-current");
+  const own = sentences.filter(({at}) => at === chosen);
+  for (const {row} of own) row.setAttribute("aria-current", "step");
+  const earlier = sentences.filter(({at, row}) => at < chosen && row.querySelector("time")).slice(-1);
+  for (const {at, row} of own.length ? own : earlier) {
+    const text = (row.querySelector("span") ?? row).innerText.split("\n")[0];
+    const button = put(panel, "button", `${own.length ? "In the story" : "After"}: ${text}`, "sentence");
+    button.type = "button";
+    button.onclick = () => { if (at !== chosen) choose(at, true); row.scrollIntoView({block: "nearest"}); };
   }
 }
 
@@ -464,10 +515,11 @@ function system() {
 function tell() {
   panel.replaceChildren();
   const bad = violations.indexOf(chosen);
-  if (chosen < 0) { put(panel, "h2", "No event is selected").id = "what"; system(); return; }
-  const step = steps[chosen], more = step.more || {}, node = nodes[step.node];
+  if (chosen < 0) { put(panel, "h2", "No event is selected").id = "what"; story(); system(); return; }
+  const step = steps[chosen], more = step.more || {};
   const run = split < nodes.length ? ["first run, ", "second run, "][sideOf(chosen)] : "";
   put(panel, "h2", `${run}${numberOf(chosen)}. ${step.words}`).id = "what";
+  story();
   if (bad >= 0) { put(panel, "p", data.verdicts[bad], "verdict"); system(); }
   if (step.time) put(panel, "p", `at ${step.time} virtual seconds`, "facts");
   part("Messages", (linesOf(chosen) ?? []).map(line => line.text), "exchange");
@@ -475,6 +527,7 @@ function tell() {
   network();
   const links = put(panel, "p");
   link(links, step.from >= 0 ? "where it was sent" : "its cause", step.sent);
+  if (more.repeats && !isTwoRuns) link(links, `the same message as in step ${more.repeats}`, more.repeats - 1);
   link(links, "previous on the node", onNode(-1));
   link(links, "next on the node", onNode(1));
   part("Trouble", more.trouble ? [more.trouble] : [], "trouble");
@@ -485,16 +538,7 @@ function tell() {
     put(panel, "h2", `Never arrives: ${id}`);
     tree(put(panel, "div", "", "payload"), content, true);
   }
-  const [state, before] = stateAt(step.node, chosen);
-  if (state.size) put(panel, "h2", `State of ${node} after it`);
-  const table = put(panel, "table");
-  for (const [field, value] of state) {
-    const row = put(table, "tr", "", before.has(field) ? "changed" : "");
-    put(row, "td", field);
-    const cell = put(row, "td");
-    if (before.has(field) && before.get(field) !== undefined) { const old = before.get(field); put(cell, "span", typeof old === "string" && old ? old : JSON.stringify(old), "before"); cell.append(" "); }
-    tree(cell, value, false);
-  }
+  for (const node of new Set([step.node, ...data.named.filter(node => (node < split ? 0 : 1) === sideOf(chosen))])) stateTable(node);
   part("Log", more.log || [], "log");
   part("Why it is needed", more.why ? [more.why] : [], "why");
   const led = all.filter(at => past[at] && sideOf(at) === sideOf(chosen)), left = led.length - LED_MAX;
@@ -557,7 +601,7 @@ function choose(at, scroll) {
   if (scroll && chosen >= 0) reveal();
   paint();
   overview();
-  tell();
+  keepingFocus(panel, tell);
 }
 
 function reveal() {
@@ -583,8 +627,9 @@ let searched = null; // what each event says, made for the first search
 
 function search(text) {
   const wanted = text.toLowerCase();
-  if (wanted) searched ??= steps.map(({told}) =>
-    [told.id, told.words, told.said, JSON.stringify([told.more, told.state])].join("\n").toLowerCase());
+  if (wanted) searched ??= steps.map(({told}, at) => [
+    told.id, told.words, told.said, data.repeated?.[at], ...(data.messages?.lines[at] ?? []).map(line => line.text),
+    JSON.stringify([told.more, told.state])].join("\n").toLowerCase());
   hits = wanted ? all.filter(at => searched[at].includes(wanted)) : [];
   matches = new Uint8Array(count);
   for (const at of hits) matches[at] = 1;
@@ -624,7 +669,8 @@ svg.addEventListener("click", click => {
   if (mark) choose(Number(mark.dataset.step) - 1);
 });
 document.addEventListener("keydown", key => {
-  if (key.ctrlKey || key.metaKey || key.altKey || /^(INPUT|TEXTAREA)$/.test(key.target.tagName)) return;
+  if (key.ctrlKey || key.metaKey || key.altKey || key.target === find("search")) return;
+  if (key.key.startsWith("Arrow") && key.target.closest("#told")) return; // they scroll the story or the details
   if (keys[key.key]) { keys[key.key](); key.preventDefault(); }
 });
 find("search").addEventListener("input", input => search(input.target.value));
@@ -667,14 +713,28 @@ map.addEventListener("click", click => {
   chart.scrollTop = (click.offsetY / map.clientHeight) * chart.scrollHeight - chart.clientHeight / 2;
 });
 new ResizeObserver(refresh).observe(chart);
-addEventListener("hashchange", () => choose(asked(), true));
+addEventListener("hashchange", () => follow(asked()));
+document.addEventListener("click", click => { // also if the address names that event already
+  const at = stepIn(click.target.closest("a")?.getAttribute("href") ?? "");
+  if (at !== null) { click.preventDefault(); follow(at); }
+});
 addEventListener("beforeprint", () => paint(shown.length <= PRINT_MAX ? [0, shown.length] : undefined));
 addEventListener("afterprint", () => paint());
 
-/** The event that the address names: `#step=12`; else the deciding step, else the violation. */
-function asked() {
-  const named = /^#step=(\d+)$/.exec(location.hash);
-  return named && Number(named[1]) <= count ? Number(named[1]) - 1 : data.opening ?? violations[0] ?? -1;
+/** Selects an event, and brings the diagram onto the screen. */
+function follow(at) {
+  choose(at, true);
+  chart.scrollIntoView({block: "nearest"});
 }
 
+/** The event that a link such as `#step=12` names, or null. */
+function stepIn(hash) {
+  const named = /^#step=(\d+)$/.exec(hash);
+  return named && Number(named[1]) <= count ? Number(named[1]) - 1 : null;
+}
+
+/** The event that the address names; else the deciding step, else the violation. */
+function asked() { return stepIn(location.hash) ?? data.opening ?? violations[0] ?? -1; }
+
+find("times").open = innerHeight >= TIMES_LEAST_HEIGHT;
 choose(asked(), true);

@@ -67,7 +67,10 @@ def test_one_run_shows_a_stale_read_and_a_lost_write(tmp_path):
     outcomes = [case[0].tag for case in suite]
     assert outcomes == ["failure", "failure", "skipped", "system-out", "system-out"]
     assert project.demi("export 1 --to html --out page.html") == 0
-    assert "<dt>reads are fresh</dt><dd>broken: finding" in (tmp_path / "page.html").read_text()
+    assert (
+        '<dt>reads are fresh</dt><dd class="">broken: finding'
+        in (tmp_path / "page.html").read_text()
+    )
 
 
 def test_a_server_that_crashes_after_a_wrong_read_is_reported_for_both(tmp_path):

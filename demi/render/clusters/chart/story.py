@@ -80,6 +80,8 @@ class StoryEvent(NamedTuple):
     more: Sequence[str] = ()
     number: int = 0
     """Which step of a reproducer it is, if any. The text then begins with that."""
+    subject_step: int = 0
+    """The step that shows what the sentence is about, if that is another one."""
 
 
 class _LogLine(NamedTuple):
@@ -166,7 +168,8 @@ def _as_messages(sentences: Iterable[Sentence]) -> list[StoryEvent]:
 
 def _describe_late_messages(chart: Chart) -> Iterator[StoryEvent]:
     rank = Rank.NEEDED if has_chosen_order(chart) else Rank.MESSAGE
-    return (StoryEvent(step, rank, text) for step, text in describe_late_messages(chart))
+    for (step, text), own_step in describe_late_messages(chart):
+        yield StoryEvent(step, rank, text, subject_step=own_step)
 
 
 def _list_cued_waits(chart: Chart) -> Iterator[WaitStep]:

@@ -57,10 +57,11 @@ def has_chosen_order(chart: Chart) -> bool:
     return any(not Entry(one).is_external for one in chart.trace.chosen or ())
 
 
-def describe_late_messages(chart: Chart) -> Iterator[Sentence]:
+def describe_late_messages(chart: Chart) -> Iterator[tuple[Sentence, int]]:
     """Yield where a message is first overtaken and where it arrives, for one message on each link.
 
-    Of a random order, only those are told that carry a value at issue.
+    Each sentence comes with the step that shows the message itself. Of a random order, only those
+    are told that carry a value at issue.
     """
     start = chart.reproducer.start.position if chart.reproducer else 0
     if not (late := find_late_messages(chart.trace, start, chart.failing_step)):
@@ -77,9 +78,10 @@ def describe_late_messages(chart: Chart) -> Iterator[Sentence]:
     for one, message in islice(by_link.values(), MAX_LATE_ROWS):
         content = message.name if message.entry.msg is None else writer.quote(message)
         link = f"from {message.sender} to {message.receiver}"
-        yield Sentence(one.overtaken_step, f"late {link}: {content}")
+        own_step = one.arrival_step or one.sent_step
+        yield Sentence(one.overtaken_step, f"late {link}: {content}"), own_step
         if 0 < one.arrival_step < chart.failing_step:
-            yield Sentence(one.arrival_step, f"the late message {link} arrives")
+            yield Sentence(one.arrival_step, f"the late message {link} arrives"), own_step
 
 
 def _read_late(chart: Chart, late: LateMessage) -> PeerMessage:
