@@ -1,8 +1,8 @@
 """Mask passwords, tokens and cookies in everything that demi shows or exports.
 
 A secret is recognized by its position, such as the value of an Authorization header, or by its
-value, once that is known from `--login`, `--header`, the environment or such a position. Trace files
-keep what a replay needs. It reads the secrets of containers from their images, so a `Redactor` removes those.
+value, once that is known from `--login`, `--header`, the environment or such a position. What is
+recorded lacks the values of secret variables already; see `redaction.py`.
 """
 
 from __future__ import annotations
@@ -24,6 +24,8 @@ MIN_DISTINCT_LENGTH = 8
 """A shorter secret may be an ordinary word, so it is masked only where it stands alone or in quotes."""
 MIN_TOKEN_LENGTH = 16
 """A secret of this length is no word, so it is masked even where only its beginning is left."""
+MIN_PART_LENGTH = 10
+"""A shorter part of a variable's value may as well be other text."""
 
 SECRET_HEADERS = ("authorization", "proxy-authorization", "cookie", "set-cookie", "x-api-key")
 TOKEN_FIELDS = ("access_token", "refresh_token", "id_token")
@@ -45,8 +47,15 @@ _SECRET_SUFFIX = (
 _SECRET_VARIABLE = re.compile(rf"(?:{_SECRET_SUFFIX})$", re.I)
 _NO_SECRETS = ("postgres", "password", "secret", "testing", "mariadb", "default", "disabled")
 """Well-known values of secret variables, which are ordinary words in demi's output."""
+_WORD = re.compile(
+    r"(?=.{1,9}$)[a-z]+[_.-]?[a-z]*|[A-Z][a-z]{1,8}|[A-Z_]{1,9}|\d{1,9}"
+    r"|[a-z]{5,12}(?:ion|ment|[ae]nce|ship|ing|ed|[eo]r|ble|ity|ncy|ous|[ae]nt|age)s?"
+)
+"""A short word or number, or a longer word with an English ending."""
 MIN_VARIABLE_LENGTH = 6
 """A shorter value of a secret variable is a switch or a placeholder."""
+_PATH = re.compile(r"(/[a-z_.-][\w.-]{0,15})(/[\w.-]+)+")
+"""A random key in Base64 may begin with a slash too, but hardly with a short name in lower case."""
 _SECRET_PARAMETER = r"[\w-]*(?:token|secret|password|passwd|api[_-]?key|signature)"
 _VALUE_IN_URL = r"""[^&#\s"'\\<>{}]*[^&#\s"'\\<>{}.,;:)]"""
 _PASSWORD_IN_URL = re.compile(r"(://[^\s:/@]*:)[^\s/@]+(?=@)")
@@ -67,6 +76,8 @@ _SECRET_LITERAL = re.compile(
     re.I,
 )
 """The short suffixes count only in capitals, since a name such as `sort_key` is ordinary code."""
+_SECRET_ASSIGNMENT = re.compile(rf"""((?:{_SECRET_SUFFIX})=)[^\s"'$({{\\]{{4,}}(?=[\s"']|$)""")
+"""A variable that is set within a command."""
 MARKERS = re.compile(r"token|secret|passw|api[_-]?key|signature|auth|cookie|://[^\s/@]*@", re.I)
 """Matches every text in which a secret can be recognized by its position, and many others."""
 
@@ -150,17 +161,20 @@ def secrets_in_rows(rows: Iterable[Sequence[str]]) -> Iterator[str]:
 
 
 def secret_variables(
-    environment: Mapping[str, str] = os.environ, is_file: Callable[[str], object] = os.path.exists
-) -> tuple[str, ...]:
-    """Return the values of the variables that are named like secrets, and the passwords in any URL.
+    environment: Mapping[str, str] = os.environ, is_file: Callable[[str], object] = os.path.isfile
+) -> dict[str, str]:
+    """Return by their names the variables that are named like secrets, and the passwords in any URL.
 
-    An absolute path for which `is_file` holds names the file of a secret, and is not one itself.
+    A value for which `is_file` holds names the file of a secret, and is not one itself.
     """
-    named = (environment[name] for name in environment if _SECRET_VARIABLE.search(name))
-    values = [value for value in named if not (os.path.isabs(value) and is_file(value))]
-    for value in (value for value in environment.values() if "@" in value):
-        values += [found[0].removeprefix(found[1]) for found in _PASSWORD_IN_URL.finditer(value)]
-    return tuple(filter(is_distinctive, values))
+    found = {}
+    for name, value in environment.items():
+        if _SECRET_VARIABLE.search(name) and not (_PATH.fullmatch(value) or is_file(value)):
+            found[name] = value
+        if "@" in value:
+            for number, match in enumerate(_PASSWORD_IN_URL.finditer(value), 1):
+                found[f"{name}_PASSWORD{number}"] = match[0].removeprefix(match[1])
+    return {name: found[name] for name in sorted(found) if is_distinctive(found[name])}
 
 
 def is_secret_variable(name: str, value: str) -> bool:
@@ -171,19 +185,26 @@ def is_secret_variable(name: str, value: str) -> bool:
 
 
 def is_distinctive(secret: str) -> bool:
-    """Return whether a secret can be told from the ordinary words of a text."""
+    """Return whether the value of a secret variable is more than a switch or a well-known default."""
     return len(secret) >= MIN_VARIABLE_LENGTH and secret.lower() not in _NO_SECRETS
+
+
+def is_word(secret: str) -> bool:
+    """Return whether a secret may well occur in a text that has nothing to do with it."""
+    return _WORD.fullmatch(secret) is not None
 
 
 def mask_text(text: str, environment: Mapping[str, str] = os.environ) -> str:
     """Mask the secrets that are recognized without knowing a target, as any line of output needs."""
-    masker = _masker_of_environment((*secret_variables(environment), *_remembered))
+    masker = _masker_of_environment((*secret_variables(environment).values(), *_remembered))
     return masker.text(text) if masker.may_change(text) else text
 
 
 def mask_literals(line: str) -> str:
     """Mask the strings that a line of source code assigns to names such as `PASSWORD`."""
-    return _SECRET_LITERAL.sub(rf"\1\2{MASK}\2", line) if _is_enabled else line
+    if not _is_enabled:
+        return line
+    return _SECRET_ASSIGNMENT.sub(rf"\1{MASK}", _SECRET_LITERAL.sub(rf"\1\2{MASK}\2", line))
 
 
 @lru_cache(maxsize=1)
@@ -214,57 +235,43 @@ def _encoded_forms(secret: str) -> set[str]:
     return forms
 
 
-def _any_of(texts: Iterable[str]) -> str:
+def list_forms(secret: str) -> set[str]:
+    """Return the texts that give a secret away: its encoded forms, its long lines, and it within Base64."""
+    forms = _encoded_forms(secret)
+    forms.update(line for line in secret.splitlines() if len(line) >= 2 * MIN_TOKEN_LENGTH)
+    data = secret.encode(errors="replace")
+    for skipped in range(
+        3
+    ):  # Base64 encodes groups of three bytes, and the secret may begin anywhere.
+        groups = data[skipped : len(data) - (len(data) - skipped) % 3]
+        for encode in (base64.b64encode, base64.urlsafe_b64encode):
+            if len(groups) >= MIN_VARIABLE_LENGTH:
+                forms.add(encode(groups).decode())
+    return forms
+
+
+def any_of(texts: Iterable[str]) -> str:
     """Return a regular expression that matches any of the texts, longest first."""
     return "|".join(map(re.escape, sorted(texts, key=lambda text: (-len(text), text))))
 
 
-def _rules_for(secrets: Collection[str]) -> Iterator[tuple[str, str]]:
+def list_rules(secrets: Collection[str]) -> Iterator[tuple[str, str]]:
     """Yield the regular expressions for some secrets in all their forms, each with its replacement."""
     if secrets:
-        yield _any_of({form for secret in secrets for form in _encoded_forms(secret)}), MASK
+        yield any_of({form for secret in secrets for form in list_forms(secret)}), MASK
     for secret in sorted(secrets):  # binary messages are stored in hexadecimal
         encoded = secret.encode(errors="replace")
         yield encoded.hex(), b"*".hex() * len(encoded)
 
 
-class Redactor:
-    """Removes some secrets from what a world reports, before that is recorded.
-
-    A replay must report the same on every machine, so unlike a `Masker` it knows nothing else, and cannot
-    be switched off.
-    """
-
-    def __init__(
-        self, secrets: Collection[str] = (), rules: Iterable[tuple[str, str]] = ()
-    ) -> None:
-        """`rules` are further regular expressions, each with its replacement."""
-        self._rules = [
-            (re.compile(pattern), mask) for pattern, mask in (*_rules_for(secrets), *rules)
-        ]
-
-    def __bool__(self) -> bool:
-        return bool(self._rules)
-
-    def text(self, text: str) -> str:
-        """Return a text without the secrets."""
-        for pattern, mask in self._rules:
-            text = pattern.sub(mask, text)
-        return text
-
-    def data(self, data: Value) -> Value:
-        """Return JSON data without the secrets, also in its keys."""
-        redacted: Value = self._redact(data) if self._rules else data
-        return redacted
-
-    def _redact(self, data: Any) -> Any:
-        if isinstance(data, str):
-            return self.text(data)
-        if type(data) in (list, tuple):
-            return type(data)(map(self._redact, data))
-        if isinstance(data, dict):
-            return {self._redact(key): self._redact(value) for key, value in data.items()}
-        return data
+def list_rules_of_cuts(secrets: Collection[str]) -> Iterator[tuple[str, str]]:
+    """Yield the rules for what is left of long secrets around an ellipsis, or at the end of a label."""
+    for secret in sorted(secret for secret in secrets if len(secret) >= MIN_TOKEN_LENGTH):
+        heads = (secret[:length] for length in range(MIN_PART_LENGTH, len(secret)))
+        head = next((head for head in heads if not is_word(head)), secret)
+        middle = f"[{re.escape(''.join(sorted(set(secret))))}]{{0,{len(secret)}}}?"
+        yield rf"{re.escape(head)}{middle}(?= ?(…|\.\.\.)|(#\d+)?$)", MASK
+        yield rf"(…|\.\.\.){middle}{re.escape(secret[-MIN_PART_LENGTH:])}", rf"\1{MASK}"
 
 
 class Masker:
@@ -286,9 +293,10 @@ class Masker:
         self._tokens: dict[str, set[str]] = {}
         """The long secrets, by their first characters."""
         self.learn_config(config or {})
-        variables = (*secret_variables(), *_remembered, *variables)
-        self._learn(variables)
+        variables = (*secret_variables().values(), *_remembered, *variables)
+        self._learn(value for value in variables if not is_word(value))
         self._short_passwords.update(variables)
+        self._variables = set(variables)
 
     @property
     def has_secrets(self) -> bool:
@@ -401,12 +409,13 @@ class Masker:
         """Return the (regular expression, replacement) pairs that mask the known secrets, followed by
         those that mask sensitive headers and JSON fields in raw text.
         """
-        rules: list[tuple[str | re.Pattern[str], str]] = [*_rules_for(self._secrets)]
+        rules: list[tuple[str | re.Pattern[str], str]] = [*list_rules(self._secrets)]
+        rules += list_rules_of_cuts(self._variables)
         if self._short_passwords:
             forms = {form for secret in self._short_passwords for form in _encoded_forms(secret)}
-            rules.append((rf"""(?<=["'=])(?:{_any_of(forms)})(?=\\*["']|&|$)""", MASK))
-        headers = _any_of(self._headers)
-        fields = _any_of(self._fields)
+            rules.append((rf"""(?<=["'=])(?:{any_of(forms)})(?=\\*["']|&|$)""", MASK))
+        headers = any_of(self._headers)
+        fields = any_of(self._fields)
         scheme = rf"(?:{_AUTH_SCHEME.pattern})?"
         rules += [
             # A header line of a raw request, or an argument of curl.

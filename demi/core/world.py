@@ -17,7 +17,6 @@ from demi.core.calls import CallTree
 from demi.core.errors import TargetError
 from demi.core.events import Event, External, valid_node_name
 from demi.core.invariant import Failure, View, Violation
-from demi.core.secrets import Redactor
 
 LOOP = "turns of the event loop"
 STATEMENTS = "statements"
@@ -453,14 +452,6 @@ class SupportsDerivedSettings(Protocol):
 
 
 @runtime_checkable
-class SupportsSecrets(Protocol):
-    """A world with secrets that no trace may hold. Its labels, payloads and violations lack them already."""
-
-    def redactor(self) -> Redactor:
-        """Return what removes them from its logs and states, which invariants see unchanged."""
-
-
-@runtime_checkable
 class SupportsNodeTime(Protocol):
     """A world whose nodes have virtual clocks."""
 
@@ -616,11 +607,6 @@ def supports(world: World, protocol: Callable[..., _Part]) -> TypeGuard[_Part]:
 def with_resolved_name(world: Any, external: External) -> External:
     """Return an event as a world understands it, which matters if an input has the name of a fault."""
     return world.resolve_name(external) if supports(world, SupportsInputNames) else external
-
-
-def redactor_of(world: World) -> Redactor:
-    """Return what removes a world's secrets, of which most worlds have none."""
-    return world.redactor() if supports(world, SupportsSecrets) else Redactor()
 
 
 def diagnostics_of(world: World) -> RunDiagnostics:

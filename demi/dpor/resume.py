@@ -15,6 +15,7 @@ from typing import Any
 from demi.core.errors import UsageError
 from demi.core.events import Event, External, Program
 from demi.core.invariant import Verdict, Violation, violation_from_json, violation_to_json
+from demi.core.redaction import known_secrets
 from demi.dpor.algorithms import DelayWalk, StateSearch
 from demi.dpor.dependence import Footprint
 from demi.dpor.depth_first import Node, Walk
@@ -38,16 +39,17 @@ def header(space: Space, algorithm: str) -> dict[str, object]:
     setup = space.setup
     target = setup.subject.target
     can = space.world.capabilities
+    redact = known_secrets().stand_ins.data
     return {
         "demi": "explore",
         "version": VERSION,
         "target": target.name,
         "target_version": target.version(setup.subject.config),
-        "config": to_json(setup.subject.config),
+        "config": redact(to_json(setup.subject.config)),
         "network": can.network,
         "timers": can.timers,
         "machine": can.machine,
-        "program": [[external.id, to_json(external.args)] for external in space.externals],
+        "program": [[one.id, redact(to_json(one.args))] for one in space.externals],
         "prefix": [item.id if isinstance(item, External) else list(item) for item in setup.prefix],
         "seed": setup.seed,
         "algorithm": algorithm,
@@ -168,6 +170,7 @@ def check(saved: Saved, space: Space, algorithm: str) -> None:
     if isinstance(config, dict):  # Settings that are newer than the search have their old meaning.
         saved = {**saved, "config": {**since, **config}}
         now["config"] = {**since, **to_json(dict(space.setup.subject.config))}
+    saved, now = known_secrets().stand_ins.data((saved, now))
     for name, value in now.items():
         if saved.get(name) != value:
             raise UsageError(

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from demi.trace.codec import encode
 from demi.trace.masking import mask_trace
 from demi.trace.model import Trace
+from demi.trace.redaction import redact_trace
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,6 +29,7 @@ class Import:
 
 def regression_test(trace: Trace, where: Import) -> str:
     """Return the source of a pytest file that fails until the violation of a trace is gone."""
+    trace = redact_trace(trace)
     return _FILE.format(
         title=write_title(trace),
         count=len(trace),

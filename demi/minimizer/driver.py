@@ -14,7 +14,7 @@ from demi.core.clusters.run_code import RunCode
 from demi.core.errors import DivergenceError, UsageError
 from demi.core.invariant import same_bug
 from demi.core.target import EPISODES
-from demi.core.world import World, redactor_of, supports
+from demi.core.world import World, supports
 from demi.history.clusters.reproducer import OPERATIONS
 from demi.minimizer.certificate import (
     EXPLANATION,
@@ -39,8 +39,8 @@ from demi.scheduler.sources import describe_changes
 from demi.trace.clusters.explored import explored_order_of, with_explored_order
 from demi.trace.clusters.sequence import with_sequence
 from demi.trace.codec import digest
-from demi.trace.masking import redact_trace
 from demi.trace.model import CHOSEN, MINIMIZED, REPLACED, Trace, as_stored
+from demi.trace.redaction import redact_trace
 
 ROUNDS_MAX = 12  # each round must shrink the run; four are typical
 
@@ -332,7 +332,7 @@ class RecordedRun:
             self._problem, self._problem.best, self._original, locate=False, with_messages=True
         )
         kept = add_certificate(with_sequence(trace, select_sequence(trace, findings)), whys)
-        kept = redact_trace(redactor_of(self._problem.subject.world), kept)
+        kept = redact_trace(kept)
         if self._keep is not None:
             self._keep(kept)
         return trace, kept
@@ -447,7 +447,7 @@ def _verify(
         text = build_explanation(problem.best, homes, problem.races, minimal.entries)
         footer = replace(minimal.footer, extra={**minimal.footer.extra, EXPLANATION: text})
         minimal = replace(minimal, footer=footer)
-    minimal = redact_trace(redactor_of(problem.subject.world), minimal)
+    minimal = redact_trace(minimal)
     for attempt in attempts:
         with nullcontext() if attempt else starting_cold(problem.subject.world):
             result: Replayed = replay(problem.subject, minimal, exact=True)

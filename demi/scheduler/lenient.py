@@ -22,6 +22,7 @@ from collections.abc import Callable, Hashable, Sequence
 from typing import Any, ClassVar
 
 from demi.core.events import Event, External, Kind, without_thread_number
+from demi.core.redaction import known_secrets
 from demi.core.world import Step, World
 from demi.scheduler.candidate import (
     NOWHERE,
@@ -416,12 +417,13 @@ class FollowRecorded(Lenient):
         if NOWHERE in choice[1:3]:
             return None
         pending = [e for e in world.in_flight(choice[1], choice[2]) if world.allowed(e)]
-        same = [e for e in pending if world.label(e) == want.label]
+        masks = known_secrets().masks
+        same = [e for e in pending if masks.text(world.label(e)) == masks.text(want.label)]
         assert self._namer is not None
         named = self._namer.find(want.name)
         # Among equal messages, prefer the recorded id: two database sessions both get `ok SELECT`.
         for event in (named, *same) if named in same else same:
-            if world.payload(event) == want.content:
+            if masks.data(world.payload(event)) == masks.data(want.content):
                 return event
         found = named if named in same else next(iter(same), None)
         if found is not None:

@@ -11,7 +11,6 @@ from msgspec.structs import replace
 
 from demi.core.events import Event, Kind, delivery_id
 from demi.core.locations import SupportsMessageDetails
-from demi.core.secrets import Redactor
 from demi.core.world import Step
 from demi.interpose.framing.self_describing import decode_message
 from demi.trace.locations import LOCATIONS, SourceFiles
@@ -37,13 +36,10 @@ class _Sent(NamedTuple):
 class MessageRecorder:
     """Keeps each message of one run until it arrives. Only those that never do are converted here."""
 
-    def __init__(
-        self, world: SupportsMessageDetails, nodes: Sequence[str], redactor: Redactor, locate: bool
-    ) -> None:
+    def __init__(self, world: SupportsMessageDetails, nodes: Sequence[str], locate: bool) -> None:
         self._locate = locate
         self._world = world
         self._nodes = nodes
-        self._redactor = redactor
         self._pending: dict[Event, _Sent] = {}
         self._cut_off: list[tuple[int, str, Any]] = []
         self._position = self._kept_bytes = 0
@@ -79,7 +75,7 @@ class MessageRecorder:
             cause = entries[position]
             extra = {}
             if event in senders and (locations := sources.encode([senders[event]], self._nodes)):
-                extra[LOCATIONS] = self._redactor.data(locations)
+                extra[LOCATIONS] = locations
             yield Entry(cause.out[place], cause.id, self._world.payload_of(packet), extra=extra)
         for position, name, packet in self._cut_off:
             content = self._world.payload_of(packet)
@@ -91,5 +87,5 @@ class MessageRecorder:
         found = decode_message(entry.msg, partial(self._get_descriptors, entry.name.peer))
         if found is None:
             return entry
-        decoded = self._redactor.data({"name": found[0], "content": found[1]})
+        decoded = {"name": found[0], "content": found[1]}
         return replace(entry, extra={**entry.extra, DECODED: decoded})

@@ -24,6 +24,7 @@ from demi.core.locations import (
     SupportsLostWrites,
     Suspension,
 )
+from demi.core.redaction import known_secrets
 from demi.core.topology import SupportsTopology
 from demi.core.world import (
     Facts,
@@ -32,7 +33,6 @@ from demi.core.world import (
     SupportsSharedClock,
     World,
     node_time_of,
-    redactor_of,
     supports,
 )
 from demi.faults.recognize import has_label_of_fault
@@ -40,7 +40,6 @@ from demi.history.report_rows import RACE
 from demi.interpose.payload import to_json
 from demi.trace.clusters.stored_cues import cue_to_json
 from demi.trace.locations import LOCATIONS, SourceFiles
-from demi.trace.masking import redact_entry
 from demi.trace.model import ALSO, CUE, DRAWN, IS_INPUT, TIME, UNSYNCED, Entry
 
 Taken = Event | External
@@ -108,9 +107,11 @@ class Namer:
         """Start numbering the messages with one label on one link."""
         src, dst, label = key
         names = self._world.names
-        found = delivery_id(names[src], names[dst], label, 0)[:-1], itertools.count(1)
-        self._counts[key] = found
-        return found
+        shown = known_secrets().masks.text(label)
+        found = delivery_id(names[src], names[dst], shown, 0)[:-1], itertools.count(1)
+        # Labels that differ only in their secrets are counted together.
+        self._counts[key] = self._counts.setdefault((src, dst, shown), found)
+        return self._counts[key]
 
     def _name_timer(self, event: Event, by: str) -> str:
         """Assign an id to a timer that was set by the event `by`, and return it."""
@@ -196,9 +197,6 @@ class Recorder:
         """
         self._world = world
         self._sink = sink
-        self._redactor = redactor_of(world)
-        if self._redactor:
-            self._sink = lambda entry: sink(redact_entry(self._redactor, entry))
         self._deferred_world = (
             world if block > 1 and supports(world, SupportsDeferredRecording) else None
         )
@@ -231,7 +229,7 @@ class Recorder:
             if seen is not None
         }
         _, _, out, armed, _ = self._namer.boot
-        self.boot = {"out": list(out), "armed": list(armed), "state": self._redactor.data(states)}
+        self.boot = {"out": list(out), "armed": list(armed), "state": states}
 
     @property
     def namer(self) -> Namer:
@@ -379,7 +377,7 @@ def footer_locations(world: World, violation: Violation) -> list[object]:
         for label, request, _ in violation.detail.rows
         if label == RACE and (match := _CITED_LINE.search(request))
     ]
-    return redactor_of(world).data(SourceFiles().encode([*cited, *guilty_first], names))
+    return SourceFiles().encode([*cited, *guilty_first], names)
 
 
 def _draws_to_json(drawn: Drawn) -> dict[str, object]:

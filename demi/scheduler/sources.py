@@ -26,6 +26,7 @@ from typing import Any
 from demi.core.branching import starting_cold
 from demi.core.errors import is_user_file
 from demi.core.locations import IMAGES
+from demi.core.redaction import known_secrets
 from demi.core.target import Config, Target
 from demi.core.world import SupportsDerivedSettings, World, supports
 from demi.scheduler.older_rules import describe_older_rules, has_older_rules
@@ -198,7 +199,8 @@ def describe_changes(header: RunHeader, target: Target, config: Config, world: W
         changes.append(f"the trace was recorded with {versions}")
     derived = world.derived_settings() if supports(world, SupportsDerivedSettings) else {}
     here = {**derived, **config}
-    if names := [name for name, value in header.config.items() if here.get(name) != value]:
+    settings = known_secrets().originals.data(header.config)
+    if names := [name for name, value in settings.items() if here.get(name) != value]:
         changes.append(f"the settings differ from those of the recording in {', '.join(names)}")
     if (release := target.version(config)) != header.target_version:
         recorded = header.target_version or "?"
@@ -207,6 +209,11 @@ def describe_changes(header: RunHeader, target: Target, config: Config, world: W
         )
     if header.code and header.code != own_code_of(target):
         changes.append("the program has changed since the trace was recorded")
+    if header.secrets:
+        changes.append(
+            f"the trace lacks the values of {', '.join(header.secrets)}, so set each to one that works"
+            " here and is no short word"
+        )
     return "; ".join(changes)
 
 

@@ -16,6 +16,7 @@ from demi.confinement.channel import has_supervisor
 from demi.core import atomic_write
 from demi.core.errors import StoreError, UsageError
 from demi.core.real_time import SLOWDOWN
+from demi.core.redaction import known_secrets
 from demi.store.remote import RemoteConnection
 
 FILE = "demi.db"
@@ -276,8 +277,9 @@ class Purpose:
 
 
 def _canonical_json(values: Mapping[str, object]) -> str:
-    """Encode a mapping as JSON with sorted keys, so that equal values give equal text."""
-    return msgspec.json.encode(dict(values), order="deterministic").decode()
+    """Encode a mapping as JSON with sorted keys, so that equal values give equal text, and no secrets."""
+    redacted = known_secrets().stand_ins.data(dict(values))
+    return msgspec.json.encode(redacted, order="deterministic").decode()
 
 
 def begin(store: Store, purpose: Purpose, seed: int, timestamp: int) -> int:

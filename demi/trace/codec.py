@@ -59,6 +59,7 @@ from demi.trace.model import (
     read_object,
 )
 from demi.trace.oversize import LINE_BYTES_MAX, shorten_entry
+from demi.trace.redaction import redact_trace
 
 TOTAL_BYTES_MAX = 4 << 30  # decompressed; a million events are 300 MB
 
@@ -300,6 +301,7 @@ def sibling_path(path: Path, mark: str) -> Path:
 
 def save(trace: Trace, path: Path) -> None:
     """Write a whole trace; a reader sees the old file or the new one, never half of it."""
+    trace = redact_trace(trace)  # Analyses and importers add to what was recorded.
     writer = TraceWriter(path, trace.header)
     try:
         for entry in trace.entries:

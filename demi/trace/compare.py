@@ -19,6 +19,7 @@ from itertools import takewhile, zip_longest
 from operator import eq
 from typing import Any
 
+from demi.core.secrets import MASK, MIN_VARIABLE_LENGTH
 from demi.trace.model import ALSO, Entry, RunHeader
 from demi.trace.oversize import shorten_entry
 
@@ -152,7 +153,8 @@ class Comparison:
     def _part_matches(self, part: str, want: Entry, got: Entry) -> bool:
         """Return whether a part that is not equal still matches, as far as the trace can tell."""
         if part == "msg":
-            return self._contains(want.msg, got.msg, "messages have")
+            # With another value of a secret, the lengths and checksums around it differ too.
+            return _is_redacted(want.msg) or self._contains(want.msg, got.msg, "messages have")
         if part == "armed":
             return self._match_renamed_timers(want.armed, got.armed)
         if part == "fail":
@@ -218,6 +220,12 @@ class Comparison:
         """Remember one addition for the report, up to a limit."""
         if len(self._new) < NEW_MAX:
             self._new[text] = None
+
+
+def _is_redacted(message: object) -> bool:
+    """Return whether a secret was taken out of a message, which is text or in hexadecimal."""
+    text = repr(message)
+    return MASK in text or b"*".hex() * MIN_VARIABLE_LENGTH in text
 
 
 def _format_states(want: Entry, got: Entry) -> tuple[str, str]:

@@ -9,9 +9,10 @@ from dataclasses import replace
 
 from msgspec import structs
 
-from demi.core.secrets import MASK, Redactor, is_masking
-from demi.trace.masking import redact_trace
+from demi.core.redaction import Redactor
+from demi.core.secrets import MASK, is_masking
 from demi.trace.model import Entry, Trace
+from demi.trace.redaction import redact_footer, redact_output
 
 HOME = "home"
 """The key of a header that names a home folder which the logs contain, and which has no usual path."""
@@ -52,24 +53,16 @@ def find_homes(trace: Trace, *names: str) -> Redactor:
     rules = [(rf"{_BEFORE}{re.escape(home)}(?![\w-])", "~") for home in sorted(homes, reverse=True)]
     if "user.name=" in text:  # Servers in Java log their system properties.
         rules.append((r"(?<=user\.name=)[\w.@-]+", MASK))
-    return Redactor(rules=rules if is_masking() else ())
+    return Redactor(rules if is_masking() else ())
 
 
 def hide_homes(trace: Trace, homes: Redactor) -> Trace:
     """Return a trace for display. The ids of its events stay, because other events refer to them."""
     if not homes:
         return trace
-    trace = redact_trace(homes, trace)
     header = trace.header
-    footer = trace.footer
     parts = "target", "config", "boot", "original", "extra"
     header = replace(header, **{name: homes.data(getattr(header, name)) for name in parts})
-    if footer is not None and (violation := footer.violation) is not None:
-        texts = "key", "text", "rows", "advice", "sites"
-        detail = replace(
-            violation.detail,
-            **{name: homes.data(getattr(violation.detail, name)) for name in texts},
-        )
-        footer = replace(footer, violation=replace(violation, detail=detail))
-    entries = tuple(structs.replace(entry, msg=homes.data(entry.msg)) for entry in trace)
-    return Trace(header, entries, footer)
+    shown = (redact_output(homes, entry) for entry in trace)
+    entries = tuple(structs.replace(entry, msg=homes.data(entry.msg)) for entry in shown)
+    return Trace(header, entries, trace.footer and redact_footer(homes, trace.footer))

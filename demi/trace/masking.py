@@ -1,4 +1,4 @@
-"""Make a copy of a trace without its secrets: masked for display, or redacted so that it still replays."""
+"""Make a copy of a trace with its secrets masked for display."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from dataclasses import replace
 import msgspec
 
 from demi.core.invariant import Violation
-from demi.core.secrets import MARKERS, Masker, Redactor, secrets_in_rows
+from demi.core.secrets import MARKERS, Masker, secrets_in_rows
 from demi.trace.model import DECODED, UNDELIVERED, Entry, Footer, RunHeader, Trace
 
 _MAY_HOLD_SECRET = re.compile(MARKERS.pattern.encode())
@@ -89,21 +89,6 @@ def mask_violation(masker: Masker, violation: Violation) -> Violation:
     masker.learn_rows(detail.rows)
     masked = replace(detail, text=masker.text(detail.text), rows=masker.data(detail.rows))
     return replace(violation, detail=masked)
-
-
-def redact_entry(redactor: Redactor, entry: Entry) -> Entry:
-    """Remove a world's secrets from an event. The world itself has removed them from its messages."""
-    parts = {name: getattr(entry, name) for name in ("fail", "delta", "log", "extra")}
-    return msgspec.structs.replace(entry, **{name: redactor.data(parts[name]) for name in parts})
-
-
-def redact_trace(redactor: Redactor, trace: Trace) -> Trace:
-    """Remove a world's secrets from what was added to a trace after it was recorded."""
-    if not redactor:
-        return trace
-    footer = trace.footer and replace(trace.footer, extra=redactor.data(trace.footer.extra))
-    entries = tuple(redact_entry(redactor, entry) for entry in trace.entries)
-    return replace(trace, entries=entries, footer=footer)
 
 
 def _mentions_secret(data: object) -> bool:

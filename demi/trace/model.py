@@ -23,6 +23,7 @@ from demi.core.events import (
 )
 from demi.core.former_names import parse_release, translate
 from demi.core.invariant import Verdict, Violation, violation_from_json
+from demi.core.redaction import known_secrets
 from demi.core.text_files import SAVE_AS_UTF_8, find_wrong_encoding
 from demi.trace.clusters.stored_cues import cue_from_json
 
@@ -90,6 +91,12 @@ class RunHeader:
         return tuple(map(str, found)) if isinstance(found, list) else None
 
     @property
+    def secrets(self) -> tuple[str, ...]:
+        """The variables whose values were taken out of the trace."""
+        found = self.extra.get(SECRETS)
+        return tuple(map(str, found)) if isinstance(found, list) else ()
+
+    @property
     def discovery(self) -> tuple[int, int] | None:
         """The seed of the search that has found this run of a test, and the runs that it took."""
         match self.extra.get(DISCOVERY):
@@ -134,6 +141,8 @@ class RunHeader:
 
 DISCOVERY = "discovery"
 """The header key of `RunHeader.discovery`."""
+SECRETS = "secrets"
+"""The header key of `RunHeader.secrets`."""
 JUDGED = "invariants"
 """The header key that lists the invariants that were checked, unless all were."""
 
@@ -292,7 +301,8 @@ class Entry(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
         """Rebuild the `External` of an input or fault. Raises TraceError for any other entry."""
         drawn = self.extra.get(DRAWN)
         behind = Drawn(drawn["choice"], drawn["number"], tuple(drawn["draws"])) if drawn else None
-        external = parse_external(self.id, self.msg, self.group, behind)
+        arguments = known_secrets().originals.data(self.msg)
+        external = parse_external(self.id, arguments, self.group, behind)
         if CUE in self.extra:
             external = replace(external, cue=cue_from_json(self.extra[CUE]))
         is_input = self.extra.get(IS_INPUT)

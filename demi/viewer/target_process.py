@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Protocol
 
 from demi.core.errors import DemiError, DivergenceError, UsageError
+from demi.core.redaction import known_secrets
 from demi.scheduler.execute import Subject
 from demi.scheduler.older_rules import has_older_rules, make_unfollowed_error
 from demi.scheduler.replay import Divergence, Driver
@@ -27,6 +28,7 @@ from demi.trace.codec import load, save
 from demi.trace.compare import Comparison
 from demi.trace.model import Entry, Trace
 from demi.trace.reader import TraceFile
+from demi.trace.redaction import redact_entry
 
 if TYPE_CHECKING:
     from multiprocessing.connection import Connection
@@ -126,6 +128,8 @@ class ReplayServer:
             position = len(driver.entries)
             want = source.entry(position)
             got = driver.repeat(want, comparison.current_id(want.id))
+            if got is not None and (secrets := known_secrets()):
+                want, got = redact_entry(secrets, want), redact_entry(secrets, got)
             difference = (
                 ("the event", "enabled", "not") if got is None else comparison.entry(want, got)
             )

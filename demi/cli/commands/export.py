@@ -162,7 +162,7 @@ def _export_native(session: CommandSession, path: Path | None, out: str, target:
     with LocalRun(session, loaded, subject, trace) as local:
         local.follow_older_rules()
         with session.progress() as progress:
-            faults, missed = export_native(
+            faults, missed, contents = export_native(
                 local.subject,
                 local.trace,
                 Path(out),
@@ -171,14 +171,23 @@ def _export_native(session: CommandSession, path: Path | None, out: str, target:
     command = shlex.join(["python3", os.path.join(out, "run.py")])
     lines = (
         Line("saved", f"{out}, with {len(faults)} faults and repairs", wrap=False),
+        Line("copied", _list_some(contents.copied)),
+        *([Line("left out", _list_some(contents.left_out))] if contents.left_out else []),
+        *([Line("secrets", _list_some(contents.stand_ins))] if contents.stand_ins else []),
         Line("note", "A failure there confirms the finding, but a pass refutes nothing."),
         *([Line("caution", MISSES_MOMENTS)] if missed else []),
         *(Line("", sentence, hang=2) for sentence in missed),
         Line("next", command, wrap=False),
     )
     data = {"format": NATIVE, "saved": out, "missed_moments": missed, "next": [command]}
-    session.writer.emit(Message("export", data, lines))
+    session.writer.emit(Message("export", data | contents._asdict(), lines))
     return int(ExitCode.OK)
+
+
+def _list_some(names: Sequence[str]) -> str:
+    more = len(names) - MAX_LISTED_FILES
+    rest = f", and {more} more, which its README.md lists" if more > 0 else ""
+    return ", ".join(names[:MAX_LISTED_FILES]) + rest
 
 
 def print_document(session: CommandSession, kind: str, form: str, text: str) -> None:
@@ -315,6 +324,7 @@ def _traces_in(path: Path, may_lack: bool) -> list[Path]:
     return trace_files(str(path), Path())
 
 
+MAX_LISTED_FILES = 12
 MAX_UNFOLDED_ROWS = 6  # rows of one kind in a row; a longer run is folded
 ROWS_AT_EDGE = 2  # rows that a folded run still shows at each end
 COMPARED_HEADER_FIELDS = (

@@ -26,7 +26,7 @@ from demi.export.native.faults import (
     require_native_faults,
     timetable,
 )
-from demi.export.native.folder import write_nodes, write_plan
+from demi.export.native.folder import Contents, write_nodes, write_plan
 from demi.export.native.likeness import describe_crash
 from demi.faults.clusters.point_remarks import ENDLESS_LOOP, NEVER_READY
 from demi.fuzzer.clusters.wrong_reads import without_name
@@ -45,6 +45,7 @@ class NativeExport(NamedTuple):
     faults: list[TimedFault]
     missed_moments: list[str]
     """A sentence for each trigger that an attempt cannot follow."""
+    contents: Contents
 
 
 def export_native(
@@ -108,12 +109,13 @@ def export_native(
             draft = Path(scratch, "native")
             draft.mkdir()
             nodes = write_nodes(draft, world.servers, world.beside, world.addresses(0))
-            write_plan(draft, nodes, faults, ledger.promises, finding)
+            contents = write_plan(draft, nodes, faults, ledger.promises, finding)
             draft.rename(folder)
     except (OSError, shutil.Error) as error:
         remedy = "name another folder with -o"
         raise UsageError(f"cannot write it: {error}", where=str(folder), remedy=remedy) from None
-    return NativeExport([one for one in faults if one.do not in (*WAITS, *OF_CLIENTS)], missed)
+    injected = [one for one in faults if one.do not in (*WAITS, *OF_CLIENTS)]
+    return NativeExport(injected, missed, contents)
 
 
 def list_agreements(subject: Subject) -> dict[str, str]:

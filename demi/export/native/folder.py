@@ -9,12 +9,15 @@ import shutil
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import asdict
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from demi.core.quoting import visible_lines
+from demi.core.redaction import STAND_IN, Secrets, known_secrets
+from demi.core.secrets import is_masking
 from demi.export.native import run, stand_in
 from demi.export.native.attempt import list_releases
 from demi.export.native.faults import TimedFault
+from demi.export.native.secrets import list_files, put_stand_ins, remove_env_files
 from demi.history.workloads.checker import Promises
 from demi.interpose.processes.programs.program import DataServer, Server, command_of
 from demi.interpose.processes.programs.project_files import (
@@ -86,7 +89,32 @@ It needs no root. Each attempt has network namespaces of its own, which no packe
 only to a scratch folder in this one, and cannot reach the machine's Unix sockets, named pipes or devices.
 Each node has its own copy of the `folders` in `plan.json`, in which the simulated servers have written.
 `plan.json` also has the commands, and `lib/` the script and the checker.
+
+## What it holds
+
+These files were copied into `nodes/`:
+
+{copied}
+{secrets}"""
+_LEFT_OUT = """
+These were left out, since they may hold secrets. If a server needs one, write it anew:
+
+{}
 """
+_STAND_INS = """
+These words stand for the values of secret variables. If a server needs a real value, set a variable with
+the name of that word when you start `run.py`:
+
+{}
+"""
+
+
+class Contents(NamedTuple):
+    """The files in `nodes/`, those that were left out, and the stand-ins of secrets."""
+
+    copied: list[str]
+    left_out: list[str]
+    stand_ins: list[str]
 
 
 def write_nodes(
@@ -143,14 +171,26 @@ def write_plan(
     faults: Sequence[TimedFault],
     promises: Promises,
     finding: Mapping[str, Any],
-) -> None:
-    """Write everything but the nodes' files. `finding` says what has failed, and when."""
+) -> Contents:
+    """Write everything but the nodes' files, and take the secrets out of those.
+
+    `finding` says what has failed, and when.
+    """
+    secrets = known_secrets() if is_masking() else Secrets({})
+    left_out = remove_env_files(folder / "nodes") if is_masking() else []
+    changed = put_stand_ins(folder / "nodes", secrets)
     plan = {
         **finding,
         "promises": asdict(promises),
         "faults": [fault._asdict() for fault in faults],
         "nodes": nodes,
     }
+    plan = secrets.stand_ins.data(plan)
+    texts = json.dumps(plan), *((folder / "nodes" / name).read_text("latin-1") for name in changed)
+    words = (STAND_IN + name for name in secrets.values)
+    stand_ins = [word for word in words if any(word in text for text in texts)]
+    plan |= {"stand_ins": stand_ins, "files_with_stand_ins": changed}
+    contents = Contents(list_files(folder / "nodes"), left_out, stand_ins)
     (folder / run.PLAN_FILE).write_text(json.dumps(plan, indent=1) + "\n", encoding="utf-8")
     (folder / "run.py").write_text(_SCRIPT, encoding="utf-8")
     rows = [
@@ -167,9 +207,16 @@ def write_plan(
         programs=_as_block(
             sorted({one["command"][0] for node in nodes.values() for one in list_releases(node)})
         ),
+        copied=_as_block(contents.copied),
+        secrets="".join(
+            text.format(_as_block(names))
+            for text, names in ((_LEFT_OUT, left_out), (_STAND_INS, stand_ins))
+            if names
+        ),
     )
-    (folder / "README.md").write_text(readme, encoding="utf-8")
+    (folder / "README.md").write_text(secrets.masks.text(readme), encoding="utf-8")
     write_library(folder / "lib")
+    return contents
 
 
 def write_library(library: Path) -> None:

@@ -31,6 +31,7 @@ from demi.export.native.attempt import (
 )
 from demi.export.native.events import OF_CLIENTS
 from demi.export.native.namespaces import NamespaceError, find_obstacle, isolated
+from demi.export.native.real_values import fill_plan
 
 PLAN_FILE = "plan.json"
 PACES = 0.25, 1.0
@@ -51,6 +52,7 @@ def main(folder: Path) -> int:
     try:
         plan = _read_plan(folder / PLAN_FILE)
         if options.inside:
+            plan = fill_plan(plan)
             print(json.dumps(Attempt(plan, folder, **json.loads(options.inside)).run()), flush=True)
             return 0
         _require_machine(plan, folder)

@@ -15,7 +15,7 @@ from demi.core.clusters.membership import Standing
 from demi.core.errors import TargetError
 from demi.core.events import FILL, NEXT_TURN, Event, Kind
 from demi.core.locations import IMAGES
-from demi.core.secrets import Redactor, remember_secrets
+from demi.core.redaction import declare_secrets
 from demi.core.world import (
     CALLS,
     Capabilities,
@@ -188,9 +188,8 @@ class ProcessWorld(ProcessInspection):
             self.notices.add(RANDOM_ADDRESSES_NOTE)
         self._servers = [*with_images(servers, beside).values()]
         containers = [server for server in self._servers if server.image]
-        secrets = {secret for server in containers for secret in secrets_of(server, beside)}
-        remember_secrets(sorted(secrets))
-        self._redactor = Redactor(secrets)
+        for name, server in zip(self.names, self._servers, strict=True):
+            declare_secrets(name, secrets_of(server, beside))
         for server in containers:
             files_of_image(server)  # A damaged image is refused before any run.
         self.outputs = [NodeOutput(server) for server in self._servers]

@@ -15,6 +15,8 @@ from demi.confinement.scope import confine_connections
 from demi.core.assumptions import PREEMPTS_STATEMENTS
 from demi.core.events import THREAD_STOPPED_PREFIX, Event, Kind, remove_sorted
 from demi.core.invariant import Failure, Severity, Violation
+from demi.core.redaction import declare_secrets
+from demi.core.secrets import secret_variables
 from demi.core.world import STATEMENTS, Capabilities, PlaceVisit, RunDiagnostics, Step, node_names
 from demi.interpose.framing.base import MakeDecoder
 from demi.interpose.framing.recognize import decode_for_display
@@ -126,6 +128,8 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
         self._process = weakref.finalize(self, _close_for_runs)
         self.names: Sequence[str] = node_names(programs)
         self.index = {name: i for i, name in enumerate(self.names)}
+        for name, program in programs.items():
+            declare_secrets(name, secret_variables(program.environ))
         self.capabilities = Capabilities(
             MODEL,
             timers,

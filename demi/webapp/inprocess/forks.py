@@ -31,6 +31,7 @@ from demi.scheduler.outcome import Outcome
 from demi.scheduler.record import Recorder
 from demi.scheduler.session import Session
 from demi.trace.model import Entry, Trace
+from demi.trace.redaction import redact_trace
 from demi.webapp.inprocess.discovery import run_until_quiescent
 from demi.webapp.inprocess.startup import raise_unless_serving
 
@@ -152,7 +153,7 @@ class Template:
         violation = outcome.violation and _shifted(outcome.violation, earlier)
         whole = Outcome(outcome.reason, len(self._entries), violation)
         header = header_of(subject, self._recorder.boot, START_SEED, strategy)
-        return Trace(header, tuple(self._entries), footer_of(subject, whole))
+        return redact_trace(Trace(header, tuple(self._entries), footer_of(subject, whole)))
 
 
 def _shifted(violation: Violation, steps: int) -> Violation:

@@ -10,6 +10,7 @@ from demi.core.error_lines import without_colours
 from demi.core.errors import EndlessStepError, TargetError
 from demi.core.events import Kind
 from demi.core.invariant import Failure
+from demi.core.redaction import known_secrets
 from demi.core.secrets import mask_text
 from demi.faults.clusters.point_remarks import ENDLESS_LOOP
 from demi.interpose.processes.kernel.node import ProcessNode
@@ -91,9 +92,9 @@ class NodeExits(NodeCommands):
         if output.fatal:
             # The line comes first, since a report shortens this text. What follows it may be its details.
             following = output.lines[output.lines.index(output.fatal_line) :]
-            return fatal_output(self._redactor.data(following))
+            return fatal_output(known_secrets().masks.data(following))
         # Secrets are masked before one can be cut in two.
-        lines = self._redactor.data([*self.outputs[host.index].lines])
+        lines = known_secrets().masks.data([*self.outputs[host.index].lines])
         is_starting = self.current.event[0] == Kind.START or (
             (host.is_packaged or host.runs_workload) and not self.has_had_fault
         )

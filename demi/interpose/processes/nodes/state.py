@@ -16,11 +16,10 @@ from demi.core.events import (
     Kind,
 )
 from demi.core.invariant import CRASH, HANG, View, Violation, is_quiescent
-from demi.core.secrets import Redactor
+from demi.core.redaction import known_secrets
 from demi.interpose.canonical import canonical
 from demi.interpose.network.exchanges import FLOOD_CONDITION
 from demi.interpose.network.model import TURN
-from demi.interpose.network.streams import WirePacket
 from demi.interpose.network.world import ConnectedWorld
 from demi.interpose.notices import Notices
 from demi.interpose.processes.assertions import (
@@ -142,7 +141,6 @@ class ProcessState(ConnectedWorld):
     """Whether only a search has asked for those, so that what needs a hold is a possible violation."""
     _place: Workspace | None
     _beside: Path
-    _redactor: Redactor
     _refusals: Refusals
     _rung: list[int]
     _servers: Sequence[Server]
@@ -199,17 +197,10 @@ class ProcessState(ConnectedWorld):
         """Return an event's short name: its message label, `clock`, the next turn, or its input label."""
         kind = event[0]
         if kind == DELIVER:
-            return self._redactor.text(str(self.packet(event).label))
+            return known_secrets().masks.text(str(self.packet(event).label))
         if kind == TIMER:
             return NEXT_TURN if event[2] == TURN else "clock"
         return self.external(event).label
-
-    def redactor(self) -> Redactor:
-        """Return what removes the secrets of containers."""
-        return self._redactor
-
-    def payload_of(self, packet: WirePacket) -> Any:
-        return self._redactor.data(super().payload_of(packet))
 
     def _text(self, node: int) -> str:
         """Return a node's input history and observed state as text, for its digest."""
@@ -246,10 +237,6 @@ class ProcessState(ConnectedWorld):
         for host in self.kernel.hosts:
             if host.point is not None and host.point.is_reached:
                 violation = host.point.qualify(violation, self.data_checks)
-        if self._redactor:
-            texts = {name: getattr(violation.detail, name) for name in ("text", "rows", "advice")}
-            redacted = {name: self._redactor.data(text) for name, text in texts.items()}
-            violation = replace(violation, detail=replace(violation.detail, **redacted))
         is_certain_hang = violation.detail.key.endswith(HANG) and not violation.detail.condition
         if is_certain_hang and self._exchanges.has_slowed_flood:
             return violation.with_condition(FLOOD_CONDITION)

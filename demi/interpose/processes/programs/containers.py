@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import re
 import shutil
 import stat
 import struct
@@ -51,7 +50,6 @@ _OUTPUT = "/dev/demi-output"
 _SHARED_MEMORY = "/dev/shm"
 _AT_EXECFN = 31
 _SECRET_MAX = 4096
-_PATH = re.compile(r"(/[\w.-]+){2,}")
 
 
 @dataclass(frozen=True, slots=True)
@@ -134,19 +132,22 @@ def describe_images(servers: Mapping[str, Server]) -> str:
     return " ".join(f"{name}={image.identity[:16]}" for name, image in sorted(found.items()))
 
 
-def secrets_of(server: Server, beside: Path) -> list[str]:
+def secrets_of(server: Server, beside: Path) -> dict[str, str]:
     """Return the secrets in a completed server's variables, and in the files of Compose's `secrets`."""
-    texts = [text for path, text in server.files.items() if path.startswith(SECRETS_FOLDER)]
+    texts = {path: text for path, text in server.files.items() if path.startswith(SECRETS_FOLDER)}
     for path, source in server.volumes.items():
         file = beside / source
         if path.startswith(SECRETS_FOLDER) and file.is_file() and file.stat().st_size < _SECRET_MAX:
-            texts.append(file.read_bytes())
-    in_files = (os.fsdecode(text).strip() for text in texts)
-    # Whether the host has a file must not matter, since a trace is to replay on another.
-    return [
-        *secret_variables(server.environment, _PATH.fullmatch),
-        *filter(is_distinctive, in_files),
-    ]
+            texts[path] = file.read_bytes()
+    in_files = {os.path.basename(path): os.fsdecode(text).strip() for path, text in texts.items()}
+    found = {name: text for name, text in in_files.items() if is_distinctive(text)}
+
+    def is_file(value: str) -> bool:
+        return value in server.files or os.path.isfile(beside / (server.folder or "") / value)
+
+    for release in reversed(server.releases):
+        found |= secret_variables(release.environment, is_file)
+    return found
 
 
 def files_of_image(server: Server) -> ImageRoot:

@@ -1,0 +1,154 @@
+"""Keep the values of secret variables out of everything that demi records.
+
+The secrets are those of the shell, and those that a world declares for its nodes. Where a replay needs a
+value, as in a setting or in the arguments of an input, a *stand-in* such as `REDACTED_API_TOKEN` takes its
+place, and the replay puts in the value that the variable has then. Everywhere else the value becomes `***`.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterable, Mapping
+from functools import lru_cache
+from typing import Any, TypeVar
+
+from demi.core.secrets import (
+    MASK,
+    MIN_PART_LENGTH,
+    any_of,
+    is_word,
+    list_forms,
+    list_rules,
+    list_rules_of_cuts,
+    remember_secrets,
+    secret_variables,
+)
+
+STAND_IN = "REDACTED_"
+_BEFORE_WORD = r"""((?i:token|secret|passw(?:or)?d|_key|_pass)\\*["']? ?[=:] ?\\*["']?)"""
+
+Value = TypeVar("Value")
+Replacement = str | Callable[[re.Match[str]], str]
+
+
+class Redactor:
+    """Replaces regular expressions in texts and in JSON data."""
+
+    def __init__(self, rules: Iterable[tuple[str, Replacement]] = ()) -> None:
+        self._rules = [(re.compile(pattern), replacement) for pattern, replacement in rules]
+
+    def __bool__(self) -> bool:
+        return bool(self._rules)
+
+    def text(self, text: str) -> str:
+        for pattern, replacement in self._rules:
+            text = pattern.sub(replacement, text)
+        return text
+
+    def data(self, data: Value) -> Value:
+        """Return JSON data with all its texts changed, also its keys."""
+        redacted: Value = self._redact(data) if self._rules else data
+        return redacted
+
+    def _redact(self, data: Any) -> Any:
+        if isinstance(data, str):
+            return self.text(data)
+        if type(data) in (list, tuple):
+            return type(data)(map(self._redact, data))
+        if isinstance(data, dict):
+            return {self._redact(key): self._redact(value) for key, value in data.items()}
+        return data
+
+
+class Secrets:
+    """Some secrets, and what removes them. Unlike masking, that cannot be switched off.
+
+    Attributes:
+        values: Each secret by its name, which is that of its variable, followed by `__NODE` unless it
+            comes from the shell.
+        masks: Turns them into `***`.
+        stand_ins: Turns them into their stand-ins, and their encoded forms into `***`.
+        originals: Turns the stand-ins back.
+    """
+
+    def __init__(self, values: Mapping[str, str]) -> None:
+        self.values = dict(values)
+        # Of the names of one value, the first is the shell's.
+        names = {value: name for name, value in reversed(self.values.items()) if not is_word(value)}
+        words = {value for value in values.values() if is_word(value)}
+        rules: list[tuple[str, Replacement]] = [*list_rules(names), *list_rules_of_cuts(names)]
+        named: list[tuple[str, Replacement]] = []
+        restoring: list[tuple[str, Replacement]] = []
+        if names:
+            named.append((any_of(names), lambda found: STAND_IN + names[found[0]]))
+            restoring.append((f"{STAND_IN}({any_of(values)})", lambda found: values[found[1]]))
+        self.stand_ins = Redactor([*named, *rules])
+        self.originals = Redactor(restoring)
+        if words:  # An ordinary word is a secret only where it is called one.
+            rules.append((rf"{_BEFORE_WORD}(?:{any_of(words)})\b", rf"\1{MASK}"))
+            rules.append((rf"(://[^\s:/@]*:)(?:{any_of(words)})(?=@)", rf"\1{MASK}"))
+        self.masks = Redactor(rules)
+
+    def __bool__(self) -> bool:
+        return bool(self.values)
+
+    def find_in(self, encoded: bytes) -> list[str]:
+        """Return the names of the secrets that some JSON may hold. This test is quick."""
+        return [
+            name
+            for name, value in self.values.items()
+            if any(sign in encoded for sign in _list_signs(value))
+        ]
+
+
+@lru_cache(maxsize=256)
+def _list_signs(secret: str) -> set[bytes]:
+    """Return for each form of a secret a piece that is left however it is cut or escaped."""
+    forms = *list_forms(secret), secret.encode(errors="replace").hex()
+    heads = [form[:MIN_PART_LENGTH] for form in forms]
+    parts = *heads, secret[-MIN_PART_LENGTH:]
+    return {max(re.findall(r"[A-Za-z0-9_-]*", part), key=len).encode() for part in parts}
+
+
+_declared: dict[str, dict[str, str]] = {}
+_public: list[str] = []
+_known = [Secrets({})]
+
+
+def declare_secrets(node: str, secrets: Mapping[str, str]) -> None:
+    """Note the secrets of a node by their variables, for the next `gather_secrets`."""
+    suffix = re.sub(r"\W", "_", node)
+    _declared[node] = {f"{name}__{suffix}": value for name, value in secrets.items()}
+    remember_secrets(secrets.values())
+
+
+def gather_secrets(public: Iterable[str] = ()) -> Secrets:
+    """Read the shell's secrets anew, and return them with the declared ones.
+
+    `public` are names that every trace states, such as those of its nodes. No part of one is a secret.
+    They hold until others are given.
+    """
+    _public[:] = [*public] or _public
+    found = secret_variables()
+    for secrets in _declared.values():
+        found |= secrets
+    names = "\n".join(_public)
+    values = {
+        name: value
+        for name, value in found.items()
+        if value not in names and not value.startswith(STAND_IN)
+    }
+    if values != _known[0].values:
+        _known[0] = Secrets(values)
+    return _known[0]
+
+
+def known_secrets() -> Secrets:
+    """Return what `gather_secrets` has last found, without its cost."""
+    return _known[0]
+
+
+def variable_of(name: str) -> str:
+    """Return the variable in the name of a secret."""
+    is_declared = any(name in secrets for secrets in _declared.values())
+    return name.rpartition("__")[0] if is_declared else name
