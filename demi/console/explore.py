@@ -47,6 +47,10 @@ DEFAULT_BUDGET_SPENT = (
     f"the default limit of {DEFAULT_SECONDS / 60:.0f} minutes has passed; raise it with --max-time"
     " (0 means no limit), or make the exploration smaller with --bound"
 )
+MEMORY_SPENT = (
+    "the states take half of this machine's memory, or most of what ulimit allows; make the"
+    " exploration smaller with --bound, or use a larger machine"
+)
 _UNITS = {"stateful": "state", "naive": "interleaving", "delays": "schedule"}
 
 
@@ -217,6 +221,8 @@ class ExplorationSummary:
         if result.ended is SearchEnd.SECONDS and not self.user_set_budget:
             lines.append(Line("stopped", DEFAULT_BUDGET_SPENT, "warn"))
             commands.insert(0, _extend_command_line("--max-time", "30m"))
+        if result.ended is SearchEnd.MEMORY:
+            lines.append(Line("stopped", MEMORY_SPENT, "warn"))
         if self.checkpoint is not None:
             lines.append(Line("rest", f"the unexplored part is saved in {self.checkpoint}"))
             resumes = any(argument.startswith("--resume") for argument in sys.argv[1:])

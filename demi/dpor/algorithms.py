@@ -31,6 +31,7 @@ from demi.authoring.liveness import Obligation
 from demi.core.errors import UsageError
 from demi.core.events import Event
 from demi.core.invariant import Violation
+from demi.core.memory import is_memory_short
 from demi.core.world import World, reads_clock
 from demi.dpor.depth_first import First, SearchFrame, Walk, choose_lowest
 from demi.dpor.execution import Execution
@@ -349,6 +350,9 @@ class StateSearch:
                     progress(SearchProgress(0, 0, self.transitions, now, 0.0, 0, len(self.steps)))
                 if seconds and now >= seconds:
                     ended = SearchEnd.SECONDS
+                    break
+                if index % CHECK_EVERY == CHECK_EVERY - 1 and self._waiting and is_memory_short():
+                    ended = SearchEnd.MEMORY
                     break
         except KeyboardInterrupt:
             ended = SearchEnd.INTERRUPTED

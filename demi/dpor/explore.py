@@ -5,7 +5,8 @@ properties of single nodes. A property that compares several nodes at one moment
 another execution of the class; `sound_for="global"` covers those too, and `Result.sound` says whether
 it is needed. An invariant on a history implies it, and the default algorithm tries it as a second pass.
 
-By default, DPOR and stateful search are both tried briefly, and the more suitable one continues.
+By default, DPOR is tried briefly. It then takes turns with a stateful search, or leaves the rest to that if it
+cannot cover the invariants.
 `deepen` raises one bound round by round, so that the simplest violation is found first.
 """
 
@@ -69,22 +70,27 @@ from demi.scheduler.workers import TaskEngine
 
 # Above this fraction of blocked runs, optimal DPOR's costlier race analysis pays off.
 BLOCKED_SHARE_MAX = 0.5
-# Each trial takes a second or two.
+# Each of the first trials takes a second or two.
 TRY_RUNS = 3_000
 TRY_STATES = 30_000
+STATES_GROWTH = 4
+RUNS_GROWTH = 3  # Less, since DPOR starts over in each turn, while the states are kept.
 SECOND_PASS_RUNS = 100
 SECOND_PASS_FACTOR = 4
 """The pass that checks every moment gets so many runs, or so many times those of the first pass."""
 EVERY_ORDER = "an invariant may compare several nodes at one moment, so their steps are dependent"
 COMPARED = "an invariant may compare several nodes at one moment, so every state must be visited"
+CLASSES_DONE = "DPOR has finished without a violation, which covers the invariants of single nodes"
 
 
 def classes_or_states(
     search: Callable[..., Result], visit: Callable[[str, int], Result], both: bool, sound: bool
 ) -> Result:
-    """Choose between DPOR and stateful search by short trials, and return the chosen search's result.
+    """Choose between DPOR and stateful search by trials, and return the chosen search's result.
 
-    If neither trial finishes, stateful search is chosen when DPOR's runs hit the step bound.
+    If DPOR's first trial does not finish, the stateful search goes on alone where DPOR cannot cover the
+    invariants or hits the step bound. Otherwise they take ever longer turns, since either can be
+    exponentially faster, until the states fill the memory.
 
     Args:
         search: Runs DPOR, given (algorithm, reason, blocked fraction to give up at, run limit).
@@ -97,19 +103,27 @@ def classes_or_states(
         tried = search("source", few, BLOCKED_SHARE_MAX, TRY_RUNS)
         if tried.ended is SearchEnd.DONE and not sound and not tried.violations:
             seen = visit(COMPARED, TRY_STATES)
-            return tried if seen.ended in (SearchEnd.EXECUTIONS, SearchEnd.SECONDS) else seen
+            return tried if seen.ended in _LIMITS else seen
         if tried.ended not in (SearchEnd.EXECUTIONS, SearchEnd.BLOCKED):
             return tried
-        if tried.ended is SearchEnd.EXECUTIONS:
-            why = f"source-DPOR had not finished after {TRY_RUNS:,} runs"
-            seen = visit(why, TRY_STATES)
+        if not sound:
+            return visit(COMPARED, 0)
+        runs_max = TRY_RUNS
+        states_max = TRY_STATES
+        while tried.ended is SearchEnd.EXECUTIONS:
+            seen = visit(f"source-DPOR had not finished after {runs_max:,} runs", states_max)
+            if seen.ended is SearchEnd.EXECUTIONS and tried.cut:
+                cut = f"{tried.cut:,} of the first {runs_max:,} runs of source-DPOR"
+                return visit(f"{cut} hit the step bound", 0)
+            if seen.ended is SearchEnd.MEMORY and not tried.cut:
+                break
             if seen.ended is not SearchEnd.EXECUTIONS:
                 return seen
-            if tried.cut:
-                return visit(
-                    f"{tried.cut:,} of the first {TRY_RUNS:,} runs of source-DPOR hit the step bound",
-                    0,
-                )
+            runs_max *= RUNS_GROWTH
+            states_max *= STATES_GROWTH
+            tried = search("source", few, BLOCKED_SHARE_MAX, runs_max)
+            if tried.ended not in (SearchEnd.EXECUTIONS, SearchEnd.BLOCKED):
+                return tried
     result = search("source", few, BLOCKED_SHARE_MAX)
     if result.ended is SearchEnd.BLOCKED:
         runs = result.executions + result.blocked
@@ -139,6 +153,7 @@ CUT_RUNS = (
     "optimal DPOR does not support a bound on the total number of some events, or runs"
     " that hit the step bound"
 )
+_LIMITS = (SearchEnd.EXECUTIONS, SearchEnd.SECONDS, SearchEnd.MEMORY)
 ALIKE = "nodes are interchangeable, so states that differ only in node names are counted once"
 
 
@@ -249,17 +264,17 @@ def explore(
         """Return the remaining time, or 0 if there is no limit."""
         return max(OVER, seconds - (time.monotonic() - began)) if seconds else 0.0
 
+    states = _StatefulSearch(setup, state_key, keep, progress, resume)
+
     def visit(why: str, states_max: int) -> Result:
-        """Run a stateful search of at most `states_max` states; `why` is the reported reason."""
-        return _search_states(
-            setup, why, state_key, keep, states_max, seconds_left(), progress, resume
-        )
+        """Continue the stateful search up to `states_max` states; `why` is the reported reason."""
+        return states.run(why, states_max, seconds_left())
 
     is_resumed = resume is not None and resume.get("algorithm") == STATEFUL
     if is_resumed or algorithm == STATEFUL:
         if state_key is None:
             _require_visible_state(subject.world)
-        return visit("resumed" if is_resumed else "as asked", max_executions)
+        return states.save_rest(visit("resumed" if is_resumed else "as asked", max_executions))
 
     def search(
         name: str, why: str, quit_blocked: float = 1.0, runs_max: int = 0, setup: Setup = setup
@@ -289,17 +304,23 @@ def explore(
     world = subject.world
     both = on_leaf is None and not max_executions
     if both and space_has_loops(subject):
-        return visit(
-            "an obligation can stay open in a loop of states, which only a stateful search finds", 0
-        )
+        why = "an obligation can stay open in a loop of states, which only a stateful search finds"
+        return states.save_rest(visit(why, 0))
     sound = setup.watched or all_local(subject)
     has_states = both and plain_actors(world) is not None
     result = classes_or_states(search, visit, has_states, sound)
+    if result.algorithm == STATEFUL:
+        return states.save_rest(result)
     if not both or result.sound or result.ended is not SearchEnd.DONE or result.violations:
         return result
     runs_max = max(SECOND_PASS_RUNS, SECOND_PASS_FACTOR * result.executions)
     second = search("source", EVERY_ORDER, runs_max=runs_max, setup=replace(setup, watched=True))
-    return _with_second_pass(result, second)
+    result = _with_second_pass(result, second)
+    if not has_states or result.sound or second.ended is not SearchEnd.EXECUTIONS:
+        return result
+    seen = states.save_rest(visit(COMPARED, 0))
+    is_open = seen.ended is not SearchEnd.DONE and not seen.violations
+    return replace(seen, notes=(*seen.notes, CLASSES_DONE)) if is_open else seen
 
 
 def _with_second_pass(first: Result, second: Result) -> Result:
@@ -513,54 +534,77 @@ def search_each_division(
     return replace(whole, resume=None)
 
 
-def _search_states(
-    setup: Setup,
-    why: str,
-    key: StateKey | None,
-    keep: int,
-    max_states: int,
-    seconds: float,
-    progress: Report | None,
-    resume: Saved | None,
-) -> Result:
-    """Run a stateful search, restarting it if a node turns out to read its clock."""
-    found: States | None = None
-    while found is None:
-        space = Space(setup)
+class _StatefulSearch:
+    """A stateful search that keeps its states from one turn to the next."""
+
+    def __init__(
+        self,
+        setup: Setup,
+        key: StateKey | None,
+        keep: int,
+        progress: Report | None,
+        resume: Saved | None,
+    ) -> None:
+        self._setup = setup
+        self._key = key
+        self._keep = keep
+        self._progress = progress
+        self._resume = resume
+        self._search: StateSearch | None = None
+        self._seconds = 0.0
+
+    def run(self, why: str, max_states: int, seconds: float) -> Result:
+        """Continue until there are `max_states` states in all. Start over if a node reads its clock."""
+        keep = self._keep
+        found: States | None = None
+        while found is None:
+            try:
+                search = self._search or self._begin()
+                self._search = search
+                found = search.run(
+                    keep=keep, max_states=max_states, seconds=seconds, progress=self._progress
+                )
+            except ClockRead:  # The clocks are now part of the state.
+                self._search = None
+                self._resume = None
+        self._seconds += found.seconds
+        if not keep or len(found.violations) < keep:
+            loops = tuple(search.livelocks().values())
+            ended = SearchEnd.VIOLATION if keep and loops else found.ended
+            found = replace(found, violations=(*found.violations, *loops), ended=ended)
         tally = ExecutionTally()
-        if resume is not None:
-            check(resume, space, STATEFUL)
+        tally.ended = found.ended
+        tally.cut = found.cut
+        tally.depth = found.depth
+        tally.violations = {
+            violation.fingerprint: (violation, run) for violation, run in found.violations
+        }
+        result = result_of(search.space, tally, STATEFUL, why)
+        return replace(
+            result,
+            states=found.states,
+            transitions=found.transitions,
+            seconds=self._seconds,
+            notes=(*result.notes, ALIKE) if search.symmetric else result.notes,
+        )
+
+    def save_rest(self, result: Result) -> Result:
+        """Add to the last result of `run` what is needed to resume it, if it has ended early."""
+        if self._search is None or result.ended not in (*_LIMITS, SearchEnd.INTERRUPTED):
+            return result
+        return replace(result, resume=save_states(self._search, STATEFUL))
+
+    def _begin(self) -> StateSearch:
+        space = Space(self._setup)
+        if self._resume is not None:
+            check(self._resume, space, STATEFUL)
             known = actors(space.world)
             if known is not None:
-                known.reads_clock |= bool(resume.get("clocks"))
-        try:
-            search = StateSearch(space, key)
-            if resume is not None:
-                load_states(resume, search)
-            found = search.run(keep=keep, max_states=max_states, seconds=seconds, progress=progress)
-        except ClockRead:  # The search starts over, with the clocks as part of the state.
-            resume = None
-    if not keep or len(found.violations) < keep:
-        loops = tuple(search.livelocks().values())
-        ended = SearchEnd.VIOLATION if keep and loops else found.ended
-        found = replace(found, violations=(*found.violations, *loops), ended=ended)
-    tally.ended = found.ended
-    tally.cut = found.cut
-    tally.depth = found.depth
-    tally.violations = {
-        violation.fingerprint: (violation, run) for violation, run in found.violations
-    }
-    result = result_of(space, tally, STATEFUL, why)
-    notes = (*result.notes, ALIKE) if search.symmetric else result.notes
-    early = found.ended in (SearchEnd.EXECUTIONS, SearchEnd.SECONDS, SearchEnd.INTERRUPTED)
-    return replace(
-        result,
-        states=found.states,
-        transitions=found.transitions,
-        seconds=found.seconds,
-        notes=notes,
-        resume=save_states(search, STATEFUL) if early else None,
-    )
+                known.reads_clock |= bool(self._resume.get("clocks"))
+        search = StateSearch(space, self._key)
+        if self._resume is not None:
+            load_states(self._resume, search)
+        return search
 
 
 def deepen(

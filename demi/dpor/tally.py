@@ -119,6 +119,7 @@ class SearchEnd(Enum):
     VIOLATION = "violation"
     EXECUTIONS = "max_executions"
     SECONDS = "seconds"
+    MEMORY = "memory"
     INTERRUPTED = "interrupted"
     GONE = "the workers of the exploration no longer respond"
     BLOCKED = "too many blocked runs"

@@ -14,7 +14,7 @@ from demi.core.invariant import Detail, StateInvariant, Verdict
 from demi.core.target import Profile, Target
 from demi.core.world import Capabilities, Step
 from demi.dpor.bounds import Bounds
-from demi.dpor.explore import explore
+from demi.dpor.explore import COMPARED, explore
 from demi.interpose.actors.node import Context, Node
 from demi.interpose.actors.world import ActorWorld
 from demi.interpose.canonical import renamed
@@ -405,7 +405,7 @@ def test_auto_takes_states_where_runs_are_cut_and_histories_merge() -> None:
     target, boots = raft_subject("none")
     result = explore(target, Program(), prefix=boots, bounds=Bounds(steps=9, timers=3))
     assert result.algorithm == "stateful"
-    assert result.why == "source-DPOR had not finished after 3,000 runs"
+    assert result.why == COMPARED
     assert (result.verdict, result.limit) == (Verdict.EXHAUSTED, "steps, timers")
     target, program = subject(raft(3, 2))
     assert explore(target, program).algorithm == "source"
