@@ -193,6 +193,8 @@ def find_user_frame(text: str) -> UserFrame | None:
 
 def next_commands(error: DemiError, session: CommandSession) -> list[str]:
     """Return the commands to suggest after an error, given what the command was working on."""
+    from demi.core.exhaustion import RAISE_LIMIT
+
     target = session.target
     unfollowed = (
         [command("view", session.trace)]
@@ -202,7 +204,7 @@ def next_commands(error: DemiError, session: CommandSession) -> list[str]:
     if first := list(session.next_on_error) or unfollowed or _install_commands(error, target):
         return first
     unknown = isinstance(error, UnknownTargetError)
-    if isinstance(error, TargetImportError):
+    if isinstance(error, TargetImportError) or error.remedy == RAISE_LIMIT:
         return []
     if isinstance(error, TargetError) and session.trace and not target:
         path = error.suggested_path if isinstance(error, TargetRequiredError) else "FILE.py"

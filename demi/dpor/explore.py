@@ -5,9 +5,9 @@ properties of single nodes. A property that compares several nodes at one moment
 another execution of the class; `sound_for="global"` covers those too, and `Result.sound` says whether
 it is needed. An invariant on a history implies it, and the default algorithm tries it as a second pass.
 
-By default, DPOR is tried briefly. It then takes turns with a stateful search, or leaves the rest to that if it
-cannot cover the invariants.
-`deepen` raises one bound round by round, so that the simplest violation is found first.
+By default, DPOR is tried briefly. It then takes turns with a stateful search, or leaves the rest to that if
+it cannot cover the invariants. `deepen` raises one bound round by round, so that the simplest violation is
+found first.
 """
 
 from __future__ import annotations
@@ -309,18 +309,20 @@ def explore(
     sound = setup.watched or all_local(subject)
     has_states = both and plain_actors(world) is not None
     result = classes_or_states(search, visit, has_states, sound)
-    if result.algorithm == STATEFUL:
-        return states.save_rest(result)
     if not both or result.sound or result.ended is not SearchEnd.DONE or result.violations:
-        return result
+        return states.save_rest(result)
     runs_max = max(SECOND_PASS_RUNS, SECOND_PASS_FACTOR * result.executions)
     second = search("source", EVERY_ORDER, runs_max=runs_max, setup=replace(setup, watched=True))
     result = _with_second_pass(result, second)
-    if not has_states or result.sound or second.ended is not SearchEnd.EXECUTIONS:
-        return result
-    seen = states.save_rest(visit(COMPARED, 0))
-    is_open = seen.ended is not SearchEnd.DONE and not seen.violations
-    return replace(seen, notes=(*seen.notes, CLASSES_DONE)) if is_open else seen
+    is_open = has_states and second.ended is SearchEnd.EXECUTIONS and not second.violations
+    return _after_classes(states.save_rest(visit(COMPARED, 0))) if is_open else result
+
+
+def _after_classes(seen: Result) -> Result:
+    """Add to an unfinished stateful search what the finished DPOR before it has shown."""
+    if seen.ended is SearchEnd.DONE or seen.violations:
+        return seen
+    return replace(seen, notes=(*seen.notes, CLASSES_DONE))
 
 
 def _with_second_pass(first: Result, second: Result) -> Result:
@@ -589,8 +591,9 @@ class _StatefulSearch:
         )
 
     def save_rest(self, result: Result) -> Result:
-        """Add to the last result of `run` what is needed to resume it, if it has ended early."""
-        if self._search is None or result.ended not in (*_LIMITS, SearchEnd.INTERRUPTED):
+        """Add what is needed to resume a result, if it is the last one of `run` and has ended early."""
+        is_early = result.ended in (*_LIMITS, SearchEnd.INTERRUPTED)
+        if self._search is None or result.algorithm != STATEFUL or not is_early:
             return result
         return replace(result, resume=save_states(self._search, STATEFUL))
 

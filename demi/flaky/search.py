@@ -16,6 +16,7 @@ from zlib import crc32
 
 import msgspec
 
+from demi.core.exhaustion import NO_MEMORY
 from demi.core.formatting import plural
 from demi.core.identity import Identity, identify, is_covered
 from demi.core.invariant import Severity
@@ -85,7 +86,6 @@ _MAX_OPENING_RUNS = 300
 """A long Go test begins with runs without holds. So many miss a failure rate of 1 % once in 20 searches."""
 _HANG_CALLS = 20_000
 """A test that polls may make this many system calls before a hang is reported."""
-_NO_MEMORY = re.compile(r"MemoryError|out of memory|allocate memory|bad_alloc|start new thread")
 _MEMORY_LIMITS = ("-d", resource.RLIMIT_DATA), ("-v", resource.RLIMIT_AS)
 
 
@@ -386,7 +386,7 @@ class HoldSearch:
         if NO_NETWORK.search(outcome.message):
             return f"it looks up a host, but tests have no internet ({outcome.summary})"
         limits = [(most, flag) for flag, kind in _MEMORY_LIMITS if (most := hard_limit(kind))]
-        if limits and _NO_MEMORY.search(outcome.summary):
+        if limits and re.search(NO_MEMORY, outcome.summary):
             most, flag = min(limits)
             return f"it needs more than the {most >> 20} MB of `ulimit {flag}` ({outcome.summary})"
         obstacles = "; ".join(self._world.obstacles[:2])

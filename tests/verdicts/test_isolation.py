@@ -45,7 +45,8 @@ def test_a_limit_of_cpu_time_changes_nothing(overwriter):
 def test_a_program_that_reaches_that_limit_has_not_crashed(tmp_path):
     project = SmallProject(tmp_path, """{"n1": "python3 -Sc 'while True: pass'"}""")
     done = run_limited(project, resource.RLIMIT_CPU, 5, "run target.py")
-    assert (done.returncode, "`ulimit -t` is 5" in done.stdout) == (2, True), done.stdout
+    said = " ".join(done.stdout.split())
+    assert (done.returncode, "`ulimit -t` is 5" in said) == (5, True), said
 
 
 @pytest.mark.skipif(landlock.abi_version() < landlock.ABI_TRUNCATE, reason="needs Landlock")

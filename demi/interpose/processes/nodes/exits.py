@@ -118,6 +118,7 @@ class NodeExits(NodeCommands):
         if server.ends and ended == _SUCCESS:
             self.finished.add(node)
         else:
+            self._blame_limits(node, format_exit(ended))
             program = self._program_of(node)
             causes = self._refusals.causes_of_exit(program, host.denied, last)
             lacks = ", ".join([*host.lacks, *host.refused])

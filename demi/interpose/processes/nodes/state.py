@@ -15,8 +15,10 @@ from demi.core.events import (
     External,
     Kind,
 )
+from demi.core.exhaustion import find_met_limit, make_limit_error
 from demi.core.invariant import CRASH, HANG, View, Violation, is_quiescent
 from demi.core.redaction import known_secrets
+from demi.core.secrets import mask_text
 from demi.interpose.canonical import canonical
 from demi.interpose.network.exchanges import FLOOD_CONDITION
 from demi.interpose.network.model import TURN
@@ -228,7 +230,16 @@ class ProcessState(ConnectedWorld):
         """Make a later violation only possible, under this condition, unless it has one already."""
         self._condition = self._condition or condition
 
+    def _blame_limits(self, node: int, ended: str = "") -> None:
+        """Raise InconclusiveError if a node's output, or how it has ended, tells of an inherited limit."""
+        limit, line = find_met_limit([*self.outputs[node].lines, ended])
+        if limit:
+            quote = mask_text(known_secrets().masks.data(line), self._servers[node].environment)
+            raise make_limit_error(self.names[node], limit, quote.strip())
+
     def qualify(self, violation: Violation) -> Violation:
+        for node in range(len(self.outputs)):  # A server that lacks memory need not exit.
+            self._blame_limits(node)
         violation = super().qualify(violation)
         detail = violation.detail
         has_exited = violation.invariant == CRASH and detail.key.startswith("exit ")

@@ -28,6 +28,7 @@ from typing import Any
 from demi.confinement import landlock
 from demi.confinement.seccomp import PROBE_CONNECTIONS, is_installed
 from demi.core.errors import TargetError
+from demi.core.exhaustion import RAISE_LIMIT
 from demi.core.real_time import SLOWDOWN
 from demi.interpose.processes.kernel.clock import PAGE_FD
 from demi.interpose.processes.programs.machine_check import find_failure
@@ -62,7 +63,6 @@ _PAGE_BYTES = 4096
 BUSY_SERVER_SECONDS = 30 * SLOWDOWN
 """So much more is granted to a packaged server that has nothing else to do."""
 _MOST_CPU_SECONDS = 1000 * BUSY_SECONDS
-RAISE_LIMIT = "raise or remove that limit where the shell or the container is started"
 _WHY = {
     errno.ENOENT: "its interpreter or loader is missing; check its first line, or run `ldd` on it",
     errno.ENOEXEC: "it is not an executable for this machine",

@@ -15,6 +15,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
+from demi.core.exhaustion import make_limit_error
 from demi.interpose.processes.assertions import OUTPUT_PATH
 from demi.interpose.processes.kernel.machine_files import (
     RANDOM_DEVICES,
@@ -200,6 +201,9 @@ def _open_above_limit(thread: Thread, flags: int) -> int:
         result = tracee.make("fcntl", opened, copy, MORE_FILES)
         tracee.make("close", opened)
     limit(pid, resource.RLIMIT_NOFILE, kept)
+    lacks_numbers = result < 0 if opened >= 0 else opened == -errno.EMFILE
+    if lacks_numbers and kept[1] < MOST_FILES:
+        raise make_limit_error(node_of(thread).name, f"the hard limit of `ulimit -n` is {kept[1]}")
     return result if opened >= 0 else opened
 
 

@@ -12,6 +12,7 @@ import os
 import signal
 import struct
 
+from demi.core.exhaustion import make_limit_error, name_exhausted
 from demi.interpose.processes.kernel.process import INFO, Process, Thread
 from demi.interpose.processes.kernel.signals import how_ended
 from demi.interpose.processes.languages.go_monitor import note_parking
@@ -95,8 +96,12 @@ def _create_task(
     node = node_of(thread)
     status = tracee.go_on(changed=True, to_exit=True)
     event = status >> 16
-    if not event:
-        return tracee.result  # Without a ptrace event, the call has failed.
+    if not event:  # Without a ptrace event, the call has failed.
+        if tracee.result == -errno.EAGAIN:
+            limits = [name_exhausted(os.strerror(errno.EAGAIN)), "a container may limit processes"]
+            where = "it cannot start a thread or a process"
+            raise make_limit_error(node.name, " and ".join(filter(None, limits)), where)
+        return tracee.result
     tid = tracee.message()
     os.waitpid(tid, WALL)
     process = parent
