@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import keyword
 import re
+from collections import Counter, defaultdict, deque
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
@@ -34,7 +35,7 @@ class RecordedAnswer:
         request: The fields of the request body.
         status: The response status; 0 until it is known.
         heard: Whether the caller received the response, so that its body is recorded.
-        before: The earlier successful requests to the same route.
+        repeated: The fields whose value an earlier successful request to the same route had too.
     """
 
     route: str
@@ -43,7 +44,7 @@ class RecordedAnswer:
     status: int = 0
     heard: bool = False
     body: Any = None
-    before: tuple[Mapping[str, object], ...] = ()
+    repeated: frozenset[str] = frozenset()
 
 
 @dataclass(slots=True)
@@ -86,6 +87,7 @@ def _observe(routes: dict[str, ModelRoute], service: str, trace: Trace) -> set[s
     """Add a service's responses in a trace to `routes`, and return all nodes that receive calls."""
     asked: dict[str, RecordedAnswer] = {}
     done: list[RecordedAnswer] = []
+    waiting = defaultdict[str, deque[RecordedAnswer]](deque)  # by label, oldest first
     callees = set()
     by_faults = {sent for entry in trace if entry.is_external for sent in entry.out}
     for entry in trace:
@@ -94,9 +96,10 @@ def _observe(routes: dict[str, ModelRoute], service: str, trace: Trace) -> set[s
             label = entry.name.label
             if match := _REQUEST.match(label):
                 callees.add(entry.name.node)
-                if entry.name.node == service:
+                if entry.name.node == service and call not in asked:
                     route = _route(routes, match[1], match[2])
-                    asked.setdefault(call, RecordedAnswer(route, label, _values(entry)))
+                    asked[call] = RecordedAnswer(route, label, _values(entry))
+                    waiting[label].append(asked[call])
             elif (match := _ANSWER.match(label)) and call in asked and entry.id not in by_faults:
                 answer = asked[call]
                 status = int(match[1])
@@ -107,14 +110,8 @@ def _observe(routes: dict[str, ModelRoute], service: str, trace: Trace) -> set[s
                     answer.body = entry.msg.get("body")
         for name in map(parse_id, () if entry.is_external else entry.out):
             if name.peer == service and (match := _ANSWER.match(name.label)):
-                said = match[2]
-                waiting = [
-                    exchange
-                    for exchange in asked.values()
-                    if exchange.label == said and not exchange.status
-                ]
-                if waiting:
-                    _answered(done, waiting[0], int(match[1]))
+                _answer_oldest(done, waiting[match[2]], int(match[1]))
+    _note_repetitions(done)
     for answer in done:
         routes.setdefault(answer.route, ModelRoute(answer.route)).seen.append(answer)
     return callees
@@ -124,12 +121,29 @@ def _answered(done: list[RecordedAnswer], answer: RecordedAnswer, status: int) -
     """Record the status that the service chose for a request, whether or not the caller receives it."""
     if answer.status:
         return
-    earlier = [
-        exchange for exchange in done if exchange.route == answer.route and exchange.status in OK
-    ]
     answer.status = status
-    answer.before = tuple(exchange.request for exchange in earlier)
     done.append(answer)
+
+
+def _answer_oldest(done: list[RecordedAnswer], waiting: deque[RecordedAnswer], status: int) -> None:
+    """Give a status to the oldest of some requests that has none yet."""
+    while waiting and waiting[0].status:
+        waiting.popleft()
+    if waiting:
+        _answered(done, waiting.popleft(), status)
+
+
+def _note_repetitions(done: Sequence[RecordedAnswer]) -> None:
+    """Set `repeated` for the answers of one recording. Only texts and whole numbers can be keys."""
+    succeeded: set[tuple[str, str, str | int]] = set()
+    for answer in done:
+        fields = answer.request.items()
+        own = {
+            (answer.route, name, value) for name, value in fields if isinstance(value, str | int)
+        }
+        answer.repeated = frozenset(name for _, name, _ in own & succeeded)
+        if answer.status in OK:
+            succeeded |= own
 
 
 def _route(routes: Mapping[str, ModelRoute], method: str, path: str) -> str:
@@ -187,12 +201,12 @@ def _function(model: str, route: ModelRoute, key: str) -> Iterator[str]:
     yield f"    key = {literal(route.name)}, request[{literal(key)}]"
     yield "    if key in state:"
     yield from _outcomes(
-        route, [recorded for recorded in route.seen if _again(recorded, key)], "state", 8
+        route, [recorded for recorded in route.seen if key in recorded.repeated], "state", 8
     )
     yield "    else:"
     yield from _outcomes(
         route,
-        [recorded for recorded in route.seen if not _again(recorded, key)],
+        [recorded for recorded in route.seen if key not in recorded.repeated],
         "state | {key}",
         8,
     )
@@ -200,9 +214,11 @@ def _function(model: str, route: ModelRoute, key: str) -> Iterator[str]:
 
 def _key(route: ModelRoute) -> str:
     """Return the request field whose repetition determines a route's status, or "" if there is none."""
-    for name in sorted({name for recorded in route.seen for name in recorded.request}):
+    for name in sorted(route.seen[0].request if route.seen else ()):
         statuses = {
-            again: {recorded.status for recorded in route.seen if _again(recorded, name) == again}
+            again: {
+                recorded.status for recorded in route.seen if (name in recorded.repeated) == again
+            }
             for again in (False, True)
         }
         plain = all(isinstance(recorded.request.get(name), str | int) for recorded in route.seen)
@@ -211,18 +227,11 @@ def _key(route: ModelRoute) -> str:
     return ""
 
 
-def _again(recorded: RecordedAnswer, name: str) -> bool:
-    """Return whether an earlier successful request had the same value for the field `name`."""
-    return any(earlier.get(name) == recorded.request.get(name) for earlier in recorded.before)
-
-
 def _outcomes(
     route: ModelRoute, seen: Sequence[RecordedAnswer], state: str, indent: int
 ) -> Iterator[str]:
     """Yield a `yield` statement for each status of a route, the most frequent first."""
-    counts = {
-        recorded.status: sum(recorded.status == other.status for other in seen) for recorded in seen
-    }
+    counts = Counter(recorded.status for recorded in seen)
     for status, count in sorted(counts.items(), key=lambda item: (-item[1], item[0])):
         body = _body([recorded for recorded in seen if recorded.status == status])
         after = state if status in OK else "state"

@@ -345,10 +345,11 @@ def _find_source(name: str, importer: Path) -> Path | None:
         places = (importer.parents[steps - 1],)
     for place in places:
         for length in range(len(parts), 0, -1):
-            module = Path(place or os.curdir, *parts[:length])
-            for file in (module.with_name(module.name + ".py"), module / "__init__.py"):
-                if file.is_file():
-                    return file
+            # A `Path` for each candidate would take a second for a large package.
+            module = os.path.join(place or os.curdir, *parts[:length])
+            for file in (f"{module}.py", f"{module}/__init__.py"):
+                if os.path.isfile(file):
+                    return Path(file)
     return None
 
 

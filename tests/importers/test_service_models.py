@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import ast
+import cProfile
 import json
+import pstats
 import sys
 from pathlib import Path
 from typing import Any
@@ -77,6 +79,18 @@ def test_an_answer_that_depends_on_an_earlier_request_has_a_state() -> None:
         "else:",
         'yield 200, {"paid": request["order"], "left": demi.some(3)}, state | {key}  # seen 2 times',
     ]
+
+
+@pytest.mark.slow
+def test_ten_times_the_requests_take_ten_times_the_work() -> None:
+    calls = []
+    for size in (100, 1000):
+        pairs = [asked(n, f"o{n // 2}", 409 if n % 2 else 200, None) for n in range(size)]
+        trace = recorded(*(entry for pair in pairs for entry in pair))
+        with cProfile.Profile() as profile:
+            assert "if key in state:" in learn("bank", [trace], [], "spans")
+        calls.append(pstats.Stats(profile).total_calls)
+    assert calls[1] < 11 * calls[0]
 
 
 def test_only_what_the_service_gave_is_learned() -> None:

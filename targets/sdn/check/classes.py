@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from demi.targets.sdn.check.transport import DATAGRAM, FIELDS, PacketClass
+from demi.targets.sdn.check.transport import DATAGRAM, FIELDS, PacketClass, Rewrite
 from demi.targets.sdn.network.pipeline import SELECT_FIELDS, Forwarding
 from demi.targets.sdn.network.wiring import Host
 from demi.targets.sdn.openflow import oxm
@@ -25,12 +25,17 @@ def deciding(forwarding: Forwarding) -> frozenset[int]:
     for table in forwarding.tables:
         for shape in table.shapes():
             found.update(index for index, _ in shape)
-    if any(group.kind == 1 for group in forwarding.groups.values()):
+    if _selects(forwarding):
         found.update(SELECT_FIELDS)
-    return rewritten(forwarding) | found
+    return _rewritten(forwarding) | found
 
 
-def rewritten(forwarding: Forwarding) -> frozenset[int]:
+def _selects(forwarding: Forwarding) -> bool:
+    """Return whether a group chooses its bucket by a hash of the headers."""
+    return any(group.kind == 1 for group in forwarding.groups.values())
+
+
+def _rewritten(forwarding: Forwarding) -> frozenset[int]:
     """Return the header fields that a switch's actions modify."""
     found: set[int] = set()
     for table in forwarding.tables:
@@ -45,8 +50,25 @@ def rewritten(forwarding: Forwarding) -> frozenset[int]:
     return frozenset(found)
 
 
+def list_rewrites(forwarding: Forwarding) -> Iterator[Rewrite]:
+    """Yield each value that a switch writes into a field. A group may do so to any packet."""
+    for table in forwarding.tables:
+        for (_, match), entry in table.entries.items():
+            todo = entry.instructions
+            yield from _find_rewrites(match, (*todo.apply, *todo.write))
+    for group in forwarding.groups.values():
+        for bucket in group.buckets:
+            yield from _find_rewrites((), bucket.actions)
+
+
+def _find_rewrites(match: Match, actions: Iterable[Action]) -> list[Rewrite]:
+    return [Rewrite(match, int(act[1]), int(act[2])) for act in actions if act[0] == "set"]
+
+
 def transport_matches(forwarding: Forwarding) -> Iterator[Match]:
     """Yield the matches of a switch that tell IPv4 packets with the same addresses apart."""
+    if _selects(forwarding):
+        yield ()  # The hash can tell any of them apart.
     for table in forwarding.tables:
         for _, match in table.entries:
             if any(term[0] in FIELDS for term in match):

@@ -8,9 +8,9 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 from typing import NamedTuple
 
-from demi.targets.sdn.check.classes import Traffic, rewritten, transport_matches
+from demi.targets.sdn.check.classes import Traffic, list_rewrites, transport_matches
 from demi.targets.sdn.check.policy import Policy
-from demi.targets.sdn.check.transport import DATAGRAM, FIELDS, Conditions, PacketClass
+from demi.targets.sdn.check.transport import DATAGRAM, FIELDS, Conditions, PacketClass, Rewrite
 from demi.targets.sdn.check.walk import Fate, Node, Walker
 from demi.targets.sdn.network.pipeline import Forwarding
 from demi.targets.sdn.network.wiring import Host, Wiring
@@ -70,7 +70,7 @@ class Fates:
         self._stamp: tuple[int, int] = (-1, -1)
         self._versions: list[tuple[Forwarding, int]] = []
         self._matches: frozenset[Match] = frozenset()
-        self._rewritten: frozenset[int] = frozenset()
+        self._rewrites: frozenset[Rewrite] = frozenset()
         self.is_complete = True
         self.pairs: list[Pair] = []
         self.fates: list[Fate | None] = []
@@ -107,14 +107,14 @@ class Fates:
         if versions == self._versions:
             return False
         self._versions = versions
-        before = (self._matches, self._rewritten)
+        before = (self._matches, self._rewrites)
         self._matches = frozenset().union(*map(transport_matches, running))
-        self._rewritten = frozenset().union(*map(rewritten, running))
-        return before != (self._matches, self._rewritten)
+        self._rewrites = frozenset().union(*map(list_rewrites, running))
+        return before != (self._matches, self._rewrites)
 
     def _add_classes(self) -> None:
         """Add each further class of packets of each pair of hosts to `pairs`."""
-        conditions = Conditions(self._matches, self._rewritten)
+        conditions = Conditions(self._matches, self._rewrites)
         traffic = Traffic(self.walker.fields)
         datagrams = [pair._replace(kind=DATAGRAM) for pair in self.pairs]
         self.pairs = list(datagrams)
@@ -127,7 +127,9 @@ class Fates:
                 start = (pair.start[0], traffic.between(pair.src, pair.dst, kind))
                 if start not in seen:
                     seen.add(start)
-                    self.pairs.append(pair._replace(start=start, kind=kind))
+                    self.pairs.append(
+                        Pair(pair.src, pair.dst, start, pair.connected, pair.walker, kind)
+                    )
 
     def _check_pair(self, index: int, pair: Pair, fate: Fate) -> None:
         """Run every check on one pair of hosts, and store the results."""

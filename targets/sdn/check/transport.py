@@ -7,10 +7,12 @@ meet the same conditions of entries on those fields, and one example stands for 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from functools import lru_cache
 from itertools import chain, islice, product
-from typing import NamedTuple
+from math import prod
+from operator import contains
+from typing import Generic, NamedTuple, TypeVar
 
 from demi.targets.sdn.network.table import Shape
 from demi.targets.sdn.network.wiring import Host
@@ -90,33 +92,74 @@ class Division(NamedTuple):
     is_complete: bool
 
 
+class Rewrite(NamedTuple):
+    """A value that an entry writes into a field of the packets that it matches."""
+
+    match: Match
+    field: int
+    value: int
+
+
+_Item = TypeVar("_Item")
+
+
+class _AddressIndex(Generic[_Item]):
+    """Things about entries, by the addresses that those entries match."""
+
+    def __init__(self) -> None:
+        self._shapes: dict[Shape, dict[tuple[int, ...], set[_Item]]] = {}
+
+    def add(self, match: Match, item: _Item) -> None:
+        ends = [term for term in match if term[0] in _ADDRESSES]
+        alike = self._shapes.setdefault(tuple((field, mask) for field, _, mask in ends), {})
+        alike.setdefault(tuple(value for _, value, _ in ends), set()).add(item)
+
+    def find(self, addresses: Mapping[int, Collection[int]]) -> set[_Item]:
+        """Return the items of the entries that match a packet which has one of each field's `addresses`."""
+        found: set[_Item] = set()
+        for shape, alike in self._shapes.items():
+            choices = [{value & mask for value in addresses[field]} for field, mask in shape]
+            keys: Iterable[tuple[int, ...]] = product(*choices)
+            if prod(map(len, choices)) > len(alike):
+                keys = [key for key in alike if all(map(contains, choices, key))]
+            for key in keys:
+                found.update(alike.get(key, ()))
+        return found
+
+
 class Conditions:
     """What the entries of a network demand of `FIELDS`, indexed by the addresses to which they apply."""
 
-    def __init__(self, matches: Iterable[Match], rewritten: frozenset[int]) -> None:
-        """Index the matches. An address in `rewritten` may change on the way, so it excludes no host."""
-        self._index: dict[Shape, dict[tuple[int, ...], set[Match]]] = {}
-        self._divisions: dict[frozenset[Match], Division] = {}
+    def __init__(self, matches: Iterable[Match], rewrites: Iterable[Rewrite]) -> None:
+        self._conditions = _AddressIndex[Match]()
+        self._rewrites = _AddressIndex[tuple[int, int]]()
         for match in matches:
-            ends = [term for term in match if term[0] in _ADDRESSES and term[0] not in rewritten]
-            alike = self._index.setdefault(tuple((field, mask) for field, _, mask in ends), {})
-            conditions = alike.setdefault(tuple(value for _, value, _ in ends), set())
-            conditions.add(tuple(term for term in match if term[0] in FIELDS))
+            self._conditions.add(match, tuple(term for term in match if term[0] in FIELDS))
+        for match, field, value in rewrites:
+            if field in _ADDRESSES:
+                self._rewrites.add(match, (field, value))
+
+    def _find_addresses(self, src: Host, dst: Host) -> dict[int, set[int]]:
+        """Return the addresses that a packet between two hosts can have on its way, by field."""
+        ends = zip(_ADDRESSES, (*src.ends, *dst.ends), strict=True)
+        addresses = {field: {value} for field, value in ends}
+        written: set[tuple[int, int]] = set()
+        while more := self._rewrites.find(addresses) - written:
+            written |= more
+            for field, value in more:
+                addresses[field].add(value)
+        return addresses
 
     def divide(self, src: Host, dst: Host) -> Division:
-        """Return the classes of the packets from one host to another. Some may come twice."""
-        addresses = dict(zip(_ADDRESSES, (*src.ends, *dst.ends), strict=True))
-        found: set[Match] = set()
-        for shape, alike in self._index.items():
-            found.update(alike.get(tuple(addresses[field] & mask for field, mask in shape), ()))
-        conditions = frozenset(found)
-        if conditions not in self._divisions:
-            self._divisions[conditions] = _divide(sorted(conditions))
-        return self._divisions[conditions]
+        """Return the classes of the packets from one host to another, or none if all are alike."""
+        conditions = frozenset(self._conditions.find(self._find_addresses(src, dst)))
+        return _divide(conditions) if conditions else Division((), is_complete=True)
 
 
-def _divide(conditions: Sequence[Match]) -> Division:
+@lru_cache(maxsize=1024)  # Most changes of a table leave most pairs of hosts as they were.
+def _divide(unordered: frozenset[Match]) -> Division:
     """Return the usual packets, and an example of each class that the conditions make."""
+    conditions = sorted(unordered)
     classes = [usual_class(protocol) for protocol in USUAL]
     is_complete = True
     protocols = _split_field(oxm.IP_PROTO, _terms_of(conditions, oxm.IP_PROTO), _OTHER_PROTOCOL)
@@ -139,7 +182,7 @@ def _divide(conditions: Sequence[Match]) -> Division:
             values = others | dict(named)
             is_reply = _may_be_reply(protocol, values, dict(named))
             classes.append(PacketClass(protocol, tuple(values.items()), is_reply))
-    return Division(classes, is_complete)
+    return Division(tuple(dict.fromkeys(classes)), is_complete)
 
 
 def _applies(condition: Match, protocol: int, fields: Mapping[int, int]) -> bool:

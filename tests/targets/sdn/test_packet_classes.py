@@ -14,7 +14,7 @@ from demi.targets.sdn.check.fates import Fates
 from demi.targets.sdn.check.invariants import QUESTIONS
 from demi.targets.sdn.check.policy import Policy
 from demi.targets.sdn.check.routes import describe_duration, find_route
-from demi.targets.sdn.check.transport import COMBINATIONS_MAX, Conditions
+from demi.targets.sdn.check.transport import COMBINATIONS_MAX, Conditions, Rewrite
 from demi.targets.sdn.network.table import Entry
 from demi.targets.sdn.network.topology import find_topology
 from demi.targets.sdn.network.wiring import Wiring
@@ -145,6 +145,34 @@ def test_the_examples_meet_every_set_of_conditions_that_a_packet_can(seed):
     classes = Conditions(matches, frozenset()).divide(*hosts).classes
     possible = {met(dict(zip(fields, v, strict=True))) for v in product(range(8), repeat=3)}
     assert {met(dict(kind.values)) for kind in classes if kind.protocol == 1} == possible
+
+
+def test_hosts_that_no_entry_tells_apart_have_only_their_datagram():
+    wiring = hub()
+    add(wiring, 2, **H1_H3, ip_proto=6, tcp_dst=22)
+    further = [pair for pair in checked(wiring).pairs if not pair.is_datagram]
+    assert {(pair.src.name, pair.dst.name) for pair in further} == {("h1", "h3")}
+
+
+def test_a_rewrite_adds_classes_only_for_the_hosts_that_it_can_concern():
+    h1, h2, h3 = Wiring(find_topology("single:3")).hosts.values()
+
+    def exactly(field, value):
+        return field, value, oxm.full_mask(field)
+
+    def to(address):
+        return (exactly(oxm.IPV4_DST, address),)
+
+    def has_class(src, dst, rewrites):
+        web = (exactly(oxm.IP_PROTO, 6), *to(8), exactly(oxm.TCP_DST, 8080))
+        classes = Conditions([web], rewrites).divide(src, dst).classes
+        return "TCP port 8080" in [kind.describe() for kind in classes]
+
+    twice = [Rewrite(to(h2.ends[1]), oxm.IPV4_DST, 7), Rewrite(to(7), oxm.IPV4_DST, 8)]
+    assert has_class(h1, h2, twice)
+    assert not has_class(h1, h3, twice)
+    assert not has_class(h1, h2, twice[:1])
+    assert has_class(h1, h3, [Rewrite((), oxm.IPV4_DST, 8)])
 
 
 @pytest.mark.slow
