@@ -31,10 +31,10 @@ from demi.authoring.liveness import Obligation
 from demi.core.errors import UsageError
 from demi.core.events import Event
 from demi.core.invariant import Violation
-from demi.core.memory import is_memory_short
 from demi.core.world import World, reads_clock
 from demi.dpor.depth_first import First, SearchFrame, Walk, choose_lowest
 from demi.dpor.execution import Execution
+from demi.dpor.memory import is_memory_short
 from demi.dpor.properties import StateTransitions, Violations, livelocks
 from demi.dpor.state_identity import ActorKey, key_of
 from demi.dpor.state_stack import Mark, Space, divergence_error, schedule

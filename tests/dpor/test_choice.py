@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from demi.core.invariant import Detail, StateInvariant, Verdict
-from demi.core.memory import is_memory_short
 from demi.dpor import algorithms
 from demi.dpor import explore as exploration
 from demi.dpor.explore import explore
+from demi.dpor.memory import is_memory_short
 from demi.dpor.tally import SearchEnd
 from demi.interpose.actors.node import Context, Node
 
