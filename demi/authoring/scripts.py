@@ -37,6 +37,7 @@ SCRIPT_FIELDS = (
     "user",
     "private_files",
     "shared_folders",
+    "real_folders",
 )
 
 

@@ -77,32 +77,36 @@ def run_apart(
     return None
 
 
-def _call(name: str, *arguments: object) -> None:
+def call_libc(name: str, *arguments: object) -> None:
     """Call a function of the C library. Raises OSError."""
     if getattr(ctypes.CDLL(None, use_errno=True), name)(*arguments):
         code = ctypes.get_errno()
         raise OSError(code, f"{name}: {os.strerror(code)}")
 
 
-def _mount(kind: str, target: str, source: str = "none", flags: int = 0, options: str = "") -> None:
+def mount(kind: str, target: str, source: str = "none", flags: int = 0, options: str = "") -> None:
     names = map(os.fsencode, (source, target, kind))
-    _call("mount", *names, ctypes.c_ulong(flags), os.fsencode(options))
+    call_libc("mount", *names, ctypes.c_ulong(flags), os.fsencode(options))
 
 
 def _set_attributes(path: str, flags: int, added: int, removed: int, propagation: int = 0) -> None:
     attributes = struct.pack("4Q", added, removed, propagation, 0)
     numbers = map(ctypes.c_long, (NUMBERS["mount_setattr"], AT_FDCWD))
     size = ctypes.c_size_t(len(attributes))
-    _call("syscall", *numbers, os.fsencode(path), ctypes.c_long(flags), attributes, size)
+    call_libc("syscall", *numbers, os.fsencode(path), ctypes.c_long(flags), attributes, size)
 
 
-def _enter_namespaces() -> None:
-    """Leave the machine's namespaces, as the same user."""
+def enter_user_namespace(others: int) -> None:
+    """Leave the machine's user namespace and some others, as the same user. Raises OSError."""
     ids = {"uid_map": os.geteuid(), "gid_map": os.getegid()}
-    _call("unshare", _NAMESPACES)
+    call_libc("unshare", CLONE_NEWUSER | others)
     Path("/proc/self/setgroups").write_text("deny", "ascii")
     for name, own in ids.items():
         Path("/proc/self", name).write_text(f"{own} {own} 1", "ascii")
+
+
+def _enter_namespaces() -> None:
+    enter_user_namespace(_NAMESPACES)
     with socket.socket() as handle:
         fcntl.ioctl(handle, SIOCSIFFLAGS, struct.pack("16sH22x", b"lo", IFF_UP))
 
@@ -112,7 +116,7 @@ def _protect_files(project: str, scratch: str) -> list[str]:
     _set_attributes("/", AT_RECURSIVE, MOUNT_ATTR_RDONLY, 0, MS_PRIVATE)
     kept = os.open(scratch, os.O_RDONLY | os.O_CLOEXEC)
     layers = f"{scratch}/layers"
-    _mount("tmpfs", layers)
+    mount("tmpfs", layers)
     for name in ("upper", "work"):
         os.mkdir(f"{layers}/{name}")
     writable = [scratch, landlock.SHARED_MEMORY]
@@ -120,13 +124,13 @@ def _protect_files(project: str, scratch: str) -> list[str]:
     with suppress(OSError):
         options = f"lowerdir={project},upperdir={layers}/upper,workdir={layers}/work,userxattr"
         if not set(project) & set(",:\\"):
-            _mount("overlay", project, options=options)
+            mount("overlay", project, options=options)
             writable.append(project)
-    _mount("", scratch, f"/proc/self/fd/{kept}", MS_BIND)
+    mount("", scratch, f"/proc/self/fd/{kept}", MS_BIND)
     _set_attributes(scratch, 0, 0, MOUNT_ATTR_RDONLY)
-    _mount("tmpfs", landlock.SHARED_MEMORY)
+    mount("tmpfs", landlock.SHARED_MEMORY)
     with suppress(OSError):  # A container may forbid it.
-        _mount("proc", "/proc")
+        mount("proc", "/proc")
     return writable
 
 

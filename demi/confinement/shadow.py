@@ -45,6 +45,7 @@ class Shadow:
         alias: Another path by which the programs see that folder.
 
     Attributes:
+        real_folders: The resolved paths of the folders that programs really change.
         on_copy: Is told each path that has been made to mirror the real files, and whether its content
             does so too or only its name. These are no writes of a program, so no power loss undoes them.
         fresh_copies: The virtual paths that have been copied since the caller last cleared this, each
@@ -55,6 +56,7 @@ class Shadow:
     def __init__(self, root: str, run: str, alias: str = "") -> None:
         self.on_copy: Callable[[str, bool], None] | None = None
         self.fresh_copies: dict[str, bool] | None = None
+        self.real_folders: set[str] = set()
         self._root = root
         self._lower = ""  # the folder that stands for `/`, if that is not the host's
         self._run = run
@@ -71,6 +73,10 @@ class Shadow:
     def is_real_file(self, physical: str) -> bool:
         """Return whether the path of an open file is that of a real file outside the run."""
         return is_device(physical) or (physical.startswith("/") and not self._is_exempt(physical))
+
+    def lets_through(self, path: str) -> bool:
+        """Return whether a resolved path lies in one of the `real_folders`."""
+        return any(is_inside(path, folder) for folder in self.real_folders)
 
     def link(self, path: str, target: str) -> None:
         """Make a path a symbolic link, with all the folders above it, whatever this user may really do."""
@@ -168,6 +174,8 @@ class Shadow:
     def _is_exempt(self, path: str) -> bool:
         """Return whether a path belongs to the run, or to the kernel's own file systems."""
         if is_inside(path, self._run) or (self._alias and is_inside(path, self._alias)):
+            return True
+        if self.real_folders and self.lets_through(path):
             return True
         return path.startswith(("/proc/", "/sys/", "/dev/")) and not is_inside(path, "/dev/shm")
 

@@ -256,10 +256,13 @@ def plain_session() -> CommandSession:
 
 
 def write_file(path: Path, text: str, *inputs: Path) -> None:
-    """Write a file completely or not at all, and never over one of `inputs`. Raise UsageError."""
+    """Write a file completely or not at all, and never over a source or `inputs`. Raise UsageError."""
+    from demi.trace.outputs import require_replaceable
+
     remedy = "name another file"
     if path.exists() and any(path.samefile(source) for source in inputs):
         raise UsageError("the output would overwrite the trace", where=str(path), remedy=remedy)
+    require_replaceable(path)
     try:
         write(path, text)
     except OSError as error:

@@ -20,7 +20,8 @@ HISTORY_FORMATS = (
     "demi check-history reads JSON with one object for each event, Jepsen's EDN and logs, and Porcupine's"
     " operations; docs/targets/histories.md describes them"
 )
-_NAME = r'"?[\w .#/()-]*"?'
+_NAME = r' *"?([\w.#/()-]+( [\w.#/()-]+){0,3})?"? *'
+"""The name of a column has at most four words, unlike the clauses of a sentence."""
 _TABLE = (
     rf"([^{{\n]*\n){{0,8}}?{_NAME}(?P<bar>[,;\t|]){_NAME}((?P=bar){_NAME})+\r?\n\s*[^\n]*(?P=bar)"
 )

@@ -85,16 +85,6 @@ def test_an_oversized_file_is_demis_own_failure(tmp_path, monkeypatch):
     assert caught.value.where == str(tmp_path / "a")
 
 
-def test_a_hand_written_target_still_writes_where_it_says(tmp_path):
-    # Root's nodes have a layer of their own above /tmp, so this needs a place outside.
-    outside = Path.home() / f".demi-test-{os.getpid()}"
-    try:
-        _, notices = run_node("-c", f"open('{outside}', 'w'); print('=')", private_files=False)
-        assert outside.exists() and any(str(outside) in notice for notice in notices)
-    finally:
-        outside.unlink(missing_ok=True)
-
-
 UPLOADS = """
 import os
 from pathlib import Path

@@ -12,11 +12,11 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from starter import run_demi
 
 from demi.core.redaction import Secrets
 from demi.export.native.real_values import fill_files, fill_plan
 from demi.export.registry import FORMATS
-from tests.starter import run_demi
 
 MARK = "m4rk3d"
 SHELL = {

@@ -254,7 +254,8 @@ class BoxMachines:
 
     def start(self, host: Computer, command: Command, *, reads: bool) -> BoxProgram:
         """Start a program on a node, with a pipe as its input if `reads`. Raises TargetError."""
-        restriction = restricting_files(command.writable) if command.writable else nullcontext()
+        folders = command.writable, *command.real_folders
+        restriction = restricting_files(folders) if command.writable else nullcontext()
         try:
             with restriction as restrict:
                 child = self.keeper.start(

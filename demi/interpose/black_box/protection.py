@@ -5,10 +5,11 @@ Intercepted programs get private copies of the files outside their run. The chan
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 
 from demi.confinement import landlock
+from demi.confinement.private_view import can_keep_files
 from demi.confinement.syscalls import syscall
 from demi.core.errors import EnvironmentFailure
 from demi.interpose.python.sandbox import allowed
@@ -16,16 +17,15 @@ from demi.linux.constants import PR_SET_NO_NEW_PRIVS
 
 
 def can_protect_files() -> bool:
-    # The first version of Landlock forbids moving a file to another folder at all.
-    return "file" not in allowed() and landlock.abi_version() >= landlock.ABI_REFER
+    return "file" not in allowed() and can_keep_files()
 
 
 @contextmanager
-def restricting_files(folder: str) -> Iterator[Callable[[], None]]:
-    """Provide the function by which a new process gives up all changes outside a folder."""
+def restricting_files(folders: Sequence[str]) -> Iterator[Callable[[], None]]:
+    """Provide the function by which a new process gives up all changes outside some folders."""
     try:
         ruleset = landlock.Ruleset(landlock.abi_version(), scope_signals=False)
-        ruleset.allow([folder, *landlock.DEVICES])
+        ruleset.allow([*folders, *landlock.DEVICES])
         ruleset.allow_semaphores()
     except OSError as error:
         raise EnvironmentFailure.from_os_error("protect the files outside the run", error) from None
@@ -50,5 +50,5 @@ def describe_exposure(protects_files: bool) -> str:
         unprotected = f"truncations, {unprotected}"
     return (
         f"{reach}; their changes to files outside the run fail, except for {unprotected}"
-        " (--allow-escape file permits all)"
+        " (real_folders permits some, and --allow-escape file all)"
     )

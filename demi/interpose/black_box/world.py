@@ -80,21 +80,19 @@ class BlackBoxWorld(ProcessWorld):
         copy_files(list_script_files(words, self._beside), folder, self._beside)
         environment = self._servers[node].environment
         command = command_of(words, folder, self.addresses(node), environment)
-        if self._protects_files(node):
+        if can_protect_files():
             (temporary := self._place.path / f"{host.name}.tmp").mkdir(exist_ok=True)
             variables = {"TMPDIR": str(temporary), **command.environment}
-            command = replace(command, environment=variables, writable=str(self._place.path))
+            real_folders = tuple(self._servers[node].real_folders)
+            command = replace(command, environment=variables, real_folders=real_folders)
+            command = replace(command, writable=str(self._place.path))
         if host.main is None and not isinstance(host.output, partial):
             host.output = partial(self._take_line, node, host.output)
         return self.kernel.start(host, command, reads=host.main is None)
 
-    def _protects_files(self, node: int) -> bool:
-        is_wanted = bool(self.replicas) or self._servers[node].private_files
-        return is_wanted and can_protect_files()
-
     def describe_exposure(self) -> str:
         """Return what its programs can reach on the real machine."""
-        return describe_exposure(all(map(self._protects_files, range(len(self.names)))))
+        return describe_exposure(can_protect_files())
 
     def _take_line(self, node: int, output: Callable[..., None], *line: object) -> None:
         known = len(self._log)

@@ -8,10 +8,11 @@ import signal
 import socket
 import subprocess
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from glob import glob
 from pathlib import Path
+from typing import Any
 
 import psutil
 
@@ -34,6 +35,7 @@ class RunningCommand:
         variables: What it gets besides the variables of the shell.
         ports: demi's own ports, to which it may always connect.
         route: Decides about its other connections; None if this system does not allow that.
+        scratch: The only folder that it really changes, or "" if it may change any.
         output: The descriptor for its standard output, or None for demi's own.
     """
 
@@ -43,6 +45,7 @@ class RunningCommand:
         variables: Mapping[str, str],
         ports: Sequence[int],
         route: Router | None,
+        scratch: str,
         output: int | None,
     ) -> None:
         self._route = route
@@ -55,6 +58,7 @@ class RunningCommand:
             "server": options.server_address,
             "router": theirs.fileno() if route else None,
             "ports": ports,
+            "scratch": scratch,
             "open": options.allows_outside,
         }
         with theirs:
@@ -106,15 +110,17 @@ class RunningCommand:
 
     def listens_at(self, port: int) -> bool:
         """Return whether one of its processes is the server at a port."""
+        return any(one.laddr.port == port and not one.raddr for one in self._list_sockets())
+
+    def connects_from(self, port: int) -> bool:
+        """Return whether one of its processes has the client's end of a connection."""
+        return any(one.laddr.port == port for one in self._list_sockets())
+
+    def _list_sockets(self) -> Iterator[Any]:
         self.find_processes()
         for member in self._members:
             with suppress(psutil.Error):
-                if any(
-                    one.laddr.port == port and not one.raddr
-                    for one in member.net_connections("tcp")
-                ):
-                    return True
-        return False
+                yield from member.net_connections("tcp")
 
     def close(self) -> None:
         """Kill all its processes."""

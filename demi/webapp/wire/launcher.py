@@ -16,6 +16,7 @@ from typing import Any
 
 from demi.confinement.child import confine
 from demi.confinement.policy import Policy
+from demi.confinement.private_view import can_keep_files, keep_files
 from demi.core.errors import DemiError
 from demi.interpose.processes.agent.demi_isolated import admit_agents
 
@@ -34,6 +35,18 @@ def is_listening(address: tuple[str, int]) -> bool:
 def main(text: str) -> int:
     """Run the plan in this JSON text, and return the command's exit code."""
     plan: dict[str, Any] = json.loads(text)
+    is_read_only = False
+    if plan["scratch"] and can_keep_files():
+        try:
+            is_read_only = not keep_files(os.getcwd(), plan["scratch"])
+        except OSError as error:
+            sys.stderr.write(f"demi: cannot keep the command from changing your files: {error}\n")
+            return NOT_STARTED
+    if is_read_only:
+        sys.stderr.write(
+            "demi: this system gives the project no private copy, so the command cannot write in it;"
+            " --allow-escape file lets it change real files\n"
+        )
     if plan["router"] is not None:
         questions = socket.socket(fileno=plan["router"]).makefile("rwb")
 

@@ -22,6 +22,7 @@ from demi.core.errors import TargetError, UsageError
 from demi.databases.links import wait_readable
 from demi.databases.model import REDIS, SceneError
 from demi.databases.sql_parser import load_parser
+from demi.interpose.python.sandbox import allowed
 from demi.machine.addresses import is_local
 from demi.racing.excuses import DURATION_FIELD
 from demi.racing.generated import GeneratedValues, as_unix_time, walk_leaves
@@ -175,7 +176,8 @@ class CommandRun:
         own |= agent_variables(os.environ, self.scratch, None)
         ports += self._front.port, self._front.mail_port
         route = self._route if self._is_routed else None
-        command = RunningCommand(options, self.variables | own, ports, route, self._output)
+        scratch = "" if "file" in allowed() else str(self.scratch)
+        command = RunningCommand(options, self.variables | own, ports, route, scratch, self._output)
         traffic.command = self._cleanup.enter_context(closing(command))
         traffic.has_own_server = not options.is_self_started
         if not options.allows_outside:

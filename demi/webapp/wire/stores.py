@@ -187,6 +187,21 @@ def listen(port: int, option: str = "") -> socket.socket:
         ) from None
 
 
+def is_of_this_user(port: int, server_port: int) -> bool | None:
+    """Return whether demi's user or root has connected from a loopback port, or None if that end is closed.
+
+    Only Linux tells, so elsewhere everybody counts.
+    """
+    tables = [path for path in ("/proc/net/tcp", "/proc/net/tcp6") if os.path.exists(path)]
+    for table in tables:
+        with open(table, encoding="ascii") as rows:
+            for _, own, peer, _, _, _, _, user, _, inode, *_ in map(str.split, rows):
+                is_its_end = own.endswith(f":{port:04X}") and peer.endswith(f":{server_port:04X}")
+                if is_its_end and inode != "0":  # A closed socket has no owner.
+                    return int(user) in (os.geteuid(), 0)
+    return None if tables else True
+
+
 def parse_servers(values: Sequence[str]) -> dict[str, int]:
     """Return the port, or 0, of each kind of server in values of `--with` such as `postgres:5433,redis`."""
     ports = {}

@@ -26,7 +26,7 @@ from demi.webapp.scenes.databases.proxy import open_link
 from demi.webapp.wire.command import RunningCommand
 from demi.webapp.wire.front import HttpFront
 from demi.webapp.wire.sources import Preload, frames_in_comment
-from demi.webapp.wire.stores import Store
+from demi.webapp.wire.stores import Store, is_of_this_user
 
 POLL_SECONDS = 0.002
 QUIET_SECONDS = 0.03
@@ -190,6 +190,12 @@ class Traffic:
     def _accept(self, store: Store) -> None:
         """Relay a new connection to a store."""
         client, (_, port) = store.listener.accept()
+        is_own = is_of_this_user(port, store.port)
+        if not (is_own or (self.command and self.command.connects_from(port))):
+            client.close()  # A store takes any password, and its account may run programs.
+            if is_own is False:
+                self.problems[f"another user of this machine was refused by {store.engine}"] = None
+            return
         self.accepted += 1
         try:
             database = store.open()

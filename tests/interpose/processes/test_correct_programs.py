@@ -166,7 +166,11 @@ def test_only_a_write_that_succeeds_is_noted(
 ) -> None:
     monkeypatch.setattr(mounts, "LAYERED", ())
     for path, is_noted in ((tmp_path / "absent/state", False), (tmp_path / "state", True)):
-        done = run(Server(["sh", "-c", f"{write.format(path)}; sleep 1; exit 1"]))
+        done = run(
+            Server(
+                ["sh", "-c", f"{write.format(path)}; sleep 1; exit 1"], real_folders=[str(tmp_path)]
+            )
+        )
         assert any(f"writes {path}" in notice for notice in done.notices) == is_noted
         assert done.failure is not None
         assert ("other runs write" in repr(done.failure)) == is_noted

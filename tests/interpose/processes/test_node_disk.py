@@ -217,9 +217,12 @@ def spell_in_many_ways(nodes, links, number):
 
 
 @pytest.mark.parametrize("has_private_files", [False, True])
-def test_no_spelling_of_a_path_leads_to_a_process_of_the_host(start, links, has_private_files):
+def test_no_spelling_of_a_path_leads_to_a_process_of_the_host(
+    start, links, has_private_files, monkeypatch
+):
     nodes = start()
     if not has_private_files:
+        monkeypatch.setattr("demi.interpose.processes.nodes.commands.allowed", lambda: {"file"})
         nodes.world.replicas, nodes.world.kernel.hosts[0].shadow = (), None
         nodes.world.reset(0)
     main, here = nodes.world.kernel.hosts[0].main, nodes.do("os.getcwd()")

@@ -23,6 +23,7 @@ from demi.confinement.syscalls import syscall
 from demi.core.events import External, Kind, Program
 from demi.interpose.framing.base import Lines
 from demi.interpose.processes.kernel import node
+from demi.interpose.processes.nodes import commands
 from demi.interpose.processes.preemption import floods, spinning
 from demi.interpose.processes.programs import launch, mounts
 from demi.interpose.processes.programs.program import Server
@@ -363,9 +364,6 @@ def test_what_a_program_writes_outside_of_its_folder_is_of_its_run(programs: Pat
     world = outside(programs)
     try:
         world.reset(0)
-        if not world._place.layered:
-            shutil.rmtree("/var/tmp/demi-outside")
-            pytest.skip("no mounts of its own")
         world.reset(0)  # the folder is not there, as in the first run
         assert world.notices.take() == (READS,)
         assert not os.path.exists("/var/tmp/demi-outside")
@@ -377,6 +375,7 @@ def test_what_a_program_does_outside_of_its_folder_is_named(
     programs: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(mounts, "LAYERED", ())
+    monkeypatch.setattr(commands, "allowed", lambda: {"file"})
     world = outside(programs)
     try:
         world.reset(0)

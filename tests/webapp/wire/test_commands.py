@@ -384,7 +384,16 @@ for path in ("/orders/17/pay", "/tips"):
 def test_a_skipped_path_is_sent_once_by_a_client_that_keeps_its_connection(tmp_path):
     (tmp_path / "pay.py").write_text(PAYING)
     command = sys.executable, "pay.py"
-    summary, _, _ = demi(tmp_path, "races", "--skip", r"post /orders/\d+/pay", "--", *command)
+    summary, _, _ = demi(
+        tmp_path,
+        "races",
+        "--allow-escape",
+        "file",
+        "--skip",
+        r"post /orders/\d+/pay",
+        "--",
+        *command,
+    )
     sent = (tmp_path / "payments.log").read_text().split()
     assert summary["exit"] == 0 and sent.count("/orders/17/pay") == 1 < sent.count("/tips")
 

@@ -184,9 +184,7 @@ def _require_restorable(node: ProcessNode, processes: Sequence[FrozenProcess]) -
     mapped = {mapping.path for process in processes for mapping in process.mappings}
     for path in node.strays:
         if os.path.isfile(path) and path not in mapped:
-            raise CheckpointError(
-                f"{path}, which {node.name} writes outside its folder (try private_files=True)"
-            )
+            raise CheckpointError(f"{path}, which {node.name} really changes outside its folder")
 
 
 def _rename_futexes(node: ProcessNode, owners: Mapping[int, int]) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
@@ -119,9 +120,11 @@ class NodeCommands(NodeDisks):
         copy_packages(named, folder, self._beside)
         place = self._place
         command = self._build_command(host, words)
-        if self._has_private_files(host):
+        if "file" not in allowed():
             host.shadow = self._view_of(host)
-            command = replace(command, writable=str(place.path))
+            host.notes_copies = not self._expects_copies(host)
+            real_folders = tuple(sorted(host.shadow.real_folders))
+            command = replace(command, writable=str(place.path), real_folders=real_folders)
             if host.runs_workload and self.actions:
                 host.choose_view = partial(self._choose_view, host, host.shadow)
         command = with_traps(command, host)
@@ -151,7 +154,8 @@ class NodeCommands(NodeDisks):
         return replace(
             command_of(words, folder, addresses, environment),
             seen_as=str(place.seen_as),
-            layers=user_namespace < 0,  # There, an overlay could not copy the files of root.
+            # In a user namespace, an overlay could not copy the files of root. It would hide a real folder.
+            layers=user_namespace < 0 and not any(one.real_folders for one in self._servers),
             user_namespace=user_namespace,
             space=place.spaces.of(host.name),
             user=server.user,
@@ -190,13 +194,13 @@ class NodeCommands(NodeDisks):
         self._new_input(host, process).close()
         return process
 
-    def _has_private_files(self, host: ProcessNode) -> bool:
+    def _expects_copies(self, host: ProcessNode) -> bool:
+        """Return whether it is usual for a node to write outside its folder, and so worth no note."""
         is_replica = host.name in self.replicas
-        is_wanted = self._servers[host.index].private_files or is_replica or host.runs_workload
-        return is_wanted and "file" not in allowed()
+        return self._servers[host.index].private_files or is_replica or host.runs_workload
 
     def _view_of(self, host: ProcessNode) -> Shadow:
-        """Return the view in which a node with private files sees those outside the run."""
+        """Return the view in which a node sees the files outside the run."""
         server = self._servers[host.index]
         place = self._place
         assert place is not None
@@ -212,6 +216,8 @@ class NodeCommands(NodeDisks):
             view = place.shadow(name_on_one_machine)
         else:
             view = attach_private_copies(host, place, shared)
+        owners = self._servers if host.runs_workload else [server]
+        view.real_folders |= {os.path.realpath(path) for one in owners for path in one.real_folders}
         if view.fresh_copies is None:
             view.fresh_copies = {}
         return view
@@ -241,7 +247,7 @@ class NodeCommands(NodeDisks):
         server = self._servers[node]
         folders = {}
         assert self._place is not None
-        # Programs with private files have a private copy of `/tmp`.
+        # The others use their private copy of `/tmp`.
         if not (server.private_files or server.image):
             folders["TMPDIR"] = f"{host.name}.tmp"
         if host.assertions is not None:

@@ -144,8 +144,7 @@ class NodeDisks(ProcessState):
         spared = {one for one in folders if not any(is_inside(one, disk) for disk in disks)}
         if spared:
             self.notices.add(
-                f"no power loss reaches what {host.name} writes to shared folders, or outside its"
-                " folder without private files"
+                f"no power loss reaches what {host.name} writes to shared or real folders"
             )
         if spared and spared == folders:
             self._log.append(NO_DATA_REACHED)

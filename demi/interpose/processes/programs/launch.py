@@ -97,6 +97,8 @@ class Command:
     user: str = ""
     writable: str = ""
     """If given, the only folder in which Landlock lets it write, where the kernel has Landlock."""
+    real_folders: tuple[str, ...] = ()
+    """The exceptions to that."""
     second_filter: bytes = b""
     """A seccomp program that stops it for more calls than usual."""
     user_namespace: int = -1
@@ -314,7 +316,7 @@ def _startup_calls(command: Command, page: int, kept: _LaunchResources) -> list[
         ),  # after the change of user, which clears it
         *([(NUMBERS["personality"], ADDR_NO_RANDOMIZE)] if can_fix_addresses() else []),
         (NUMBERS["prctl"], PR_SET_NO_NEW_PRIVS, 1),
-        *_restrict_files(command.writable, command.readable, kept),
+        *_restrict_files(command, kept),
         # In a long search, one of the descriptors above may have this very number.
         *([_inherit(page, PAGE_FD)] if page >= 0 else []),
         *(drop_privileges() if command.readable else []),
@@ -375,13 +377,12 @@ def can_fix_addresses() -> bool:
     return True
 
 
-def _restrict_files(
-    folder: str, readable: tuple[str, ...], kept: _LaunchResources
-) -> list[tuple[int, ...]]:
-    """Return a list with the Landlock system call that keeps a new process from writing outside `folder`.
-    The list is empty if no folder is given or Landlock is missing or too old.
+def _restrict_files(command: Command, kept: _LaunchResources) -> list[tuple[int, ...]]:
+    """Return a list with the Landlock system call that keeps a new process from changing real files.
+    The list is empty if the command may do that, or Landlock is missing or too old.
     """
-    version = landlock.abi_version() if folder else 0
+    readable = command.readable
+    version = landlock.abi_version() if command.writable else 0
     if (
         version < landlock.ABI_REFER
     ):  # The first version forbids moving a file to another folder at all.
@@ -389,7 +390,7 @@ def _restrict_files(
     # The tracer delivers the signals between a node's processes, which are in different domains.
     kept.ruleset = landlock.Ruleset(version, scope_signals=False, limits_reading=bool(readable))
     kept.ruleset.allow_reading(readable)
-    kept.ruleset.allow([folder, *landlock.DEVICES])
+    kept.ruleset.allow([command.writable, *command.real_folders, *landlock.DEVICES])
     return [(NUMBERS["landlock_restrict_self"], kept.ruleset.descriptor, 0)]
 
 

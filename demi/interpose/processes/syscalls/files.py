@@ -15,6 +15,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
+from demi.confinement.policy import is_inside
 from demi.core.exhaustion import make_limit_error
 from demi.interpose.processes.assertions import OUTPUT_PATH
 from demi.interpose.processes.kernel.machine_files import (
@@ -27,6 +28,7 @@ from demi.interpose.processes.kernel.machine_files import (
 from demi.interpose.processes.kernel.node import ProcessNode
 from demi.interpose.processes.kernel.process import OpenFileDescription, Process, Thread
 from demi.interpose.processes.languages.bytecode import cached_bytecode
+from demi.interpose.processes.programs.mounts import LAYERED
 from demi.interpose.processes.programs.start_date import CERTIFICATE_SUFFIXES, opened_certificates
 from demi.interpose.processes.syscalls.basic import PASS, Handler, node_of, number
 from demi.interpose.processes.syscalls.file_status import forget_inodes
@@ -256,8 +258,13 @@ def _find_strays(
         if not given.startswith("/"):
             beside = _folder_path(process, number(folder))
             path = os.path.normpath(f"{beside}/{given}") if beside else ""
-        if node.shadow is None and path.startswith("/") and not f"{path}/".startswith(node.own):
+        is_real = node.shadow is None or node.shadow.lets_through(path)
+        if is_real and path.startswith("/") and not f"{path}/".startswith(node.own):
             found.append(path)
+        elif node.notes_copies:
+            name = node.name_of(path)
+            if name != path and not any(is_inside(name, folder) for folder in LAYERED):
+                node.copies[os.path.dirname(name)] = None
         node.changed_folders.add(os.path.dirname(path))
         if opens:
             node.written_folders.add(os.path.dirname(path))
