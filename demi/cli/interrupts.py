@@ -2,11 +2,21 @@
 
 from __future__ import annotations
 
+import os
 import signal
 import sys
 import threading
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from types import FrameType
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from demi.core.world import World
 
 REPEAT_SECONDS = 0.05
+STOPPING = "stopping  demi saves what it has seen; Ctrl-C now gives up what is unsaved"
+_STANDARD_ERROR = 2
 
 
 def handle_interrupts() -> None:
@@ -27,3 +37,31 @@ def handle_interrupts() -> None:
         timer.start()
 
     sys.unraisablehook = on_unraisable
+
+
+@contextmanager
+def answering_interrupts(world: World, is_quiet: bool) -> Iterator[None]:
+    """Answer the first Ctrl-C at once, since saving a run of processes takes as long as the run did.
+
+    Other worlds save within moments, and some of them need Python's own handler in place.
+    """
+    is_usual = signal.getsignal(signal.SIGINT) is signal.default_int_handler
+    is_main = threading.current_thread() is threading.main_thread()
+    if is_quiet or world.capabilities.how != "processes" or not (is_usual and is_main):
+        yield
+        return
+    command = os.getpid()
+
+    def answer(number: int, frame: FrameType | None) -> None:
+        signal.signal(signal.SIGINT, signal.default_int_handler)
+        if os.getpid() == command:  # Its forks inherit the handler.
+            start = "\n" if os.isatty(_STANDARD_ERROR) else ""  # after a live progress line
+            with suppress(OSError):  # `sys.stderr` may be in the middle of a write.
+                os.write(_STANDARD_ERROR, f"{start}{STOPPING}\n".encode())
+        raise KeyboardInterrupt
+
+    signal.signal(signal.SIGINT, answer)
+    try:
+        yield
+    finally:
+        signal.signal(signal.SIGINT, signal.default_int_handler)

@@ -17,7 +17,7 @@ from demi.console.messages import (
     refused_runs_message,
     search_started_message,
 )
-from demi.console.progress import FIRST_SECONDS, ProgressLine, describe_search
+from demi.console.progress import COSTLY_RUN_SECONDS, FIRST_SECONDS, ProgressLine, describe_search
 from demi.console.session import CommandSession
 from demi.console.violation import (
     MinimizeReporter,
@@ -32,7 +32,7 @@ from demi.console.writer import Line, Message
 from demi.core.errors import ContractError, DivergenceError, TargetError
 from demi.core.formatting import count, plural
 from demi.core.invariant import describe_briefly
-from demi.core.phase import take_urgent_notices
+from demi.core.phase import current_costs, take_urgent_notices
 from demi.engine.drivers import driver_for
 from demi.engine.events import (
     AdvisoryReported,
@@ -89,6 +89,7 @@ class HuntReporter:
         self._confirming: ProgressLine | None = None
         self._is_showing_search = False
         self._search_began = self._began
+        self._last_end = (0, self._began)  # the number of runs, and since when it is that
 
     def __enter__(self) -> HuntReporter:
         return self
@@ -210,7 +211,15 @@ class HuntReporter:
                 self._announce(found)
         for run in progress.seen:
             self._announce_early(run.found)
-        line.update(describe_search(name, seed, stats, progress.phase))
+        costs = self._describe_costly_run(stats.counts["runs"])
+        line.update(describe_search(name, seed, stats, progress.phase, costs))
+
+    def _describe_costly_run(self, runs: int) -> str:
+        """Return what the current run has cost, if none has ended for a while, and otherwise ""."""
+        now = time.monotonic()
+        if runs != self._last_end[0]:
+            self._last_end = (runs, now)
+        return current_costs() if now - self._last_end[1] > COSTLY_RUN_SECONDS else ""
 
     def _is_slow(self) -> bool:
         """Return whether the user may have to wait for the result, so that early news is worth a line."""

@@ -42,6 +42,8 @@ TICK_SECONDS = 2.0
 
 ESTIMATE_RUNS_MIN = 20  # the time of fewer runs is mostly that of starting up
 
+COSTLY_RUN_SECONDS = 5.0  # without the end of a run; a usual cluster's run takes less
+
 STANDARD_ERROR = 2
 
 
@@ -183,16 +185,20 @@ def showing_long_work(is_quiet: Callable[[], bool]) -> Iterator[None]:
         work_listeners.pop()
 
 
-def describe_search(name: str, seed: int | None, stats: ProgressStats, phase: str = "") -> str:
+def describe_search(
+    name: str, seed: int | None, stats: ProgressStats, phase: str = "", costs: str = ""
+) -> str:
     """Return a line such as `fuzz raft  1 240 runs  38/s  61 234 events  seed 1240  0:32 left`.
 
     `seed` is the search's first seed, or None if its runs do not depend on a seed. `phase` says what it
-    is doing if it is not making runs.
+    is doing if it is not making runs. `costs` are those of a run that has become costly.
     """
     runs = stats.counts["runs"]
     steps = stats.counts["steps"]
     if phase.startswith(f"{STARTING},"):  # It needs the whole line.
         return f"fuzz {clock(stats.seconds)} {phase}"
+    if costs:
+        return f"fuzz {clock(stats.seconds)} {costs}; {phase or f'run {runs + 1}'}"
     if phase or not runs:
         doing = phase or "making the first run"
         return f"fuzz {name[:16]}  {plural(runs, 'run')}  {doing}  {clock(stats.seconds)}"

@@ -24,9 +24,19 @@ NOTICEABLE_CPU_SECONDS = 1
 
 def current_phase() -> str:
     """Return what the search is doing, or "" if it is making its runs."""
-    phase, costs = (text[:].rstrip(b"\0").decode(errors="ignore") for text in (_shared, _costs))
+    phase = _read(_shared)
+    costs = current_costs()
     is_start = costs and phase.partition(";")[0] == STARTING
     return phase.replace(STARTING, f"{STARTING}, {costs}", 1) if is_start else phase
+
+
+def current_costs() -> str:
+    """Return the latest text of `note_costs`, or "" for a world that notes none."""
+    return _read(_costs)
+
+
+def _read(memory: mmap.mmap) -> str:
+    return memory[:].rstrip(b"\0").decode(errors="ignore")
 
 
 def note_costs(virtual_seconds: float, node: str, cpu_seconds: float) -> None:
@@ -46,7 +56,7 @@ def post_urgent_notice(text: str) -> None:
 
 def take_urgent_notices() -> list[str]:
     """Return the notice that was posted last, if there is a new one."""
-    text = _urgent_notice[:].rstrip(b"\0").decode(errors="ignore")
+    text = _read(_urgent_notice)
     if not text:
         return []
     _urgent_notice[:] = bytes(_NOTICE_BYTES)

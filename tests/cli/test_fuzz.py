@@ -58,6 +58,13 @@ def test_a_search_names_seeds_only_if_they_select_its_runs() -> None:
         assert ["seed" in text for text in texts] == [uses_seed] * 3
 
 
+def test_a_costly_run_names_its_server_before_its_phase() -> None:
+    stats = ProgressStats(65.0, counts={"runs": 2, "steps": 9})
+    costs = "120 s simulated, n2 used 45 s of CPU"
+    assert describe_search("toy", 7, stats, "", costs) == f"fuzz 1:05 {costs}; run 3"
+    assert describe_search("toy", 7, stats, "waiting", costs) == f"fuzz 1:05 {costs}; waiting"
+
+
 def test_the_rate_of_a_resumed_search_leaves_out_its_earlier_runs() -> None:
     stats = ProgressStats(10.0, counts={"runs": 30, "steps": 9}, earlier_runs=28)
     assert describe_search("toy", None, stats) == "fuzz toy  30 runs  12/min  9 events"

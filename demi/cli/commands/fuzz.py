@@ -11,6 +11,7 @@ from typing import Annotated
 
 import typer
 
+from demi.cli.interrupts import answering_interrupts
 from demi.cli.options import (
     Depth,
     FullScreen,
@@ -193,7 +194,7 @@ def fuzz(
     wanted = ViolationFilter(expect, tuple(invariant or ()), tuple(ignore or ()), each)
     with report_slow_start(target, session.quiet or ui), limiting_starts(settings.max_time):
         prepared = prepare_from_options(context, target, given, bug, set_ or (), wanted, mode)
-        with prepared.subject:
+        with prepared.subject, answering_interrupts(prepared.subject.world, session.quiet):
             if lcov:
                 _check_lcov(prepared, Path(lcov))
             returned: tuple[int, ...] = ()

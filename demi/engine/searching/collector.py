@@ -138,9 +138,6 @@ class FindingCollector:
 
     def keep_followed(self, runs: Sequence[FoundRun], save: Callable[[Trace], Path]) -> None:
         """Name and save the runs of which it is not known whether they recover."""
-        from demi.fuzzer.record import draft_found, record_schedule
-
-        subject = self.job.subject
         for found in runs:
             text = (
                 f"seed {found.seed} showed {found.violation.fingerprint}, and the search ended before"
@@ -152,9 +149,25 @@ class FindingCollector:
                 # Recording takes as long as the run, which a time limit does not grant a mere suspicion.
                 if OUTAGE_LIMIT in found.checks and not self.interrupted:
                     continue
-                trace = record_schedule(subject, self.job.plan, found, lambda step: None)
-                path = str(save(trace or draft_found(subject, self.job.plan, found)))
+                path = str(save(self._draft_quickly(found)))
                 self._listener(Notice(path, "saved", is_warning=True, data={"saved": path}))
+
+    def _draft_quickly(self, found: FoundRun) -> Trace:
+        """Record a cluster's run without its source locations, which can take most of the time."""
+        from demi.fuzzer.record import draft_found
+
+        job = self.job
+        return self._record_schedule(found) or draft_found(
+            job.subject, job.plan, found, is_minimized=True
+        )
+
+    def _record_schedule(self, found: FoundRun) -> Trace | None:
+        from demi.fuzzer.record import record_schedule
+
+        def report(step: int) -> None:
+            self._listener(ConfirmProgress(step, found.steps))
+
+        return record_schedule(self.job.subject, self.job.plan, found, report)
 
     def collect(self, result: HuntResult) -> Generator[HuntEvent, None, HuntResult]:
         """Process the new violations of a result, and return it with only those that count."""
@@ -398,12 +411,7 @@ class FindingCollector:
 
     def _record(self, found: FoundRun, *, minimize: bool = True) -> tuple[Path, Trace]:
         """Record, confirm and save a violating run. Ctrl-C gives up only the confirmation."""
-        from demi.fuzzer.record import (
-            draft_found,
-            record_found,
-            record_schedule,
-            records_in_workers,
-        )
+        from demi.fuzzer.record import draft_found, record_found, records_in_workers
 
         subject = self.job.subject
         plan = self.job.plan
@@ -416,20 +424,19 @@ class FindingCollector:
         try:
             if found.trace is None:
                 self._listener(ViolationSeen(found))
-            if has_draft and is_minimized and trace is None:
-                trace = record_schedule(
-                    subject,
-                    plan,
-                    found,
-                    lambda step: self._listener(ConfirmProgress(step, found.steps)),
-                )
+            if has_draft and self.interrupted:
+                trace = trace or self._draft_quickly(found)
+            elif has_draft and is_minimized and trace is None:
+                trace = self._record_schedule(found)
                 has_draft = trace is None
             trace = trace or record(subject, plan, found)
         except KeyboardInterrupt:
+            if trace is None and self.interrupted:
+                raise
             self.interrupted = True
             if trace is None:
                 self._listener(Notice(STILL_RECORDING, is_warning=True))
-                trace = record(subject, plan, found)
+                trace = self._draft_quickly(found) if has_draft else record(subject, plan, found)
         if certain := self._retry_with_crashes(trace):
             trace = certain
             has_draft = True
@@ -474,6 +481,7 @@ class FindingCollector:
         wanted = minimize and self.job.minimize and not (self.interrupted or self._already_minimal)
         finding = self._minimize(path, trace, wanted)
         self.interrupted |= finding.interrupted
+        finding = replace(finding, interrupted=self.interrupted)  # That spares further replays.
         if finding.error is not None and self.job.plan.streams_failures:
             self._listener(Notice(f"{path} was not minimized: {finding.error}", is_warning=True))
             return replace(finding, error=None)

@@ -130,6 +130,7 @@ def test_ctrl_c_saves_an_outage_that_is_still_being_followed(tmp_path):
     seen = earlier.splitlines()[-1]
     assert "unconfirmed" in seen and "n1 does not serve" in seen
     assert "the table was not reopened" in seen + rest
+    assert rest.index("stopping  ") < rest.index("saved  ")
     (path,) = tmp_path.glob("traces/*.jsonl")
     assert load(path).violation.invariant == "available"
 
