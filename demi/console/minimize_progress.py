@@ -6,6 +6,7 @@ from demi.core.formatting import count, plural
 from demi.engine.events import MinimizeProgress
 
 _REDUCING = {
+    "list": "removing steps",
     "episodes": "removing faults",
     "faults": "removing faults",
     "inputs": "removing inputs",

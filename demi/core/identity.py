@@ -10,7 +10,7 @@ import re
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from demi.core.invariant import Behaviour, Severity, Violation
+from demi.core.invariant import Behaviour, Severity, Violation, list_names_of_loss
 
 TESTS_PREFIX = "tests: "
 """Begins the name of the target of `demi test`. The test command follows."""
@@ -60,7 +60,7 @@ class Identity(NamedTuple):
 
     def has_line_of(self, other: Identity) -> bool:
         """Return whether two findings have the same name. That of a race is its source line."""
-        names = {self.fingerprint, self.group} - {""}
+        names = {self.fingerprint, self.group, *list_names_of_loss(self.fingerprint)} - {""}
         if not names.isdisjoint((other.fingerprint, other.group)):
             return True
         is_renamed = any(re.fullmatch(name, other.fingerprint) for name in self.later_names)

@@ -159,6 +159,7 @@ class KnownRun:
         is_replacing: The candidates that are being tried have such faults.
         removals: The scripted runs of the last certificate, each of which lacks one input or fault.
         operations: What became of the operations of a workload.
+        listed: The run of which lists of steps have last been tried.
         certificate: That of a run with listed operations, whose removals have all been tried.
         fails_under_plain: The default schedule shows the bug, in however many events.
     """
@@ -177,6 +178,7 @@ class KnownRun:
     removals: list[Any] = field(default_factory=list)
     fails_under_plain: bool = False
     operations: OperationsResult | None = None
+    listed: ShorterRun | None = None
     certificate: tuple[Any, ...] = ()
 
 

@@ -13,7 +13,7 @@ from contextlib import contextmanager
 from math import inf
 from typing import Protocol
 
-from demi.core.invariant import Violation, worst_first
+from demi.core.invariant import Violation, list_names_of_loss, same_bug, worst_first
 from demi.core.world import SupportsConditions, World, supports
 from demi.history.clusters.reproducer import operations_result_of
 from demi.history.workloads.replicas import count_states
@@ -79,7 +79,7 @@ class Problem:
     """The state of one minimization, which passes read and use to test candidates.
 
     Attributes:
-        first: The original run.
+        first: The original run, whose trace is `original`.
         best: The smallest failing run so far.
         home: The system of the original run.
         subject: The system of the best run, which may have fewer nodes.
@@ -114,6 +114,7 @@ class Problem:
         builds the strategy that replays a candidate, by default `lenient`.
         """
         self.subject = self.home = subject
+        self.original = trace
         self.seed = trace.header.seed
         self.fingerprint = first.violation.fingerprint
         self.first = self.best = first
@@ -302,7 +303,8 @@ class Problem:
         first = self.first.violation
         is_milder = worst_first(violation)[0] > worst_first(first)[0]
         is_whole = count_states(violation) >= count_states(first)
-        return violation.fingerprint == self.fingerprint and is_whole and not is_milder
+        names = self.fingerprint, *list_names_of_loss(self.fingerprint)
+        return violation.fingerprint in names and is_whole and not is_milder
 
     def limit_spending(self, share: float) -> None:
         """Let only this share of the whole budget be used, until the next call."""
@@ -398,7 +400,9 @@ class Problem:
         self._refused = 0
         found = None if run is None else run.violation
         if run is not None and not self.is_wanted(run.violation):
-            if self.subject is self.home and run.violation.fingerprint != self.fingerprint:
+            if self.subject is self.home and not same_bug(
+                self.fingerprint, run.violation.fingerprint
+            ):
                 self._note_other(run)
             run = None
         # A restore without its backup loses data too, but that is another failure.

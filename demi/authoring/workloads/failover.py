@@ -45,6 +45,22 @@ class Failover:
         is_owed = ledger.owes_failover(self._find_victim(view, ledger))
         return is_owed and ledger.fault_seconds > (self.seconds or 0.0)
 
+    def is_served(self, view: View) -> bool:
+        """Return whether nothing is owed now, since no server is away or each other one has served."""
+        ledger = self.read(view)
+        victim = self._find_victim(view, ledger)
+        if self.seconds is None:
+            return not victim or ledger.has_shown_failover(victim)
+        return not victim or all(call.server == victim for call in ledger.list_unserved())
+
+    def find_early(self, view: View, seconds: float) -> Detail | None:
+        """Return the violation that is to be expected if a standstill of so many seconds goes on."""
+        ledger = self.read(view)
+        late = ledger.find_late_failover(
+            self._find_victim(view, ledger), self.seconds, limit=seconds
+        )
+        return replace(late, condition=ASSUMPTION) if late and self.seconds is None else late
+
     def _find_victim(self, view: View, ledger: Ledger) -> str:
         if not (faults := view.faults):
             return ""

@@ -11,7 +11,7 @@ from math import inf
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-from demi.core.invariant import Violation, is_renamed, list_names_of_read
+from demi.core.invariant import Violation, is_renamed, list_names_of_loss, list_names_of_read
 from demi.engine.clusters.triage import RUNS_PER_COMPARISON
 
 if TYPE_CHECKING:
@@ -30,7 +30,8 @@ class SavedRun(NamedTuple):
 
 
 def has_same_symptom(violation: Violation, other: Violation) -> bool:
-    names = violation.fingerprint, *list_names_of_read(violation.fingerprint)
+    name = violation.fingerprint
+    names = name, *list_names_of_read(name), *list_names_of_loss(name)
     return other.fingerprint in names or is_renamed(other, violation)
 
 

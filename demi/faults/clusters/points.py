@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Sequence
 from dataclasses import asdict, dataclass, field
-from typing import ClassVar
+from typing import ClassVar, Protocol
 
 from demi.core.errors import TargetError
 from demi.core.events import External
@@ -129,6 +129,14 @@ class AtRequest:
 FaultPoint = AtDiskCall | AtRequest
 
 
+class LoggedEvent(StoredEvent, Protocol):
+    @property
+    def id(self) -> str: ...
+
+    @property
+    def log(self) -> Sequence[str]: ...
+
+
 def _to_arguments(point: FaultPoint) -> dict[str, object]:
     fields = asdict(point) | {"before": [*point.before], "after": [*point.after]}
     return {key: one for key, one in fields.items() if one}
@@ -172,6 +180,20 @@ def find_point(entries: Iterable[StoredEvent]) -> FaultPoint | None:
 
 def _is_of_relay(point: FaultPoint) -> bool:
     return isinstance(point, AtDiskCall) and point.is_between_changes
+
+
+def list_kills(entries: Iterable[LoggedEvent]) -> dict[str, str]:
+    """Return the id of each kill of a relay, with the pair of changes at which it has come, or ""."""
+    kills = {}
+    latest = {}
+    for entry in entries:
+        if kind_of_entry(entry) is kinds.DISK_POINT and _is_of_relay(parse_point(entry.external())):
+            kills[entry.id] = ""
+            latest[entry.external().nodes[0]] = entry.id
+        for line in entry.log if latest else ():
+            if line.startswith(REACHED):
+                kills[latest[line.removeprefix(REACHED).split()[0]]] = read_pair(line)
+    return kills
 
 
 def read_pair(remark: str) -> str:

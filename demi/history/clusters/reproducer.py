@@ -20,8 +20,10 @@ from demi.core.clusters.client_lines import (
     PROBES,
     READS,
     REREADS,
+    count_filled,
     is_for_fills,
     is_read_only,
+    list_compactors,
 )
 from demi.core.clusters.cues import AtEvent, AtStep, Cue
 from demi.core.clusters.effects import ACQUIRES
@@ -29,6 +31,7 @@ from demi.core.clusters.operations import Call, list_scalars
 from demi.core.events import FILL, LOAD_INPUTS, REST, External, Kind
 from demi.core.locations import WORKLOAD_CLIENT
 from demi.core.log_lines import kind_of_line
+from demi.faults import kinds
 from demi.faults.clusters.load import (
     BURST_ROUNDS,
     ListedOperation,
@@ -42,6 +45,7 @@ from demi.faults.clusters.load import (
 )
 from demi.faults.clusters.plan import Injection
 from demi.faults.clusters.plan_recorder import find_leaders, read_plan
+from demi.faults.clusters.point_remarks import REACHED, has_remark
 from demi.faults.clusters.roles import Message
 from demi.faults.recognize import RELEASING_KINDS, is_fault, kind_of
 from demi.trace.clusters.calls import read_history
@@ -88,6 +92,8 @@ class InjectionStep(Step):
         follows: It has come right after the `count`-th such message.
         backlog: If it has released messages, their links in the order of delivery, unless that was by age.
         lasted: The virtual seconds that a fill has taken.
+        writes: How many it has made.
+        is_stopped: Whether a compaction or a fault point has ended it.
     """
 
     external: External
@@ -95,6 +101,8 @@ class InjectionStep(Step):
     count: int = 0
     backlog: tuple[tuple[str, str], ...] | None = None
     lasted: float = 0.0
+    writes: int = 0
+    is_stopped: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -357,6 +365,7 @@ def may_depend_on_results(operations: Sequence[OperationStep]) -> bool:
 class _Reader:
     def __init__(self, trace: Trace) -> None:
         self._entries = trace.entries
+        self._open_fill = ""
         nodes = trace.header.nodes
         self.times = [0.0, *accumulate((entry.time or 0.0 for entry in trace), max)]
         self.calls = [call for call in read_history(trace) if not is_for_fills(call.client)]
@@ -413,6 +422,9 @@ class _Reader:
         for position, injection in self.injections.items():
             if position > start and injection.external.label not in LOAD_INPUTS:
                 previous = max([start, *(one.position for one in steps if one.position < position)])
+                kind = kind_of(injection.external)
+                if kind is not None and kind is not kinds.DISK_POINT:
+                    self._open_fill = ""
                 steps.append(self._read_injection(position, injection, previous))
         waits = [*self._list_waits([one for one in steps if isinstance(one, InjectionStep)], end)]
         ordered = sorted(
@@ -450,10 +462,21 @@ class _Reader:
         if external.cue is not None:  # That says for what it has waited.
             count = 0
         seconds, _, group, leader = self._place(position - 1, external.group or external.id)
-        lasted = self.times[position] - seconds if external.label == FILL else 0.0
-        follows = follows if count else None
-        return InjectionStep(
-            seconds, position, group, leader, external, follows, count, backlog, lasted
+        step = InjectionStep(
+            seconds, position, group, leader, external, follows if count else None, count, backlog
+        )
+        return self._read_fill(step) if external.label == FILL else step
+
+    def _read_fill(self, step: InjectionStep) -> InjectionStep:
+        """Fills that follow each other up to a compaction are one group, with the name of the first."""
+        lines = self._entries[step.position - 1].log
+        group = self._open_fill or step.group
+        is_stopped = bool(list_compactors(lines)) or has_remark(lines, REACHED)
+        self._open_fill = "" if is_stopped else group
+        lasted = self.times[step.position] - step.seconds
+        writes = count_filled(lines)
+        return replace(
+            step, group=group, follows=None, lasted=lasted, writes=writes, is_stopped=is_stopped
         )
 
     def _read_backlog(self, position: int) -> tuple[tuple[str, str], ...]:

@@ -19,8 +19,9 @@ from demi.interpose.processes.supervisor import Supervisor
 
 CALLS_PER_LOOK = 4
 """The files are measured whenever so many of the fill's calls have succeeded."""
-MAX_SYSTEM_CALLS = 600_000
-"""A fill is stopped after so many, which take about half a CPU minute."""
+LEAST_SYSTEM_CALLS = 600_000
+SYSTEM_CALLS_PER_WRITE = 500
+"""A fill is stopped once it has made more than both allow. The first take about half a CPU minute."""
 
 
 class FilledWorld(Protocol):
@@ -61,7 +62,7 @@ class FillStep:
     def execute(self) -> Step:
         world = self._world
         self._client.on_send = None  # Reading the stack of each send would double the cost.
-        last_call = world.count_system_calls() + MAX_SYSTEM_CALLS
+        first_call = world.count_system_calls()
         for host in self._servers:
             world.compaction_watches[host.index].begin(measure_files(host))
         self._add(world.take_one(self._whole.event))
@@ -72,7 +73,8 @@ class FillStep:
             is_due = self._successes // CALLS_PER_LOOK > successes // CALLS_PER_LOOK
             if is_due and not self._is_stopped:
                 self._look(CompactionWatch.sees_compaction)
-            if world.count_system_calls() > last_call:
+            allowed = max(LEAST_SYSTEM_CALLS, SYSTEM_CALLS_PER_WRITE * self._successes)
+            if world.count_system_calls() > first_call + allowed:
                 self._stop()
         if has_remark(self._remarks) or self._whole.failure is not None:
             if not self._is_stopped:

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import replace
 
-from demi.core.clusters.cues import After
+from demi.core.clusters.cues import After, AtStep
 from demi.core.events import External, Kind, parse_id
 from demi.core.invariant import FAILOVER
 from demi.core.target import EPISODES, Profile
 from demi.faults.clusters.load import follows_list
+from demi.faults.clusters.plan import Injection
 from demi.faults.recognize import is_disturbance, is_interrupt
 from demi.minimizer.clusters.candidate import (
     CandidateRun,
@@ -48,9 +50,10 @@ def make_candidate_settings(problem: Problem) -> CandidateSettings:
     settings = CandidateSettings(cluster, 2 * len(problem.first.plan) + EXTRA_STEPS, least_seconds)
     violation = problem.first.violation
     evidence = violation.detail.evidence
-    if clients and violation.invariant == FAILOVER and evidence and evidence.seconds:
+    if clients and violation.invariant == FAILOVER and evidence:
         # The clients may first have to end a break, which lasts about as long as the limit.
-        return replace(settings, standstill_seconds=2 * evidence.seconds)
+        limit = evidence.seconds or (clients.failover_seconds or 0.0) + clients.recovery_seconds
+        return replace(settings, standstill_seconds=2 * limit)
     return settings
 
 
@@ -78,6 +81,11 @@ def is_reordered(problem: Problem) -> bool:
     kinds = {parse_id(one.name).kind for one in best.moments if one.external is None}
     is_preempted = any(_is_preemption(one.external) for one in injections_of(best.moments))
     return kinds == {Kind.DELIVER} and not is_preempted
+
+
+def follows_steps(injections: Sequence[Injection]) -> bool:
+    """Return whether some injections are those of a chain."""
+    return any(one.cue and isinstance(one.cue.after, AtStep) for one in injections)
 
 
 def is_listed(run: ShorterRun) -> bool:

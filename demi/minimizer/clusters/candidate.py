@@ -4,15 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from math import inf
 from typing import Any, NamedTuple
 
 from demi.core.clusters.checks import list_workload_checks
-from demi.core.clusters.client_lines import OK
 from demi.core.clusters.cues import After
-from demi.core.clusters.operations import parse_events
 from demi.core.events import FIRST_EXTERNAL, Event
-from demi.core.invariant import Violation
+from demi.core.invariant import FAILOVER, Violation
 from demi.core.locations import CodePoint, CodeWatch, LineQuery, SupportsCodeWatch, Suspension
 from demi.core.world import Step, World, supports
 from demi.faults.clusters.plan import NEVER, FaultPlan, Injection
@@ -20,7 +19,6 @@ from demi.faults.in_force import kind_in_force
 from demi.scheduler.clusters.ending import end_run
 from demi.scheduler.clusters.executor import PlanExecutor
 from demi.scheduler.clusters.orders import (
-    AwaitEvent,
     Branch,
     Inject,
     Order,
@@ -92,12 +90,10 @@ class CandidateSettings:
     """A run ends early once a hang with one of the fingerprints `known_hangs` has lasted so long."""
     any_hang_seconds: float = inf
     """A run also ends once any other hang has lasted so long. The known one might still have followed."""
-    hold_seconds: float | None = None
-    """For how long a fault goes on whose repair the candidate lacks, if a chain has shown what suffices."""
+    hold_seconds: float = 2 * WATCH_SECONDS
+    """For at least so long a fault goes on whose repair the candidate lacks."""
     standstill_seconds: float = 0.0
-    """Such a fault then goes on for up to so long while no write succeeds, if the failure is a standstill."""
-    needs_cues: bool = False
-    """A run ends once the event of a cue has not come, since its later moves have lost their meaning."""
+    """If the failure is a standstill, a run goes on for up to so long while the others do not serve."""
 
 
 def injections_of(chosen: Iterable[Chosen]) -> list[Injection]:
@@ -252,11 +248,12 @@ class CandidateRun(Lenient):
 
     def _yield_orders(self) -> Orders[None]:
         for order in self._orders:
+            if isinstance(order, Recover) and self._settings.standstill_seconds:
+                self.has_recovered = yield from self._await_service()
+                return
             if isinstance(order, Recover):
                 yield from self._end_faults(order.seconds)
-            has_succeeded = yield order
-            if self._settings.needs_cues and isinstance(order, AwaitEvent) and not has_succeeded:
-                return
+            yield order
             is_unshared = isinstance(order, Branch) and order.is_last
             if is_unshared and self._query is not None and supports(self._world, SupportsCodeWatch):
                 self._code_watch = self._world.watch_code(self._query)
@@ -266,20 +263,32 @@ class CandidateRun(Lenient):
             yield from end_run(self._executor)
         self.has_recovered = True
 
-    def _has_served_write(self) -> bool:
-        is_write = self._settings.cluster.effects.is_write
-        events = parse_events(self._executor.last_step.log)
-        return any(event.status == OK and is_write(event.name) for event in events)
+    def _await_service(self) -> Orders[bool]:
+        """Return whether a standstill is refuted. One that lasts for `hang_seconds` is to be expected."""
+        settings = self._settings
+        view = self.session.view
+        check: Any = next(one for one in self.session.invariants if one.name == FAILOVER)
+        is_served = partial(check.is_served, view)
+        # The first call fails only after its timeout, and a second one has to confirm that.
+        seconds = min(2 * settings.hang_seconds, settings.standstill_seconds)
+        if is_served() or (yield Proceed(seconds, is_served)):
+            return True
+        if seconds < settings.standstill_seconds:
+            if detail := check.find_early(view, settings.hang_seconds):
+                self.hang = Violation(FAILOVER, detail, len(self.log) - 1)
+                self.waited_seconds = settings.hang_seconds
+                return False
+            return (yield Proceed(settings.standstill_seconds, is_served))
+        return False
 
     def _end_faults(self, seconds: float) -> Orders[None]:
         """End the faults, other than crashes, whose repair the candidate lacks, and await timed ones."""
         executor = self._executor
         if executor.awaits_repair():
             # The best run may have failed before its last repair, and must be able to do so again.
-            usual = max(seconds, 2 * WATCH_SECONDS, self._settings.least_fault_seconds)
-            yield Proceed(min(usual, self._settings.hold_seconds or inf))
-            if self._settings.standstill_seconds:
-                yield Proceed(self._settings.standstill_seconds, self._has_served_write)
+            yield Proceed(
+                max(seconds, self._settings.hold_seconds, self._settings.least_fault_seconds)
+            )
             for fault in self.session.log.entry.faults:
                 kind = kind_in_force(fault).family
                 if kind.repair is not None and not kind.stops_node:

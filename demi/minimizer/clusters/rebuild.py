@@ -8,7 +8,7 @@ An early episode often plants damage, which the last one reveals by chance. So t
 first. It then serves as a probe: after each change to an earlier episode it gets its roles anew, and is
 tried a few times from one checkpoint.
 
-A chain has no episodes, and is left to `chain_shortener.py`.
+This is for targets without a workload, and for runs of which no list of steps fails (`operations.py`).
 """
 
 from __future__ import annotations
@@ -27,6 +27,7 @@ from demi.faults.clusters.plan import Episode, Injection
 from demi.faults.recognize import is_interrupt, is_request
 from demi.minimizer.clusters.best_run import (
     confirm_best,
+    follows_steps,
     is_listed,
     is_scripted,
     make_candidate_settings,
@@ -39,7 +40,6 @@ from demi.minimizer.clusters.candidate import (
     RunSummary,
     injections_of,
 )
-from demi.minimizer.clusters.chain_shortener import ChainShortener
 from demi.minimizer.clusters.groups import (
     Group,
     group_repeats,
@@ -48,7 +48,6 @@ from demi.minimizer.clusters.groups import (
     list_halves,
     pair_faults,
 )
-from demi.minimizer.clusters.moves import follows_steps
 from demi.minimizer.clusters.same_cause import should_return_to
 from demi.minimizer.clusters.script_trials import GAP_SECONDS, ScriptTrials
 from demi.minimizer.engine import Asking, Questioning
@@ -197,11 +196,10 @@ class _Rebuilder:
         """Remove faults in place, and then move and replace those that remain."""
         if not is_scripted(self._problem):  # Its deviations may be needless.
             yield from self._trials.try_scripts([exactly(self._injections)])
-        if is_scripted(self._problem) and follows_steps(self._injections):
-            yield from ChainShortener(self._problem, self._trials).shorten()
-            if not follows_steps(self._injections):
-                self._in_place = self._problem.best
-                yield from self._try_single_faults()
+        if is_scripted(self._problem) and follows_steps(
+            self._injections
+        ):  # A chain has no episodes.
+            yield from self._remove_in_place()
             return
         if is_scripted(self._problem):
             yield from self._remove_in_place()

@@ -26,8 +26,13 @@ def should_return_to(problem: Problem, in_place: ShorterRun) -> bool:
         return False
     if not _count_faults(best):  # A failure that needs no fault hides all others anyway.
         return False
-    before = _watch(problem, in_place)
-    after = before and _watch(problem, best)
+    return is_another_cause(problem, in_place, best)
+
+
+def is_another_cause(problem: Problem, larger: ShorterRun, smaller: ShorterRun) -> bool:
+    """Return whether the servers are seen to execute other lines in the smaller of two failing runs."""
+    before = _watch(problem, larger)
+    after = before and _watch(problem, smaller)
     if before is None or after is None:
         return False
     return not (before.covers(after) and before.is_same_bug(after))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from itertools import takewhile
 
 from demi.faults.clusters.plan import Episode, Injection
@@ -51,14 +51,9 @@ class ScriptTrials:
         scripts: Iterable[list[Order]],
         *,
         is_replaced: bool = False,
-        settings: CandidateSettings | None = None,
-        ending: Sequence[Order] = (),
     ) -> Questioning[bool]:
-        """Run scripts until one gives a smaller failing run, and return whether one did.
-
-        Without an `ending`, each run goes on until the cluster has recovered.
-        """
-        last_orders = [*self._write_postfix(), *(ending or [Recover(self.summary.watch_seconds)])]
+        """Run scripts until one gives a smaller failing run, and return whether one did."""
+        last_orders = [*self._write_postfix(), Recover(self.summary.watch_seconds)]
         whole = ([*exactly(self.prefix), *script, *last_orders] for script in scripts)
         plans = {text: one for one in whole if (text := repr(one)) not in self._tried_texts}
         known = self._problem.known
@@ -68,7 +63,7 @@ class ScriptTrials:
         found = yield Plans(
             plans.items(),
             fits=lambda plan, run: self._problem.best is not best,
-            follow=lambda orders: CandidateRun(orders, settings or self.settings),
+            follow=lambda orders: CandidateRun(orders, self.settings),
         )
         known.is_replacing = False
         if found is None:

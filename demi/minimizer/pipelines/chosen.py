@@ -57,6 +57,7 @@ from demi.minimizer.clusters.candidate import (
 from demi.minimizer.clusters.groups import groups_of
 from demi.minimizer.clusters.operations import (
     confirm_or_repeat,
+    list_first,
     minimize_operations,
     minimize_reordered,
     retry_operations,
@@ -570,6 +571,7 @@ DEVIATIONS = Pipeline(
     "minimizes the inputs and the deviations from the default order; for clusters of processes",
     once={
         "deviations": read_deviations,
+        "list": list_first,
         "episodes": rebuild_episodes,
         "late-messages": minimize_reordered,
         "faults": _unless_scripted(remove_faults_first),
@@ -609,7 +611,7 @@ EITHER = Pipeline(
         **{
             name: _if_plain(work, False)
             for name, work in DEVIATIONS.once.items()
-            if name not in ("late-messages", "faults", "operations", "confirm")
+            if name not in ("list", "late-messages", "faults", "operations", "confirm")
         },
         "system": _if_plain(leave_out, True),
         "simpler": _if_plain(simplify, True),

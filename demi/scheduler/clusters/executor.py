@@ -13,7 +13,7 @@ from demi.core.branching import leave_shared_path, mark_branch_point
 from demi.core.clusters.checks import limit_of
 from demi.core.clusters.client_lines import RENEW, RENEWAL_END
 from demi.core.clusters.cues import After, AtStep
-from demi.core.events import FIRST_EXTERNAL, Event, External, Kind, Program
+from demi.core.events import FILL, FIRST_EXTERNAL, Event, External, Kind, Program
 from demi.core.locations import WORKLOAD_CLIENT
 from demi.core.target import DEFAULT_HANG_SECONDS
 from demi.core.world import Step, World, due_of, now_of
@@ -383,6 +383,8 @@ class PlanExecutor:
                 return False
         if not is_fixed:
             self._counts[external.stem] += 1
+        if external.label == FILL:  # That one step is as much work as many.
+            self._branched_at = -BRANCH_POINT_STEPS
         yield event
         return True
 

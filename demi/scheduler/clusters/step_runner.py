@@ -15,7 +15,7 @@ from demi.core.clusters.checks import list_workload_checks
 from demi.core.clusters.client_lines import LISTED, OK, PROBES, READS, REREADS
 from demi.core.clusters.cues import AtStep, Cue
 from demi.core.clusters.operations import Call
-from demi.core.events import External
+from demi.core.events import FILL, REST, External
 from demi.core.log_lines import classify_line, has_line
 from demi.faults.clusters.load import (
     delay_messages,
@@ -39,7 +39,7 @@ from demi.history.clusters.reproducer import (
 )
 from demi.scheduler.clusters.given_calls import RESPONSE_SECONDS, GivenCall, GivenCalls
 from demi.scheduler.clusters.orders import Branch, Inject, Orders, Proceed, Renew
-from demi.scheduler.clusters.roles import Cluster, RoleMap
+from demi.scheduler.clusters.roles import Cluster, RoleMap, rename_nodes
 from demi.scheduler.clusters.triggers import TriggerWatch
 from demi.scheduler.session import Session
 
@@ -105,6 +105,7 @@ class StepRunner:
         self._tracker = executor.recorder.tracker
         self.taken = StepsTaken()
         self._roles = RoleMap(cluster, executor.session.world.names)
+        self._has_clients = cluster.clients is not None
         self._has_roles_from_steps = False
         self._shift = executor.seconds - reproducer.start.seconds
         self._clients = GivenCalls(executor.session, cluster.effects)
@@ -225,7 +226,12 @@ class StepRunner:
         if is_repair(step.external) and step.group not in self._repaired:
             self._repaired.add(step.group)
             self._hit |= self._find_victims()
-        return (yield from self._inject(self._roles.rename(step.external)))
+        if step.external.label != FILL:
+            return (yield from self._inject(self._roles.rename(step.external)))
+        has_happened = yield from self._inject(rename_nodes(step.external, self._roles.names))
+        self._shift = self._executor.seconds - step.seconds - step.lasted
+        yield Branch()
+        return has_happened
 
     def _delay(self, kinds: Sequence[Message]) -> Orders[None]:
         """Delay some kinds of messages between the servers that have their roles now."""
@@ -252,6 +258,8 @@ class StepRunner:
         return (set.intersection(*faults) or set.union(*faults)) if faults else set()
 
     def _inject(self, external: External) -> Orders[bool]:
+        if external.label == REST and not self._has_clients:
+            return False
         has_happened = yield Inject(external)
         self._read_output()
         return has_happened

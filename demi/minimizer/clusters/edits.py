@@ -1,0 +1,273 @@
+"""List the edits by which `shrink.py` makes a cluster's list of steps smaller.
+
+A *move* is a set of faults that begin together. Steps are *cited* if the violation names their operations.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from dataclasses import replace
+from itertools import pairwise, product
+
+from demi.core.clusters.client_lines import is_for_requests, is_read_only
+from demi.faults.recognize import is_fault
+from demi.history.clusters.reproducer import (
+    INSTANT_SECONDS,
+    LONG_WAIT_SECONDS,
+    InjectionStep,
+    Reproducer,
+    Step,
+    WaitStep,
+    measure_gap,
+)
+from demi.minimizer.clusters.shrink import Edit, Edits, count_writes, list_fills
+
+SHORT_WAIT_SECONDS = 1.0
+"""What is left of a wait that the failure does not need."""
+HALVED_WAIT_SECONDS = 20.0
+"""A longer wait that the failure needs is halved for as long as it still fails."""
+REACHES = 0, 1, 2, 3, 5, 8, 13, 21, 34
+"""A window has so many moves before, or after, the operations that the violation cites."""
+MAX_PARTS = 16
+"""A list is cut into halves, then quarters and so on, up to so many parts. More steps are a load."""
+FILL_SHARES = 0.0, 0.5, 0.75, 0.875
+"""These shares of a fill's writes are tried, so the result has at most a seventh too many."""
+SPARE_FILL_WRITES = 64
+"""A fill that replaces several stops at the compaction, which lacks their reads and so may come later."""
+
+
+def list_in_place(run: Reproducer, cited: Collection[str]) -> Edits:
+    """Yield the edits that only take steps away, and leave the others at their times."""
+    yield from _list_removals(run, cited)
+    yield from _list_narrowings(run)
+    yield from _list_smaller_fills(run)
+    if not run.follows_steps:
+        yield from (
+            Edit(("end", tail.position), _end_before(run, tail)) for tail in _list_tails(run, cited)
+        )
+
+
+def list_all(run: Reproducer, cited: Collection[str]) -> Edits:
+    yield from list_in_place(run, cited)
+    yield from _list_waits(run)
+    yield from list_windows(run, cited)
+    yield from _list_splices(run, cited)
+
+
+def leave_out(run: Reproducer, groups: Collection[str]) -> Reproducer:
+    """Return a list without some groups. The later steps do not wait for a fill that is gone."""
+    rest = run.without([*groups])
+    for fill in list_fills(run.steps):
+        if fill.group in groups:
+            rest = rest.shifted(fill.position, -fill.lasted)
+    return rest
+
+
+def _list_first_steps(steps: Sequence[Step]) -> list[Step]:
+    """Return the step with which each group begins."""
+    firsts = {one.group: one for one in reversed(steps)}
+    return sorted(firsts.values(), key=lambda one: one.position)
+
+
+# ---- removals
+
+
+def _list_removals(run: Reproducer, cited: Collection[str]) -> Edits:
+    """Leave out parts of the operations or of the faults, down to single ones."""
+    sorts: list[Sequence[Step]] = [run.operations, run.injections]
+    for sort, steps in enumerate(sorts):
+        groups = [one.group for one in _list_first_steps(steps)]
+        if len(groups) <= MAX_PARTS:
+            for group in reversed(groups):
+                yield Edit(
+                    group, leave_out(run, [group]), is_proof=True, doubt=2 * (group in cited)
+                )
+        others = [group for group in groups if group not in cited]
+        parts = 1
+        # Of few, each is tried alone anyway.
+        while parts <= MAX_PARTS and 2 * parts <= len(others) + (parts == 1):
+            for part in reversed(range(parts)):
+                gone = others[part * len(others) // parts : (part + 1) * len(others) // parts]
+                if parts > 1 or sort == 0:  # Few failures need no fault at all.
+                    yield Edit((sort, parts, part), leave_out(run, gone))
+            parts *= 2
+
+
+def _list_narrowings(run: Reproducer) -> Edits:
+    """Leave one server or link out of a fault that has several, once few faults are left."""
+    groups = [one.group for one in _list_first_steps(run.injections)]
+    for group in groups if len(groups) <= MAX_PARTS // 4 else ():
+        own = [step for step in run.injections if step.group == group]
+        faults = [step for step in own if is_fault(step.external)]
+        for fault in faults if len(faults) > 1 else ():
+            gone = [step for step in own if step.external.nodes == fault.external.nodes]
+            steps = tuple(step for step in run.steps if step not in gone)
+            yield Edit(("narrow", fault.position), replace(run, steps=steps), doubt=1)
+
+
+def _list_smaller_fills(run: Reproducer) -> Edits:
+    """Put one quick fill in the place of those that follow each other, with as many writes or fewer."""
+    fills = list_fills(run.steps)
+    for group in dict.fromkeys(fill.group for fill in fills):
+        own = [fill for fill in fills if fill.group == group]
+        writes = sum(map(count_writes, own))
+        # One that is stopped at a compaction has no write to spare, if that compaction is needed at all.
+        is_stopped = own[-1].is_stopped
+        counts = [
+            max(1, round(share * writes)) for share in FILL_SHARES[: 1 if is_stopped else None]
+        ]
+        if len(own) > 1 or own[0].external.args["pause"]:
+            counts.append(writes + SPARE_FILL_WRITES * is_stopped)
+        for count in dict.fromkeys(counts):
+            if count != writes or len(own) > 1 or own[0].external.args["pause"]:
+                yield Edit(("fill", group, count), _replace_fills(run, own, count))
+
+
+def _replace_fills(run: Reproducer, fills: Sequence[InjectionStep], writes: int) -> Reproducer:
+    """A run waits for a fill, however long that takes, so the time of the new one needs no estimate."""
+    last = fills[-1]
+    arguments = {**last.external.args, "writes": writes, "pause": 0.0}
+    total = sum(fill.writes for fill in fills)
+    new = replace(
+        last,
+        external=replace(last.external, args=arguments),
+        writes=min(writes, total),
+        is_stopped=last.is_stopped and writes > total,
+    )
+    kept = (one for one in run.steps if one not in fills[:-1])
+    rest = replace(run, steps=tuple(new if one is last else one for one in kept))
+    for fill in fills[:-1]:
+        rest = rest.shifted(fill.position, -fill.lasted)
+    return rest
+
+
+def _list_waits(run: Reproducer) -> Edits:
+    """Cut the long waits short, with or without the events that they await."""
+    timed = [one for one in (run.start, *run.steps, run.end) if not isinstance(one, WaitStep)]
+    at_once = run
+    for earlier, later in pairwise(timed):
+        waits = [one for one in run.steps if earlier.position <= one.position <= later.position]
+        waits = [one for one in waits if isinstance(one, WaitStep)]
+        seconds = measure_gap(earlier, later)
+        if seconds <= LONG_WAIT_SECONDS:
+            continue
+        plain = replace(run, steps=tuple(one for one in run.steps if one not in waits))
+        yield Edit(
+            ("wait", later.position), plain.shifted(later.position, SHORT_WAIT_SECONDS - seconds)
+        )
+        if waits:
+            seconds = later.seconds - waits[-1].seconds
+        if seconds > LONG_WAIT_SECONDS:
+            at_once = at_once.shifted(later.position, SHORT_WAIT_SECONDS - seconds)
+            yield Edit(
+                ("rest of wait", later.position),
+                run.shifted(later.position, SHORT_WAIT_SECONDS - seconds),
+            )
+        if seconds > HALVED_WAIT_SECONDS:
+            yield Edit(
+                ("half", later.position, round(seconds)), run.shifted(later.position, -seconds / 2)
+            )
+    if at_once is not run:
+        yield Edit("all waits", at_once)
+
+
+# ---- parts of a run, on a healthy cluster
+
+
+def _list_moves(run: Reproducer) -> list[Step]:
+    """Return the first step of each move."""
+    pairs = pairwise([None, *_list_first_steps(run.injections)])
+    return [
+        one
+        for before, one in pairs
+        if one and (not before or one.seconds - before.seconds > INSTANT_SECONDS)
+    ]
+
+
+def _find_anchor(run: Reproducer, cited: Collection[str]) -> Step | None:
+    """Return the first cited step, or else the last move."""
+    return next(
+        (step for step in run.steps if step.group in cited), next(reversed(_list_moves(run)), None)
+    )
+
+
+def _list_tails(run: Reproducer, cited: Collection[str]) -> list[Step]:
+    """Return the steps before which the damage may have been done. The clients may notice it much later."""
+    if (anchor := _find_anchor(run, cited)) is None or not run.has_confirmation:
+        return []
+    last = max(one.position for one in (anchor, *run.injections))
+    later = [one for one in _list_moves(run) if one.position > anchor.position]
+    later += [one for one in run.operations if one.position > last][:1]
+    return [*(later[reach] for reach in REACHES if reach < len(later) - 1), *later[-1:]]
+
+
+def list_windows(run: Reproducer, cited: Collection[str]) -> Edits:
+    """Keep only some moves around the cited steps, and begin them at once."""
+    if (anchor := _find_anchor(run, cited)) is None:
+        return
+    earlier = [one for one in reversed(_list_moves(run)) if one.position <= anchor.position]
+    if not earlier or anchor.seconds - earlier[0].seconds > INSTANT_SECONDS:
+        earlier.insert(0, anchor)
+    heads = [earlier[reach] for reach in REACHES if reach < len(earlier)]
+    loads = _list_loads(run, cited).items()
+    for head, tail, (load, gone) in product(
+        [*heads, None], [*_list_tails(run, cited), None], loads
+    ):
+        window = _begin_at(_end_before(run.without([*gone]), tail), head)
+        if len(window.steps) < len(run.steps):
+            name = head and head.position, tail and tail.position, load
+            yield Edit(name, window, doubt=load == "all" and bool(run.operations[MAX_PARTS:]))
+
+
+def _list_loads(run: Reproducer, cited: Collection[str]) -> dict[str, set[str]]:
+    """Return the groups to leave out for less of the steady clients' work. A chain's requests were aimed."""
+    steady = {one.group for one in run.operations if not is_for_requests(one.operation.client)}
+    writes = {one.group for one in run.operations if not is_read_only(one.operation.name)}
+    return {"none": steady - {*cited}, "writes": steady - {*cited, *writes}, "all": set()}
+
+
+def _begin_at(run: Reproducer, head: Step | None) -> Reproducer:
+    """The server that leads the healthy cluster takes the part of the one that led at `head`."""
+    if head is None:
+        return run
+    rest = run.without([one.group for one in run.steps if one.position < head.position])
+    leader = head.leader or run.start.leader
+    return replace(rest, start=replace(run.start, seconds=head.seconds, leader=leader))
+
+
+def _end_before(run: Reproducer, tail: Step | None) -> Reproducer:
+    """Earlier faults keep their repairs, and then the clients look for the damage."""
+    if tail is None:
+        return run
+    begun = {one.group for one in run.steps if one.position < tail.position}
+    rest = leave_out(run, {one.group for one in run.steps} - begun)
+    last = rest.steps[-1] if rest.steps else rest.start
+    seconds = rest.end.seconds - measure_gap(last, rest.end) + SHORT_WAIT_SECONDS
+    return replace(rest, end=replace(rest.end, seconds=min(seconds, rest.end.seconds)))
+
+
+def _list_splices(run: Reproducer, cited: Collection[str]) -> Edits:
+    """Let a move come in the place of one of the two before it, and answer the step that that one did."""
+    moves = _list_moves(run)
+    if len(moves) > MAX_PARTS or not run.follows_steps:
+        return
+    for first, later in (*pairwise(moves), *zip(moves, moves[2:], strict=False)):
+        before = [one for one in run.steps if one.position < first.position]
+        between = [one for one in run.steps if first.position <= one.position < later.position]
+        gone = {one.group for one in between} - {one.group for one in before}
+        if not gone.isdisjoint(cited):
+            continue
+        old = _find_cue(before, first)
+        new = _find_cue(between, later)
+        if old and old.cue and new and new.cue:
+            cue = old.cue._replace(actor=new.cue.actor, source=new.cue.source)
+            before[before.index(old)] = replace(old, cue=cue)
+        rest = (one for one in run.steps[len(before) :] if one.group not in gone)
+        spliced = replace(run, steps=(*before, *rest))
+        name = "splice", first.position, later.position
+        yield Edit(name, spliced.shifted(later.position, first.seconds - later.seconds))
+
+
+def _find_cue(earlier: Sequence[Step], move: Step) -> WaitStep | None:
+    waits = (one for one in reversed(earlier) if isinstance(one, WaitStep) and one.cue)
+    return next((one for one in waits if move.seconds - one.seconds < INSTANT_SECONDS), None)

@@ -1,0 +1,106 @@
+"""Guess which operations of a run its failure needs, before any list of them is known to fail."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import replace
+
+from demi.core.clusters.client_lines import OK, is_for_requests, parse_ranges
+from demi.core.invariant import Violation
+from demi.faults.clusters.roles import Message
+from demi.history.clusters.late_messages import find_late_messages
+from demi.history.clusters.reproducer import OperationStep, Reproducer, WaitStep
+from demi.minimizer.clusters.shrink import Edit, Edits
+from demi.trace.clusters.calls import find_cited, find_evidence, read_history
+from demi.trace.model import Trace
+
+OVERTAKINGS = 12
+"""The cited operations of a burst are tried with so many orders of their messages."""
+WHOLE_ORDERS = 3
+"""All operations are tried with so many."""
+MAX_SINGLE_KINDS = 6
+MAX_KINDS_TOGETHER = 4
+"""So many kinds of late messages are tried alone, and up to so many together. All four are guesses."""
+
+
+def list_cited(trace: Trace, violation: Violation, source: Reproducer) -> list[OperationStep]:
+    """Return the operations that prove a violation, and the first that has read each value at issue."""
+    calls = read_history(trace)
+    evidence = find_evidence(violation, calls)
+    if evidence is None:
+        return []
+    cited = find_cited([evidence.wrong, *evidence.causes], calls)
+    for value in evidence.values:
+        reads = (
+            call
+            for call in calls
+            if call.status == OK and any(value in run for run in parse_ranges(call.response))
+        )
+        cited += filter(None, [next(reads, None)])
+    places = {call.began for call in cited}
+    return [step for step in source.operations if step.call.began in places]
+
+
+def list_guesses(
+    trace: Trace, source: Reproducer, cited: Sequence[OperationStep], *, is_order_varied: bool
+) -> Edits:
+    """Yield lists with all faults in place, and ever more of the operations."""
+    operations = source.operations
+    # A refused attempt, as for a lock, would tie its round to that of another client.
+    refused = [one for one in operations if one.call.result is False and one not in cited]
+
+    def keep(kept: Iterable[OperationStep]) -> Reproducer:
+        groups = {step.group for step in (*cited, *kept)}
+        gone = {id(one) for one in operations if one.group not in groups or one in refused}
+        return replace(source, steps=tuple(one for one in source.steps if id(one) not in gone))
+
+    is_write = trace.header.effects.is_write
+    related = _list_related(source, cited)
+    writes = [one for one in operations if is_write(one.operation.name)]
+    yield Edit("cited", keep(()))
+    # Those of a chain or a relay were aimed.
+    requested = [one for one in operations if is_for_requests(one.operation.client)]
+    yield Edit("requested writes", keep(one for one in requested if one in writes))
+    yield Edit("requested", keep(requested))
+    yield Edit("related", keep(related))
+    yield Edit("writes", keep([*related, *writes]))
+    yield Edit("all", source)
+    if is_order_varied:
+        first = min((step.position for step in cited), default=source.start.position)
+        last = max((step.call.step or len(trace) for step in cited), default=len(trace))
+        late = [*guess_late_kinds(trace, first, last)]
+        for name, steps, most in ("cited", keep(()), OVERTAKINGS), ("all", source, WHOLE_ORDERS):
+            yield from (Edit((name, kinds), replace(steps, late=kinds)) for kinds in late[:most])
+            numbers = range(most if steps.operations else 0)
+            yield from (Edit((name, one), replace(steps, overtaking=one)) for one in numbers)
+
+
+def _list_related(source: Reproducer, cited: Sequence[OperationStep]) -> list[OperationStep]:
+    """Return the rounds of some operations, and the first failure of each kind after each injection.
+
+    Such an operation may take effect late, or only make its client connect again.
+    """
+    rounds = {step.round for step in cited}
+    related = []
+    failed = set[tuple[str, str]]()
+    for step in source.steps:
+        if isinstance(step, OperationStep):
+            kind = step.operation.client, step.operation.name
+            if step.round in rounds or (step.call.status != OK and kind not in failed):
+                related.append(step)
+            if step.call.status != OK:
+                failed.add(kind)
+        elif not isinstance(step, WaitStep):
+            failed.clear()
+    return related
+
+
+def guess_late_kinds(trace: Trace, start: int, end: int) -> Iterator[tuple[Message, ...]]:
+    """Yield sets of the kinds that were late between two steps, each in the order of their arrival."""
+    arrivals: dict[Message, int] = {}
+    for message in find_late_messages(trace, start, end):
+        arrivals.setdefault(message.kind, message.arrival_step or len(trace) + 1)
+    kinds = [*arrivals]
+    yield from ((kind,) for kind in kinds[:MAX_SINGLE_KINDS])
+    for count in range(2, min(len(kinds), MAX_KINDS_TOGETHER) + 1):
+        yield tuple(sorted(kinds[:count], key=arrivals.__getitem__))

@@ -1,0 +1,144 @@
+"""Run lists of steps as candidates, and remember what each has shown.
+
+A candidate ends as soon as it shows the known damage, so its failure is only expected until it is confirmed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from math import inf
+from typing import NamedTuple
+
+from demi.core.clusters.client_lines import FIRST_LATER_VALUE
+from demi.core.clusters.operations import list_scalars
+from demi.core.invariant import HANG, Violation
+from demi.history.clusters.reproducer import Reproducer
+from demi.minimizer.clusters.best_run import choose_hang_seconds, profile_of
+from demi.minimizer.clusters.candidate import CandidateRun, CandidateSettings
+from demi.minimizer.clusters.shrink import list_fills
+from demi.minimizer.model import ShorterRun, Trial
+from demi.minimizer.problem import Problem
+from demi.scheduler.clusters.orders import Branch, FollowSteps, Order, Recover
+
+LAST_SECONDS = 1.0
+"""A candidate passes no sooner than so long after the moment at which its list has failed."""
+
+
+class Tested(NamedTuple):
+    trial: Trial
+    strategy: CandidateRun
+
+
+class OutOfSteps(Exception):
+    """The candidates have used up `ListTrials.steps_left`."""
+
+
+class ListTrials:
+    """Runs no list twice.
+
+    Args:
+        prefix: The orders that bring the cluster to the start of every list.
+        source: The list that was read from the failing run.
+
+    Attributes:
+        accepted: The lists that have failed, the latest last.
+        hang_seconds: For how long the known damage must last in a candidate.
+    """
+
+    def __init__(
+        self,
+        problem: Problem,
+        settings: CandidateSettings,
+        prefix: Sequence[Order],
+        source: Reproducer,
+    ) -> None:
+        clients = profile_of(problem).steady_clients
+        self._problem = problem
+        self._prefix = prefix
+        self._source = source
+        self._keeps_rounds = clients is not None and clients.has_dependent_operations
+        invariant = problem.best.violation.invariant
+        losses = [f"{invariant}/{key}/{HANG}" for key in (clients.final_keys if clients else ())]
+        self._settings = replace(
+            settings, known_hangs=(problem.fingerprint, *losses), hold_seconds=0.0
+        )
+        self._tested: dict[str, Tested] = {}
+        self.accepted: list[Reproducer] = []
+        self.hang_seconds = choose_hang_seconds(problem)
+        self.steps_left = inf
+
+    def find(self, steps: Reproducer) -> Tested | None:
+        return self._tested.get(repr(steps))
+
+    def recall(self, steps: Reproducer) -> Tested:
+        """Return the result of a list that has been run."""
+        return self._tested[repr(steps)]
+
+    def try_in_turn(self, candidates: Sequence[Reproducer]) -> int | None:
+        """Run candidates until one fails, and return its index. Raises OutOfSteps."""
+        keys = [*map(repr, candidates)]
+        strategies = {
+            key: self._make_strategy(one, self.hang_seconds)
+            for key, one in zip(keys, candidates, strict=True)
+            if key not in self._tested
+        }
+        self._problem.expect([*strategies.values()])
+        for index, key in enumerate(keys):
+            if key not in self._tested:
+                if self.steps_left < 0:
+                    raise OutOfSteps
+                self._run(key, strategies[key])
+            if self._tested[key].trial.run is not None:
+                self.accepted.append(candidates[index])
+                return index
+        return None
+
+    def fails(self, *candidates: Reproducer) -> bool:
+        """Return whether one of some lists fails, which then is the latest accepted one."""
+        return self.try_in_turn(candidates) is not None
+
+    def confirm(self, steps: Reproducer) -> ShorterRun | None:
+        """Return the run of a list with the full wait, if that fails."""
+        tested = self.find(steps)
+        if tested is None or (tested.trial.run is not None and tested.trial.run.waited_seconds):
+            self._problem.expect(())
+            self._run(repr(steps), self._make_strategy(steps, inf))
+        return self.recall(steps).trial.run
+
+    def wait_in_full(self) -> None:
+        """Forget the failures that were only expected, and end no later candidate early."""
+        self.hang_seconds = inf
+        self._tested = {key: one for key, one in self._tested.items() if not one.trial.run}
+
+    def _make_strategy(self, steps: Reproducer, hang_seconds: float) -> CandidateRun:
+        # A run with the full wait is recorded next, and must not be executed again for that.
+        unshared = [Branch(is_last=True)] if hang_seconds < inf else []
+        follow = FollowSteps(steps, self._keeps_rounds)
+        # Only a fill is worth the cost of remembering the steps around it.
+        middle: list[Order] = (
+            [follow, *unshared] if list_fills(steps.steps) else [*unshared, follow]
+        )
+        ending = Recover(LAST_SECONDS, inf if steps.has_confirmation else 0.0)
+        # Another hang may delay the known one, but a list can have that time as a wait.
+        other_seconds = hang_seconds + self._problem.short_wait_seconds
+        settings = replace(
+            self._settings, hang_seconds=hang_seconds, any_hang_seconds=other_seconds
+        )
+        return CandidateRun([*self._prefix, *middle, ending], settings)
+
+    def _run(self, key: str, strategy: CandidateRun) -> None:
+        trial = self._problem.evaluate(strategy)
+        self.steps_left -= len(strategy.log) - self._source.start.position
+        # The confirmation writes too, and its operations must not stand in for listed ones.
+        is_unread = strategy.steps_taken.has_read_no_loss
+        if trial.run and (is_unread or self._is_of_probes(trial.run.violation)):
+            trial = replace(trial, run=None)
+        self._tested[key] = Tested(trial, strategy.copy_results())
+
+    def _is_of_probes(self, violation: Violation) -> bool:
+        values = violation.detail.evidence.values if violation.detail.evidence else ()
+        listed = [*list_scalars([step.operation.arguments for step in self._source.operations])]
+        return bool(values) and all(
+            one >= FIRST_LATER_VALUE and one not in listed for one in values
+        )

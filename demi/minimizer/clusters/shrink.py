@@ -1,0 +1,159 @@
+"""Shrink the list of a cluster's faults, operations and waits. This is the whole algorithm.
+
+After any edit the servers draw other timeouts, so all later elections are rolled anew. Even a right edit
+therefore fails only now and then, and the more seldom the longer its list is. So the loop always tries the
+edit with the lowest *price*: the cost of its run, doubled for each miss so far. The first one that fails
+gives the next list, and the loop ends when every edit is dearer than a few runs of that.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
+from dataclasses import replace
+from itertools import islice
+from typing import NamedTuple
+
+from demi.core.events import FILL
+from demi.faults.recognize import is_fault
+from demi.history.clusters.reproducer import LONG_WAIT_SECONDS, InjectionStep, Reproducer, Step
+
+OFFSET_SECONDS = 0.618
+"""Each roll begins at another multiple of this, which shares no period with the programs' timers."""
+LONGEST_OFFSET_SECONDS = 2.0
+GROUPS_PER_RUN = 3
+"""An edit is given up at the price of one run of the present list for every so many of its steps."""
+BATCH = 8
+"""So many tries are announced together, so that further workers can begin them."""
+START_COST = 20
+IDLE_SECOND_COST = 2
+"""The unit of cost is one operation. Both numbers are those of small Raft stores."""
+
+
+class Edit(NamedTuple):
+    """A list to try in the place of the present one.
+
+    Attributes:
+        name: Its misses are remembered under this, also when the present list has changed.
+        is_proof: It lacks a single step, so it is tried once at any price, to show that this is needed.
+        doubt: It is priced as if it had missed so often.
+    """
+
+    name: Hashable
+    steps: Reproducer
+    is_proof: bool = False
+    doubt: int = 0
+
+
+Edits = Iterator[Edit]
+TryInTurn = Callable[[Sequence[Reproducer]], int | None]
+"""Runs some lists until one fails, and returns its index."""
+
+
+def list_fills(steps: Iterable[Step]) -> list[InjectionStep]:
+    return [one for one in steps if isinstance(one, InjectionStep) and one.external.label == FILL]
+
+
+def count_writes(fill: InjectionStep) -> int:
+    return min(int(fill.external.args["writes"]), fill.writes + 1)
+
+
+def count_groups(run: Reproducer) -> int:
+    return len({step.group for step in (*run.injections, *run.operations)})
+
+
+def list_front(run: Reproducer) -> tuple[Step, ...]:
+    """Return the steps up to the largest fill. A list that begins with them continues from a checkpoint."""
+    fills = list_fills(run.steps)
+    if not fills:
+        return ()
+    group = max(fills, key=count_writes).group
+    last = [fill for fill in fills if fill.group == group][-1]
+    return run.start, *run.steps[: run.steps.index(last) + 1]
+
+
+def estimate_cost(run: Reproducer, front: Sequence[Step] = ()) -> float:
+    """`front` is that of a list which has been run."""
+    steps = run.start, *run.steps
+    later = steps[len(front) :] if steps[: len(front)] == tuple(front) else steps
+    seconds = run.end.seconds - (later[0] if later else run.end).seconds
+    writes = sum(map(count_writes, list_fills(later)))
+    return START_COST + len(later) + writes + IDLE_SECOND_COST * seconds
+
+
+def roll(run: Reproducer, number: int) -> Reproducer:
+    """Return a list that meets other timeouts, since it goes on from its front at another moment."""
+    *_, earlier = run.start, *(front := list_front(run))
+    later = run.steps[max(0, len(front) - 1) :]
+    if not (number and later):
+        return run
+    offset = number * OFFSET_SECONDS % LONGEST_OFFSET_SECONDS
+    lead = later[0].seconds - earlier.seconds
+    # Rolls must not add up to a wait that the story would tell.
+    is_short = not front and lead <= LONG_WAIT_SECONDS
+    return run.shifted(later[0].position, offset - lead if is_short else offset)
+
+
+class Shrinker:
+    """Remembers the misses of one minimization."""
+
+    def __init__(self, try_in_turn: TryInTurn) -> None:
+        self._try_in_turn = try_in_turn
+        self._misses = Counter[Hashable]()
+        self._has_failed = False
+
+    def shrink(
+        self, run: Reproducer, list_edits: Callable[[Reproducer], Edits], *, may_roll: bool = True
+    ) -> None:
+        """Try ever smaller lists, from one that fails."""
+        while smaller := self.find_failing(run, list_edits(run), may_roll=may_roll):
+            run = smaller
+
+    def find_failing(
+        self, run: Reproducer, edits: Iterable[Edit], *, may_roll: bool = True
+    ) -> Reproducer | None:
+        """Return the first list that fails, in the order of the prices. `run` need not fail itself."""
+        tries = self._order(run, edits, may_roll)
+        while batch := [*islice(tries, BATCH)]:
+            found = self._try_in_turn([edit.steps for edit in batch])
+            self._misses.update(edit.name for edit in batch[:found])
+            if found is not None:
+                self._has_failed = True
+                return batch[found].steps
+        return None
+
+    def _order(self, run: Reproducer, edits: Iterable[Edit], may_roll: bool) -> Edits:
+        """Yield the tries as they follow each other if all miss."""
+        front = list_front(run) if self._has_failed else ()
+        distinct = {_describe(edit.steps): edit for edit in reversed([*edits])}
+        left = {edit.name: edit for edit in reversed(distinct.values())}
+        costs = {name: estimate_cost(edit.steps, front) for name, edit in left.items()}
+        misses = self._misses.copy()
+        limit = estimate_cost(run, front) * max(1.0, count_groups(run) / GROUPS_PER_RUN)
+        tried: set[Hashable] = set()
+
+        def price(name: Hashable) -> float:
+            return float(costs[name] * 2 ** (misses[name] + left[name].doubt))
+
+        while left:
+            edit = left[name := min(left, key=price)]
+            is_first = name not in tried
+            # Without a fault there is no election to roll.
+            can_roll = may_roll and any(is_fault(one.external) for one in edit.steps.injections)
+            is_due = is_first and (edit.is_proof or not misses[name])
+            if not is_due and (price(name) > limit or not (is_first or can_roll)):
+                del left[name]
+                continue
+            # Without a roll, the run stays the same up to the edit, and so keeps its luck.
+            yield edit if is_first else edit._replace(steps=roll(edit.steps, misses[name]))
+            tried.add(name)
+            misses[name] += 1
+
+
+def _describe(run: Reproducer) -> Hashable:
+    """Return what tells two edits of one list apart."""
+    steps = (
+        (one.position, one.seconds, repr(one.external) if isinstance(one, InjectionStep) else "")
+        for one in (run.start, *run.steps, run.end)
+    )
+    return *steps, replace(run, steps=(), start=run.end), run.start.leader
