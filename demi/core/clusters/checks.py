@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from typing import Protocol, runtime_checkable
+from typing import Protocol, cast, runtime_checkable
 
 from demi.core.clusters.guarantees import Guarantees
 from demi.core.exercise import Exercise
@@ -60,7 +60,7 @@ def has_goals(invariants: Iterable[Invariant]) -> bool:
 
 
 def list_workload_checks(invariants: Iterable[Invariant]) -> list[WorkloadCheck]:
-    return [check for check in invariants if isinstance(check, WorkloadCheck)]
+    return [cast(WorkloadCheck, check) for check in invariants if hasattr(check, "sees_loss")]
 
 
 def limit_of(invariants: Iterable[Invariant], *names: str) -> float:
