@@ -5,7 +5,7 @@
 The manual's figures are for those of `mistakes.py --seed 9201`.
 
 `minimize` is `demi fuzz` with the seed of the failing run alone. It gives the size of the story, and the CPU
-seconds of all processes until that is printed and until the command ends. A failure at a fault point has no
+seconds of all processes until the first one is printed and until the command ends. A failure at a fault point has no
 run of its own, so its figures include the whole search. `timers` makes the heartbeats and
 the election timeouts 30 % longer, after which `demi again` has to say "still". `fixed` takes the mistake
 away, after which it must not. All commands use one core, and get Ctrl-C after `--cpu-seconds`.
@@ -34,7 +34,7 @@ from demi.trace.codec import load
 
 EDITS = {"timers": ("{heartbeat}", "260ms"), "fixed": ("{mistake}", "none")}
 _ANSWER = re.compile(r"^(gone|still|unclear)\b", re.MULTILINE)
-_STORY = re.compile(r"^(VIOLATED|POSSIBLE)", re.MULTILINE)
+_STORY = re.compile(r"^(so far|VIOLATED|POSSIBLE)", re.MULTILINE)
 
 
 def run_demi(project: Path, limit: float, *arguments: str) -> tuple[int, float, float]:
@@ -77,7 +77,6 @@ def recheck(options: argparse.Namespace, project: Path, old: str, new: str) -> s
     target = project / "target.py"
     target.write_text(target.read_text().replace(old, new))
     code, _, seconds = run_demi(project, options.cpu_seconds, "again", "1")
-    # A finding that is only possible exits with 0 even if it is still there.
     answer = _ANSWER.search((project / "again.txt").read_text())
     return f"{answer[1] if answer else f'exit {code}'} after {seconds:.0f} s"
 

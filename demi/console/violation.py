@@ -12,6 +12,7 @@ from demi.console.messages import (
     command,
     debug_command,
     describe_rate,
+    first_story_message,
     from_notice,
     minimizer_pass_message,
     notice,
@@ -25,6 +26,7 @@ from demi.core.formatting import plural
 from demi.engine.drivers import driver_for
 from demi.engine.events import (
     FindingMatch,
+    FirstStory,
     HuntEvent,
     MinimizedViolation,
     MinimizeProgress,
@@ -260,6 +262,9 @@ class MinimizeReporter:
             write_notice(self._session, event)
         elif isinstance(event, StoryConfirmed) and self._prints_story:
             self._write_story(event.trace)
+        elif isinstance(event, FirstStory) and self._prints_story:
+            if message := first_story_message(event.trace, event.path):
+                self._session.writer.note(message)
 
     def _write_story(self, trace: Trace) -> None:
         if (story := story_message(trace)) is not None:

@@ -157,6 +157,14 @@ class MinimizeProgress:
 
 
 @dataclass(frozen=True, slots=True)
+class FirstStory:
+    """A cluster's run is short, has passed the full check, and is saved. The minimizer goes on."""
+
+    trace: Trace
+    path: Path
+
+
+@dataclass(frozen=True, slots=True)
 class StoryConfirmed:
     """The events of a cluster's minimized run are final. Its lead and its variations take further time."""
 
@@ -216,7 +224,7 @@ class AdvisoryReported:
 HuntEvent: TypeAlias = (
     "Notice | HuntStarted | SearchStarted | HuntProgress | SearchStopped | OldFailuresRetried"
     " | MinimizeProgress | FindingNotSaved | FindingReported | KnownFindingSkipped"
-    " | AdvisoryReported | ViolationSeen | ConfirmProgress | StoryConfirmed"
+    " | AdvisoryReported | ViolationSeen | ConfirmProgress | FirstStory | StoryConfirmed"
 )
 Listener: TypeAlias = Callable[[HuntEvent], None]
 

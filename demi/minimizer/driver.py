@@ -130,6 +130,7 @@ def minimize(
     tests_all_steps: bool = True,
     other_bugs: Sequence[RunCode] = (),
     on_story: Callable[[Report], None] | None = None,
+    on_first_story: Keep | None = None,
 ) -> Report:
     """Reduce a failing trace to a minimal one with the same violation.
 
@@ -145,6 +146,7 @@ def minimize(
         tests_all_steps: Test the steps between a cluster's faults, by freezing its nodes.
         other_bugs: The lines of bugs with the same symptom, into which the run must not be reduced.
         on_story: Receives a cluster's result as soon as its events are final, before the search for leads.
+        on_first_story: Receives the first short and confirmed run of a cluster, after `keep` has got it.
 
     Raises:
         UsageError: If the trace has no violation.
@@ -160,6 +162,10 @@ def minimize(
     problem.is_other_bug = partial(shows_any, problem, other_bugs)
     recorder = RecordedRun(problem, trace, keep)
     problem.keep = recorder.record_improvement if keep is not None else None
+    if on_first_story is not None:
+        problem.tell_first_story = lambda: on_first_story(
+            recorder.keep_certified((), StepResults())[1]
+        )
     engine = Engine(problem, workers)
     stages: list[Stage] = []
     interrupted = exhausted = False

@@ -91,6 +91,7 @@ class Problem:
         levels: Further oracles, tried in order when lenient replay finds no violation (`oracles.py`).
         accepted: How many candidates each oracle level has accepted.
         keep: A function that receives every better run.
+        tell_first_story: Is called if the best run of a cluster is short, long before it is final.
         is_other_bug: Says whether a smaller run with the original's violation has another cause.
         short_wait_seconds: A cluster's candidate ends once the original's hang has lasted so long. That
             leaves enough of it for the comparison of causes.
@@ -141,6 +142,7 @@ class Problem:
         self._progress = progress
         self._oracle = oracle or lenient
         self.keep: Keep | None = None
+        self.tell_first_story: Callable[[], None] | None = None
         self.is_other_bug: Callable[[ShorterRun], bool] = lambda run: False
         self.levels: Sequence[OracleLevel[Problem]] = ()
         self.accepted: dict[str, int] = {}

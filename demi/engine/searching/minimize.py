@@ -28,6 +28,7 @@ from demi.core.identity import TESTS_PREFIX
 from demi.core.invariant import same_bug
 from demi.core.target import HANG_LIMIT
 from demi.engine.drivers import is_cluster
+from demi.engine.events import FirstStory
 from demi.engine.events import Listener, MinimizeProgress, Notice, StoryConfirmed, ignore_event
 from demi.engine.loading.loader import LoadedTarget
 from demi.fuzzer.clusters.wrong_reads import is_named
@@ -312,6 +313,10 @@ def minimize_trace(
         if file is not None:
             file.save_improvement(link(result, may_run=False))
 
+    def tell_first_story(story: Trace) -> None:
+        assert file is not None
+        listener(FirstStory(link(story, may_run=False), file.path))
+
     def tell_story(story: Report) -> None:
         listener(StoryConfirmed(link(story.trace)))
         if calibrator is not None and workers > 1:
@@ -354,6 +359,7 @@ def minimize_trace(
                 tests_all_steps=tests_all_steps,
                 other_bugs=other_bugs,
                 on_story=tell_story if calibrator else None,
+                on_first_story=tell_first_story if file else None,
             )
         candidates.close()
         if limit.has_passed and report.interrupted:  # by the timer, not by the user

@@ -24,8 +24,9 @@ from demi.minimizer.clusters.shrink import Edit, Edits, count_writes, list_fills
 
 SHORT_WAIT_SECONDS = 1.0
 """What is left of a wait that the failure does not need."""
-HALVED_WAIT_SECONDS = 20.0
-"""A longer wait that the failure needs is halved for as long as it still fails."""
+TOLD_WAIT_SECONDS = 20.0
+WAIT_CUT_SHARES = 0.5, 0.2
+"""A longer wait hints at a limit of the servers, so these shares are cut off while it still fails."""
 REACHES = 0, 1, 2, 3, 5, 8, 13, 21, 34
 """A window has so many moves before, or after, the operations that the violation cites."""
 MAX_PARTS = 16
@@ -163,10 +164,9 @@ def _list_waits(run: Reproducer) -> Edits:
                 ("rest of wait", later.position),
                 run.shifted(later.position, SHORT_WAIT_SECONDS - seconds),
             )
-        if seconds > HALVED_WAIT_SECONDS:
-            yield Edit(
-                ("half", later.position, round(seconds)), run.shifted(later.position, -seconds / 2)
-            )
+        for share in WAIT_CUT_SHARES if seconds > TOLD_WAIT_SECONDS else ():
+            name = "cut", later.position, round(seconds), share
+            yield Edit(name, run.shifted(later.position, -share * seconds))
     if at_once is not run:
         yield Edit("all waits", at_once)
 

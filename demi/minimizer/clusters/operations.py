@@ -57,7 +57,7 @@ from demi.minimizer.clusters.first_guesses import guess_late_kinds, list_cited, 
 from demi.minimizer.clusters.list_trials import ListTrials, OutOfSteps, Tested
 from demi.minimizer.clusters.rebuild import PROBES, rebuild_episodes
 from demi.minimizer.clusters.same_cause import MAX_READABLE_FAULTS, is_another_cause
-from demi.minimizer.clusters.shrink import Edit, Edits, Shrinker, roll
+from demi.minimizer.clusters.shrink import Edit, Edits, Shrinker, count_groups, roll
 from demi.minimizer.engine import Asking
 from demi.minimizer.model import BudgetSpent, ShorterRun
 from demi.minimizer.problem import Problem
@@ -66,13 +66,16 @@ from demi.scheduler.clusters.variations import as_plain_crash
 from demi.scheduler.execute import record
 from demi.trace.model import Trace
 
-WAIT_CUT_SHARE = 0.2
-"""Two limits that differ by less are taken for one. It is a guess."""
 MAX_WAIT_CUTS = 12
 LIMIT_OF_STEPS = 12
 """All candidates together take at most so many times the steps that one of them may. It is a guess."""
 ADOPTION_RUNS = 3
 """The runs that check a reduced list: without faults, with reading clients, and with the full wait."""
+SHORT_STORY_FAULTS = 6
+SHORT_STORY_OPERATIONS = 20
+"""A list with no more of both fits on a screen, and is told while the rest of its steps are tried."""
+QUICK_GROUPS = 4
+"""With no more steps, the final story follows so soon that a first one would only delay it."""
 
 OUT_OF_ORDER = "it needs a particular order of messages, timers or threads"
 IN_THE_START = "it begins before the cluster is ready"
@@ -237,6 +240,7 @@ class _Reducer:
         """The smallest failing list whose steps have kept their times."""
         self._has_moved_end = False
         self._has_idled = False
+        self._has_checked_short = False
         self._run_seconds = estimate_cold_seconds(problem.subject.world)
         operations = clients.operations if clients else ()
         self._can_only_read = any(is_read_only(name) for name, _ in operations)
@@ -287,12 +291,36 @@ class _Reducer:
         except (BudgetSpent, KeyboardInterrupt):
             if trials.accepted and self._has_time_to_adopt():
                 with self._problem.without_budget():
-                    is_sound = not (self._find_stricter_source() or self._fails_by_idling())
-                    if is_sound and (run := trials.confirm(self._best)):
-                        self._adopt(self._best, run)
+                    self._adopt_if_sound()
             raise
         finally:
             trials.steps_left = inf
+
+    def _adopt_if_sound(self) -> bool:
+        """Give the best list the full check before the search has ended, and return whether it passes."""
+        if self._find_stricter_source() or self._fails_by_idling():
+            return False
+        run = self._trials.confirm(self._best)
+        return run is not None and self._adopt(self._best, run)
+
+    def _tell_if_short(self, steps: Reproducer) -> None:
+        """Have the first short list of a long run told at once, if it passes the full check."""
+        tell = self._problem.tell_first_story
+        was_long = _count_faults(self._source) > SHORT_STORY_FAULTS
+        has_few_faults = _count_faults(steps) <= SHORT_STORY_FAULTS
+        is_short = has_few_faults and len(steps.operations) <= SHORT_STORY_OPERATIONS
+        if not (was_long and is_short) or self._has_checked_short:
+            return
+        self._has_checked_short = True
+        accepted = self._trials.accepted
+        count = len(accepted)
+        if count_groups(steps) > QUICK_GROUPS and self._adopt_if_sound() and tell:
+            tell()
+        del accepted[count:]
+
+    def _list_edits(self, steps: Reproducer) -> Edits:
+        self._tell_if_short(steps)
+        return edits.list_all(steps, self._list_cited(steps))
 
     def _shrink(self, shrinker: Shrinker) -> None:
         source = self._source
@@ -309,7 +337,7 @@ class _Reducer:
             self._in_place = self._best
         count = 0
         while count < len(self._trials.accepted):
-            shrinker.shrink(self._best, lambda run: edits.list_all(run, self._list_cited(run)))
+            shrinker.shrink(self._best, self._list_edits)
             count = len(self._trials.accepted)
             self._tidy()
 
@@ -465,7 +493,7 @@ class _Reducer:
             best = self._best
             gaps = pairwise((best.start, *best.steps, best.end))
             seconds, position = max((measure_gap(*pair), pair[1].position) for pair in gaps)
-            shorter = best.shifted(position, -WAIT_CUT_SHARE * seconds)
+            shorter = best.shifted(position, -min(edits.WAIT_CUT_SHARES) * seconds)
             if not (best.has_long_wait and self._trials.fails(shorter)):
                 return
 

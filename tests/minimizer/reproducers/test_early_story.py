@@ -71,7 +71,7 @@ def test_an_interruption_keeps_the_story(minimize, stages):
     done = minimize(interrupt)
     assert done.report.interrupted and done.report.is_reduced and not left
     assert list_ids(load(done.path)) == list_ids(stories[0])
-    assert describe_needs(done.report.trace).startswith("one crash; 1 operation, of ")
+    assert describe_needs(done.report.trace).startswith("one crash; no operation besides ")
     assert bool(done.report.verified) == ("verify" not in stages)
 
 

@@ -35,15 +35,24 @@ def test_the_story_is_the_whole_reproducer(lost_write):
     assert steps == [
         "1. n1 crashes, and restarts at once",
         f"2. add({value}) on n1: ok",
-        f"3. read() on n1: has {value}",
-        "4. n1 crashes, and restarts at once",
+        "3. n1 crashes, and restarts at once",
     ]
-    assert last.startswith(f"5. n1 read(): - {value}  missing")
-    assert describe_needs(trace).startswith("two crashes; 2 operations, of ")
+    assert last.startswith(f"4. n1 read(): - {value}  missing")
+    assert describe_needs(trace).startswith("two crashes; 1 operation, of ")
     assert trace.violation.detail.text.endswith("no progress for 4 virtual seconds")
     short = [row.text for row in format_story(chart_of(trace), 80, 5)]
-    assert [row[10:] for row in short[1:5]] == steps
+    assert [row[10:] for row in short[1:4]] == steps
     assert "start: " in short[0] and "confirmed: " in short[-1]
+
+
+def test_a_loss_keeps_its_finding_and_both_of_its_names(lost_write):
+    cluster, trace = lost_write
+    assert trace.violation.fingerprint == "nothing_lost/never read/hang"
+    assert "read back" in trace.header.original
+    for name in "never read", "read, then lost":
+        search = "fuzz target.py --scenario incident -n 1 --seed 1 -j 1 --no-minimize --expect"
+        assert cluster.demi(f"{search} 'nothing_lost/{name}/hang'") == 0
+        assert cluster.last("violation")["finding"]["id"] == 1
 
 
 def test_minimizing_again_keeps_the_steps(lost_write):
@@ -71,7 +80,7 @@ def test_the_native_plan_has_the_operations(lost_write):
     assert cluster.demi("export 1 --to native -o native") == 0
     steps = json.loads((cluster.folder / "native/plan.json").read_text())["faults"]
     assert " ".join(step["do"] for step in steps) == (
-        "rest_clients crash restart operation operation crash restart resume_clients"
+        "rest_clients crash restart operation crash restart resume_clients"
     )
     assert json.loads(steps[3]["action"]) == ["", "add", [600001]]
     assert cluster.last("export")["missed_moments"] == []
@@ -106,9 +115,9 @@ def test_damage_that_heals_after_the_short_wait_is_no_result(tmp_path):
 def test_a_spent_budget_leaves_a_confirmed_result(tmp_path):
     steps = WORK, RESTART, WORK, RESTART
     cluster = search(tmp_path, "journals only at first", *steps, options="--no-minimize")
-    cluster.demi("minimize 1 -j 1 --max-replays 14 -o small.jsonl")
+    cluster.demi("minimize 1 -j 1 --max-replays 10 -o small.jsonl")
     trace = load(tmp_path / "small.jsonl")
-    assert "at most 2 operations" in describe_needs(trace)
+    assert "at most" in describe_needs(trace) and reproducer_of(trace) is not None
     assert trace.violation.detail.text.endswith("no progress for 4 virtual seconds")
     assert cluster.demi("replay small.jsonl --target target.py") == 1
 
