@@ -10,10 +10,9 @@ from pathlib import Path
 
 from demi.core.invariant import same_bug
 from demi.core.target import Scenario, configure
-from demi.engine.clusters.scenarios import export_scenario
+from demi.engine.clusters.scenarios import export_scenario, find_scenario_obstacle
 from demi.engine.loading.project import Project, make_subject
 from demi.export.scenario import write_steps
-from demi.faults.clusters.points import find_point
 from demi.fuzzer.clusters.trials import LEAST_WATCH_SECONDS, run_scenario
 from demi.history.clusters.reproducer import operations_result_of, reproducer_of
 from demi.render.clusters.chart.model import chart_of
@@ -34,9 +33,8 @@ def check_printed_steps(messages, folder, environment, run_demi):
 
 
 def is_small(trace):
-    """A scenario cannot have a fault point."""
     chart = chart_of(trace)
-    if chart is None or find_point(trace.entries) or len(chart.faults) > MAX_FAULTS:
+    if chart is None or find_scenario_obstacle(trace) or len(chart.faults) > MAX_FAULTS:
         return False
     return chart.reproducer is None or len(chart.reproducer.operations) <= MAX_OPERATIONS
 

@@ -5,9 +5,9 @@
 The manual's figures are for those of `mistakes.py --seed 9201`.
 
 `minimize` is `demi fuzz` with the seed of the failing run alone. It gives the size of the story, and the CPU
-seconds of all processes until the first one is printed and until the command ends. A failure at a fault point has no
-run of its own, so its figures include the whole search. `timers` makes the heartbeats and
-the election timeouts 30 % longer, after which `demi again` has to say "still". `fixed` takes the mistake
+seconds of all processes until the first story is printed and until the command ends. A failure at a fault
+point has no run of its own, so its figures include the whole search. `timers` makes the heartbeats and the
+election timeouts 30 % longer, after which `demi again` has to say "still". `fixed` takes the mistake
 away, after which it must not. All commands use one core, and get Ctrl-C after `--cpu-seconds`.
 Each project and its outputs stay in `FOLDER/stories`, and a step that has a result there is not repeated.
 """

@@ -263,8 +263,11 @@ class MinimizeReporter:
         elif isinstance(event, StoryConfirmed) and self._prints_story:
             self._write_story(event.trace)
         elif isinstance(event, FirstStory) and self._prints_story:
-            if message := first_story_message(event.trace, event.path):
-                self._session.writer.note(message)
+            self._write_first_story(event)
+
+    def _write_first_story(self, event: FirstStory) -> None:
+        if message := first_story_message(event.trace, event.path):
+            self._session.writer.note(message)
 
     def _write_story(self, trace: Trace) -> None:
         if (story := story_message(trace)) is not None:

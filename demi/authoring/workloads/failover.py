@@ -59,7 +59,7 @@ class Failover:
         late = ledger.find_late_failover(
             self._find_victim(view, ledger), self.seconds, limit=seconds
         )
-        return replace(late, condition=ASSUMPTION) if late and self.seconds is None else late
+        return replace(late, condition=HAS_FAILOVER) if late and self.seconds is None else late
 
     def _find_victim(self, view: View, ledger: Ledger) -> str:
         if not (faults := view.faults):

@@ -26,6 +26,7 @@ from demi.export.scenario import SCENARIO, write_scenario, write_steps
 from demi.faults.clusters.points import find_point
 from demi.fuzzer.clusters.control import weigh_chosen_runs
 from demi.fuzzer.clusters.trials import PATIENT_WATCH_SECONDS, read_failing_run, run_scenario
+from demi.history.clusters.reproducer import reproducer_of
 from demi.scheduler.clusters.variations import find_marked_fault
 from demi.scheduler.execute import Subject
 from demi.store.findings import STILL, UNCLEAR
@@ -33,12 +34,21 @@ from demi.trace.masking import mask_trace
 from demi.trace.model import Trace
 
 
+def find_scenario_obstacle(trace: Trace) -> str:
+    """Return why a scenario with the steps of a trace would pass although the bug is there, or ""."""
+    if find_point(trace.entries):  # It would pass whenever its call does not come.
+        return "a scenario cannot have a fault point"
+    steps = reproducer_of(trace)
+    if steps is not None and steps.keeps_reading and not steps.has_confirmation:
+        return "a scenario cannot let the clients only read, and a write may end this failure"
+    return ""
+
+
 def export_scenario(subject: Subject, trace: Trace) -> str:
     """Return the source of the scenario that has a trace's faults. Raise UsageError for other targets."""
     _require_cluster(subject)
-    if find_point(trace.entries):  # It would pass whenever its call does not come.
-        remedy = "demi minimize --emit-test writes a test that tries the calls around it"
-        raise UsageError("a scenario cannot have a fault point", remedy=remedy)
+    if obstacle := find_scenario_obstacle(trace):
+        raise UsageError(obstacle, remedy="demi minimize --emit-test writes a test of this finding")
     source = read_failing_run(subject, mask_trace(trace), subject.config)
     # Only a burst lets messages overtake each other in a scenario.
     if (steps := source.reproducer) and steps.operations and steps.overtaking is None:

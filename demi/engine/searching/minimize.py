@@ -28,8 +28,14 @@ from demi.core.identity import TESTS_PREFIX
 from demi.core.invariant import same_bug
 from demi.core.target import HANG_LIMIT
 from demi.engine.drivers import is_cluster
-from demi.engine.events import FirstStory
-from demi.engine.events import Listener, MinimizeProgress, Notice, StoryConfirmed, ignore_event
+from demi.engine.events import (
+    FirstStory,
+    Listener,
+    MinimizeProgress,
+    Notice,
+    StoryConfirmed,
+    ignore_event,
+)
 from demi.engine.loading.loader import LoadedTarget
 from demi.fuzzer.clusters.wrong_reads import is_named
 from demi.trace.codec import load, save, sibling_path, stem
@@ -506,14 +512,14 @@ def _write_scenario_test(
         calibrate_scenario,
         export_patient_scenario,
         export_scenario,
+        find_scenario_obstacle,
     )
     from demi.engine.rechecking.recheck_request import TEST_VARIATIONS
     from demi.export.regression import Import, scenario_test
-    from demi.faults.clusters.points import find_point
     from demi.trace.clusters.explored import explored_order_of
 
-    if find_point(trace.entries):
-        return RegressionTest("", "a scenario cannot have a fault point")
+    if obstacle := find_scenario_obstacle(trace):
+        return RegressionTest("", obstacle)
     if (order := explored_order_of(trace)) is not None:
         return RegressionTest("", f"it then explores all orders of the scenario {order.scenario}")
     assert trace.violation is not None

@@ -26,7 +26,10 @@ SHORT_WAIT_SECONDS = 1.0
 """What is left of a wait that the failure does not need."""
 TOLD_WAIT_SECONDS = 20.0
 WAIT_CUT_SHARES = 0.5, 0.2
-"""A longer wait hints at a limit of the servers, so these shares are cut off while it still fails."""
+"""A longer wait hints at a limit of the servers, so these shares are cut off while it still fails.
+
+Two limits that differ by less are taken for one.
+"""
 REACHES = 0, 1, 2, 3, 5, 8, 13, 21, 34
 """A window has so many moves before, or after, the operations that the violation cites."""
 MAX_PARTS = 16

@@ -153,7 +153,12 @@ class Shrinker:
 def _describe(run: Reproducer) -> Hashable:
     """Return what tells two edits of one list apart."""
     steps = (
-        (one.position, one.seconds, repr(one.external) if isinstance(one, InjectionStep) else "")
+        (
+            one.group,
+            one.position,
+            one.seconds,
+            repr(one.external) if isinstance(one, InjectionStep) else "",
+        )
         for one in (run.start, *run.steps, run.end)
     )
     return *steps, replace(run, steps=(), start=run.end), run.start.leader

@@ -75,6 +75,23 @@ def test_each_mistake_breaks_its_rows(store, mistake, seed, rows):
     assert store(mistake).relay(seed) == rows
 
 
+@pytest.mark.parametrize(
+    ("mistake", "most_faults", "has_fill"),
+    [("not_restored", 3, True), ("no_first_entry every=0", 2, False)],
+    ids=["loss", "standstill"],
+)
+def test_a_finding_of_a_relay_shrinks_to_its_cause(store, mistake, most_faults, has_fill):
+    project = store(mistake)
+    project.relay(options="--no-minimize")
+    assert project.demi("minimize 1 -j 1 -o small.jsonl") == 0
+    chart = chart_of(load(project.folder / "small.jsonl"))
+    assert 0 < len(chart.faults) <= most_faults and len(chart.reproducer.operations) <= 4
+    assert sum("compact" in event.text for event in tell_story(chart)) == has_fill
+    assert project.demi("replay small.jsonl --target target.py") != 0
+    # Under a scenario the clients would write, which ends that standstill.
+    assert (project.demi("export small.jsonl --target target.py --to scenario") == 0) == has_fill
+
+
 @pytest.mark.parametrize("seed", [KILLS, POWER_LOSS, PLAIN])
 def test_the_correct_twin_holds_in_the_new_rows(store, seed):
     project = store()

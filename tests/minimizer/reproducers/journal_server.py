@@ -37,6 +37,7 @@ while True:
         "expires, and unless used": age > 20 or longest_rest > 10,
         "expires in a long pause": longest_rest > 20,
         "loads slowly": bool(restarts) and age < 25,
+        "lost from the fifth restart on": restarts >= 5,
         "overflows": len(added) > 24,
         "loads slowly, then never": restarts > 1 or (restarts and age < 25),
     }.get(DEFECT, False)

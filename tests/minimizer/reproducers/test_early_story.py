@@ -7,10 +7,10 @@ from small_cluster import ENVIRONMENT
 from starter import run_demi
 
 from demi.cli.main import perform
-from demi.console.messages import describe_reduction
+from demi.console.messages import describe_reduction, first_story_message
 from demi.engine.clusters import scenarios
 from demi.engine.clusters.cluster_recheck import Calibration
-from demi.engine.events import MinimizeProgress, StoryConfirmed
+from demi.engine.events import FirstStory, MinimizeProgress, StoryConfirmed
 from demi.engine.loading.project import Project
 from demi.engine.searching.minimize import minimize_trace
 from demi.minimizer.model import Budget
@@ -18,7 +18,7 @@ from demi.render.headline import describe_needs
 from demi.scheduler.execute import Subject
 from demi.trace.codec import load
 from demi.trace.model import VARIATIONS
-from tests.minimizer.reproducers.journal_cluster import RESTART, WORK, load_result, search
+from tests.minimizer.reproducers.journal_cluster import PAUSE, RESTART, WORK, load_result, search
 
 pytestmark = [pytest.mark.needs("ptrace"), pytest.mark.slow]
 
@@ -101,3 +101,26 @@ def test_a_regression_test_says_when_it_embeds_the_trace(found, monkeypatch, cap
     assert "did not fail in 8 runs" in note["text"]
     source = (found.folder / "check_it.py").read_text()
     assert "TRACE = [" in source and "minimal" not in source.partition("TRACE = [")[0]
+
+
+def test_the_first_short_list_is_told_and_ctrl_c_keeps_it(tmp_path, monkeypatch):
+    steps = [*PAUSE[::2]] * 4 + [RESTART, "run.seconds(1)"] * 5
+    cluster = search(tmp_path, "lost from the fifth restart on", *steps, options="--no-minimize")
+    monkeypatch.chdir(tmp_path)
+    target = Project().load("target.py").target
+    first = []
+
+    def interrupt(event):
+        assert not isinstance(event, StoryConfirmed)
+        if isinstance(event, FirstStory):
+            first.append(load(event.path))
+            assert first_story_message(event.trace, event.path).lines[0].head == "so far"
+            raise KeyboardInterrupt
+
+    with Subject(target, dict(target.defaults)) as subject:
+        done = minimize_trace(
+            subject, load_result(cluster), tmp_path / "small.jsonl", Budget(), interrupt
+        )
+    assert list_ids(load(done.path)) == list_ids(first[0])
+    assert describe_needs(first[0]).startswith(("at most five crashes", "at most six crashes"))
+    assert cluster.demi("replay small.jsonl --target target.py") == 1

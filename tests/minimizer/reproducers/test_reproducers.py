@@ -51,8 +51,9 @@ def test_a_loss_keeps_its_finding_and_both_of_its_names(lost_write):
     assert "read back" in trace.header.original
     for name in "never read", "read, then lost":
         search = "fuzz target.py --scenario incident -n 1 --seed 1 -j 1 --no-minimize --expect"
-        assert cluster.demi(f"{search} 'nothing_lost/{name}/hang'") == 0
+        assert cluster.demi(f"{search} 'nothing_lost/{name}/hang'") == 1
         assert cluster.last("violation")["finding"]["id"] == 1
+    assert cluster.demi(f"{search} 'nothing_lost/missing on a server/hang'") != 1
 
 
 def test_minimizing_again_keeps_the_steps(lost_write):
@@ -90,7 +91,8 @@ def test_no_fault_stays_to_pass_time(tmp_path):
     trace = load_result(search(tmp_path, "expires", "run.seconds(3)", *PAUSE))
     assert describe_needs(trace).startswith("no fault") and not reproducer_of(trace).keeps_reading
     waits = [float(step.split()[2]) for step in list_steps(trace) if ". wait " in step]
-    assert len(waits) == 1 and 17 < waits[0] < 22
+    # The data expires after 20 seconds, and the clients read every two.
+    assert len(waits) == 1 and 20 <= waits[0] <= 22
 
 
 def test_resting_clients_do_not_replace_the_fault(tmp_path):
