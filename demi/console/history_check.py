@@ -299,12 +299,12 @@ class HistoryCheck:
         if found.wrong:
             answer = Judgement.NO
             text = f"{len(found.wrong)} of {reads} with another total"
-        elif found.reads:
+        elif found.reads > 1:
             answer = Judgement.YES
             text = f"{reads}, each with a total of {found.total:g}; single balances are not checked"
         else:
             answer = Judgement.UNKNOWN
-            text = "no read of the accounts completed, so nothing was checked"
+            text = "fewer than two reads of the accounts completed, so no totals were compared"
         yield _summarize(answer, text, operations=len(operations))
 
 

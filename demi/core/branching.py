@@ -25,6 +25,8 @@ class SharedStart(NamedTuple):
     run's own seed."""
     steps: int = 0
     """Unless it is 0, they do so after this many events at the latest, even in a run without faults."""
+    stripped: int = 1
+    """Whether Go programs without debug information do so too, as 1 or 0."""
 
     def seed_for(self, seed: int) -> int:
         """Return the seed with which the programs start in the run that has the given seed."""

@@ -10,6 +10,9 @@ LINES_MAX = 1000
 _NUMBER = re.compile(r"0x[0-9a-f]+|\d+|#")
 NUMBERS = re.compile(r"\b[^\W\d]*+\d\w*")
 """A word with a digit, such as a time, an address, an id or the name of a node."""
+_UNSPACED = r"[\u0e00-\u0eff\u2e80-\u9fff\uac00-\ud7af]"
+_SEAM = re.compile(rf"(?<={_UNSPACED})(?=[0-9A-Za-z])|(?<=[0-9A-Za-z])(?={_UNSPACED})")
+"""In Thai, Lao, Chinese, Japanese and Korean, no space sets a number or a name apart from the text."""
 CITED_CHARACTERS_MIN = 6
 """A shorter word with a digit is the name of a node or a count, and would match by chance."""
 COMMON_WORDS_SHARE = 0.75
@@ -32,7 +35,7 @@ def distinctive_values(text: str) -> set[str]:
 @lru_cache(1024)
 def kind_of_line(line: str) -> str:
     """Return what a line has in common with the others that the same statement has logged."""
-    return NUMBERS.sub("", line)
+    return NUMBERS.sub("", line if line.isascii() else _SEAM.sub("  ", line))
 
 
 class LogLineCounter:

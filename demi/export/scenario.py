@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import re
 from collections import Counter
 from collections.abc import Collection, Iterator, Sequence
@@ -125,7 +124,9 @@ def _write_function(lines: list[str], watch_seconds: float) -> str:
 
 
 def _quote(text: str) -> str:
-    return json.dumps(text)
+    """Return a literal of Python, in which text of any script stays legible."""
+    escaped = (repr(letter)[1:-1] if letter != '"' else r"\"" for letter in text)
+    return f'"{"".join(escaped)}"'
 
 
 class _EventWriter:
@@ -399,7 +400,7 @@ def _list_servers(step: Step) -> Sequence[str]:
 
 def _write_pattern(kind: str) -> str:
     """Return a regular expression for the first words of a kind of line, whose numbers were left out."""
-    phrases = re.findall(r"[A-Za-z_]+(?: [A-Za-z_]+)*", kind)
+    phrases = re.findall(r"[^\W\d]+(?: [^\W\d]+)*", kind) or [*map(re.escape, kind.split())]
     kept: list[str] = []
     while phrases and len(" ".join(kept).split()) < _PATTERN_WORDS:
         kept.append(phrases.pop(0))

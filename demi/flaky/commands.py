@@ -20,6 +20,7 @@ from demi.confinement.scratch import ScratchFolder
 from demi.core.errors import TargetError, UsageError
 from demi.flaky import go_names
 from demi.flaky.captured import read_captured, write_recorder
+from demi.flaky.go_rules import read_timeout
 from demi.flaky.stand_ins import with_stand_ins
 from demi.interpose.processes.agent import loading
 from demi.interpose.processes.agent.demi_isolated import admit_agents
@@ -35,11 +36,19 @@ from demi.interpose.processes.programs.workspace import own_folder
 from demi.interpose.processes.tracer.processor import abi
 
 _PYTHON = re.compile(r"python[\d.]*t?")
-_GO_KEPT = "short", "skip", "parallel"
-"""The other flags of a test binary repeat, time or format its tests."""
-_GO_VALUES = "run", "skip", "parallel", "timeout", "count", "cpu", "shuffle", "bench", "list"
-_GO_WRITES = re.compile(r"--?(c|cover|(o|trace|outputdir|exec|cover\w+|\w+profile|fuzz)(=.*)?)")
-"""These flags make `go test` write into the project, or change what it builds or how it starts that."""
+_GO_KEPT = "short", "skip", "parallel", "count", "cpu"
+"""The flags of a test binary that it applies itself."""
+_GO_RULES = "timeout", "paniconexit0"
+"""Those that demi applies, since its own delays must not count, and it keeps the program from exiting."""
+_GO_IDLE = re.compile(
+    r"v|failfast|fullpath|shuffle|artifacts|trace|outputdir|testlogfile|gocoverdir|\w+profile\w*"
+    r"|bench(mem|time)|fuzz(time|minimizetime|cachedir)"
+)
+"""Those that change no verdict of a test that runs alone."""
+_GO_SWITCHES = "short", "paniconexit0", "v", "failfast", "fullpath", "artifacts", "benchmem"
+_GO_REFUSED = re.compile(r"--?(exec|fuzz)(=.*)?")
+_GO_WRITES = re.compile(r"--?(c|cover|(o|trace|outputdir|cover\w+|\w+profile)(=.*)?)")
+"""These flags make `go test` write into the project, or change what it builds."""
 _CARGO_RUNNERS = [
     f"CARGO_TARGET_{abi.MACHINE.upper()}_UNKNOWN_LINUX_{libc}_RUNNER" for libc in ("GNU", "MUSL")
 ]
@@ -78,6 +87,7 @@ class Program:
         wrapper: The command as it was given, if it may start test runners of its own.
         runner: Which of the runners that it starts is meant, counted from 1, or 0 for the command itself.
         variables: Those that a wrapper has set for its build tool.
+        rules: The flags of a Go test that demi applies for it.
     """
 
     harness: Harness
@@ -92,6 +102,7 @@ class Program:
     wrapper: tuple[str, ...] = ()
     runner: int = 0
     variables: Mapping[str, str] = field(default_factory=dict)
+    rules: tuple[str, ...] = ()
 
     def with_runner(self, number: int, prefix: str = "") -> Program:
         """Return the program for one of a wrapper's runners. With 0, all only list their tests."""
@@ -275,8 +286,7 @@ def _recognize_binary(whole: Program, is_named_by_path: bool) -> Program:
         return replace(whole, limit=limit)
     whole = _with_limit_of(lines, whole)
     if lines.is_go and "testing.tRunner" in lines.symbols:
-        chosen, kept = _split_go_arguments(whole.words[1:])
-        return replace(whole, harness=Harness.GO, words=(path, *kept), selection=chosen)
+        return _with_go_arguments(whole, path, whole.words[1:])
     if not (lines.sites or lines.limit):
         whole = replace(
             whole,
@@ -293,9 +303,10 @@ def _recognize_binary(whole: Program, is_named_by_path: bool) -> Program:
     return whole
 
 
-def _split_go_arguments(words: Sequence[str]) -> tuple[tuple[str, ...], tuple[str, ...]]:
-    """Return the pattern of `-test.run` among the arguments of a test binary, and those that stay."""
+def _with_go_arguments(whole: Program, binary: str, words: Sequence[str]) -> Program:
+    """Return the program of a test binary. Raises UsageError for a flag that demi cannot apply."""
     others: list[str] = []
+    rules: dict[str, str] = {}
     chosen: tuple[str, ...] = ()
     left = [*words]
     while left:
@@ -305,13 +316,27 @@ def _split_go_arguments(words: Sequence[str]) -> tuple[tuple[str, ...], tuple[st
             others.append(word)
             continue
         name, value = flag.groups()
-        if value is None and left and name in _GO_VALUES:
+        if value is None and left and name not in _GO_SWITCHES:
             value = left.pop(0)
+        spelled = f"-test.{name}" if value in (None, "true") else f"-test.{name}={value}"
         if name == "run":
             chosen = (value or "",)
-        elif name in _GO_KEPT:
-            others.append(f"-test.{name}" if value in (None, "true") else f"-test.{name}={value}")
-    return chosen, tuple(others)
+        elif name in _GO_RULES:
+            rules[name] = spelled
+        elif name in _GO_KEPT and spelled != "-test.count=0":
+            others += [spelled] * (spelled != "-test.count=1")
+        elif not _GO_IDLE.fullmatch(name):
+            raise _make_flag_error(f"-{name}", whole.title)
+    read_timeout([*rules.values()])
+    command = binary, *others
+    return replace(
+        whole, harness=Harness.GO, words=command, selection=chosen, rules=(*rules.values(),)
+    )
+
+
+def _make_flag_error(flag: str, command: str = "go test") -> UsageError:
+    what = f"demi runs each test by itself, and cannot apply {flag}"
+    return UsageError(what, where=command, remedy=f"leave out {flag}")
 
 
 def _run_tool(whole: Program, arguments: Sequence[str], variables: Mapping[str, str]) -> str:
@@ -346,6 +371,8 @@ def _go_build_arguments(words: Sequence[str], recorder: str) -> list[str]:
         word = left.pop(0)
         if word.lstrip("-").partition("=")[0] == "ldflags" and word.startswith("-"):
             linker = word.partition("=")[2] if "=" in word or not left else left.pop(0)
+        elif refused := _GO_REFUSED.fullmatch(word):
+            raise _make_flag_error(f"-{refused[1]}")
         elif not (writes := _GO_WRITES.fullmatch(word)):
             kept.append(word)
         elif writes[2] and not writes[3]:
@@ -376,16 +403,12 @@ def _build_go(whole: Program) -> list[Program]:
                 shutil.copy(start.copy, draft)
                 draft.replace(binary)
             lines = read_program(str(binary), whole.folder)  # This refuses a stripped program.
-            chosen, kept = _split_go_arguments(start.words[1:])
             relative = os.path.relpath(start.folder, whole.folder)
             programs.append(
                 replace(
-                    _with_limit_of(lines, whole),
-                    harness=Harness.GO,
-                    words=(str(binary), *kept),
+                    _with_go_arguments(_with_limit_of(lines, whole), str(binary), start.words[1:]),
                     folder=start.folder,
                     environment={**whole.environment, "PWD": start.folder},
-                    selection=chosen,
                     prefix=f"{relative}:" if len(starts) > 1 else "",
                 )
             )

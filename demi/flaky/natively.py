@@ -27,7 +27,7 @@ def passes_natively(program: Program, test: str, project: str, virtual_seconds: 
             "PYTHONDONTWRITEBYTECODE": "1",
         }
         code = run_apart(
-            program.words,
+            (*program.words, *program.rules),
             program.folder,
             environment,
             project=project,

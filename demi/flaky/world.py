@@ -24,6 +24,7 @@ from demi.core.locations import PREEMPTED, WAITING, CodePoint, Suspension
 from demi.core.world import Step
 from demi.faults.sentences import HOLD
 from demi.flaky.commands import Harness, Program
+from demi.flaky.go_rules import apply_rules
 from demi.flaky.outcomes import (
     GTEST_FAILURE,
     Ending,
@@ -497,6 +498,7 @@ class SuiteWorld(ProcessWorld):
             return
         self._note_obstacles()
         traps = self._host.main.hold_traps if self._host.main else None
+        broken = None
         if self.holds.result is not None:
             outcome = parse_report(self.holds.result, self.project)
         else:
@@ -504,7 +506,12 @@ class SuiteWorld(ProcessWorld):
             status = format_exit(self._host.ended)
             program = traps and traps.program
             outcome = parse_output(status, self.outputs[0].lines, self.project, program)
-        if getattr(traps, "exit_time", None) is not None:
+            if outcome.ending is Ending.PASSED:
+                seconds = self.elapsed - sum(taken.seconds for taken in self.holds.taken)
+                broken = apply_rules(self.program.rules, self.outputs[0].lines, seconds)
+        if broken is not None:
+            outcome = broken
+        elif getattr(traps, "exit_time", None) is not None:
             if outcome.is_failure:
                 outcome = replace(outcome, doubt=AFTER_THE_END)
             elif outcome.ending is Ending.PASSED:

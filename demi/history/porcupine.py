@@ -11,12 +11,16 @@ from typing import Any
 
 from demi.core.errors import TraceError
 from demi.history.event_order import EventRecord, parse_time, sort_by_time
-from demi.history.operations import INFO, INVOKE, OK, READS, ClientEvent, hashable
+from demi.history.operations import FAIL, INFO, INVOKE, OK, READS, ClientEvent, hashable
 
 _REMEDY = (
     'write operations such as {"ClientId": 0, "Input": {"Op": "put", "Key": "x", "Value": "1"},'
     ' "Call": 10, "Output": {}, "Return": 20}; an Output can have "Value" and "Unknown"'
 )
+_FIELDS = {"clientid", "input", "call", "output", "return", "metadata"}
+"""Porcupine only draws `ClientId` and `Metadata`."""
+_CONDITIONAL = "cas", "acquire", "release"
+"""These operations answer whether they have taken effect."""
 
 
 def is_porcupine_operation(data: Mapping[str, object]) -> bool:
@@ -42,7 +46,7 @@ def convert_operations(operations: Iterable[tuple[int, Mapping[str, Any]]]) -> l
 
 
 def _convert_operation(data: Mapping[str, Any], line: int) -> tuple[EventRecord, EventRecord]:
-    fields = {name.lower(): value for name, value in data.items()}
+    fields = _read_fields(data, "an operation", _FIELDS, line)
     request = _read_fields(fields.get("input"), "Input", {"op", "key", "value"}, line)
     output = _read_fields(fields.get("output"), "Output", {"value", "unknown"}, line)
     name = request.get("op")
@@ -57,13 +61,25 @@ def _convert_operation(data: Mapping[str, Any], line: int) -> tuple[EventRecord,
     key = hashable(request.get("key"))
     call = ClientEvent(str(fields.get("clientid", 0)), INVOKE, name, argument, key, line)
     response = call._replace(
-        type=INFO if output.get("unknown") else OK,
+        type=INFO if output.get("unknown") else _read_status(name, output.get("value"), line),
         value=hashable(output.get("value")) if name in READS else None,
     )
     return EventRecord(call, began), EventRecord(response, ended)
 
 
-def _read_fields(value: object, part: str, known: set[str], line: int) -> dict[str, object]:
+def _read_status(name: str, result: object, line: int) -> str:
+    """Return whether an operation has taken effect. Raises TraceError for a result that no model checks."""
+    if name in READS or result is None or result is True:
+        return OK
+    if name in _CONDITIONAL and result is False:
+        return FAIL
+    # Go writes the zero value of a field that only reads use.
+    if name not in _CONDITIONAL and result is not False and result in ("", 0):
+        return OK
+    raise _make_error(f"demi does not know what the Output {result!r} of {name} means"[:200], line)
+
+
+def _read_fields(value: object, part: str, known: set[str], line: int) -> dict[str, Any]:
     if not isinstance(value, dict):
         return {"value": value}
     for name in value:

@@ -130,12 +130,9 @@ class RunHeader:
         shared none.
         """
         found = self.extra.get(SHARED_START)
-        numbers = (
-            [found.get(name, SharedStart._field_defaults.get(name)) for name in SharedStart._fields]
-            if isinstance(found, dict)
-            else []
-        )
-        is_valid = numbers and all(isinstance(number, int) for number in numbers)
+        stated = {"steps": 0, "stripped": 0, **found} if isinstance(found, dict) else {}
+        numbers = [stated.get(name) for name in SharedStart._fields]
+        is_valid = all(isinstance(number, int) for number in numbers)
         return SharedStart._make(numbers) if is_valid else None
 
 

@@ -269,7 +269,7 @@ def test_reads_of_accounts_are_those_of_a_bank(demi: Demi) -> None:
         '{"process": 0, "type": "ok", "f": "read", "value": {"ann": 10, "bob": 10}}\n'
     )
     done = demi("check-history", demi.write("bank.jsonl", lines))
-    assert (done.code, "model bank" in done.out) == (0, True)
+    assert (done.code, "model bank" in done.out) == (5, True)  # One read compares no totals.
 
 
 @pytest.mark.slow

@@ -178,6 +178,7 @@ def test_a_stale_set_is_offered_the_model_that_allows_it(demi: Demi) -> None:
         ({"Output": {"Value": "", "Err": "timeout"}}, 2),
         ({"Input": {"Op": 0, "Key": "x"}}, 2),
         ({"Return": 5}, 2),
+        ({"Error": "timeout"}, 2),
     ],
 )
 def test_porcupines_operations_are_ordered_by_their_times(
@@ -186,6 +187,42 @@ def test_porcupines_operations_are_ordered_by_their_times(
     put = {"Input": {"Op": "put", "Key": "x", "Value": "1"}, "Call": 10, "Return": 20}
     get = {"Input": {"Op": "get", "Key": "x"}, "Call": 30, "Output": {"Value": ""}, "Return": 40}
     assert check(demi, [get | change, put]).code == code
+
+
+WRITE_1 = "write", 1, {}
+
+
+@pytest.mark.parametrize(
+    ("calls", "code"),
+    [
+        ([WRITE_1, ("cas", [5, 2], False), ("read", None, 1)], 0),
+        ([WRITE_1, ("cas", [1, 2], {"Value": False}), ("read", None, 2)], 1),
+        ([WRITE_1, ("cas", [1, 2], {"Value": True}), ("read", None, 2)], 0),
+        ([("acquire", None, True), ("acquire", None, False), ("release", None, {})], 0),
+        ([("acquire", None, True), ("acquire", None, True)], 1),
+        ([("acquire", None, True), ("release", None, False), ("acquire", None, True)], 1),
+        ([WRITE_1, ("cas", [1, 2], 1)], 2),
+        ([("write", 1, "timeout"), ("read", None, 1)], 2),
+        ([("enqueue", 1, False), ("dequeue", None, 1)], 2),
+        ([("put", "a", {"Value": ""}), ("get", None, "a")], 0),
+    ],
+)
+def test_porcupines_results_are_applied_or_refused(demi: Demi, calls, code: int) -> None:
+    operations = [
+        {"Input": {"Op": name, "Value": value}, "Call": 2 * at, "Output": out, "Return": 2 * at + 1}
+        for at, (name, value, out) in enumerate(calls)
+    ]
+    assert check(demi, operations).code == code
+
+
+@pytest.mark.parametrize(("reads", "code"), [(1, 5), (2, 0)])
+def test_a_bank_needs_two_reads_to_compare(demi: Demi, reads: int, code: int) -> None:
+    transfer = {"process": 0, "f": "transfer", "value": {"from": 0, "to": 1, "amount": 5}}
+    read = {"process": 0, "f": "read", "value": {"0": 45, "1": 55}}
+    events = [
+        one | {"type": kind} for one in (transfer, *[read] * reads) for kind in ("invoke", "ok")
+    ]
+    assert check(demi, events).code == code
 
 
 def test_operations_without_a_process_must_not_overlap(demi: Demi) -> None:

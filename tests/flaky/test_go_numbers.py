@@ -22,16 +22,21 @@ func main() { for { time.Sleep(time.Second); fmt.Println("drew", rand.Int63()) }
 
 
 @pytest.mark.needs("synctest")  # Early releases do not seed `math/rand`.
+@pytest.mark.parametrize(
+    ("linker", "stripped", "different"),
+    [("", 1, 3), ("-s -w", 1, 3), ("-s -w", 0, 1)],
+    ids=["plain", "stripped", "older"],
+)
 def test_a_server_draws_by_the_seed_of_its_run(
-    project: Project, monkeypatch: pytest.MonkeyPatch
+    project: Project, monkeypatch: pytest.MonkeyPatch, linker: str, stripped: int, different: int
 ) -> None:
     project.add("main.go", SERVER)
     project.environment["GO111MODULE"] = "on"
     project.add("go.mod", "module example\n\ngo 1.25\n")
-    project.natively("go", "build", "-o", "server")
+    project.natively("go", "build", f"-ldflags={linker}", "-o", "server")
     monkeypatch.chdir(project.folder)
     target = demi.processes("draws", {"a": str(project.folder / "server")}).target
-    target = replace(target, shared_start=SharedStart(0, AFTER_BOOT))
+    target = replace(target, shared_start=SharedStart(0, AFTER_BOOT, stripped=stripped))
 
     with Subject(target, configure(target)) as subject:
 
@@ -44,7 +49,7 @@ def test_a_server_draws_by_the_seed_of_its_run(
 
         drawn = [draw(seed) for seed in (1, 3, 5, 1)]
     assert all("drew" in line for line in drawn)
-    assert (len({*drawn}), drawn[0]) == (3, drawn[3])
+    assert (len({*drawn}), drawn[0]) == (different, drawn[3])
 
 
 @pytest.mark.needs("synctest")

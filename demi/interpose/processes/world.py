@@ -49,7 +49,7 @@ from demi.interpose.processes.inspection import ProcessInspection
 from demi.interpose.processes.kernel.node import ProcessNode, Stall
 from demi.interpose.processes.kernel.process import Thread
 from demi.interpose.processes.languages.go_monitor import time_monitors
-from demi.interpose.processes.languages.go_random import find_generators
+from demi.interpose.processes.languages.go_random import find_generators, reseed_stripped
 from demi.interpose.processes.nodes.state import Observe, ProcessView
 from demi.interpose.processes.output.node_output import NodeOutput
 from demi.interpose.processes.output.unsupported import Refusals
@@ -338,7 +338,7 @@ class ProcessWorld(ProcessInspection):
         """Whether this host has kept demi from showing the programs the folder that they have elsewhere."""
         return bool(self._place and self._place.shows_own_path)
 
-    def reseed(self, seed: int) -> None:
+    def reseed(self, seed: int, with_stripped: bool = True) -> None:
         """Switch to the random streams of `seed` in mid-run, so that runs which have shared their
         start-up differ from here on.
         """
@@ -346,17 +346,21 @@ class ProcessWorld(ProcessInspection):
         self.net.whole = seed % 2 == 1
         for host in self.kernel.hosts:
             host.reseed(seed)
-            self._reseed_go(host, seed)
+            self._reseed_go(host, seed, with_stripped)
             if host.machine is not None:
                 host.machine.packet = ENDLESS if self.net.whole else PACKET
 
-    def _reseed_go(self, host: ProcessNode, seed: int) -> None:
+    def _reseed_go(self, host: ProcessNode, seed: int, with_stripped: bool) -> None:
         """Reseed a node's Go programs, which ask the kernel for random bytes only at their start."""
         for process in host.processes:
-            if process.ended is None and (generators := find_generators(process)):
-                stream = Stream(stream_seed(seed, f"{host.name}/{process.number}/go"))
+            if process.ended is not None:
+                continue
+            stream = Stream(stream_seed(seed, f"{host.name}/{process.number}/go"))
+            if generators := find_generators(process):
                 generators.reseed_library(stream)
                 generators.reseed_select(stream)
+            elif with_stripped:
+                reseed_stripped(process, stream)
 
     def has_delivered(self) -> bool:
         """Return whether any message has arrived in this run."""

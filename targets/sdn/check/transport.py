@@ -40,6 +40,8 @@ _ADDRESSES = (oxm.ETH_SRC, oxm.IPV4_SRC, oxm.ETH_DST, oxm.IPV4_DST)
 _PORTS = {UDP: (oxm.UDP_SRC, oxm.UDP_DST), TCP: (oxm.TCP_SRC, oxm.TCP_DST)}
 _ICMP_NAMES = {ECHO_REQUEST: "ICMP echo request", ECHO_REPLY: "ICMP echo reply"}
 _EPHEMERAL_PORTS = 32768  # From here on, Linux chooses the ports of clients.
+_LEAST_CLIENT_PORTS = 64
+"""Replies need a range of ports. An entry for fewer than these opens a service, however high they are."""
 _OTHER_PROTOCOL = 47  # GRE
 
 
@@ -180,7 +182,7 @@ def _divide(unordered: frozenset[Match]) -> Division:
         others = {field: split.examples[0] for field, split in splits.items()}
         for named in ((), *single, *combined):
             values = others | dict(named)
-            is_reply = _may_be_reply(protocol, values, dict(named))
+            is_reply = _may_be_reply(protocol, values, dict(named), applying)
             classes.append(PacketClass(protocol, tuple(values.items()), is_reply))
     return Division(tuple(dict.fromkeys(classes)), is_complete)
 
@@ -267,7 +269,9 @@ def _select(values: Values, fields: frozenset[int]) -> Values:
     return tuple(item for item in values if item[0] in fields)
 
 
-def _may_be_reply(protocol: int, values: Mapping[int, int], named: Mapping[int, int]) -> bool:
+def _may_be_reply(
+    protocol: int, values: Mapping[int, int], named: Mapping[int, int], conditions: Sequence[Match]
+) -> bool:
     """Return whether a packet is ICMP but no ping, or is named by a server's source or a client's port."""
     if protocol == ICMP:
         return values[oxm.ICMPV4_TYPE] != ECHO_REQUEST
@@ -275,4 +279,9 @@ def _may_be_reply(protocol: int, values: Mapping[int, int], named: Mapping[int, 
         return False
     source, destination = _PORTS[protocol]
     is_from_server = source in named and named[source] != USUAL[protocol][source]
-    return is_from_server or values[destination] >= _EPHEMERAL_PORTS
+    port = values[destination]
+    if is_from_server or port == CLIENT_PORT:
+        return True
+    masks = (mask for value, mask in _terms_of(conditions, destination) if port & mask == value)
+    is_of_service = any(2 ** (16 - mask.bit_count()) < _LEAST_CLIENT_PORTS for mask in masks)
+    return port >= _EPHEMERAL_PORTS and not is_of_service

@@ -104,6 +104,24 @@ def test_replies_pass_only_to_a_host_that_may_ask(reply):
     assert [*broken(wiring, BOTH_WAYS)] == ["Isolation"]
 
 
+@pytest.mark.parametrize(
+    ("hole", "is_service"),
+    [
+        ({"ip_proto": 6, "tcp_dst": 8080}, True),
+        ({"ip_proto": 6, "tcp_dst": 50051}, True),
+        ({"ip_proto": 17, "udp_dst": 51820}, True),
+        ({"ip_proto": 6, "tcp_dst": (50048, 0xFFFC)}, True),
+        ({"ip_proto": 6, "tcp_dst": (32768, 0x8000)}, False),
+        ({"ip_proto": 6, "tcp_src": 80, "tcp_dst": 50051}, False),
+    ],
+)
+def test_a_hole_at_a_high_port_is_a_hole(hole, is_service):
+    wiring = hub()
+    add(wiring, 2, **H1_H3)
+    add(wiring, 3, 3, **H1_H3, **hole)
+    assert [*broken(wiring, ONE_WAY)] == ["Isolation"] * is_service
+
+
 @pytest.mark.parametrize("closed", [{"ip_proto": 6, "tcp_dst": 23}, {"ip_proto": 1}])
 def test_a_closed_port_is_no_violation_but_a_dead_one_is(closed):
     wiring = hub()

@@ -104,6 +104,10 @@ class ElfFile:
         """Return the link-time address of a section, or 0."""
         return next((section.address for section in self._find_sections(name)), 0)
 
+    def section_size(self, name: str) -> int:
+        """Return the bytes that a section takes in memory, or 0."""
+        return next((section.size for section in self._find_sections(name)), 0)
+
     def read_pointer(self, name: str, offset: int) -> int:
         """Return the link-time address that a section holds at an offset, or 0.
 
