@@ -38,6 +38,8 @@ class ClientEvent(NamedTuple):
     at: int = 0
 
 
+_UNFINISHED = ClientEvent("", INFO, "")
+
 CLIENT_EVENT = frozenset(ClientEvent._fields)
 """The keys that identify a client event in a trace."""
 
@@ -216,29 +218,21 @@ def list_by_return(operations: Sequence[Operation]) -> list[tuple[int, Operation
 def pair(events: Sequence[ClientEvent]) -> list[Operation]:
     """Pair invocations with their completions, in order of invocation. Stray completions are ignored."""
     open_: dict[str, int] = {}
-    found: list[Operation] = []
+    ends: dict[int, int | None] = {}  # the position of each invocation, and that of its completion
     for position, event in enumerate(events):
         if event.type == INVOKE:
-            open_[event.process] = len(found)
-            begun = Operation(
-                event.process, event.f, event.value, None, INFO, position, None, event.key, event.at
-            )
-            found.append(begun)
+            open_[event.process] = position
+            ends[position] = None
         elif event.process in open_:
-            index = open_.pop(event.process)
-            begun = found[index]
-            back = None if event.type == INFO else position
-            result = event.value if event.type == OK else None
-            found[index] = Operation(
-                begun.process,
-                begun.f,
-                begun.argument,
-                result,
-                event.type,
-                begun.call,
-                back,
-                begun.key,
-                begun.at,
-                event.at,
-            )
+            ends[open_.pop(event.process)] = position
+    found = []
+    for call, end in ends.items():
+        process, _, f, argument, key, at = events[call]
+        ending = _UNFINISHED if end is None else events[end]
+        status = ending.type
+        result = ending.value if status == OK else None
+        back = None if status == INFO else end
+        found.append(
+            Operation(process, f, argument, result, status, call, back, key, at, ending.at)
+        )
     return found

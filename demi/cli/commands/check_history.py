@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, cast
 
@@ -106,6 +107,9 @@ def check_history(
         from demi.console.har_check import check_service
 
         return int(check_service(session, file, text, service, budget))
+    if gc.isenabled():  # All objects of a history stay, so each collection would be in vain.
+        gc.disable()
+        context.call_on_close(gc.enable)
     try:
         with session.progress() as progress, progress.ticking(f"reading {file.name}"):
             history = _history_in_trace(text, file) or read_history_file(text, form, keyed=keyed)
