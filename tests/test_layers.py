@@ -69,7 +69,7 @@ PROCESS_FLOORS = (
     "holds",
     "coverage preemption output",
     "syscalls",
-    "shortcuts",
+    "shortcuts node_costs",
     "supervisor",
     "faults compose_runtime compactions",
     "nodes",
