@@ -486,7 +486,8 @@ def _wider_searches(
     if not missing and can_be_free and has_timeouts and _is_setting_unset(prepared, "timers"):
         yield [*base, *same, "--set", f"timers={FREE_TIMERS}", "-n", format_runs(runs)]
     if was_cut_off(result):
-        yield [*_with_steps(base, STEPS_FACTOR * plan.steps), *same, "-n", format_runs(runs)]
+        longest = max(plan.steps, result.activity.step_limit)
+        yield [*_with_steps(base, STEPS_FACTOR * longest), *same, "-n", format_runs(runs)]
     reach = summarize_reach(result.reach, result.runs, prepared.source_folder)
     if reach is not None and reach.unreached and not reach.is_growing:
         same_runs = ["-n", result.runs, "--seed", plan.seed]

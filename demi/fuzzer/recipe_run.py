@@ -11,14 +11,19 @@ from typing import TYPE_CHECKING
 from demi.core.clusters.checks import has_goals, list_workload_checks
 from demi.core.errors import DemiError
 from demi.core.events import External
-from demi.core.exercise import FAULTLESS_FAILURE, NO_CHAINS, Exercise
+from demi.core.exercise import FAULTLESS_FAILURE, NO_CHAINS, Exercise, UnjudgedRun
 from demi.core.target import ASSUMES_FAILOVER, Profile
 from demi.fuzzer.clusters.conclusion import StepLimit, conclude_run, take_over
 from demi.fuzzer.clusters.going_on import ContinuingSession, Report
 from demi.fuzzer.clusters.idle_workers import has_idle_workers
 from demi.fuzzer.clusters.run_guarantees import note_guarantees
 from demi.fuzzer.clusters.run_verdict import judge_run
-from demi.fuzzer.hangs import has_open_obligation, look_for_hang, session_with_hang_limit
+from demi.fuzzer.hangs import (
+    HINT_LOWER_LIMIT,
+    has_open_obligation,
+    look_for_hang,
+    session_with_hang_limit,
+)
 from demi.fuzzer.lost_errors import look_for_lost_errors
 from demi.fuzzer.overtime import overtime_for
 from demi.fuzzer.patience import draw_patience, ends_repetitive_runs
@@ -248,6 +253,9 @@ def _with_record(
     if cluster is not None and (elections := cluster.record_elections()).elections:
         record = record or Exercise()
         record.add(elections)
+    if outcome.unreached_limit and outcome.violation is None:
+        record = record or Exercise()
+        record.unjudged.add(UnjudgedRun(session.seed, outcome.unreached_limit, HINT_LOWER_LIMIT))
     if profile.steady_clients or has_goals(session.invariants):
         _note_remarks(session)
         record = record or Exercise()

@@ -515,7 +515,12 @@ class BlockTally:
         ends = {end for block in self.blocks for end in block.ends[: max(0, limit - block.first)]}
         tried = (name for block in self.blocks for run, name in block.tactics if run < limit)
         record.tactics = dict(sorted(Counter(tried).items()))
-        record.step_limit = self._step_limit if ends == {ExitReason.STEPS} else 0
+        if ends == {ExitReason.STEPS}:
+            # Runs may outlast a default limit, but not a chosen one. Advice must not shorten them.
+            sizes = (
+                size for block in self.blocks for size in block.sizes[: max(0, limit - block.first)]
+            )
+            record.step_limit = max([self._step_limit, *sizes])
         return record
 
     def _refused(self) -> list[tuple[int, DemiError]]:

@@ -364,6 +364,12 @@ class FollowRecorded(Lenient):
             tuple[int, str], list[Event]
         ] = {}  # the timers so far, by node and kind of wait
 
+    def give_up(self) -> None:
+        """Count the remaining events as absent. Inputs and faults are still possible in another run."""
+        rest = range(self._at, len(self._plan))
+        self.absent += (at for at in rest if not isinstance(self._plan[at].choice, External))
+        self._at = len(self._plan)
+
     # observer
 
     def began(self, boot: Step) -> None:

@@ -42,6 +42,8 @@ class Outcome:
     """In a search: the settings of `CHECK_SETTINGS` with which a replay ends in `violation`."""
     costly_wait: str = ""
     """What a wait has cost, if the run was given up for that reason."""
+    unreached_limit: str = ""
+    """Why an open obligation was not followed to the limit that its target states, if so."""
     others: tuple[Outcome, ...] = ()
     """In a search that has gone on after a violation: the later ones, each as if it had ended the run."""
 

@@ -100,6 +100,12 @@ class RunLog:
         if step.boot_logs:
             self._add_by_node(step)
 
+    def has_had_fault(self) -> bool:
+        entry: LogEntry | None = self.entry
+        while entry is not None and not entry.faults:
+            entry = entry.previous
+        return entry is not None
+
     def now(self) -> float:
         """Return the virtual time in seconds, which is that of the node whose clock is furthest ahead."""
         world = self._world

@@ -92,7 +92,7 @@ def test_a_loop_of_messages_exceeds_a_limit_in_events_but_none_in_seconds():
         target.eventually(**limits, name="settles")(lambda view: "still talking")
         return demi.fuzz(target, runs=1, minimize=False)
 
-    assert not search(within=10)
+    assert search(within=10).exit_code == 5
     assert search(events=200).violations[0].violation.fingerprint == "settles/hang"
 
 

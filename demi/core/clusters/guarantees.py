@@ -29,6 +29,7 @@ RESTART = "restart"
 MAJORITY = "majority"
 RECOVERY = "recovery"
 CLIENTS = "clients"
+DEAD_HOLDER = "dead_holder"
 STALE_OR_LOST = "stale_or_lost"
 """The names of the rows in the JSON output. An invariant of the user's has a row under its own name."""
 

@@ -8,16 +8,17 @@ from demi.core.clusters.client_lines import OK, UNKNOWN
 from demi.core.clusters.evidence import (
     OUTAGE,
     WRONG_RESULT,
+    Evidence,
     cite,
 )
-from demi.core.clusters.guarantees import RIGHT_RESULTS, Guarantee
+from demi.core.clusters.guarantees import DEAD_HOLDER, RIGHT_RESULTS, Guarantee
 from demi.core.clusters.operations import Call
 from demi.core.invariant import Detail
 from demi.history.workloads.checker import Checker, Promises
 
 
 class LockChecker(Checker):
-    """No client is granted the lock while another holds it, and the lock does not stay taken."""
+    """No client is granted the lock while another holds it, and a released lock is free."""
 
     operations = ("acquire",)
 
@@ -29,13 +30,19 @@ class LockChecker(Checker):
         self._claimants: set[str] = set()
         """The clients that may hold the lock."""
         self._free_since = 0
+        self._released_at = 0
+        """Where the latest successful release has begun."""
+        self._failed_release: Call | None = None
         self._changes_hands = False
         """Whether it has ever gone to another client without a fault, as a leader's lease does not."""
         self._needless_refusal: Call | None = None
         """The latest refusal of the free lock since it has last changed hands."""
 
     def list_promises(self) -> list[Guarantee]:
-        return [Guarantee(RIGHT_RESULTS, "a lock has one holder")]
+        return [
+            Guarantee(RIGHT_RESULTS, "a lock has one holder"),
+            Guarantee(DEAD_HOLDER, "a dead holder's lock is freed", "demi kills no client"),
+        ]
 
     def begin(self, call: Call) -> None:
         if call.name == "release" and self._holder and self._holder.client == call.client:
@@ -47,6 +54,9 @@ class LockChecker(Checker):
             if call.status == OK:
                 self._claimants.discard(call.client)
                 self._free_since = call.ended
+                self._released_at = max(self._released_at, call.began)
+            else:
+                self._failed_release = call
         elif call.result or call.status == UNKNOWN:
             self._claimants.add(call.client)
             if call.result and call.client != self._last_owner:
@@ -66,8 +76,8 @@ class LockChecker(Checker):
         self._last_grant = call.began
         if holder is None:
             return None
-        which = "another" if holder.server == call.server else "the"
-        text = f"{call.server} granted the lock while {which} client of {holder.server} held it"
+        # A client may ask other servers than its own, or several.
+        text = f"client {call.client} got the lock while client {holder.client} held it"
         rows = ("holds", str(holder), "granted"), ("then", str(call), "granted")
         return Detail(
             (*dict.fromkeys((holder.server, call.server)),),
@@ -84,9 +94,16 @@ class LockChecker(Checker):
         return {"contention for the lock in some runs": why}
 
     def find_unready(self) -> str | None:
-        return super().find_unready() or (
-            None if self._last_grant else "acquire never returned True"
-        )
+        if unready := super().find_unready():
+            return unready
+        if not self._last_grant:
+            return "acquire never returned True"
+        if not self._released_at:
+            last = self._failed_release
+            return (
+                f"release never succeeded; last: {last.outcome if last else 'it was not attempted'}"
+            )
+        return None
 
     @property
     def standstill_shown_at(self) -> int:
@@ -101,4 +118,9 @@ class LockChecker(Checker):
         if (refusal := self._needless_refusal) is not None and refusal.began > self.last_fault:
             text = f"the lock stays with {self._last_owner}, which has released it"
             return Detail((refusal.server,), text, "stuck", evidence=cite(OUTAGE, refusal))
+        if self._released_at <= self.last_fault < self._last_grant:
+            last = self._failed_release
+            if last is not None and last.began > self.last_fault:
+                return self.describe_outage(last)
+            return Detail((), "no client has released the lock", evidence=Evidence(OUTAGE))
         return None

@@ -108,7 +108,7 @@ class ListedSteps:
                 parts = [f"{count} times {name}" for name, count in counts.items()]
                 yield Sentence(first.first_step, join_words(parts))
             elif first.began != self._wrong and (with_cited or first.began not in self._cited):
-                server = self._chart.find_responder(first)
+                server = self._chart.name_responder(first)
                 text = f"{first.text} on {server}: {self._describe_outcome(first)}"
                 yield Sentence(first.first_step, text)
 

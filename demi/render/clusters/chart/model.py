@@ -10,6 +10,7 @@ from operator import attrgetter
 from typing import NamedTuple
 
 from demi.core.clusters.client_lines import OK
+from demi.core.clusters.effects import ACQUIRES
 from demi.core.clusters.operations import Call
 from demi.core.events import FILL, Kind
 from demi.core.locations import WORKLOAD_CLIENT
@@ -121,6 +122,19 @@ class Chart:
         name = self.trace.entries[call.step - 1].name
         is_response = call.step and name.kind == Kind.DELIVER and name.peer in self.servers
         return name.peer if is_response else call.server
+
+    def name_responder(self, call: Call) -> str:
+        """Return who has given the result of a call. If several servers may have granted a lock, that is
+        the client, which has counted their answers.
+        """
+        if call.effect == ACQUIRES:
+            names = (entry.name for entry in self.trace.entries[call.first_step : call.step])
+            received = (
+                one for one in names if one.kind == Kind.DELIVER and one.node == WORKLOAD_CLIENT
+            )
+            if len({one.peer for one in received}) > 1:
+                return f"client {call.client}"
+        return self.find_responder(call)
 
     def list_spans(self) -> list[Span]:
         """Return the periods of all servers, in the order in which they are drawn."""

@@ -427,7 +427,7 @@ def _describe_failure(
     if chart.wrong is None:
         return [_describe_violation(chart)]
     call = chart.wrong.operation
-    server = chart.find_responder(call)
+    server = chart.name_responder(call)
     steps = [event.step for event in others if event.rank < Rank.CLUE]
     steps += [fault.repair_step for fault in chart.faults]
     first, *rest = chart.wrong.difference
