@@ -352,9 +352,7 @@ def user_line() -> str:
 def raised_by_user(error: BaseException) -> bool:
     """Return whether the user's code raised this error, or made the call that demi rejected with it."""
     users = [
-        is_user_file(file)
-        for file in _traceback_files(error.__traceback__)
-        if not _is_library(file)
+        is_user_file(file) for file in _traceback_files(error.__traceback__) if not is_library(file)
     ]
     return bool(users) and (users[-1] or (isinstance(error, DemiError) and any(users)))
 
@@ -428,9 +426,9 @@ def is_user_file(file: str) -> bool:
     """Return whether a file is the user's, that is, part of neither demi nor the standard library."""
     if file.startswith(_DEMI):
         return file.startswith(_TARGETS)
-    return not _is_library(file)
+    return not is_library(file)
 
 
-def _is_library(file: str) -> bool:
+def is_library(file: str) -> bool:
     """Return whether a file is standard library or generated code, such as a dataclass's `__init__`."""
     return file.startswith("<") or (file.startswith(_LIBRARY) and not file.startswith(_PACKAGES))

@@ -14,7 +14,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from demi.core.atomic_write import remove, write
+from demi.core.atomic_write import remove
 from demi.core.clusters.client_lines import is_read_only
 from demi.core.errors import DivergenceError, UsageError, nearest
 from demi.core.events import External, Program, number
@@ -23,6 +23,8 @@ from demi.core.formatting import plural
 from demi.core.target import Profile, variable_settings
 from demi.engine.loading.loader import LoadedTarget
 from demi.engine.loading.project import load_entry_point, make_subject
+from demi.engine.program_digest import ProgramWatch
+from demi.engine.saved_searches import write_checkpoint
 
 if TYPE_CHECKING:
     from demi.dpor.bounds import Bounds
@@ -272,6 +274,8 @@ class Procedure:
     """The number of different violations that end the exploration, or 0 to find all."""
     cluster: str = ""
     """The address of a cluster's scheduler, or "" for this machine."""
+    program: ProgramWatch | None = None
+    """Gives the digest with which the progress is saved."""
 
     @property
     def is_parallel(self) -> bool:
@@ -410,15 +414,17 @@ def record_exercise(job: ExplorationJob, bounds: Bounds, result: Result) -> Exer
 
 
 def save_checkpoint(
-    path: Path | None, result: Result, default_path: Path, user_set_budget: bool
+    path: Path | None,
+    result: Result,
+    default_path: Path,
+    user_set_budget: bool,
+    program: ProgramWatch | None,
 ) -> Path | None:
     """Save what an exploration has left unexplored, and return the file if one was written.
 
     Without a `path`, it goes to `default_path`, unless the user's own budget ended the exploration.
     A finished exploration deletes its checkpoint.
     """
-    import msgspec
-
     from demi.dpor.tally import SearchEnd
 
     if result.resume is None:
@@ -429,5 +435,5 @@ def save_checkpoint(
         if user_set_budget and result.ended not in (SearchEnd.INTERRUPTED, SearchEnd.GONE):
             return None
         path = default_path
-    write(path, msgspec.json.encode(dict(result.resume)))
+    write_checkpoint(path, dict(result.resume), program)
     return path

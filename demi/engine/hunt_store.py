@@ -19,7 +19,15 @@ from demi.core.errors import DemiError, UsageError
 from demi.engine.events import FindingMatch, Listener, Notice
 from demi.engine.ledger import Ledger, current_commit, store_finding, timestamp
 from demi.engine.loading.references import rebase_target_path
-from demi.engine.saved_searches import MACHINE, has_older_rules, list_rules, list_versions
+from demi.engine.program_digest import KEY, ProgramWatch
+from demi.engine.saved_searches import (
+    MACHINE,
+    STARTS_OVER,
+    explain_other_program,
+    has_older_rules,
+    list_rules,
+    list_versions,
+)
 
 if TYPE_CHECKING:
     from demi.core.clusters.guarantees import GuaranteeRow
@@ -84,6 +92,9 @@ class HuntStore:
         self._use = self.ledger.use_store
         self._hunt_id = 0
         self._is_resumed = False
+        self._program: ProgramWatch | None = None
+        if command == "fuzz" and (prepared.mode.saves_checkpoints or prepared.mode.resume):
+            self._program = ProgramWatch(prepared.subject, prepared.loaded.file)
         self._programs = tuple(prepared.loaded.target.programs)
         self._entered: dict[int, int] = {}
         """The provisional sighting of each seed."""
@@ -260,27 +271,25 @@ class HuntStore:
         import msgspec
 
         from demi.fuzzer.checkpoint import to_data
-        from demi.scheduler.sources import versions_of
         from demi.store.database import update
 
         data = {
             **to_data(state),
-            "versions": versions_of(self._prepared.loaded.target),
+            KEY: self._program and self._program.digest(),
             MACHINE: self._prepared.subject.world.capabilities.machine,
         }
         text = msgspec.json.encode(data).decode()
         self._use(lambda store: update(store, self._ensure_hunt(store), state.runs, "", text))
 
-    def load_checkpoint(self, seed: int | None) -> tuple[int, HuntResult | None]:
+    def load_checkpoint(self, seed: int | None) -> tuple[int, HuntResult | str]:
         """Return the seed and the progress of the last unfinished search with these options.
 
-        The progress is None if it was made under older rules. Raise UsageError if there is no such search,
-        if it has newer rules, or if the code has changed since.
+        In place of progress that no longer holds, return why. Raise UsageError if there is no such search,
+        or if it has newer rules.
         """
         import msgspec
 
         from demi.fuzzer.checkpoint import from_data
-        from demi.scheduler.sources import code_of, differences, versions_of
         from demi.store.database import list_unfinished
 
         read = partial(list_unfinished, purpose=self._purpose, seed=seed)
@@ -298,19 +307,10 @@ class HuntStore:
         stated = list_versions(loaded.target, json.loads(found.config))
         stated[MACHINE] = data.get(MACHINE, 1)
         if has_older_rules(stated, list_rules(self._prepared.subject)):
-            return found.seed, None
-        if found.code != code_of(loaded.target, loaded.file):
-            changed = differences(data.get("versions", {}), versions_of(loaded.target))
-            reason = "the target's code, Python or a library has changed since that search"
-            if changed:
-                reason = f"that search ran with {changed}"
-            elif "versions" in data:
-                reason = "the target's code has changed since that search"
-            raise UsageError(
-                f"{reason}, so its runs no longer count",
-                where="--resume",
-                remedy="leave out --resume",
-            )
+            return found.seed, STARTS_OVER
+        assert self._program is not None
+        if why := explain_other_program(data, self._program):
+            return found.seed, why
         self._hunt_id = found.campaign
         self._is_resumed = True
         return found.seed, from_data(data)

@@ -2,6 +2,7 @@
 
 Progress holds only under the rules by which it was made: a run that passed under older ones may fail now,
 and a skipped order may matter. So a search with older rules starts over, and one with newer rules is refused.
+A search of a program that has changed starts over too.
 """
 
 from __future__ import annotations
@@ -14,10 +15,11 @@ from typing import Any
 from demi.core.atomic_write import write
 from demi.core.errors import UsageError
 from demi.core.target import WORKLOAD_VERSION, Target
+from demi.engine.program_digest import KEY, ProgramWatch
 from demi.scheduler.execute import Subject
 
 POINTS_FORMAT = 2
-OUTCOMES_FORMAT = 2
+OUTCOMES_FORMAT = 3
 """The versions of the files of fault points and of a scenario's outcomes. That of orders is in `dpor`."""
 MACHINE = "machine"
 STARTS_OVER = "the search was saved under older rules of demi, so it starts over"
@@ -54,6 +56,20 @@ def has_older_rules(stated: Mapping[str, object], todays: Mapping[str, int]) -> 
             )
         is_older = is_older or version < today
     return is_older
+
+
+def explain_other_program(saved: Mapping[str, object], program: ProgramWatch) -> str:
+    """Return why a saved search starts over for the sake of its program, or "" if it can be resumed."""
+    why = program.resume(saved.get(KEY))
+    return why and f"the saved runs no longer count, since {why}; the search starts over"
+
+
+def write_checkpoint(path: Path, state: object, program: ProgramWatch | None) -> None:
+    """Save the state of an exploration, a mapping or a struct, with the digest of its program."""
+    import msgspec
+
+    data = {**msgspec.to_builtins(state), KEY: program and program.digest()}
+    write(path, msgspec.json.encode(data))
 
 
 def load_checkpoint(path: Path | None) -> dict[str, object] | None:
@@ -131,7 +147,7 @@ def keep_original(path: Path) -> Path:
         write(copy, content)
     except OSError as error:
         raise UsageError(
-            f"{STARTS_OVER}, but its file cannot be copied first: {error.strerror}",
+            f"the search has to start over, but its file cannot be copied first: {error.strerror}",
             where=str(path),
             remedy="allow writing in its folder, or name another file",
         ) from None

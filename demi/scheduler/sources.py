@@ -23,7 +23,6 @@ from pathlib import Path
 from types import FunctionType
 from typing import Any
 
-from demi.core.branching import starting_cold
 from demi.core.errors import is_user_file
 from demi.core.locations import IMAGES
 from demi.core.redaction import known_secrets
@@ -147,20 +146,15 @@ def _program_versions(world: World) -> dict[str, str]:
 
 
 def digest_installation(target: Target, file: str, world: World) -> str:
-    """Return a digest of a target with all that its programs use at their start. This begins a run.
+    """Return a digest of a target's code, and of the versions and commands of its programs.
 
     `file` defines the target. It counts even if none of the target's functions is in it, for its options.
     """
     parts = [code_of(target, file), repr(recorded_versions(target, world)), images_of(world)]
     if world.capabilities.how == "processes":
-        from demi.interpose.processes.used_files import list_used_files  # needs Linux
-        from demi.interpose.processes.world import processes
+        from demi.interpose.processes.world import processes  # needs Linux
 
         if (programs := processes(world)) is not None:
-            with starting_cold(world):
-                world.reset(0)
-            files = list_used_files(programs)
-            parts += sorted(_digest_file(path, path.stat().st_mtime_ns) for path in files)
             parts += (
                 repr((server.words, server.environment, server.files))
                 for first in programs.servers.values()

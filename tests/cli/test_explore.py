@@ -239,7 +239,7 @@ def test_the_rest_of_another_target_is_refused(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_the_rest_of_another_version_is_refused(tmp_path: Path) -> None:
+def test_the_rest_of_another_version_starts_over(tmp_path: Path) -> None:
     source = Path(WAYWARD[:-1]).read_text()
     assert "commutes=commutes" in source
     words = ("--resume", "rest.json", "--max-executions", "2", "--algorithm", "source")
@@ -247,10 +247,9 @@ def test_the_rest_of_another_version_is_refused(tmp_path: Path) -> None:
         versioned = source.replace("commutes=commutes", f"version=lambda c: '{version}'")
         (tmp_path / "mine.py").write_text(versioned)
         done = demi(tmp_path, "explore", "mine.py:LYING", *words)
-        left = (tmp_path / "rest.json").read_bytes()
-    assert done.returncode == 2
-    assert "cannot resume: target_version was '1' and is '2'" in done.stderr
-    assert json.loads(left)["target_version"] == "1"
+    assert "the search starts over" in " ".join(done.stdout.split())
+    (original,) = tmp_path.glob("rest.json.*.orig")
+    assert json.loads(original.read_text())["target_version"] == "1"
 
 
 @pytest.mark.slow

@@ -165,7 +165,7 @@ def test_a_rest_of_older_rules_starts_over_and_one_of_newer_rules_is_refused(dem
 
 
 @pytest.mark.slow
-def test_a_rest_of_other_code_is_refused(demi: Demi) -> None:
+def test_a_rest_of_other_code_starts_over(demi: Demi) -> None:
     demi.write("sudden.py", SUDDEN)
     hunt = ("fuzz", "sudden.py", "-n", 40, "-j", 1, "--seed", 1)
     subprocess.run(
@@ -178,8 +178,8 @@ def test_a_rest_of_other_code_is_refused(demi: Demi) -> None:
     )
     demi.write("sudden.py", SUDDEN + "\n# changed\n")
     done = demi(*hunt, "--resume")
-    assert done.code == 2
-    assert "code has changed since that search" in done.err
+    said = " ".join(done.out.split())
+    assert "have changed (sudden.py); the search starts over" in said and "continuing" not in said
 
 
 @pytest.mark.slow

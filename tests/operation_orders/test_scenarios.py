@@ -160,7 +160,7 @@ def test_ctrl_c_keeps_the_outcomes_and_the_exploration_can_be_resumed(open_targe
             assert is_outdated(saved | older, subject)
         with pytest.raises(UsageError, match="version 9 of format"):
             is_outdated(saved | {"version": 9}, subject)
-        for damaged in {"seed": 1}, {"program": "other"}, {"groups": 3}:
+        for damaged in {"seed": 1}, {"groups": 3}:
             with pytest.raises(UsageError):
                 explore(subject, "pair", checkpoint=saved | damaged)
     assert (first.end, first.is_complete) == (SearchEnd.INTERRUPTED, False)

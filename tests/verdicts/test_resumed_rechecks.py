@@ -115,9 +115,9 @@ def test_only_the_sound_progress_of_the_same_program_counts(project, monkeypatch
     changed = "the target or its programs have changed"
     assert make_one_more_run() == (1, "")
     for change, reason in [
-        (lambda: project.edit("base.py", "65000", "64000"), changed),
-        (lambda: project.edit("wire.py", "2.5", "2.4"), changed),
-        (lambda: project.edit("target.py", "recovery=6", "recovery=7"), changed),
+        (lambda: project.edit("base.py", "65000", "64000"), f"{changed} (base.py)"),
+        (lambda: project.edit("wire.py", "2.5", "2.4"), f"{changed} (wire.py)"),
+        (lambda: project.edit("target.py", "recovery=6", "recovery=7"), f"{changed} (target.py)"),
         (flip_a_bit, "their file is damaged"),
         (lambda: Path("progress").write_bytes(b""), "their file is damaged"),
         (

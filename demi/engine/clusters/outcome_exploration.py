@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
 import time
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
@@ -13,7 +12,6 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Self
 
 import msgspec
 
-from demi.core.atomic_write import write
 from demi.core.clusters.client_lines import CONNECT, FAILS, OK, is_read_only
 from demi.core.errors import DivergenceError, TargetError, UsageError, nearest
 from demi.core.events import Event
@@ -21,13 +19,13 @@ from demi.core.exercise import Exercise
 from demi.core.formatting import plural
 from demi.dpor.tally import SearchEnd
 from demi.engine.explore import Procedure, describe_example_scenario, has_fault_points
-from demi.engine.saved_searches import OUTCOMES_FORMAT, list_rules
+from demi.engine.saved_searches import OUTCOMES_FORMAT, list_rules, write_checkpoint
 from demi.fuzzer.clusters.control import weigh_chosen_runs
 from demi.operation_orders.group import NoGroupError
 from demi.operation_orders.runner import GroupRunner, GroupSummary, StepText
 from demi.operation_orders.search import ALGORITHMS, Method, Outcome, OutcomeSearch
 from demi.operation_orders.tree import Guide, Node, OrderRun, OrderTree, Result
-from demi.scheduler.execute import Subject, header_of, record, usual_causes, with_config
+from demi.scheduler.execute import Subject, record, usual_causes, with_config
 from demi.scheduler.replay import record_verified
 from demi.scheduler.workers import Killed, Workers
 from demi.trace.clusters.explored import ExploredOrder, with_explored_order
@@ -106,13 +104,10 @@ class _SavedGroup(msgspec.Struct):
 
 
 class _Saved(msgspec.Struct):
-    """`program` is a digest of the target's settings and code, and of the versions of its servers."""
-
     demi: str
     version: int
     scenario: str
     seed: int
-    program: str
     groups: dict[str, _SavedGroup]
     rules: dict[str, int] = {}
 
@@ -373,7 +368,9 @@ class OutcomeExploration:
             except DivergenceError:
                 has_changed = True
             if has_changed:
-                raise _make_changed_error()
+                what = "the scenario no longer runs as it did when the exploration was saved"
+                remedy = "name another file, or delete this one to start over"
+                raise UsageError(what, where="--resume", remedy=remedy)
             explored.record.add(Exercise.from_saved(saved.record))
             self.runs -= 1
 
@@ -426,44 +423,26 @@ class OutcomeExploration:
 
     # ---- the file
 
-    def _digest_program(self) -> str:
-        header = header_of(self._subject, {}, self._seed, "")
-        checks = [check.name for check in self._subject.invariants]
-        facts = (
-            header.config,
-            header.target,
-            header.target_version,
-            header.versions,
-            header.code,
-            checks,
-        )
-        return hashlib.blake2b(repr(facts).encode(), digest_size=8).hexdigest()
-
     def _resume(self, saved: _Saved) -> None:
-        if saved.seed != self._seed or saved.program != self._digest_program():
-            raise _make_changed_error()
+        if saved.seed != self._seed:
+            what = f"the exploration was saved with the seed {saved.seed}"
+            remedy = "give that seed, name another file, or delete this one to start over"
+            raise UsageError(what, where="--resume", remedy=remedy)
         self._saved = saved.groups
 
     def save(self, path: Path) -> None:
-        write(path, self.encode())
+        write_checkpoint(path, self._to_saved(), self._procedure.program)
 
     def encode(self) -> bytes:
         """Return the runs so far as JSON, which `Procedure.checkpoint` takes once it is decoded."""
+        return msgspec.json.encode(self._to_saved())
+
+    def _to_saved(self) -> _Saved:
         groups = {
             one.name: _SavedGroup(one.summary, one.tree.runs, one.record.to_saved())
             for one in self.scenarios
             if one.summary is not None
         }
-        program = self._digest_program()
         groups = self._saved | groups
         rules = list_rules(self._subject)
-        saved = _Saved("explore", OUTCOMES_FORMAT, self.pattern, self._seed, program, groups, rules)
-        return msgspec.json.encode(saved)
-
-
-def _make_changed_error() -> UsageError:
-    return UsageError(
-        "the target, its settings, its programs or the seed have changed since the exploration was saved",
-        where="--resume",
-        remedy="name another file, or delete this one to start over",
-    )
+        return _Saved("explore", OUTCOMES_FORMAT, self.pattern, self._seed, groups, rules)

@@ -12,7 +12,6 @@ from typing import NamedTuple
 
 import msgspec
 
-from demi.core.atomic_write import write
 from demi.core.errors import UsageError
 from demi.core.exercise import NEEDS_NO_WORKER, Exercise
 from demi.core.formatting import plural
@@ -21,7 +20,7 @@ from demi.core.target import Config, variable_settings
 from demi.dpor.tally import SearchEnd
 from demi.engine.clusters.points import PointSearch, Pool, SavedSearch, record_cause
 from demi.engine.explore import Procedure
-from demi.engine.saved_searches import POINTS_FORMAT, list_versions
+from demi.engine.saved_searches import POINTS_FORMAT, list_versions, write_checkpoint
 from demi.fuzzer.clusters.control import weigh_chosen_runs
 from demi.fuzzer.clusters.points.causes import Cause, is_same_error
 from demi.fuzzer.clusters.points.point_trial import Group
@@ -183,7 +182,7 @@ class PointExploration:
             versions=list_versions(subject.target, subject.config),
             machine=subject.world.capabilities.machine,
         )
-        write(path, msgspec.json.encode(saved))
+        write_checkpoint(path, saved, self._procedure.program)
 
     # ---- what it has covered
 

@@ -16,29 +16,28 @@ import msgspec
 
 from demi import __version__
 from demi.core.atomic_write import write
-from demi.core.errors import DemiError
+from demi.engine.program_digest import ProgramWatch
 from demi.engine.rechecking.recheck_request import RecheckRequest
 from demi.scheduler.execute import Subject
-from demi.scheduler.sources import digest_installation
 from demi.trace.codec import digest
 from demi.trace.model import Trace
 
 Result = TypeVar("Result")
 
-_FORMAT = 2
+_FORMAT = 3
 _DAMAGED = "their file is damaged"
 _NEWER_FORMAT = "a newer release of demi has written their file"
 _OTHER_RELEASE = "another release of demi has made them"
-_OTHER_PROGRAM = "the target or its programs have changed"
 _OTHER_TRACE = "the finding has another trace now"
 
 
 class _Saved(msgspec.Struct):
-    """`results` is an encoded dictionary. Without the checksum, one wrong bit could make a run pass."""
+    """`results` and `digest` are encoded. Without the checksum, one wrong bit could make a run pass."""
 
     conditions: list[str]
     results: msgspec.Raw
     checksum: int = 0
+    digest: bytes = b""
 
 
 def _read_format(saved: _Saved) -> int:
@@ -61,17 +60,8 @@ class SavedProgress:
         self._path: Path | None = None
         if not request.progress:
             return
-        try:
-            installation = digest_installation(subject.target, request.target_file, subject.world)
-        except (OSError, DemiError):
-            return  # The runs will report a program that cannot start.
-        checks = [check.name for check in subject.invariants]
-        settings = zlib.crc32(repr((sorted(subject.config.items()), checks)).encode())
-        self._conditions = {
-            _OTHER_RELEASE: f"{__version__} {_FORMAT}",
-            _OTHER_TRACE: digest(trace),
-            _OTHER_PROGRAM: f"{installation} {settings}",
-        }
+        self._program = ProgramWatch(subject, request.target_file, Path(request.progress))
+        self._conditions = {_OTHER_RELEASE: f"{__version__} {_FORMAT}", _OTHER_TRACE: digest(trace)}
         self._path = Path(request.progress)
         why = self._load(self._path)
         if why == _NEWER_FORMAT:
@@ -89,8 +79,10 @@ class SavedProgress:
             for (why, today), then in zip(self._conditions.items(), saved.conditions, strict=True):
                 if today != then:
                     return why
-            if saved.checksum != zlib.crc32(saved.results):
+            if saved.checksum != zlib.crc32(bytes(saved.results) + saved.digest):
                 return _DAMAGED
+            if changed := self._program.resume(msgspec.msgpack.decode(saved.digest)):
+                return changed
             self._results = msgspec.msgpack.decode(saved.results, type=dict[str, bytes])
         except FileNotFoundError:
             pass
@@ -135,6 +127,9 @@ class SavedProgress:
         if self._path is None:
             return
         results = msgspec.msgpack.encode(self._results)
-        saved = _Saved([*self._conditions.values()], msgspec.Raw(results), zlib.crc32(results))
+        conditions = [*self._conditions.values()]
+        program = msgspec.msgpack.encode(self._program.digest())
+        checksum = zlib.crc32(results + program)
+        saved = _Saved(conditions, msgspec.Raw(results), checksum, program)
         with suppress(OSError):  # The verdict stands without the file.
             write(self._path, msgspec.msgpack.encode(saved))

@@ -37,7 +37,6 @@ from demi.engine.loading.budget import Budget, Limit
 from demi.engine.loading.project import load_entry_point
 from demi.engine.loading.settings import RANDOM
 from demi.engine.prepare import HuntJob, PreparedHunt, worker_count
-from demi.engine.saved_searches import STARTS_OVER
 from demi.engine.searching.findings import (
     note_ran_code,
     process_violation,
@@ -97,9 +96,9 @@ def _run_hunt(prepared: PreparedHunt, listener: Listener, may_change_seeds: bool
     )
     prepared = replace(prepared, plan=plan)
     triage = Triage(prepared, store) if can_compare and (mode.new_only or plan.each) else None
-    before = None
+    saved: HuntResult | str = ""
     if mode.resume:
-        seed, before = store.load_checkpoint(None if settings.seed == RANDOM else settings.seed)
+        seed, saved = store.load_checkpoint(None if settings.seed == RANDOM else settings.seed)
         prepared = replace(prepared, plan=replace(prepared.plan, seed=seed))
     listener(HuntStarted(prepared))
     for text in *take_notices(prepared.subject.world), *list_exposure(prepared.subject.world):
@@ -108,11 +107,12 @@ def _run_hunt(prepared: PreparedHunt, listener: Listener, may_change_seeds: bool
         listener(Notice(text))
     if lacks_invariant(prepared.subject, prepared.plan.wanted):
         listener(Notice(NO_INVARIANT))
+    before = None if isinstance(saved, str) else saved
     if before is not None:
         text = f"continuing after {plural(before.runs, 'run')}"
         listener(Notice(text, "resumed", data={"runs": before.runs}))
     elif mode.resume:
-        listener(Notice(STARTS_OVER, "resumed", data={"runs": 0}))
+        listener(Notice(str(saved), "resumed", data={"runs": 0}))
     existing_files = set(Path(settings.out).glob("*")) if mode.new_only or triage else set()
 
     def handle(event: HuntEvent) -> None:

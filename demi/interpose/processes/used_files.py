@@ -1,4 +1,4 @@
-"""List the real files of which a world's programs consist, so that a change to them can be noticed."""
+"""List the real files of which a world's programs consist."""
 
 from __future__ import annotations
 
@@ -8,13 +8,11 @@ from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
+from demi.core.opened_files import OF_THE_HOST, source_of
 from demi.interpose.processes.kernel.process import mapped
 from demi.interpose.processes.programs.program import search_path
 from demi.interpose.processes.programs.project_files import with_shell_words
 from demi.interpose.processes.world import ProcessWorld
-
-_OF_THE_HOST = "/proc/", "/sys/", "/dev/", "/etc/host", "/etc/resolv.conf", "/etc/ld.so.cache"
-"""Paths that are left out, because their contents differ even between machines with the same software."""
 
 
 def list_used_files(world: ProcessWorld) -> list[Path]:
@@ -28,7 +26,7 @@ def list_used_files(world: ProcessWorld) -> list[Path]:
     return [
         Path(path)
         for path in sorted(paths)
-        if not path.startswith((own, *_OF_THE_HOST)) and os.path.isfile(path)
+        if not path.startswith((own, *OF_THE_HOST)) and os.path.isfile(path)
     ]
 
 
@@ -40,17 +38,11 @@ def _list_candidates(world: ProcessWorld) -> Iterator[str]:
             continue
         for copy in folder.rglob("*"):
             for origin in (world.beside, world.beside / server.folder):
-                yield _source_of(str(origin / copy.relative_to(folder)))
+                yield source_of(str(origin / copy.relative_to(folder)))
         for word in (word for one in server.releases for word in with_shell_words(one.words)):
             yield shutil.which(word, path=search_path()) or ""
-        yield from (_source_of(path) for path in host.opened if path.startswith("/"))
+        yield from (source_of(path) for path in host.opened if path.startswith("/"))
         for process in host.processes:
             with suppress(OSError):  # It has ended.
                 yield from (part.path for part in mapped(process.pid, " /"))
                 yield from map(os.readlink, Path(f"/proc/{process.pid}/fd").iterdir())
-
-
-def _source_of(path: str) -> str:
-    """Return a path, or the source of cached bytecode, which contains the time of its installation."""
-    folder, cache, name = path.rpartition("__pycache__/")
-    return f"{folder}{name.partition('.')[0]}.py" if cache else path

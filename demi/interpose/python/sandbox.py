@@ -26,6 +26,7 @@ from typing import Any
 from demi.confinement import clients, scope
 from demi.confinement.blocked import BlockedConnection, add_listener
 from demi.core.errors import UsageError
+from demi.core.opened_files import is_collecting, note_opened
 from demi.interpose.notices import Notices
 from demi.interpose.python.call_sites import (
     REMEDIES,
@@ -422,6 +423,8 @@ def _in_memory(fd: int) -> bool:
 
 def _may_open(guard: EscapeGuard, path: str, mode: str) -> bool:
     """Return whether a run may open a file. Python itself writes bytecode to `__pycache__`."""
+    if is_collecting() and reading(path, mode):
+        note_opened(os.path.abspath(path))
     return "__pycache__" in path or guard.files(path, mode)
 
 

@@ -14,6 +14,7 @@ from demi.interpose.processes.programs.node_disk import (
     copy_disk,
     erase,
 )
+from demi.interpose.processes.programs.originals import note_originals
 from demi.interpose.processes.programs.project_files import (
     write_files,
 )
@@ -44,6 +45,7 @@ class NodeDisks(ProcessState):
             folder.mkdir()
             return
         write_files(self._servers[node], folder, self._beside, self.addresses(node))
+        note_originals(self._servers[node], folder, self._beside)
 
     def folder_of(self, node: str) -> Path:
         """Return the real path of a node's folder on the host."""

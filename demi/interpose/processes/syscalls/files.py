@@ -17,6 +17,7 @@ from pathlib import Path
 
 from demi.confinement.policy import is_inside
 from demi.core.exhaustion import make_limit_error
+from demi.core.opened_files import note_opened
 from demi.interpose.processes.assertions import OUTPUT_PATH
 from demi.interpose.processes.kernel.machine_files import (
     RANDOM_DEVICES,
@@ -91,6 +92,8 @@ def _open(thread: Thread, folder: int, path: int, flags: int, position: int) -> 
     given = process.text(path)
     if given not in node.opened and not (node.busy_since and _is_new(thread, folder, given)):
         node.opened.add(given)
+        if given.startswith("/") and process.root is None:
+            note_opened(given.rstrip("/"))
     asked = _resolve_path(node, process, given)
     # A container has no terminal either, and every bash asks for one.
     if asked == "/dev/tty" and process.root is None:

@@ -13,6 +13,7 @@ import signal
 import struct
 
 from demi.core.exhaustion import make_limit_error, name_exhausted
+from demi.core.opened_files import is_collecting, note_opened
 from demi.interpose.processes.kernel.process import INFO, Process, Thread
 from demi.interpose.processes.kernel.signals import how_ended
 from demi.interpose.processes.languages.go_monitor import note_parking
@@ -146,9 +147,11 @@ def _create_task(
     return new_number
 
 
-def execve(thread: Thread, *_: int) -> int | None:
+def execve(thread: Thread, path: int, *_: int) -> int | None:
     """Answer `execve`; one of several threads needs help to end the others."""
     process = thread.process
+    if is_collecting() and process.root is None and (program := process.text(path)).startswith("/"):
+        note_opened(program)
     if len(process.threads) == 1:
         return PASS
     exec_beside_others(node_of(thread), thread)

@@ -1,0 +1,79 @@
+"""Collect the real files that runs have used, in this process and in the workers that it forks.
+
+Saved progress holds only while those files are unchanged. Outside a command that saves some, nothing is kept.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+import tempfile
+from functools import cache
+from types import FrameType
+from typing import IO
+
+from demi.core.errors import is_library, is_user_file
+
+OF_THE_HOST = "/proc/", "/sys/", "/dev/", "/etc/host", "/etc/resolv.conf", "/etc/ld.so.cache"
+"""Paths that are left out, because their contents differ even between machines with the same software."""
+
+_journal: list[IO[bytes]] = []
+"""A file without a name. All processes append to it, so the path is there before the result of its run."""
+_noted: set[str] = set()
+_skipped = [*OF_THE_HOST]
+
+
+def begin_journal() -> None:
+    """Collect from now on, and forget all earlier files."""
+    while _journal:
+        _journal.pop().close()
+    _noted.clear()
+    _journal.append(tempfile.TemporaryFile("a+b", buffering=0))  # noqa: SIM115
+
+
+@cache
+def watch_own_process() -> None:
+    """Also note what the user's code reads in this process. Python cannot remove the hook again."""
+    sys.addaudithook(_audit)
+
+
+def _audit(event: str, arguments: tuple[object, ...]) -> None:
+    if event != "open" or not _journal or not isinstance(path := arguments[0], str | os.PathLike):
+        return
+    frame: FrameType | None = sys._getframe(1)
+    while frame is not None and is_library(frame.f_code.co_filename):
+        frame = frame.f_back
+    if frame is not None and is_user_file(frame.f_code.co_filename):
+        note_opened(os.path.abspath(path))
+
+
+def is_collecting() -> bool:
+    return bool(_journal)
+
+
+def skip_folder(folder: str) -> None:
+    """Leave out a folder that lasts only as long as this command."""
+    if f"{folder}/" not in _skipped:
+        _skipped.append(f"{folder}/")
+
+
+def note_opened(path: str) -> None:
+    """Note an absolute path, even if there is no such file. One with a final slash stands for a listing."""
+    if _journal and path not in _noted:
+        _noted.add(path)
+        if not path.startswith(tuple(_skipped)):
+            _journal[0].write(os.fsencode(source_of(path)) + b"\0")
+
+
+def list_opened() -> set[str]:
+    if not _journal:
+        return set()
+    descriptor = _journal[0].fileno()
+    *paths, _ = os.pread(descriptor, os.fstat(descriptor).st_size, 0).split(b"\0")
+    return {*map(os.fsdecode, paths)}
+
+
+def source_of(path: str) -> str:
+    """Return a path, or the source of cached bytecode, which contains the time of its installation."""
+    folder, cache, name = path.rpartition("__pycache__/")
+    return f"{folder}{name.partition('.')[0]}.py" if cache else path
