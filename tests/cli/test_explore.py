@@ -185,8 +185,9 @@ def test_a_search_under_older_rules_starts_over_and_a_newer_one_is_refused(tmp_p
 @pytest.mark.slow
 def test_the_rest_of_something_else_is_refused(tmp_path: Path) -> None:
     words = ("explore", LOCK, "--items", "2", "--algorithm", "source", "--resume", "rest.json")
-    demi(tmp_path, *words, "--set", "timers=ordered", "--max-executions", "5")
-    done = demi(tmp_path, *words)
+    words = (*words, "--set", "timers=ordered")
+    demi(tmp_path, *words, "--max-executions", "5")
+    done = demi(tmp_path, *words, "--items", "3")
     assert done.returncode == 2
     assert "cannot resume" in done.stderr
     (tmp_path / "rest.json").write_text("{")

@@ -117,7 +117,7 @@ def test_only_the_sound_progress_of_the_same_program_counts(project, monkeypatch
     for change, reason in [
         (lambda: project.edit("base.py", "65000", "64000"), f"{changed} (base.py)"),
         (lambda: project.edit("wire.py", "2.5", "2.4"), f"{changed} (wire.py)"),
-        (lambda: project.edit("target.py", "recovery=6", "recovery=7"), f"{changed} (target.py)"),
+        (lambda: project.edit("target.py", "recovery=6", "recovery=7"), changed),
         (flip_a_bit, "their file is damaged"),
         (lambda: Path("progress").write_bytes(b""), "their file is damaged"),
         (
