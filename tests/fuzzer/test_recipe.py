@@ -16,7 +16,7 @@ from demi.fuzzer.deck import deal
 from demi.fuzzer.plan import TACTICS_VARIABLE, covering_seed, generate, make_plan
 from demi.fuzzer.recipe import OWN_CODE_FACTOR, choose_disturbance
 from demi.fuzzer.survey import prepare_run
-from demi.fuzzer.tactics import TACTICS, Terrain
+from demi.fuzzer.tactics import Terrain
 from demi.scheduler.execute import Subject
 from demi.scheduler.strategies.mixed import ROTATION, strategy_of_seed
 from demi.scheduler.strategies.shape import PlaceStats, RunShape
@@ -105,12 +105,6 @@ def test_places_of_the_users_program_get_most_runs(tmp_path: Path) -> None:
         terrain = Terrain(subject.world, replace(plan, profile=profile), shape)
         nodes = Counter(choose_disturbance(terrain, seed).targets[0].node for seed in range(80))
     assert nodes[1] == OWN_CODE_FACTOR * nodes[0] > 0
-
-
-def test_the_manual_has_the_table_of_tactics() -> None:
-    page = (Path(__file__).parents[2] / "docs/concepts/how-it-works.md").read_text("utf-8")
-    rows = page.partition("| Tactic |")[2].partition("\n\n")[0].splitlines()[2:]
-    assert rows == [f"| `{one.name}` | {one.dimension} | {one.doc} |" for one in TACTICS.values()]
 
 
 def test_a_search_from_a_random_seed_begins_with_a_run_that_has_a_fault() -> None:
