@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter, deque
 from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 from functools import partial
 from itertools import chain
@@ -125,6 +125,7 @@ class PlanExecutor:
         self._events: Iterator[Event] = iter(())
         self.overdue = OverdueWatch(session)
         self._is_stopped = False
+        self._cost_of_series: wait_cost.WaitCost | None = None
         self._costly_wait = ""
         self._verdict: Outcome | None = None
 
@@ -321,16 +322,12 @@ class PlanExecutor:
         self, seconds: float, until: Callable[[], bool] = bool, is_limit: bool = False
     ) -> _Events:
         """Do what `_advance` does for some seconds, and stop all orders if that becomes too costly."""
-        steps = 0
-        cost: wait_cost.WaitCost | None = None
+        cost = self._cost_of_series or wait_cost.WaitCost(self.session)
 
         def is_over() -> bool:
-            nonlocal steps, cost
             if until():
                 return True
-            steps += 1
-            if steps % wait_cost.STEPS_PER_LOOK == 0:
-                cost = cost or wait_cost.WaitCost(self.session, self.seconds)
+            if cost.count_step(self.seconds):
                 self._costly_wait = cost.describe_excess(self.seconds, self._choose_allowance())
                 self._is_stopped = bool(self._costly_wait)
             return self._is_stopped
@@ -339,6 +336,15 @@ class PlanExecutor:
             return False
         was_met = yield from self._advance(After(self.seconds + seconds), is_over, is_limit)
         return was_met and not self._is_stopped
+
+    @contextmanager
+    def counting_as_one_wait(self) -> Iterator[None]:
+        """Add up the cost of some short waits for one thing. Each alone might never be too costly."""
+        self._cost_of_series = wait_cost.WaitCost(self.session)
+        try:
+            yield
+        finally:
+            self._cost_of_series = None
 
     def _choose_allowance(self) -> wait_cost.Cost:
         if self.session.has_gone_past_violation:

@@ -33,12 +33,21 @@ UNDER_STATED_LIMIT = WHILE_OPEN._replace(calls=1_000_000)
 
 
 class WaitCost:
-    """What a run spends from now on."""
+    """What a run spends in one wait, from the first look on."""
 
-    def __init__(self, session: Session, seconds: float) -> None:
+    def __init__(self, session: Session) -> None:
         self._session = session
-        self._began = seconds
-        self._before = self._measure()
+        self._steps = 0
+        self._began = 0.0
+        self._before = Cost(0, 0)
+
+    def count_step(self, seconds: float) -> bool:
+        """Count a step at a virtual time, and return whether it is time to look at the cost."""
+        self._steps += 1
+        if self._steps == STEPS_PER_LOOK:
+            self._began = seconds
+            self._before = self._measure()
+        return self._steps % STEPS_PER_LOOK == 0
 
     def _measure(self) -> Cost:
         return Cost(self._session.steps, count_system_calls(self._session.world))
