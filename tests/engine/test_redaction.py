@@ -193,6 +193,7 @@ def test_settings_and_inputs_get_the_value_of_the_replay(tmp_path: Path) -> None
     project.run("explore", "gate.py", "--max-executions", 1, "--resume", "orders", codes=[0, 1, 5])
     project.run("what-if", 1, "ext:crash(a)#1", "--at", 2, "-o", "changed.jsonl")
     project.run("why", 1)
+    project.run("again", 1, codes=[1])
     assert not project.list_leaks()
     for words in (["replay"], ["replay", "--lenient"], ["again"]):
         project.run(*words, 1, shell=OTHER_SHELL, codes=[1])
@@ -207,6 +208,19 @@ def test_no_file_of_a_flaky_test_holds_a_secret(tmp_path: Path) -> None:
     project = Project(tmp_path, {"test_key.py": FLAKY})
     project.run("test", "--seed", 1, "--", "pytest", "test_key.py", codes=[1])
     project.run("export", 1, "--to", "html", "-o", "page.html", shell={})
+    project.run("replay", 1, shell=OTHER_SHELL, codes=[1])
+    assert not project.list_leaks()
+
+
+@pytest.mark.slow
+@pytest.mark.needs("node", "postgres")
+def test_no_file_of_a_race_holds_a_secret(tmp_path: Path) -> None:
+    example = Path(__file__).parents[2] / "examples/node_wallet"
+    project = Project(
+        tmp_path, {path.name: path.read_text("utf-8") for path in example.glob("*.js")}
+    )
+    variable = f"KEY={SHELL['STORE_TOKEN']}"
+    project.run("races", "--env", variable, "--", "node", "check.js", SHELL["STORE_URL"], codes=[1])
     project.run("replay", 1, shell=OTHER_SHELL, codes=[1])
     assert not project.list_leaks()
 

@@ -13,6 +13,7 @@ import msgspec
 from msgspec.structs import replace
 
 from demi.core.errors import TargetError, UsageError
+from demi.core.redaction import gather_secrets
 from demi.core.secrets import mask_arguments
 from demi.machine.addresses import is_local
 from demi.webapp.scenes.messages import check_skip_pattern
@@ -93,16 +94,16 @@ class CommandOptions(msgspec.Struct, frozen=True):
             mode=0o700, parents=True, exist_ok=True
         )  # They may hold a password.
         kept = replace(self, folder=os.path.relpath(self.folder, root))
-        (root / STORED_COMMANDS / f"{self.key}.json").write_bytes(msgspec.json.encode(kept))
+        redacted = gather_secrets().stand_ins.data(msgspec.to_builtins(kept))
+        (root / STORED_COMMANDS / f"{self.key}.json").write_bytes(msgspec.json.encode(redacted))
 
     @classmethod
     def load(cls, root: Path, key: str) -> CommandOptions:
         """Return the options that `keep` has stored. Raises TargetError."""
         try:
             if re.fullmatch("[0-9a-f]{16}", key):
-                kept = msgspec.json.decode(
-                    (root / STORED_COMMANDS / f"{key}.json").read_bytes(), type=cls
-                )
+                stored = msgspec.json.decode((root / STORED_COMMANDS / f"{key}.json").read_bytes())
+                kept = msgspec.convert(gather_secrets().originals.data(stored), cls)
                 return replace(kept, folder=str(root / kept.folder))
         except (OSError, msgspec.DecodeError):
             pass

@@ -240,9 +240,16 @@ def test_a_node_lists_what_is_its_own(node: Node) -> None:
 
 
 @pytest.mark.slow
-def test_the_next_run_has_the_same_mounts_only_where_nothing_was_written(node: Node) -> None:
+def test_the_next_run_has_the_same_mounts_only_where_nothing_was_written(
+    node: Node, monkeypatch
+) -> None:
     if not node.world._place.layered:
         pytest.skip("no mounts of its own")
+
+    # Only without private copies does a write reach the overlays.
+    monkeypatch.setattr("demi.interpose.processes.nodes.commands.allowed", lambda: {"file"})
+    node.world.kernel.hosts[0].shadow = None
+    node.world.reset(0)
 
     def begins_anew(code: str) -> bool:
         kept = os.dup(node.world._place.spaces.of("n1"))

@@ -320,7 +320,8 @@ def _make_change_handler(name: str) -> Handler:
             (AT_FDCWD if folder is None else arguments[folder], text(arguments[path]))
             for folder, path in named
         ]
-        if any(is_jvm_counter_file(name) for _, name in changed):
+        names = (node.name_of(name) if node.notes_copies else name for _, name in changed)
+        if any(map(is_jvm_counter_file, names)):
             return -errno.EACCES
         strays = _find_strays(thread, changed)
         forget_inodes()
