@@ -25,7 +25,7 @@ class Identity(NamedTuple):
         group: The name of the racing line, if the fingerprint names something else.
         tables: The racing tables whose rows differ, by which those releases told races apart.
         is_flaky: Whether a test passes under the default schedule, or None if that is not known.
-        later_names: For an entry of a baseline, the translation of its fingerprint; see `former_names.py`.
+        later_names: For an entry of a baseline, what `fingerprint_migration.py` makes of its fingerprint.
         is_of_workload: Whether a workload's checker has reported it. Only such findings have later names.
     """
 

@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 
 from demi.core.atomic_write import write
 from demi.core.errors import UsageError
-from demi.core.former_names import translate
+from demi.core.fingerprint_migration import translate
 from demi.core.identity import Identity, is_covered
 from demi.core.invariant import Behaviour, Severity
 from demi.core.toml_files import TomlFile

@@ -21,7 +21,7 @@ from demi.core.events import (
     parse_id,
     valid_recorded_name,
 )
-from demi.core.former_names import parse_release, translate
+from demi.core.fingerprint_migration import parse_release, translate
 from demi.core.invariant import Verdict, Violation, violation_from_json
 from demi.core.redaction import known_secrets
 from demi.core.text_files import SAVE_AS_UTF_8, find_wrong_encoding

@@ -12,6 +12,7 @@ from demi.console.session import plain_session, subject_of
 from demi.core.clusters.client_lines import WORKLOAD_RULES
 from demi.core.errors import InconclusiveError
 from demi.machine.version import MACHINE_VERSION
+from demi.testing import PytestOptions, replay_as_test
 from demi.trace.codec import load
 from demi.viewer.target_process import ReplayServer, answer
 
@@ -172,6 +173,7 @@ def test_a_trace_of_newer_workloads_is_refused_and_left_unchanged(cluster):
         ("minimize", 0),
         ("debug --do continue", 0),
         ("why --max-time 1s", 0),
+        ("what-if --at 1", 0),
         ("watch --line greetings.py:10", 0),
     ],
 )
@@ -215,3 +217,18 @@ def test_an_experiment_names_the_rules_and_makes_no_run(services, monkeypatch):
         server = ReplayServer(lambda _: subject, str(services.folder), lambda: False)
         _, branch = answer(server, ("what if", str(path), 1, load(path).entries[0].id, None))
     assert branch.problem.startswith(CHANGED) and not branch.path
+
+
+def test_a_trace_that_must_reproduce_does_until_the_fix(services):
+    def check():
+        return replay_as_test(
+            services.folder / "old.jsonl",
+            PytestOptions(services.folder),
+            "greetings.py",
+            "violated",
+        )
+
+    assert check() is None
+    fix_services(services)
+    with pytest.raises(InconclusiveError, match=CHANGED):
+        check()

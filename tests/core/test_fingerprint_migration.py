@@ -27,7 +27,7 @@ DIFFERENT = [
     ("0.8.0", "check", "other/it-is-lost"),
     ("0.9.0", "check/it-is-late", "check/it-is-lost"),
     ("0.8.0", "available/hang", "available/stuck/hang"),
-    ("0.8.0", "nothing_lost/never read/hang", "nothing_lost/read, then lost/hang"),
+    ("0.8.0", "nothing_lost/never read/hang", "nothing_lost/missing on a server/hang"),
     ("0.10.0", "Transactions/lost-append", "Transactions/G2"),
 ]
 
@@ -63,6 +63,13 @@ def test_a_trace_keeps_its_fingerprint_and_matches_the_later_one(tmp_path, relea
 def test_a_baseline_covers_the_later_name_but_not_the_reverse(tmp_path, release, former, later):
     assert baseline(tmp_path, former).covers(identify(violation(later)))
     assert not baseline(tmp_path, later).covers(identify(violation(former)))
+
+
+@pytest.mark.parametrize("order", [1, -1])
+def test_both_names_of_a_loss_match_it(tmp_path, order):
+    recorded, seen = ("nothing_lost/never read/hang", "nothing_lost/read, then lost/hang")[::order]
+    assert is_same_violation(stored(tmp_path, "0.10.0", recorded), violation(seen))
+    assert baseline(tmp_path, recorded).covers(identify(violation(seen)))
 
 
 @pytest.mark.parametrize(("release", "recorded", "seen"), DIFFERENT)

@@ -20,7 +20,7 @@ class Renaming(NamedTuple):
     """One row of the table. The first three fields are regular expressions."""
 
     invariant: str
-    former_key: str
+    stored_key: str
     later_key: str
     last_release: Release
 
@@ -47,7 +47,7 @@ def translate(fingerprint: str, release: Release = TODAY) -> tuple[str, ...]:
         for row in RENAMINGS
         if release <= row.last_release
         and re.fullmatch(row.invariant, invariant)
-        and re.fullmatch(row.former_key, key)
+        and re.fullmatch(row.stored_key, key)
     )
 
 
