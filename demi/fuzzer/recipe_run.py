@@ -183,7 +183,7 @@ def _execute(
         outcome = _conclude(subject, session, whole_profile, limit, used, outcome, observer)
         if outcome.costly_wait or has_idle_workers(session, clients):
             return outcome  # Its debts remain open, and no further wait would settle them.
-    return look_for_hang(subject, session, outcome, observer)
+    return look_for_hang(subject, session, outcome, observer, has_ending=clients is not None)
 
 
 def _conclude(

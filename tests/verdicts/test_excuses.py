@@ -4,8 +4,10 @@ import os
 
 import pytest
 
-from demi.authoring.workloads.builder import DEFAULT_FAULTS
+from demi.authoring.workloads.builder import DEFAULT_FAULTS, replicated
 from demi.core.assumptions import FAULTS_WITHOUT_POWER_LOSS
+from demi.core.errors import TargetError
+from demi.core.target import ASSUMES_FAILOVER, configure
 from tests.starter import run_demi
 from tests.verdicts.small_project import SmallProject
 
@@ -231,3 +233,15 @@ def test_a_loss_that_recurs_as_possible_is_not_gone(unsynced, fix, verdict):
     code, lines = unsynced.demi("again -j 1")
     assert (code, lines["again"]["verdict"]) == (5 if verdict == "unclear" else 0, verdict)
     assert (FAULTS_WITHOUT_POWER_LOSS in lines["again"]["reason"]) == bool(code)
+
+
+def test_a_target_can_deny_a_failover():
+    def list_checks(**promise):
+        servers = dict.fromkeys(["n1", "n2", "n3"], "sleep 9")
+        target = replicated("case", servers, add="true", read="true", **promise).target
+        config = {**configure(target, "", {}), ASSUMES_FAILOVER: "true"}
+        return {check.name for check in target.invariants(config)}
+
+    assert list_checks() - list_checks(failover=False) == {"failover"}
+    with pytest.raises(TargetError):
+        list_checks(failover=0)

@@ -48,7 +48,8 @@ def test_a_standstill_is_only_possible_without_a_promise(raft, monkeypatch):
     monkeypatch.setitem(ENVIRONMENT, "DEMI_TACTICS", "chain")
     target = raft.folder / "target.py"
     target.write_text(target.read_text().replace("failover=20,", ""))
-    assert raft.fuzz(f"{ONE_RUN} --set mistake=longest_log") != 1
+    assert raft.fuzz(f"{ONE_RUN} --set mistake=longest_log") == 5
+    assert "failover=False" in raft.text
     assert raft.list_rows("possibly broken") == ["majority"]
     assert raft.demi("replay 1") != 2 and "failover=SECONDS" in raft.text
 
