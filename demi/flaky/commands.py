@@ -41,7 +41,7 @@ _GO_KEPT = "short", "skip", "parallel", "count", "cpu"
 _GO_RULES = "timeout", "paniconexit0"
 """Those that demi applies, since its own delays must not count, and it keeps the program from exiting."""
 _GO_IDLE = re.compile(
-    r"v|failfast|fullpath|shuffle|artifacts|trace|outputdir|testlogfile|gocoverdir|\w+profile\w*"
+    r"v|failfast|fullpath|artifacts|trace|outputdir|testlogfile|gocoverdir|\w+profile\w*"
     r"|bench(mem|time)|fuzz(time|minimizetime|cachedir)"
 )
 """Those that change no verdict of a test that runs alone."""
@@ -325,7 +325,7 @@ def _with_go_arguments(whole: Program, binary: str, words: Sequence[str]) -> Pro
             rules[name] = spelled
         elif name in _GO_KEPT and spelled != "-test.count=0":
             others += [spelled] * (spelled != "-test.count=1")
-        elif not _GO_IDLE.fullmatch(name):
+        elif not _GO_IDLE.fullmatch(name) and spelled != "-test.shuffle=off":
             raise _make_flag_error(f"-{name}", whole.title)
     read_timeout([*rules.values()])
     command = binary, *others

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Any, Protocol
 
 from demi.core.errors import UsageError
-from demi.history.operations import Operation
+from demi.history.operations import DIFFERS, Operation
 
 
 class Refused(Exception):
@@ -84,11 +84,14 @@ def _unobserved_writes(
 
 @dataclass(frozen=True, slots=True)
 class Register:
-    """A register with `read`, `write v` and `cas (old, new)`. Record a failed `cas` as `fail`."""
+    """A register with `read`, `write v` and `cas (old, new)`. Record a failed `cas` as `fail`.
+
+    `differs v` is a `cas` that is known to have failed because the value was not `v`.
+    """
 
     name: str = "register"
-    functions: frozenset[str] = frozenset({"read", "write", "cas"})
-    pure: frozenset[str] = frozenset({"read"})
+    functions: frozenset[str] = frozenset({"read", "write", "cas", DIFFERS})
+    pure: frozenset[str] = frozenset({"read", DIFFERS})
     initial: Any = None
 
     def apply(self, state: Any, f: str, argument: Any) -> tuple[Any, Any]:
@@ -97,6 +100,10 @@ class Register:
             return state, state
         if f == "write":
             return argument, None
+        if f == DIFFERS:
+            if argument == state:
+                raise Refused
+            return state, None
         old, new = argument
         if old != state:
             raise Refused
@@ -108,7 +115,10 @@ class Register:
 
     def spare(self, operations: Iterable[Operation]) -> frozenset[tuple[str, Any]]:
         """Return the writes whose value no operation observed."""
-        return _unobserved_writes("write", operations, self.pure)
+        known = list(operations)
+        if any(operation.f == DIFFERS for operation in known):
+            return frozenset()  # any write could be the reason why the value differs
+        return _unobserved_writes("write", known, self.pure)
 
 
 @dataclass(frozen=True, slots=True)

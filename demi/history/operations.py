@@ -102,6 +102,8 @@ class Operation:
 
 READS = frozenset({"read", "get", "dequeue", "txn"})
 """Operations whose result is shown even if it is None."""
+DIFFERS = "differs"
+"""The operation of a register that finds another value than its argument."""
 
 
 _MAX_VALUE_LENGTH = 60

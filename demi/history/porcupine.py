@@ -11,7 +11,7 @@ from typing import Any
 
 from demi.core.errors import TraceError
 from demi.history.event_order import EventRecord, parse_time, sort_by_time
-from demi.history.operations import FAIL, INFO, INVOKE, OK, READS, ClientEvent, hashable
+from demi.history.operations import DIFFERS, FAIL, INFO, INVOKE, OK, READS, ClientEvent, hashable
 
 _REMEDY = (
     'write operations such as {"ClientId": 0, "Input": {"Op": "put", "Key": "x", "Value": "1"},'
@@ -59,9 +59,13 @@ def _convert_operation(data: Mapping[str, Any], line: int) -> tuple[EventRecord,
     name = name.lower()
     argument = None if name in READS else hashable(request.get("value"))
     key = hashable(request.get("key"))
+    status = INFO if output.get("unknown") else _read_status(name, output.get("value"), line)
+    has_compared = name == "cas" and status == FAIL
+    if has_compared and isinstance(argument, tuple) and argument:
+        name, argument, status = DIFFERS, argument[0], OK
     call = ClientEvent(str(fields.get("clientid", 0)), INVOKE, name, argument, key, line)
     response = call._replace(
-        type=INFO if output.get("unknown") else _read_status(name, output.get("value"), line),
+        type=status,
         value=hashable(output.get("value")) if name in READS else None,
     )
     return EventRecord(call, began), EventRecord(response, ended)

@@ -196,7 +196,9 @@ WRITE_1 = "write", 1, {}
     ("calls", "code"),
     [
         ([WRITE_1, ("cas", [5, 2], False), ("read", None, 1)], 0),
-        ([WRITE_1, ("cas", [1, 2], {"Value": False}), ("read", None, 2)], 1),
+        ([WRITE_1, ("cas", [5, 2], {"Value": False}), ("read", None, 2)], 1),
+        ([WRITE_1, ("cas", [1, 2], False), ("read", None, 1)], 1),
+        ([WRITE_1, ("write", 3, {"Unknown": True}), ("cas", [1, 2], False)], 0),
         ([WRITE_1, ("cas", [1, 2], {"Value": True}), ("read", None, 2)], 0),
         ([("acquire", None, True), ("acquire", None, False), ("release", None, {})], 0),
         ([("acquire", None, True), ("acquire", None, True)], 1),

@@ -7,6 +7,7 @@ import contextlib
 import json
 import os
 import re
+import sys
 import zlib
 from collections.abc import Iterator
 from pathlib import Path
@@ -17,6 +18,7 @@ from starter import run_demi
 from demi.core.redaction import Secrets
 from demi.export.native.real_values import fill_files, fill_plan
 from demi.export.registry import FORMATS
+from demi.webapp.scenes.runners import STORED_RUNNERS, Runner, remember_runners, stored_runner
 
 MARK = "m4rk3d"
 SHELL = {
@@ -250,3 +252,15 @@ def test_a_short_or_common_secret_changes_no_trace(tmp_path: Path, word: str) ->
 def test_words_and_cut_secrets(text: str, redacted: str) -> None:
     secrets = Secrets({"A_PASSWORD": "replication", "A_TOKEN": "tok-123456789-123456789-abcdef"})
     assert secrets.masks.text(text) == redacted
+
+
+def test_a_stored_runner_gets_the_secret_of_the_replay(tmp_path: Path, monkeypatch) -> None:
+    def make_runner(folder: str, shell: dict[str, str]) -> Runner:
+        token = shell["STORE_TOKEN"]
+        monkeypatch.setenv("STORE_TOKEN", token)
+        return Runner("unittest", (sys.executable, f"--login={token}"), folder, {"COPY": token})
+
+    remember_runners(tmp_path, ["shop.Test.test_pay"], [make_runner(str(tmp_path), SHELL)])
+    assert not is_marked((tmp_path / STORED_RUNNERS).read_bytes())
+    expected = make_runner(".", OTHER_SHELL)
+    assert stored_runner(tmp_path, "shop.Test.test_pay") == expected

@@ -48,11 +48,19 @@ def test_a_flag_decides_as_it_does_without_demi(project: Project, test, failing,
 
 
 @pytest.mark.parametrize(
-    "flags", ["-test.bench=.", "-test.list .", "-test.count=0", "-test.new", "-test.timeout=soon"]
+    "flags",
+    [
+        "-test.bench=.",
+        "-test.list .",
+        "-test.count=0",
+        "-test.new",
+        "-test.shuffle=on",
+        "-test.timeout=soon",
+    ],
 )
 def test_a_flag_that_demi_cannot_apply_is_refused(flags: str) -> None:
     whole = Program(Harness.COMMAND, (), ".", "./a.test")
-    harmless = "-test.v", "-test.cpuprofile", "cpu.out", "-test.shuffle=on", "-own"
+    harmless = "-test.v", "-test.cpuprofile", "cpu.out", "-test.shuffle=off", "-own"
     assert _with_go_arguments(whole, "a", harmless).words == ("a", "-own")
     with pytest.raises(UsageError):
         _with_go_arguments(whole, "a", flags.split())

@@ -14,6 +14,7 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
+from demi.core.redaction import gather_secrets
 from demi.interpose.processes.agent import loading
 from demi.interpose.processes.agent.demi_races import REPORTS, REQUEST
 
@@ -106,7 +107,8 @@ def remember_runners(root: Path, tests: Iterable[str], runners: Sequence[Runner]
     if stored != before:
         path = root / STORED_RUNNERS
         path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)  # A variable may be a password.
-        path.write_text(json.dumps(msgspec.to_builtins(stored)), encoding="utf-8")
+        data = gather_secrets().stand_ins.data(msgspec.to_builtins(stored))
+        path.write_text(json.dumps(data), encoding="utf-8")
 
 
 def stored_runner(root: Path, test: str) -> Runner | None:
@@ -144,7 +146,8 @@ def discovery_root(label: str) -> str | None:
 
 def _load(root: Path) -> dict[str, Runner]:
     with suppress(OSError, ValueError, msgspec.ValidationError):
-        return msgspec.convert(json.loads((root / STORED_RUNNERS).read_bytes()), dict[str, Runner])
+        data = gather_secrets().originals.data(json.loads((root / STORED_RUNNERS).read_bytes()))
+        return msgspec.convert(data, dict[str, Runner])
     return {}
 
 
