@@ -32,7 +32,7 @@ NOT_THE_LEADER = re.compile(
 RESTS, WORKS = "rests", "works"
 """Between the lines `n1 rests` and `n1 works`, the clients of n1 leave out their operations."""
 VERSION_LINE = "workload version"
-WORKLOAD_RULES = 7
+WORKLOAD_RULES = 8
 """The version of the clients and checkers, which the first line of the log and the header of a trace state.
 Increase it with any change after which a stored trace may no longer replay."""
 COMPARISON, ENDS, RESTED, OMITS = "comparison", "ends", "rested", "omits"
