@@ -162,6 +162,8 @@ def _find_obstacle(
         return f"the search is inconclusive: {gap.why}"
     if row.name in (names.COMPACTION, names.CATCH_UP) and not runs:
         return _explain_missing_relay(finished, row)
+    if broken and not runs:
+        return "each run had a failure, or could not have broken it"
     return "" if runs else "no run could have broken it"
 
 

@@ -27,7 +27,7 @@ class ReplicaStates:
     Attributes:
         agreed: How often the servers have agreed on each state.
         omitted: What each server that is no replica has returned or raised.
-        progress: How often some have caught up with the others, while no client has called any.
+        progress: In how many rests of the clients some were still catching up with the others.
     """
 
     def __init__(self) -> None:
@@ -39,6 +39,8 @@ class ReplicaStates:
         """What the latest comparison has shown in which all servers have answered."""
         self._comparisons = self._failed_rests = self.progress = 0
         self._compared_at = -1
+        self._first_without_calls = self._last_with_progress = 0
+        """Numbers of comparisons: the first since the last call, and the last that saw a catching up."""
         self._moved = [set[str](), set[str]()]
         """The servers whose states have changed in the last two intervals in which clients worked."""
         self._began_at = self._agreed_at = self._rested_at = -1
@@ -68,6 +70,9 @@ class ReplicaStates:
         if word == RESTED:
             self._rested_at = position
             self._failed_rests += self._difference is not None and not self._list_silent()
+            # Early in a rest, even a replica without a backlog still applies the latest writes.
+            middle = (self._first_without_calls + self._comparisons - 1) / 2
+            self.progress += self._last_with_progress > middle
 
     def _note_progress(self, states: Mapping[str, Sequence[str]], position: int) -> None:
         changed = [one for one, state in states.items() if tuple(state) != self._states.get(one)]
@@ -77,8 +82,9 @@ class ReplicaStates:
         if position == self._compared_at and have_answered and changed:
             # Those that stand still are up to date if the latest operations have changed their state.
             if any(moved.difference(changed) for moved in self._moved):
-                self.progress += 1
+                self._last_with_progress = self._comparisons
         elif position != self._compared_at:
+            self._first_without_calls = self._comparisons
             self._moved = [self._moved[1], {*changed}]
         self._compared_at = position
 

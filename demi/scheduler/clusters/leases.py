@@ -58,12 +58,18 @@ def await_recovery(executor: PlanExecutor, least_seconds: float = 0.0) -> Orders
         executor.give_up(missed)
     elif executor.overdue.was_slow and executor.has_recovered():
         executor.overdue.was_slow = False
-        add_notice(
-            executor.session.world,
-            f"recovering took about {round(executor.seconds - executor.last_disturbed, -1):g} virtual"
-            " seconds in a run; with recovery=SECONDS, a slower run is a violation and is saved",
-        )
+        # A run that goes on after its violation counts that debt as settled, although it never was.
+        if not executor.session.has_gone_past_violation:
+            _note_slow_recovery(executor)
     return executor.has_recovered()
+
+
+def _note_slow_recovery(executor: PlanExecutor) -> None:
+    add_notice(
+        executor.session.world,
+        f"recovering took about {round(executor.seconds - executor.last_disturbed, -1):g} virtual"
+        " seconds in a run; with recovery=SECONDS, a slower run is a violation and is saved",
+    )
 
 
 def _await_job(executor: PlanExecutor, clients: SteadyClients) -> Orders[None]:
