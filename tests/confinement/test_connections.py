@@ -249,7 +249,7 @@ def test_every_command_that_runs_the_application_is_confined(site):
 
 ASK = """
 import pathlib, sys
-from demi.dashboard.hunts import WhatIfRunner
+from demi.dashboard.what_if import WhatIfRunner
 answer = WhatIfRunner(pathlib.Path.cwd()).ask(pathlib.Path(sys.argv[1]), 3, "app:app", "")
 assert answer.events and not answer.problem, answer
 """

@@ -117,7 +117,7 @@ def test_states_of_one_kind_are_counted_once() -> None:
     many = demi.fuzz(by_count, runs=200, seed=1).activity
     assert len(many.states) > 10
     assert hunt.activity.recent_new_states(200) == (16, 0), "more runs show nothing new"
-    assert many.fresh(200) == (16, 2)
+    assert many.recent_new_states(200) == (16, 2)
 
 
 def test_a_number_that_only_one_node_has_is_compared_with_zero() -> None:
