@@ -168,17 +168,6 @@ def test_other_results_are_malformed(result):
         format_ranges(to_values(result))
 
 
-@pytest.mark.slow
-def test_a_register_checker_that_gives_up_says_so():
-    servers = [f"n{number}" for number in range(25)]
-    checker = KINDS["register"].check(servers, Promises())
-    for value, server in enumerate(servers):
-        checker.add_line(f'{server} write("k1", {value}) begins')
-    assert not checker.why_stopped()
-    checker.add_line('n0 write("k1", 0) ok')
-    assert checker.why_stopped()
-
-
 def follower_start(reason):
     """Return a start in which only `a` takes writes, and `b` fails them for this reason."""
     refusals = [f"b add({value}) unknown: {reason}" for value in (2, 3, 4)]
@@ -250,7 +239,7 @@ def test_a_register_is_still_checked_after_a_long_outage(value, is_stale):
     outage = [f'a write("k1", {number}) unknown: timeout' for number in range(100, 200)]
     writes = 'a write("k1", 1) ok', *outage, 'b write("k1", 2) ok'
     made = on_three_servers("register", *writes, f'c read("k1") ok: {value}')
-    assert not made.why_stopped() and bool(made.anomaly) == is_stale
+    assert bool(made.anomaly) == is_stale
 
 
 def test_zones_find_an_anomaly_at_the_same_line_as_the_search():

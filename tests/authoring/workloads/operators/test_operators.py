@@ -214,11 +214,20 @@ def test_a_leader_is_asked_to_remove_itself_once_the_others_have_declined(defect
         assert trace.violation is None and "n3 is a spare" in lines_of(trace)
 
 
-def test_an_action_that_hangs_ends_with_its_timeout_and_leaves_the_search_inconclusive():
+def test_an_action_that_hangs_ends_with_its_timeout_and_leaves_the_search_inconclusive(monkeypatch):
+    monkeypatch.setenv("DEMI_TACTICS", "actions")
     admin = {"hang": demi.Action("gossip.py:hang", timeout=15), "sleep": "sleep 1000", **COMPACT}
     hunt = demi.fuzz(store("n1", faults=[], admin=admin), seed=0, runs=1, minimize=False)
     assert not hunt.violations and hunt.activity.count_effects(ACTION) == {"compact": 1}
     assert hunt.activity.inconclusive.why.endswith("1 attempt: no response within 15 s")
+
+
+def test_an_action_that_waits_for_its_turn_still_has_its_own_timeout():
+    admin = {"hang": demi.Action("gossip.py:hang", timeout=15)}
+    twice = [demi.Wait(seconds=5), *[demi.admin("n1", "hang")] * 2, demi.Wait(seconds=40)]
+    trace = run_script(store("n1", faults=[], admin=admin, prefix=twice))
+    assert trace.violation is None
+    assert sum("hang() unknown: no response within 15 s" in line for line in lines_of(trace)) == 2
 
 
 def test_a_rolling_restart_waits_for_each_shutdown():
@@ -288,7 +297,8 @@ def test_how_a_program_ends_after_sigterm(script, last, is_crash):
     assert lines_of(trace)[-1].endswith(last) and bool(trace.violation) == is_crash
 
 
-def test_an_input_beside_steady_clients_leaves_room_for_faults():
+def test_an_input_beside_steady_clients_leaves_room_for_faults(monkeypatch):
+    monkeypatch.setenv("DEMI_TACTICS", "episodes")
     target = store("n1", faults=["crash"])
 
     @target.input("n1", weight=20)
