@@ -14,7 +14,7 @@ from typing import NamedTuple
 from demi.core.events import Program
 from demi.core.target import Profile
 from demi.faults.declared import list_events
-from demi.faults.kinds import ADMIN, COMMAND_CHANGES
+from demi.faults.kinds import ADMIN, COMMAND_CHANGES, CRASH
 from demi.faults.recognize import kind_of
 from demi.fuzzer.clusters import plain_scripts as scripts
 from demi.fuzzer.clusters.bursts import run_bursts
@@ -200,8 +200,8 @@ def choose_cluster_run(
         repetition = ClusterRecipe(TRIAL, FailoverTrial().follow, assumes_failover=True)
         return _make_recipe(trial.failing_seed, repetition)
     means = find_means(profile, subject.world.names, seed, trial)
-    if _can_relay(subject, profile):
-        declared = DeclaredFaults(profile, subject.world.names)
+    declared = DeclaredFaults(profile, subject.world.names)
+    if _can_relay(subject, profile, declared):
         means = means._replace(course=Course.from_trial(declared, trial))
     weights = weigh_kinds(means, subject.world.names)
     # A selected kind that this target cannot have leaves the search as it is.
@@ -225,12 +225,15 @@ def choose_cluster_run(
     return _make_recipe(seed, recipe)
 
 
-def _can_relay(subject: Subject, profile: Profile) -> bool:
-    """A fill would give a queue's workers more jobs than any run could wait for."""
+def _can_relay(subject: Subject, profile: Profile, declared: DeclaredFaults) -> bool:
     clients = profile.steady_clients
+    # A fill would give a queue's workers more jobs than any run could wait for.
+    if clients is None or not clients.can_fill or clients.workers:
+        return False
     has_processes = subject.world.capabilities.how == "processes"
-    stores_data = clients is not None and clients.can_fill and not clients.workers
-    return has_processes and stores_data and bool(profile.choices)
+    # A lone server has nobody to hand its data to, so only a restart tests its copy.
+    has_legs = len(clients.servers) > 1 or declared.find(CRASH, clients.servers[0]) is not None
+    return has_processes and has_legs and bool(profile.choices)
 
 
 def _plan_fill(pilot: Pilot, plan: FuzzPlan, seed: int, number: int) -> FillPlan:

@@ -38,7 +38,7 @@ def test_the_limit_on_the_start_holds_and_the_error_quotes_the_servers(tmp_path,
     assert "n1, n2: " in raised.value.what and "create_servr'" in raised.value.what
     assert any("add never succeeded on n1" in phase for phase in phases)
     assert len(phases) < 500 and not current_phase()
-    assert phases.count("") == 2  # The start has failed in one trial run, and in the first run.
+    assert phases.count("") == 3  # It has failed in a trial run, a relay's pilot and the first run.
 
 
 def test_a_search_whose_steps_end_before_the_start_says_what_is_missing(tmp_path):
