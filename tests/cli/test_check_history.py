@@ -179,7 +179,7 @@ VALUES = [
 @pytest.mark.slow
 def test_no_well_formed_history_is_an_internal_error(demi: Demi) -> None:
     draw = random.Random(1)
-    codes, context = set(), SimpleNamespace(obj=plain_session())
+    codes, context = set(), SimpleNamespace(obj=plain_session(), call_on_close=lambda end: end())
     for _ in range(200):
         name = draw.choice(list(FUNCTIONS))
         events, open_ = [], {}
