@@ -75,6 +75,7 @@ def test_each_mistake_breaks_its_rows(store, mistake, seed, rows):
     assert store(mistake).relay(seed) == rows
 
 
+@pytest.mark.soak  # Examining the events of such a run takes minutes.
 @pytest.mark.parametrize(
     ("mistake", "most_faults", "has_fill"),
     [("not_restored", 3, True), ("no_first_entry every=0", 2, False)],
