@@ -23,7 +23,7 @@ from demi.faults import kinds
 from demi.faults.declared import list_events
 from demi.faults.recognize import is_disturbance, kind_of
 from demi.fuzzer.clusters.failover import TRIAL_SEEDS
-from demi.fuzzer.clusters.relays.pilot import MOST_WRITES
+from demi.fuzzer.clusters.relays.pilot import ENDS_IN_FAILURE, MOST_WRITES
 from demi.fuzzer.clusters.run_guarantees import has_power_loss
 from demi.trace.codec import load
 
@@ -176,6 +176,8 @@ def _explain_missing_relay(finished: HuntFinished, row: Guarantee) -> str:
         return "demi makes no fill for workers" if clients and clients.workers else NO_RELAY
     if not activity.compactions:
         writes, obstacle = max(activity.fills)
+        if obstacle == ENDS_IN_FAILURE:
+            return "a failure came first"
         how_many = f"{plural(writes, 'write')}{f' ({obstacle})' if obstacle else ''}"
         longer = "" if obstacle or writes >= MOST_WRITES else ", or search for longer"
         return f"no server compacted its files in {how_many}; lower its threshold{longer}"
