@@ -6,8 +6,10 @@ Saved progress holds only while those files are unchanged. Outside a command tha
 from __future__ import annotations
 
 import os
+import stat
 import sys
 import tempfile
+from contextlib import suppress
 from functools import cache
 from types import FrameType
 from typing import IO
@@ -19,6 +21,8 @@ OF_THE_HOST = "/proc/", "/sys/", "/dev/", "/etc/host", "/etc/resolv.conf", "/etc
 
 _journal: list[IO[bytes]] = []
 """A file without a name. All processes append to it, so the path is there before the result of its run."""
+_INCOMPLETE = 0
+"""The mode of a journal that lacks a path."""
 _noted: set[str] = set()
 _skipped = [*OF_THE_HOST]
 
@@ -28,7 +32,8 @@ def begin_journal() -> None:
     while _journal:
         _journal.pop().close()
     _noted.clear()
-    _journal.append(tempfile.TemporaryFile("a+b", buffering=0))  # noqa: SIM115
+    with suppress(OSError):  # A full disk must not keep a search from telling what it finds.
+        _journal.append(tempfile.TemporaryFile("a+b", buffering=0))  # noqa: SIM115
 
 
 @cache
@@ -61,8 +66,17 @@ def note_opened(path: str) -> None:
     """Note an absolute path, even if there is no such file. One with a final slash stands for a listing."""
     if _journal and path not in _noted:
         _noted.add(path)
-        if not path.startswith(tuple(_skipped)):
+        if path.startswith(tuple(_skipped)):
+            return
+        try:
             _journal[0].write(os.fsencode(source_of(path)) + b"\0")
+        except OSError:  # A mode needs no room on the disk, and all processes see it.
+            os.fchmod(_journal[0].fileno(), _INCOMPLETE)
+
+
+def is_complete() -> bool:
+    """Return whether there was room for all paths."""
+    return bool(_journal) and stat.S_IMODE(os.fstat(_journal[0].fileno()).st_mode) != _INCOMPLETE
 
 
 def list_opened() -> set[str]:

@@ -14,12 +14,13 @@ from pathlib import Path
 
 import msgspec
 
-from demi.core.opened_files import begin_journal, list_opened, watch_own_process
+from demi.core.opened_files import begin_journal, is_complete, list_opened, watch_own_process
 from demi.scheduler.execute import Subject
 from demi.scheduler.sources import digest_installation, sources_of
 
 KEY = "digest"
 """The key of a `ProgramDigest` in a saved search."""
+_UNKNOWN = "it is not known for which program they were made"
 _ABSENT = -1
 _EDITED = -2
 """In place of a checksum: the file has changed while the runs were made, so no content fits all of them."""
@@ -29,7 +30,10 @@ _OUTPUT_SUFFIXES = ".rest.json", ".orig"
 
 
 class ProgramDigest(msgspec.Struct):
-    """`files` has a checksum for each path. Those in the current folder are relative, so that it can move."""
+    """`files` has a checksum for each path. Those in the current folder are relative, so that it can move.
+
+    `installation` is empty if some paths could not be collected.
+    """
 
     installation: str
     files: dict[str, int]
@@ -70,14 +74,17 @@ class ProgramWatch:
             name = path.removeprefix(self._folder) or "./"
             if name not in self._checksums and not self._is_output(name):
                 self._checksums[name] = self._read_checksum(name)
-        return ProgramDigest(self._installation, dict(sorted(self._checksums.items())))
+        files = dict(sorted(self._checksums.items()))
+        return ProgramDigest(self._installation if is_complete() else "", files)
 
     def resume(self, saved: object) -> str:
         """Return why progress with a saved digest no longer holds, or else "" and watch its files too."""
         try:
             earlier = msgspec.convert(saved, ProgramDigest)
         except msgspec.ValidationError:
-            return "it is not known for which program they were made"
+            return _UNKNOWN
+        if not earlier.installation:
+            return _UNKNOWN
         changed = (
             name for name, then in earlier.files.items() if self._read_checksum(name) != then
         )
