@@ -33,8 +33,8 @@ from demi.history.linearizability import (
     find_failed_write,
     infer_initial_value,
 )
-from demi.history.models import MODELS, KeyValue, Lock, Model, Register
-from demi.history.operations import FAIL, OK, Operation, brief, hashable
+from demi.history.models import MODELS, ComparedRegister, KeyValue, Lock, Model, Register
+from demi.history.operations import DIFFERS, FAIL, OK, Operation, brief, hashable
 from demi.history.readers import HistoryFile, OrderedHistory
 from demi.history.transactions import Anomaly
 
@@ -46,7 +46,9 @@ _GROWING_SETS = {
     BROADCAST: frozenset({"broadcast", "read"}),
     GROWING_SET: frozenset({"add", "read"}),
 }
-_FUNCTIONS = {name: model.functions for name, model in MODELS.items()} | _GROWING_SETS
+_FUNCTIONS = {
+    model.name: model.functions for model in (*MODELS.values(), ComparedRegister())
+} | _GROWING_SETS
 _BLIND_WRITES = frozenset({"write", "put", "append", "delete", "enqueue", "add", "remove"})
 _STYLES = {"holds": "good", "violated": "bad", "unknown": "warn"}
 _ONE_CLOCK = "assumes that all processes had one clock"
@@ -154,6 +156,8 @@ class HistoryCheck:
                     where=f"line {operation.at}",
                     remedy=f"known: {', '.join(sorted(_FUNCTIONS[self.model]))}",
                 )
+        if isinstance(model, Register) and any(entry.f == DIFFERS for entry in operations):
+            model = ComparedRegister(initial=model.initial)
         if model is None:
             return self._check_growing_sets(operations, history.final_positions)
         return self._check_objects(

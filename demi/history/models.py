@@ -84,14 +84,11 @@ def _unobserved_writes(
 
 @dataclass(frozen=True, slots=True)
 class Register:
-    """A register with `read`, `write v` and `cas (old, new)`. Record a failed `cas` as `fail`.
-
-    `differs v` is a `cas` that is known to have failed because the value was not `v`.
-    """
+    """A register with `read`, `write v` and `cas (old, new)`. Record a failed `cas` as `fail`."""
 
     name: str = "register"
-    functions: frozenset[str] = frozenset({"read", "write", "cas", DIFFERS})
-    pure: frozenset[str] = frozenset({"read", DIFFERS})
+    functions: frozenset[str] = frozenset({"read", "write", "cas"})
+    pure: frozenset[str] = frozenset({"read"})
     initial: Any = None
 
     def apply(self, state: Any, f: str, argument: Any) -> tuple[Any, Any]:
@@ -100,10 +97,6 @@ class Register:
             return state, state
         if f == "write":
             return argument, None
-        if f == DIFFERS:
-            if argument == state:
-                raise Refused
-            return state, None
         old, new = argument
         if old != state:
             raise Refused
@@ -115,10 +108,26 @@ class Register:
 
     def spare(self, operations: Iterable[Operation]) -> frozenset[tuple[str, Any]]:
         """Return the writes whose value no operation observed."""
-        known = list(operations)
-        if any(operation.f == DIFFERS for operation in known):
-            return frozenset()  # any write could be the reason why the value differs
-        return _unobserved_writes("write", known, self.pure)
+        return _unobserved_writes("write", operations, self.pure)
+
+
+@dataclass(frozen=True, slots=True)
+class ComparedRegister(Register):
+    """A register that also has `differs v`: a `cas` which has failed because the value was not `v`."""
+
+    functions: frozenset[str] = Register().functions | {DIFFERS}
+    pure: frozenset[str] = Register().pure | {DIFFERS}
+
+    def apply(self, state: Any, f: str, argument: Any) -> tuple[Any, Any]:
+        if f != DIFFERS:
+            return Register.apply(self, state, f, argument)
+        if argument == state:
+            raise Refused
+        return state, None
+
+    def spare(self, operations: Iterable[Operation]) -> frozenset[tuple[str, Any]]:
+        """Return no write, since any could be the reason why a value differs."""
+        return frozenset()
 
 
 @dataclass(frozen=True, slots=True)

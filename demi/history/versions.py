@@ -16,7 +16,7 @@ from itertools import pairwise
 from typing import Any, NamedTuple
 
 from demi.history.models import KeyValue, Register
-from demi.history.operations import DIFFERS, Operation, brief, list_by_return
+from demi.history.operations import Operation, brief, list_by_return
 from demi.history.zones import Zones
 
 _START = -1  # the position of the initial value, before all events
@@ -68,9 +68,8 @@ class Versions:
         for write in writes:
             self._written[self._value_of(write)] = _Version(write.f, write.argument, write.call)
         self._has_appends = any(write.f == "append" for write in writes)
-        # A deletion has no value of its own, and a failed comparison does not say which it saw.
         self._is_unique = len(self._written) == len(writes) + 1 and all(
-            operation.f not in ("delete", DIFFERS) for operation in operations
+            write.f != "delete" for write in writes
         )
         self._lengths: list[int] = []
         self._zones = Zones(self._initial.chain)

@@ -119,6 +119,7 @@ def test_a_survey_that_fails_leaves_the_search_alone(model):
 
 @pytest.mark.slow
 def test_a_search_finds_what_only_a_point_shows(monkeypatch):
+    monkeypatch.setenv("DEMI_TACTICS", "-relay")  # Its kills would find it too.
     monkeypatch.setattr(survey, "QUIET_SECONDS", 3.0)
     monkeypatch.setattr(share.Share, "has_turn", lambda self, number: number == 1)
     monkeypatch.setattr("demi.engine.searching.search.FIRST_TURN", 1)

@@ -233,4 +233,4 @@ def test_an_operation_that_the_model_does_not_know_is_named() -> None:
         TargetError, match="'put', which the model register does not know"
     ) as caught:
         demi.fuzz(target, runs=1)
-    assert "cas, differs, read, write" in caught.value.remedy
+    assert "cas, read, write" in caught.value.remedy

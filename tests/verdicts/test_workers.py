@@ -120,4 +120,4 @@ def test_a_class_path_is_copied(tmp_path):
     project.add_to_target(
         f"target = demi.processes('a', {{'a': demi.Server({command!r}, ends=True)}})"
     )
-    assert project.demi("run target.py").code == 0
+    assert project.demi("run target.py --invariant crash").code == 0

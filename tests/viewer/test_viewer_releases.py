@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
 import pytest
@@ -56,4 +57,5 @@ def test_it_opens_on_its_cause_or_says_that_it_knows_none(
     drive(path, play, wish=ViewRequest(plain=True))
     exports = {name: form.write(Source(trace)) for name, form in FORMATS.items()}
     assert all(exports.values())
-    assert [part for part in expected if part not in exports["html"]] == []
+    page = re.sub(r'<a href="#step=\d+">(\d+)</a>', r"\1", exports["html"])
+    assert [part for part in expected if part not in page] == []
