@@ -1,4 +1,4 @@
-"""The pictures in the documents are made by the tools: the layers from the real imports, runs by `demi`.
+"""The pictures in the documents are made by the tools: the layers from their test, runs by `demi`.
 
     python tests/test_pictures.py     makes them again
 
@@ -9,14 +9,13 @@ from __future__ import annotations
 
 import re
 import sys
-from collections import defaultdict
 from pathlib import Path
 
 import pytest
 
 sys.path.insert(0, str(Path(__file__).parent))
 
-from test_layers import LAYER_OF, LAYERS, ROOT, is_target, modules, package_of, summarize_files
+from test_layers import LAYERS, ROOT
 
 from demi.export.registry import FORMATS
 from demi.export.steps import Source
@@ -27,7 +26,6 @@ ARCHITECTURE = DOCS / "project" / "architecture.md"
 GALLERY = DOCS / "gallery"
 BEGIN, END = "<!-- layers: made by tests/test_pictures.py -->", "<!-- end of layers -->"
 AGAIN = "now: python tests/test_pictures.py"
-WIDTH = 96
 PICTURES = {
     "raft-45.svg": ("raft/raft-45.min.jsonl", "svg"),
     "raft-45.txt": ("raft/raft-45.min.jsonl", "text"),
@@ -37,29 +35,13 @@ PICTURES = {
 }
 
 
-def package_imports() -> dict[str, set[str]]:
-    """Return, for each package, the other packages that its modules import."""
-    found: dict[str, set[str]] = defaultdict(set)
-    for name, file in modules(ROOT / "demi").items():
-        package = package_of(name)
-        found[package] |= {
-            package_of(imported)
-            for imported in summarize_files()[file].imported
-            if imported.startswith("demi.") and not is_target(imported)
-        } - {package, "demi", "core"}
-    return dict(found)
-
-
 def draw_layers() -> str:
-    """Draw the layers from the top, each package with what it imports apart from `core`."""
-    found = package_imports()
-    lines = ["```text"]
-    for layer, (title, names) in reversed(list(enumerate(LAYERS))):
-        lines.append(f"{layer} {title} ".ljust(WIDTH, "─"))
-        for name in sorted(set(names.split()) & set(found)):
-            below = sorted(found[name], key=lambda other: (-LAYER_OF[other], other))
-            lines.append(f"    {name:<14} {' '.join(below)}".rstrip())
-    return "\n".join([*lines, "```"])
+    """Draw the layers from the top, each with its packages."""
+    rows = [
+        f"{layer:>2}  {title:<50}{' '.join(sorted(names.split()))}"
+        for layer, (title, names) in enumerate(LAYERS)
+    ]
+    return "\n".join(["```text", *reversed(rows), "```"])
 
 
 def with_layers(text: str) -> str:
@@ -74,8 +56,7 @@ def picture(name: str) -> str:
     return FORMATS[form].write(Source(load(ROOT / "traces" / trace), Path(trace).name))
 
 
-@pytest.mark.slow
-def test_the_layers_are_those_of_the_real_imports() -> None:
+def test_the_layers_are_those_that_their_test_enforces() -> None:
     text = ARCHITECTURE.read_text("utf-8")
     assert text == with_layers(text), AGAIN
 

@@ -16,27 +16,36 @@ from demi.servers import toml_targets
 ROOT = Path(__file__).parents[1]
 API = ROOT / "docs/reference/python-api.md"
 TABLE = re.compile(r"(?<=<!-- names -->\n).*(?=<!-- end of names -->)", re.S)
+DESCRIBED_ELSEWHERE = {
+    "demi.authoring.faults": "The events of [inputs and faults](../targets/faults.md#fault-reference)",
+    "demi.authoring.call_properties": "[Properties of calls](../targets/service-calls.md#properties-of-calls)",
+    "demi.history.": "[Histories, their models and their checks](../targets/histories.md)",
+    "demi.core.errors": "Errors, and their [exit codes](commands.md#exit-codes)",
+    "demi.interpose.framing": "[Framings of protocols](protocols.md)",
+}
+"""The modules whose names another page describes, and so are only listed."""
+
+
+def link(module, name):
+    return f"[`{name}`](../../{module.replace('.', '/')}.py)"
 
 
 def describe(module, name):
     value = getattr(demi, name)
     is_definition = inspect.isfunction(value) or inspect.isclass(value)
     summary = " ".join(((is_definition and value.__doc__) or "").partition("\n\n")[0].split())
-    arguments = ""
-    if inspect.isfunction(value):
-        arguments = ", ".join(f"`{one}`" for one in inspect.signature(value).parameters)
-    link = f"[`{name}`](../../{module.replace('.', '/')}.py)"
-    return f"| {link} | {summary.replace('|', '&#124;')} | {arguments} |\n"
+    return f"| {link(module, name)} | {summary.replace('|', '&#124;')} |\n"
 
 
 def with_current_names(page):
-    rows = [
-        describe(module, name) for module, names in demi._NAMES.items() for name in names.split()
-    ]
-    table = "\n| Name | What it is | Arguments |\n|---|---|---|\n" + "".join(
-        sorted(rows, key=str.lower)
-    )
-    return TABLE.sub(lambda _: f"{table}\n", page)
+    public = [(module, name) for module, names in demi._NAMES.items() for name in names.split()]
+    public.sort(key=lambda one: one[1].lower())
+    rows = [describe(*one) for one in public if not one[0].startswith((*DESCRIBED_ELSEWHERE,))]
+    text = "\n| Name | What it is |\n|---|---|\n" + "".join(rows)
+    for prefix, title in DESCRIBED_ELSEWHERE.items():
+        links = ", ".join(link(*one) for one in public if one[0].startswith(prefix))
+        text += f"\n{title}: {links}.\n"
+    return TABLE.sub(lambda _: f"{text}\n", page)
 
 
 @pytest.mark.slow
