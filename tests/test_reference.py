@@ -17,8 +17,8 @@ ROOT = Path(__file__).parents[1]
 API = ROOT / "docs/reference/python-api.md"
 TABLE = re.compile(r"(?<=<!-- names -->\n).*(?=<!-- end of names -->)", re.S)
 DESCRIBED_ELSEWHERE = {
-    "demi.authoring.faults": "The events of [inputs and faults](../targets/faults.md#fault-reference)",
-    "demi.authoring.call_properties": "[Properties of calls](../targets/service-calls.md#properties-of-calls)",
+    "demi.authoring.faults": "[Inputs and faults](../targets/faults.md#fault-reference)",
+    "demi.authoring.call_properties": "[Properties of calls](../targets/service-calls.md)",
     "demi.history.": "[Histories, their models and their checks](../targets/histories.md)",
     "demi.core.errors": "Errors, and their [exit codes](commands.md#exit-codes)",
     "demi.interpose.framing": "[Framings of protocols](protocols.md)",
