@@ -644,6 +644,11 @@ def node_time_of(world: World, node: int) -> float:
     return world.node_time(node) if supports(world, SupportsNodeTime) else 0.0
 
 
+def list_digests(world: World) -> list[str]:
+    """Return the digest of each node, as a trace has it after that node's steps."""
+    return [world.node_digest(node) for node in range(len(world.names))]
+
+
 def now_of(world: World) -> float:
     """Return the virtual time in seconds, or 0 if the nodes share no clock."""
     return world.now if supports(world, SupportsSharedClock) else 0.0

@@ -3,7 +3,7 @@
 For speed, a search keeps only the seed of a violating run. Its trace is made in two steps: the run is
 executed once more under the recorder, and that recording is replayed from a cold start, which proves
 that it repeats. Between the two steps the trace is a *draft*. The long run of a cluster keeps its events
-instead, so that one repetition suffices before it is minimized.
+and its nodes' digests instead, so that one repetition both records and confirms it.
 
 A run that kills its process is recorded by a child process, which sends each event before it happens.
 It cannot be replayed or minimized, since either would kill demi as well.
@@ -14,11 +14,12 @@ from __future__ import annotations
 import multiprocessing
 import os
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import nullcontext
 from dataclasses import replace
 from itertools import count
 from multiprocessing.connection import Connection
 
-from demi.core.branching import SupportsBranching
+from demi.core.branching import SupportsBranching, starting_cold
 from demi.core.clusters.going_past import list_passed
 from demi.core.errors import DivergenceError
 from demi.core.events import Event, External, Kind, Program, parse_id
@@ -31,7 +32,7 @@ from demi.core.target import (
     HANG_LIMIT,
     OUTAGE_LIMIT,
 )
-from demi.core.world import Step, SupportsDerivedSettings, World, supports
+from demi.core.world import Step, SupportsDerivedSettings, World, list_digests, supports
 from demi.faults.recognize import changes_disk
 from demi.fuzzer.clusters.wrong_reads import is_named, with_violation, without_name
 from demi.fuzzer.hangs import needs_hang_limit
@@ -190,16 +191,24 @@ def draft_in_worker(
     subject: Subject, plan: FuzzPlan, found: FoundRun, is_minimized: bool
 ) -> Trace | None:
     """Return a draft, or None if `record_schedule` will make the trace at less cost."""
-    if is_minimized and found.schedule is not None and found.schedule.config == subject.config:
+    if _has_schedule(subject, found, is_minimized):
         return None
     return draft_found(subject, plan, found, is_minimized)
 
 
-class _ReportingRecording(Recording):
-    """A recording without locations that reports the number of each step."""
+def _has_schedule(subject: Subject, found: FoundRun, is_minimized: bool) -> bool:
+    """Without digests a repetition proves less, which suffices only if the minimizer replays its result."""
+    schedule = found.schedule
+    if schedule is None or schedule.config != subject.config:
+        return False
+    return is_minimized or bool(schedule.digests)
 
-    def __init__(self, subject: Subject, report: StepCallback) -> None:
-        super().__init__(subject, locate=False)
+
+class _ReportingRecording(Recording):
+    """A recording that reports the number of each step."""
+
+    def __init__(self, subject: Subject, report: StepCallback, locate: bool) -> None:
+        super().__init__(subject, locate)
         self._report = report
         self._steps = count(1)
 
@@ -209,15 +218,16 @@ class _ReportingRecording(Recording):
 
 
 def record_schedule(
-    subject: Subject, plan: FuzzPlan, found: FoundRun, after: StepCallback
+    subject: Subject, plan: FuzzPlan, found: FoundRun, after: StepCallback, *, is_minimized: bool
 ) -> Trace | None:
-    """Record a found run from its events, and return its trace if they lead to the very same violation.
+    """Record a found run from its events. Return its trace if they lead to the same violation and digests.
 
-    This leaves the minimizer's checkpoints. The minimizer replays its own result from a cold start.
+    If the trace `is_minimized` next, this leaves the minimizer's checkpoints, and the minimizer replays its
+    own result from a cold start. Otherwise this run starts cold, and reads the source locations.
     """
     world = subject.world
     schedule = found.schedule
-    if schedule is None or schedule.config != subject.config:
+    if schedule is None or not _has_schedule(subject, found, is_minimized):
         return None
     if not supports(world, SupportsBranching) or needs_hang_limit(subject, found.violation):
         return None
@@ -226,10 +236,13 @@ def record_schedule(
     world.expect_power_loss(any(map(changes_disk, externals)))
     world.expect_repeats(found.seed)
     world.shared_start = schedule.start
-    with with_config(subject, {**subject.config, **found.checks}) as own:
-        recording = _ReportingRecording(own, after)
+    starting = nullcontext() if is_minimized else starting_cold(subject.world)
+    with with_config(subject, {**subject.config, **found.checks}) as own, starting:
+        recording = _ReportingRecording(own, after, locate=not is_minimized)
         outcome = execute(own, Scripted(schedule.choices), found.seed, observer=recording)
         if outcome.violation != without_name(found.violation):
+            return None
+        if schedule.digests and schedule.digests != list_digests(own.world):
             return None
         return _with_name(recording.trace(outcome, found.seed, plan.strategy), found)
 

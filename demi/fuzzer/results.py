@@ -25,11 +25,16 @@ That is about one pass through the tactics of a process."""
 
 @dataclass(frozen=True, slots=True)
 class FoundSchedule:
-    """The events of a cluster's long run, with which one repetition can both record and confirm it."""
+    """The events of a cluster's long run, with which one repetition can both record and confirm it.
+
+    Attributes:
+        digests: Those of the nodes after the last event, if known. Each covers all inputs of its node.
+    """
 
     choices: Sequence[Event | External]
     config: Mapping[str, str]
     start: SharedStart | None
+    digests: Sequence[str] = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -58,6 +58,7 @@ from demi.render.clusters.code_leads import explain_lead, list_other_leads
 from demi.render.clusters.value_story import has_value_story, summarize_story
 from demi.render.conflicts import Conversations, data_access, is_http
 from demi.render.deciding import choose_deciding_step, stored_deciding_step
+from demi.render.latest import remember_latest
 from demi.render.payloads import SCAN_MAX, shorten_sql, sql_of
 from demi.render.reaction import leading_function, reaction_of
 from demi.render.sites import STEPS_MAX, Site, describe_frame
@@ -126,6 +127,7 @@ def find_cause(trace: Trace) -> Cause:
     return _with_deciding_site(find_sites_and_step(trace))
 
 
+@remember_latest
 def find_sites_and_step(trace: Trace) -> Cause:
     """Like `find_cause`, but add no source site for the deciding step, which the caller shows itself."""
     pattern, sites, _ = find_sites(trace)

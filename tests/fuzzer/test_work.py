@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -18,7 +19,10 @@ from demi.engine.prepare import prepare_hunt
 from demi.engine.searching.hunt import run_hunt
 from demi.engine.searching.search import HuntFinished
 from demi.fuzzer import warm_up
+from demi.fuzzer.plan import make_plan
+from demi.fuzzer.record import record_schedule
 from demi.scheduler.execute import Subject
+from demi.scheduler.replay import replay_cold
 from demi.trace.codec import load
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("ptrace")]
@@ -147,3 +151,22 @@ def test_the_final_read_runs_or_the_search_is_inconclusive(monkeypatch: pytest.M
     assert found.violation.invariant == "nothing_lost" and len(found.run) > 600
     gap = demi.fuzz(forgetful_cluster(steps=600), runs=1, seed=1).activity.inconclusive
     assert gap is not None and gap.gap is Gap.NO_FINAL_READS
+
+
+def test_one_repetition_confirms_a_run_only_if_every_node_has_received_the_same(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("demi.authoring.programs.EPISODE_STEPS", 600)
+    events: list[HuntEvent] = []
+    builder = forgetful_cluster()
+    finished = search(builder, tmp_path, 1, events.append)
+    (found,) = (event.found for event in events if isinstance(event, ViolationSeen))
+    assert found.draft is None
+    target = builder.target
+    with Subject(target, configure(target)) as subject:
+        assert replay_cold(subject, load(finished.findings[0].path)) is None
+        plan = make_plan(target, subject.config, (), "", 3, 0, seed=1)
+        assert record_schedule(subject, plan, found, bool, is_minimized=False) is not None
+        digests = [*found.schedule.digests[:-1], "another"]
+        other = replace(found, schedule=replace(found.schedule, digests=digests))
+        assert record_schedule(subject, plan, other, bool, is_minimized=False) is None

@@ -157,17 +157,18 @@ class FindingCollector:
         from demi.fuzzer.record import draft_found
 
         job = self.job
-        return self._record_schedule(found) or draft_found(
+        return self._record_schedule(found, is_minimized=True) or draft_found(
             job.subject, job.plan, found, is_minimized=True
         )
 
-    def _record_schedule(self, found: FoundRun) -> Trace | None:
+    def _record_schedule(self, found: FoundRun, *, is_minimized: bool) -> Trace | None:
         from demi.fuzzer.record import record_schedule
 
         def report(step: int) -> None:
             self._listener(ConfirmProgress(step, found.steps))
 
-        return record_schedule(self.job.subject, self.job.plan, found, report)
+        job = self.job
+        return record_schedule(job.subject, job.plan, found, report, is_minimized=is_minimized)
 
     def collect(self, result: HuntResult) -> Generator[HuntEvent, None, HuntResult]:
         """Process the new violations of a result, and return it with only those that count."""
@@ -426,8 +427,8 @@ class FindingCollector:
                 self._listener(ViolationSeen(found))
             if has_draft and self.interrupted:
                 trace = trace or self._draft_quickly(found)
-            elif has_draft and is_minimized and trace is None:
-                trace = self._record_schedule(found)
+            elif has_draft and trace is None:
+                trace = self._record_schedule(found, is_minimized=is_minimized)
                 has_draft = trace is None
             trace = trace or record(subject, plan, found)
         except KeyboardInterrupt:

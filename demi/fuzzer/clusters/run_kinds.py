@@ -166,7 +166,7 @@ def _can_lose_power(means: Means) -> bool:
 
 KINDS = {
     EPISODES: RunKind(8, _has_choices, _draw_episodes),
-    CHAIN: RunKind(14, _has_failover, _follow_chain),
+    CHAIN: RunKind(20, _has_failover, _follow_chain),
     RELAY: RunKind(10, lambda means: means.course is not None, _follow_relay, opens_itself=True),
     LONG_PARTITION: RunKind(4, _needs_no_leader, _hold_partition),
     "smallest_faults": RunKind(3, _has_long_faults, _as_script(scripts.order_smallest)),
@@ -178,8 +178,8 @@ KINDS = {
     "upgrades": RunKind(7, lambda means: means.has_upgrades, _as_script(scripts.roll_upgrades)),
     "no_faults": RunKind(1, lambda means: not _has_choices(means), _work_without_faults),
 }
-"""Chains get over a third of the runs, which `benchmarks/clusters/mistakes.py` has chosen. Any ten runs in a
-row must have one, and a relay after their first three. Actions get a quarter, since a search has to perform
+"""Chains get over two runs in five, which `benchmarks/clusters/mistakes.py` has chosen. Any ten runs in a
+row must have one, and a relay after their first three. Actions get a fifth, since a search has to perform
 each of them and only their scripts are sure to. The other weights are guesses."""
 
 

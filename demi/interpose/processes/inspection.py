@@ -90,6 +90,8 @@ class ProcessInspection(ProcessLifecycle):
     index: dict[str, int]
     _senders: dict[Event, Suspension]
     """For each message in flight, the thread that wrote it."""
+    _originals: dict[tuple[int, bool, str], str]
+    """What `_in_project` has answered in this run, since most messages are sent from the same few files."""
 
     _code_watcher: CodeWatcher | None = None
     _waits_before: dict[object, Suspension] | None = None
@@ -101,6 +103,7 @@ class ProcessInspection(ProcessLifecycle):
     def _forget_senders(self) -> None:
         """Forget the recorded senders of messages and stop recording them."""
         self._senders.clear()
+        self._originals.clear()
         self._code_watcher = None
         for host in self.kernel.hosts:
             host.on_send = host.on_refusal = host.on_breakpoint = host.on_signal = None
@@ -396,6 +399,14 @@ class ProcessInspection(ProcessLifecycle):
 
     def _in_project(self, node: int, thread: Thread | None, point: CodePoint) -> CodePoint:
         """Replace the path of a file that was copied into a node's folder by that of its original."""
+        if not point.path.startswith("/"):  # Its file depends on the working directory.
+            return self._find_original(node, thread, point)
+        key = node, bool(thread and thread.process.root), point.path
+        if key not in self._originals:
+            self._originals[key] = self._find_original(node, thread, point).path
+        return point._replace(path=self._originals[key])
+
+    def _find_original(self, node: int, thread: Thread | None, point: CodePoint) -> CodePoint:
         path = point.path
         if path.endswith(JVM_SUFFIXES):
             return (

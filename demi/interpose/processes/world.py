@@ -213,6 +213,7 @@ class ProcessWorld(ProcessInspection):
         self._place: Workspace | None = None
         self._view: ProcessView | None = None
         self._senders = {}
+        self._originals = {}
         self.declared_assertions: Sequence[str] = ()
         """The messages of assertions that are known to exist, whether or not they are reached."""
         self.assertions = AssertionLog()

@@ -23,6 +23,7 @@ from demi.history.clusters.reproducer import Reproducer, reproducer_of
 from demi.render.clusters.chart.faults import FaultPeriod, Input, find_faults, list_inputs
 from demi.render.clusters.chart.operations import Disturbances, WrongResult, find_wrong_result
 from demi.render.clusters.chart.points import with_effects_of_points
+from demi.render.latest import remember_latest
 from demi.trace.clusters.calls import find_cited, find_evidence, read_operations
 from demi.trace.clusters.sequence import SEQUENCE
 from demi.trace.model import Trace
@@ -180,25 +181,14 @@ def list_servers(trace: Trace) -> list[str]:
     return [node for node in trace.header.nodes if node != WORKLOAD_CLIENT]
 
 
-_latest: list[tuple[Trace, Chart | None]] = []
-
-
-def chart_of(trace: Trace) -> Chart | None:
-    """Return the chart of a cluster's failing run, or None for any other trace or one without times."""
-    for known, chart in _latest:  # The parts of one view all ask for it.
-        if known is trace:
-            return chart
-    chart = _make_chart(trace)
-    _latest[:] = [(trace, chart)]
-    return chart
-
-
 def name_position(chart: Chart | None) -> str:
     """Return what a screen calls a position in a run. Beside a numbered story, only that has steps."""
     return "event" if chart and chart.reproducer else "step"
 
 
-def _make_chart(trace: Trace) -> Chart | None:
+@remember_latest
+def chart_of(trace: Trace) -> Chart | None:
+    """Return the chart of a cluster's failing run, or None for any other trace or one without times."""
     violation = trace.violation
     servers = list_servers(trace)
     if violation is None or trace.footer is None or not servers:

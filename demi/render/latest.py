@@ -1,0 +1,27 @@
+"""Remember what was last computed from a trace, since the parts of one view all ask for the same."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import wraps
+from typing import TypeVar
+
+from demi.trace.model import Trace
+
+_Result = TypeVar("_Result")
+
+
+def remember_latest(compute: Callable[[Trace], _Result]) -> Callable[[Trace], _Result]:
+    """Compare traces by identity, since hashing one would cost as much as most functions of it."""
+    latest: list[tuple[Trace, _Result]] = []
+
+    @wraps(compute)
+    def recall(trace: Trace) -> _Result:
+        for known, result in latest:
+            if known is trace:
+                return result
+        result = compute(trace)
+        latest[:] = [(trace, result)]
+        return result
+
+    return recall
