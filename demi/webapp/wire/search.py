@@ -123,7 +123,9 @@ class CommandSearch:
         options = self._options
         if options.is_self_started:
             for store in run.stores:
-                self._notify("database", f"{store.url} (start your server with this address)")
+                password = "" if store.is_copy else f" and the password {store.password}"
+                advice = f"start your server with this address{password}"
+                self._notify("database", f"{store.url} ({advice})")
         if not options.command:
             self._notify(
                 "requests", f"{run.proxy} (send them here, and press Ctrl-C for the report)"

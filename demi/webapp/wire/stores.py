@@ -12,6 +12,7 @@ from collections.abc import Sequence
 from contextlib import ExitStack, closing, suppress
 from getpass import getuser
 from pathlib import Path
+from secrets import token_hex
 from urllib.parse import quote, unquote, urlsplit
 
 from demi.confinement.scratch import ScratchFolder
@@ -54,7 +55,8 @@ class Store:
         self.listener = listen(expected_port if binds else 0, "--with")
         self.port: int = self.listener.getsockname()[1]
         self.user = {POSTGRES: "postgres", MYSQL: "root", REDIS: ""}[self.engine]
-        self.password = "demi" if self.user else ""
+        self.password = token_hex(12)
+        """A client needs it unless the kernel shows that it is this user's."""
         self.name = DATABASE if self.user else "0"
         self.is_copy = False
         """Whether only its own account and database name are valid."""
@@ -73,6 +75,10 @@ class Store:
             self._database = self._start()
             self._cleanup.callback(self._database.close)
         return self._database
+
+    def leaves_login_to_server(self) -> bool:
+        """Return whether it is a copy on a server that everybody could reach without demi, by TCP."""
+        return self.is_copy and not self.open().address.host.startswith("/")
 
     def copy_from(self, address: Address) -> None:
         """Make this store a copy of a database, on that database's own server. The original is only read."""
@@ -188,9 +194,9 @@ def listen(port: int, option: str = "") -> socket.socket:
 
 
 def is_of_this_user(port: int, server_port: int) -> bool | None:
-    """Return whether demi's user or root has connected from a loopback port, or None if that end is closed.
+    """Return whether demi's user or root has connected from a loopback port, or None if that is unknown.
 
-    Only Linux tells, so elsewhere everybody counts.
+    Only Linux tells, and only while that end is open.
     """
     tables = [path for path in ("/proc/net/tcp", "/proc/net/tcp6") if os.path.exists(path)]
     for table in tables:
@@ -199,7 +205,7 @@ def is_of_this_user(port: int, server_port: int) -> bool | None:
                 is_its_end = own.endswith(f":{port:04X}") and peer.endswith(f":{server_port:04X}")
                 if is_its_end and inode != "0":  # A closed socket has no owner.
                     return int(user) in (os.geteuid(), 0)
-    return None if tables else True
+    return None
 
 
 def parse_servers(values: Sequence[str]) -> dict[str, int]:

@@ -25,6 +25,7 @@ from demi.interpose.framing.base import FramingError
 from demi.webapp.scenes.databases.proxy import open_link
 from demi.webapp.wire.command import RunningCommand
 from demi.webapp.wire.front import HttpFront
+from demi.webapp.wire.password import log_in
 from demi.webapp.wire.sources import Preload, frames_in_comment
 from demi.webapp.wire.stores import Store, is_of_this_user
 
@@ -191,21 +192,33 @@ class Traffic:
         """Relay a new connection to a store."""
         client, (_, port) = store.listener.accept()
         is_own = is_of_this_user(port, store.port)
-        if not (is_own or (self.command and self.command.connects_from(port))):
-            client.close()  # A store takes any password, and its account may run programs.
-            if is_own is False:
-                self.problems[f"another user of this machine was refused by {store.engine}"] = None
-            return
-        self.accepted += 1
+        is_trusted = bool(is_own or (self.command and self.command.connects_from(port)))
         try:
             database = store.open()
             database.observer = self._observe
             link = open_link(database, client)
-            self.connections.append(Connection(link, port, awaits_login=store.engine == MYSQL))
+            if is_trusted or self._admit(store, link):
+                self.accepted += 1
+                connection = Connection(link, port, awaits_login=store.engine == MYSQL)
+                self.connections.append(connection)
+                self._attribute(connection)
+            else:
+                client.close()
+                link.server.close()
         except (DemiError, OSError) as error:
             self.problems[f"a connection to {store.engine} failed: {error}"] = None
             client.close()
         self._note_progress()
+
+    def _admit(self, store: Store, link: ProxyLink) -> bool:
+        """Return whether a client that may be another user's can go on to the server."""
+        if store.is_copy:
+            return store.leaves_login_to_server()
+        with suppress(OSError, ValueError):  # It may only have probed the port.
+            if log_in(link, store.password):
+                return True
+            self.problems[f"{store.engine} refused a client that lacked its password"] = None
+        return False
 
     def _note_progress(self) -> None:
         """Do not count the time that connecting or disconnecting takes as the running request's silence."""
