@@ -46,6 +46,7 @@ from demi.core.errors import (
 )
 from demi.core.orphans import orphans
 from demi.core.secrets import mask_arguments, secret_arguments
+from demi.core.typed_secrets import keep_typed
 from demi.engine.loading.settings import advise_on_option
 
 _FRAME = re.compile(r'  File "(.+)", line (\d+), in (.+)')
@@ -290,6 +291,7 @@ def perform(words: list[str], own_process: bool = False) -> int:
     session.may_restart = own_process
     for _, _, name, value in secret_arguments(words):
         session.writer.masker.learn_config({name: value})
+        keep_typed(name, value)
     try:
         with closing(session), showing_long_work(lambda: session.quiet):
             result = get_command(

@@ -1,6 +1,6 @@
 """Keep the values of secret variables out of everything that demi records.
 
-The secrets are those of the shell, and those that a world declares for its nodes. Where a replay needs a
+The secrets are those of the shell, typed credentials, and those of a world's nodes. Where a replay needs a
 value, as in a setting or in the arguments of an input, a *stand-in* such as `REDACTED_API_TOKEN` takes its
 place, and the replay puts in the value that the variable has then. Everywhere else the value becomes `***`.
 """
@@ -23,6 +23,7 @@ from demi.core.secrets import (
     remember_secrets,
     secret_variables,
 )
+from demi.core.typed_secrets import add_typed
 
 STAND_IN = "REDACTED_"
 _BEFORE_WORD = r"""((?i:token|secret|passw(?:or)?d|_key|_pass)\\*["']? ?[=:] ?\\*["']?)"""
@@ -129,7 +130,7 @@ def gather_secrets(public: Iterable[str] = ()) -> Secrets:
     They hold until others are given.
     """
     _public[:] = [*public] or _public
-    found = secret_variables()
+    found = add_typed(secret_variables())
     for secrets in _declared.values():
         found |= secrets
     names = "\n".join(_public)

@@ -30,7 +30,7 @@ MIN_PART_LENGTH = 10
 SECRET_HEADERS = ("authorization", "proxy-authorization", "cookie", "set-cookie", "x-api-key")
 TOKEN_FIELDS = ("access_token", "refresh_token", "id_token")
 _USER_SEPARATOR = re.compile(r"\s+(?=[^\s:]+:)")
-_AUTH_SCHEME = re.compile(r"(?:Basic|Bearer|Digest|Token|JWT) +", re.I)
+AUTH_SCHEME = re.compile(r"(?:Basic|Bearer|Digest|Token|JWT) +", re.I)
 _COOKIE = re.compile(r"((?:^|[;\n] *)([^=;\s]+)=)([^;\n]+)")
 _COOKIE_ATTRIBUTES = ("path", "domain", "expires", "max-age", "samesite")
 _TOKEN_IN_TEXT = re.compile(
@@ -110,14 +110,14 @@ def mask_setting(name: str, value: Value) -> Value | str:
         return value
     separator, joint = (" ", ":") if name == "login" else ("\n", ": ")
     return (
-        separator.join(f"{key}{joint}{MASK}" for key, _ in _split_credentials(name, value)) or value
+        separator.join(f"{key}{joint}{MASK}" for key, _ in split_credentials(name, value)) or value
     )
 
 
 def is_masked(name: str, value: object) -> bool:
     """Return whether a setting was copied from demi's output without putting its secret back."""
     return isinstance(value, str) and any(
-        secret == MASK for _, secret in _split_credentials(name, value)
+        secret == MASK for _, secret in split_credentials(name, value)
     )
 
 
@@ -140,7 +140,7 @@ def secret_arguments(arguments: Sequence[str]) -> Iterator[tuple[int, str, str, 
                 yield index, prefix, name, argument.removeprefix(prefix)
 
 
-def _split_credentials(name: str, value: str) -> list[tuple[str, str]]:
+def split_credentials(name: str, value: str) -> list[tuple[str, str]]:
     """Split a secret setting into user names and passwords, or header names and values."""
     if name not in SECRET_SETTINGS or ":" not in value:
         return []
@@ -311,7 +311,7 @@ class Masker:
         """Remember the secrets of a target's configuration."""
         for name in SECRET_SETTINGS:
             value = config.get(name)
-            for key, secret in _split_credentials(name, value) if isinstance(value, str) else ():
+            for key, secret in split_credentials(name, value) if isinstance(value, str) else ():
                 if name == "header":
                     self._headers.add(key.lower())
                     self._learn_header(key.lower(), secret)
@@ -349,7 +349,7 @@ class Masker:
             cookies = _COOKIE.finditer(value)
             self._learn(match[3] for match in cookies if match[2].lower() not in _COOKIE_ATTRIBUTES)
         else:
-            self._learn([_AUTH_SCHEME.sub("", value, count=1)])
+            self._learn([AUTH_SCHEME.sub("", value, count=1)])
 
     def _learn(self, values: Iterable[object]) -> None:
         """Remember those values as secrets that are strings long enough to be distinctive."""
@@ -399,7 +399,7 @@ class Masker:
         masked = {name: self._mask(value, str(name)) for name, value in data.items()}
         for name, value in data.items():
             if key == "headers" and isinstance(value, str) and str(name).lower() in self._headers:
-                scheme = _AUTH_SCHEME.match(value)
+                scheme = AUTH_SCHEME.match(value)
                 masked[name] = (scheme[0] if scheme else "") + MASK
             elif key in ("config", "settings") and name in SECRET_SETTINGS:
                 masked[name] = mask_setting(name, value)
@@ -416,7 +416,7 @@ class Masker:
             rules.append((rf"""(?<=["'=])(?:{any_of(forms)})(?=\\*["']|&|$)""", MASK))
         headers = any_of(self._headers)
         fields = any_of(self._fields)
-        scheme = rf"(?:{_AUTH_SCHEME.pattern})?"
+        scheme = rf"(?:{AUTH_SCHEME.pattern})?"
         rules += [
             # A header line of a raw request, or an argument of curl.
             (rf"""(?i)((?:\n|\\n|-H ["'])(?:{headers}): *{scheme})[^\r\n\\"']+""", rf"\1{MASK}"),

@@ -7,6 +7,7 @@ import contextlib
 import json
 import os
 import re
+import subprocess
 import sys
 import zlib
 from collections.abc import Iterator
@@ -202,6 +203,32 @@ def test_settings_and_inputs_get_the_value_of_the_replay(tmp_path: Path) -> None
     assert "lacks the values of STORE_TOKEN" in project.run(
         "replay", 1, shell={"STORE_TOKEN": "a"}, codes=[4]
     )
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("setting", "variable"),
+    [
+        (f"login=ann:{MARK}-typed-1", "LOGIN_ANN_PASSWORD"),
+        (f"header=Authorization: Bearer {MARK}-typed-1", "HEADER_AUTHORIZATION_SECRET"),
+    ],
+    ids=["login", "header"],
+)
+def test_a_typed_secret_stays_with_its_user(tmp_path: Path, setting: str, variable: str) -> None:
+    source = ACTORS.replace("settings={", 'settings={"login": "", "header": "", ')
+    (tmp_path / "project").mkdir()
+    project = Project(tmp_path / "project", {"gate.py": source})
+    shell = {**SHELL, "XDG_CACHE_HOME": str(tmp_path / "cache")}
+    project.run("fuzz", "gate.py", "--seed", 1, "-j", 1, "--set", setting, shell=shell, codes=[1])
+    assert not project.list_leaks()
+    trace = next((project.folder / "traces").glob("*.min.jsonl"))
+    assert f"REDACTED_{variable}" in trace.read_text("utf-8")
+    assert (tmp_path / "cache/demi/typed").stat().st_mode & 0o077 == 0
+    restore = f"from demi.core.redaction import *; print(gather_secrets().values['{variable}'])"
+    later = subprocess.check_output(
+        [sys.executable, "-c", restore], cwd=trace.parent, env={**os.environ, **shell}, text=True
+    )
+    assert later == f"{MARK}-typed-1\n"
 
 
 @pytest.mark.slow
