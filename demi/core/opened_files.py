@@ -9,10 +9,11 @@ import os
 import stat
 import sys
 import tempfile
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from functools import cache
 from types import FrameType
-from typing import IO
+from typing import IO, Any
 
 from demi.core.errors import is_library, is_user_file
 
@@ -25,31 +26,64 @@ _INCOMPLETE = 0
 """The mode of a journal that lacks a path."""
 _noted: set[str] = set()
 _skipped = [*OF_THE_HOST]
+_of_import: set[str] = set()
+"""The data files that the latest target has read when it was imported, which is before any journal."""
+_importing: list[bool] = []
+_watching: list[bool] = []
 
 
 def begin_journal() -> None:
-    """Collect from now on, and forget all earlier files."""
+    """Collect from now on, and forget all earlier files but those of the target's import."""
     while _journal:
         _journal.pop().close()
     _noted.clear()
     with suppress(OSError):  # A full disk must not keep a search from telling what it finds.
         _journal.append(tempfile.TemporaryFile("a+b", buffering=0))  # noqa: SIM115
+    for path in _of_import:
+        note_opened(path)
+
+
+def watch_own_process() -> None:
+    """Also note what the user's code reads in this process."""
+    _watching[:] = [True]
+    _add_hook()
+
+
+@contextmanager
+def watching_import() -> Iterator[None]:
+    """Note the files that a target reads while it is imported, such as a table of its cases."""
+    _of_import.clear()
+    _add_hook()
+    _importing.append(True)
+    try:
+        yield
+    finally:
+        _importing.pop()
 
 
 @cache
-def watch_own_process() -> None:
-    """Also note what the user's code reads in this process. Python cannot remove the hook again."""
-    sys.addaudithook(_audit)
+def _add_hook() -> None:
+    sys.addaudithook(_audit)  # Python cannot remove it again.
 
 
-def _audit(event: str, arguments: tuple[object, ...]) -> None:
-    if event != "open" or not _journal or not isinstance(path := arguments[0], str | os.PathLike):
+def _audit(event: str, arguments: tuple[Any, ...]) -> None:
+    if event != "open" or not (_importing or (_journal and _watching)):
+        return
+    path, _, flags = arguments
+    if not isinstance(path, str | os.PathLike):
         return
     frame: FrameType | None = sys._getframe(1)
     while frame is not None and is_library(frame.f_code.co_filename):
         frame = frame.f_back
-    if frame is not None and is_user_file(frame.f_code.co_filename):
-        note_opened(os.path.abspath(path))
+    if frame is None or not is_user_file(frame.f_code.co_filename):
+        return
+    name = os.path.abspath(path)
+    if not _importing:
+        note_opened(name)
+    elif flags & os.O_ACCMODE == os.O_RDONLY and not name.endswith((".py", ".pyc")):
+        _of_import.add(
+            name
+        )  # The digest has the sources anyway, and a log is no part of the program.
 
 
 def is_collecting() -> bool:

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from demi.core.errors import UsageError
+from demi.core.opened_files import note_opened
 from demi.core.text_files import skim_text
 from demi.engine.loading.applications import COMPOSE_SUFFIXES
 from demi.engine.loading.loader import LoadedTarget
@@ -69,6 +70,8 @@ def pack_project(loaded: LoadedTarget, config: Mapping[str, object]) -> Project:
             where=max(sizes, key=sizes.__getitem__),
             remedy="copy large ones to the same place on every machine, and give their absolute paths",
         )
+    for path in paths.values():  # What a worker's runs open is not seen here, so all of it counts.
+        note_opened(os.path.abspath(path))
     levels = max((Path(name).parts.count("..") for name in paths), default=0)
     folders = (_folder_of(loaded) or Path.cwd()).parts[1:]
     return Project("/".join(folders[-levels - 1 :]), {name: _read(paths[name]) for name in paths})

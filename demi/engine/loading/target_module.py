@@ -13,6 +13,7 @@ from pathlib import Path
 from types import FunctionType, ModuleType
 
 from demi.core.errors import TargetError, UnknownTargetError, nearest
+from demi.core.opened_files import watching_import
 from demi.core.target import Target, as_target
 from demi.engine.loading.importing import guarded_import
 from demi.engine.loading.module_source import ModuleSource, find_module_file
@@ -72,7 +73,7 @@ class TargetModule:
         was_imported = self.is_imported
         if self._is_file:
             hold_connectors()  # the file may import a client that is compiled
-        with guarded_import(self.spec):
+        with guarded_import(self.spec), watching_import():
             module = self.import_module()
         try:
             target, source = self.select_target(module)
