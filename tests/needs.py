@@ -116,7 +116,7 @@ OPTIONAL = (
     # Libraries that are not among the development tools.
     *("MySQLdb", "numpy", "protobuf", "pymongo"),
     # Other Pythons, cross compilers, a newer Go than Debian's, and the release that the README shows.
-    *("Python 3.", "Go 1.25", "-linux-gnu-", "nats-server=2.9.10"),
+    *("Python 3.", "Go 1.19", "Go 1.25", "-linux-gnu-", "nats-server=2.9.10"),
 )
 """What may be absent in CI, as the reason of a skip names it."""
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from pathlib import Path
 
 import pytest
 
@@ -19,6 +20,19 @@ SERVER = """package main
 import ("fmt"; "math/rand"; "time")
 func main() { for { time.Sleep(time.Second); fmt.Println("drew", rand.Int63()) } }
 """
+SELECTING_SERVER = """package main
+import ("fmt"; "time")
+func main() {
+    ready := make(chan int); close(ready)
+    for {
+        time.Sleep(time.Second)
+        bits := ""
+        for len(bits) < 40 { select { case <-ready: bits += "0"; case <-ready: bits += "1" } }
+        fmt.Println("drew", bits)
+    }
+}
+"""
+OLD_GO = Path("/usr/lib/go-1.19/bin/go")
 
 
 @pytest.mark.needs("synctest")  # Early releases do not seed `math/rand`.
@@ -35,6 +49,10 @@ def test_a_server_draws_by_the_seed_of_its_run(
     project.add("go.mod", "module example\n\ngo 1.25\n")
     project.natively("go", "build", f"-ldflags={linker}", "-o", "server")
     monkeypatch.chdir(project.folder)
+    check_draws(project, stripped, different)
+
+
+def check_draws(project: Project, stripped: int, different: int) -> None:
     target = demi.processes("draws", {"a": str(project.folder / "server")}).target
     target = replace(target, shared_start=SharedStart(0, AFTER_BOOT, stripped=stripped))
 
@@ -50,6 +68,17 @@ def test_a_server_draws_by_the_seed_of_its_run(
         drawn = [draw(seed) for seed in (1, 3, 5, 1)]
     assert all("drew" in line for line in drawn)
     assert (len({*drawn}), drawn[0]) == (different, drawn[3])
+
+
+@pytest.mark.skipif(not OLD_GO.exists(), reason="Debian's Go 1.19 is not installed")
+@pytest.mark.parametrize(("stripped", "different"), [(1, 3), (0, 1)], ids=["stripped", "older"])
+def test_a_stripped_server_of_an_early_release_draws_by_the_seed_too(
+    project: Project, monkeypatch: pytest.MonkeyPatch, stripped: int, different: int
+) -> None:
+    project.add("main.go", SELECTING_SERVER)
+    project.natively(str(OLD_GO), "build", "-ldflags=-s -w", "-o", "server", "main.go")
+    monkeypatch.chdir(project.folder)
+    check_draws(project, stripped, different)
 
 
 @pytest.mark.needs("synctest")

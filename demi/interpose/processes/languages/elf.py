@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import struct
 from bisect import bisect_right
 from collections.abc import Iterator
@@ -99,6 +100,11 @@ class ElfFile:
     def has_debug_information(self) -> bool:
         """Return whether the file has a table of source lines."""
         return any(any(self._find_sections(name)) for name in (".debug_line", ".zdebug_line"))
+
+    def read_go_release(self) -> int:
+        """Return 21 for a program that Go 1.21 has built, also if it is stripped, or else 0."""
+        found = re.search(rb"go1\.(\d+)", self.section(".go.buildinfo")[:128])
+        return int(found[1]) if found else 0
 
     def section_address(self, name: str) -> int:
         """Return the link-time address of a section, or 0."""

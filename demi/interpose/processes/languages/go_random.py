@@ -31,6 +31,8 @@ _MOST_ZEROS = 16  # Random bytes of that length have one on average.
 _M_IN_G = 48
 _M_BYTES = 2048  # The fields of an `m` up to its generators take less.
 _CHEAP_IN_CHACHA = 304  # The cheap generator of a thread follows its other one.
+_RELEASES_WITH_FASTRAND = range(19, 22)
+_FASTRAND_IN_M = 288  # No content tells that generator, but those releases no longer change.
 _SMALL_VARIABLES_BYTES = 1 << 20  # The linker sorts variables by their size.
 
 
@@ -104,15 +106,19 @@ def find_generators(process: Process) -> GoGenerators | None:
 
 
 def reseed_stripped(process: Process, stream: Stream) -> None:
-    """Reseed a program of Go 1.22 or later without debug information, whose generators are searched for."""
+    """Reseed a program of Go 1.19 or later without debug information."""
     if process.monitor is None:
+        return
+    first = next(mapping for mapping in mapped(process.pid) if mapping.inode and not mapping.offset)
+    elf = elf_of(process.pid, first)
+    if elf is not None and elf.read_go_release() in _RELEASES_WITH_FASTRAND:
+        for thread in _list_runtime_threads(process):
+            process.put(thread + _FASTRAND_IN_M, stream.getrandbits(32))
         return
     for thread in _list_runtime_threads(process):
         for state in _search_generators(process, thread, _M_BYTES)[:1]:
             process.write(state, stream.randbytes(_CHACHA_BYTES))
             process.put(state + _CHEAP_IN_CHACHA, stream.getrandbits(32))
-    first = next(mapping for mapping in mapped(process.pid) if mapping.inode and not mapping.offset)
-    elf = elf_of(process.pid, first)
     if elf is not None and (variables := elf.section_address(".noptrbss")):
         start = variables + elf.load_bias(first)
         size = min(elf.section_size(".noptrbss"), _SMALL_VARIABLES_BYTES)
