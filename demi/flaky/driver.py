@@ -45,7 +45,9 @@ class SuiteDriver(DefaultDriver):
         is_fault = len(arguments) < len(inputs)
         leaks = Leaks.NONE if "leaks" not in run else Leaks.NEW if run["leaks"] else Leaks.ALL
         seed = trace.header.discovery[0] if trace.header.discovery else 1
-        budget = Budget(attempts, seed, 0.0, 0.0, max(DELAYS), leaks, is_fault)
+        budget = Budget(
+            attempts, seed, 0.0, 0.0, max(DELAYS), leaks, is_fault, outlasts_sleeps=True
+        )
         runs = 0
 
         def on_run(count: int) -> None:

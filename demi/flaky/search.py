@@ -121,6 +121,7 @@ class Budget:
         finds_all: Whether it goes on past every finding, because all of them will become known.
         seconds_left: What is left for all tests. A test may exceed its `seconds` to get its first runs.
         uses_all_runs: Whether schedules are drawn until a limit is reached.
+        outlasts_sleeps: Whether a thread also loses more time than any has slept in the default run.
     """
 
     runs: int
@@ -134,6 +135,7 @@ class Budget:
     finds_all: bool = False
     seconds_left: float = 0.0
     uses_all_runs: bool = False
+    outlasts_sleeps: bool = False
 
     def seconds_to_reduce(self, spent: float) -> float:
         """Return the real time for reducing a failure found after `spent` seconds, or 0 for no limit.
@@ -470,7 +472,12 @@ class HoldSearch:
         result.reads_clock = any(visit.follows_clock for visit in self._visits[1:])
         by_order = self._with_faults(first, seed, self._by_order(first, survey))
         self._try(by_order, _ORDER_SHARE if budget.longest_delay else 1.0)
-        by_delay = planner.by_delay(budget.longest_delay, sorted(DELAYS))
+        longest = budget.longest_delay
+        lengths = sorted(DELAYS)
+        if budget.outlasts_sleeps and (pause := planner.find_longest_pause()) > longest / 2:
+            longest = round(2 * pause, 3)
+            lengths.append(longest)
+        by_delay = planner.by_delay(longest, lengths)
         self._try(_schedules_of(by_delay), 1.0, until=Severity.POSSIBLE)
         # A test's own timeout must not hide a failure that a much shorter delay causes.
         delays = [sum(taken.seconds for taken in one.run.taken) for one in result.findings]

@@ -205,6 +205,15 @@ class HoldPlanner:
                 holds.append(self._visits[-1].hold(rank=_RANKS))
             yield HoldPlan(MIX, tuple(holds), self._seed())
 
+    def find_longest_pause(self) -> float:
+        """Return the most virtual time that has passed between two visits of one thread."""
+        latest: dict[str, float] = {}
+        longest = 0.0
+        for visit in self._visits:
+            longest = max(longest, visit.seconds - latest.get(visit.who, visit.seconds))
+            latest[visit.who] = visit.seconds
+        return longest
+
     def by_delay(self, longest: float, order: Sequence[float] = DELAYS) -> Iterator[HoldPlan]:
         """Yield plans in which threads lose time: after a wake-up or a look at the clock, where a piece
         of work begins, and in the project's own lines. The lengths in `order` take turns.

@@ -174,7 +174,13 @@ def test_worker_has_finished():
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("fix", "verdict"),
-    [("time.sleep(0.001)", "still"), ("time.sleep(0.5)", "unclear"), ("worker.join()", "gone")],
+    [
+        ("time.sleep(0.001)", "still"),
+        ("time.sleep(0.5)", "unclear"),
+        ("worker.join()", "gone"),
+        ("time.sleep(5)", "unclear"),
+        ("time.sleep(5); worker.join()", "gone"),
+    ],
 )
 def test_a_sleep_is_no_fix(project, fix, verdict):
     project.add("test_race.py", RACE)
