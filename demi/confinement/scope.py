@@ -168,14 +168,15 @@ def is_shared(value: object) -> bool:
 # ---- What a target needs
 
 
-def confine_connections(escapes: Iterable[str] = ()) -> None:
-    """Block real connections for a hand-written target that is about to run in this process.
+def confine_target(escapes: Iterable[str] = ()) -> None:
+    """Block real connections and writes for a hand-written target that is about to run in this process.
 
     A library call stays in its caller's process unless compiled network code is loaded. Audit hooks
     stop everything else, and such a target may report to its caller through shared variables.
     """
     call = _thread.call
-    if "socket" in {*escapes, *_process.allowed} or not (_process.is_owned or call):
+    allowed = {*escapes, *_process.allowed}
+    if "socket" in allowed or not (_process.is_owned or call):
         return
     from demi.confinement import child, clients  # Most commands never need these.
 
@@ -184,7 +185,7 @@ def confine_connections(escapes: Iterable[str] = ()) -> None:
     if call and not (_process.is_owned or call.must_confine or clients.has_compiled_network_code()):
         call.runs_in_caller = True
         return
-    _continue_in_child(Policy(restrict_files=False))
+    _continue_in_child(Policy(restrict_files="file" not in allowed))
 
 
 def runs_in_caller() -> bool:

@@ -21,6 +21,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from demi.confinement.scope import own_process
+from demi.core.atomic_write import write
 from demi.core.errors import (
     DemiError,
     DivergenceError,
@@ -363,4 +364,4 @@ if __name__ == "__main__":
     request = json.load(sys.stdin)
     answer_path = Path(request["folder"]) / "answer.json"
     text = json.dumps(_run_in_this_process(request))
-    answer_path.write_text(text, "utf-8")
+    write(answer_path, text)  # This process may be confined by now.

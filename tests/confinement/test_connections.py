@@ -140,6 +140,21 @@ def test_a_hand_written_target_reaches_no_server(site, runtime, client):
     assert server.connections > 0
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("runtime", ["asyncio", "threads"])
+def test_compiled_code_of_a_hand_written_target_removes_no_file(site, runtime):
+    (notes := site.data / "notes.txt").write_text("mine")
+    remove = f"import ctypes\ndef dial():\n    ctypes.CDLL(None).unlink({bytes(notes)!r})\n"
+    (site.project / "client.py").write_text(remove)
+    (site.project / "program.py").write_text(PROGRAM)
+    (site.project / "target.py").write_text(SERVICES if runtime == "asyncio" else THREADS)
+
+    site.demi("run", "target.py")
+    assert notes.exists()
+    site.demi("run", "target.py", "--allow-escape", "file")
+    assert not notes.exists()
+
+
 CALLER = """
 import socket, demi
 from client import HOST, PORT

@@ -12,7 +12,7 @@ from functools import partial
 from math import inf
 from typing import Any
 
-from demi.confinement.scope import confine_connections
+from demi.confinement.scope import confine_target
 from demi.core.calls import CallTree
 from demi.core.errors import ContractError, TargetError
 from demi.core.events import Event, External, Kind
@@ -150,7 +150,7 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside):
         self._life = life
         self._latency = latency
         self._prepare = prepare
-        confine_connections(escapes)
+        confine_target(escapes)
         self.notices = Notices()
         self._guard = HostGuard(escapes, self.notices)
         self._watch = Watchdog(step_seconds, run_seconds, self._report_slow_run)

@@ -11,7 +11,7 @@ from functools import cached_property, partial
 from math import inf
 from typing import Any
 
-from demi.confinement.scope import confine_connections
+from demi.confinement.scope import confine_target
 from demi.core.assumptions import PREEMPTS_STATEMENTS
 from demi.core.events import THREAD_STOPPED_PREFIX, Event, Kind, remove_sorted
 from demi.core.invariant import Failure, Severity, Violation
@@ -122,7 +122,7 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
         """Validate the options, and import a copy of its program for each node. `wall` is the wall-time
         limit of one step in seconds; the class docstring describes the other arguments.
         """
-        confine_connections()
+        confine_target()
         process_setup.open_for_runs()
         install(ASYNC_EXCEPTIONS, MODULE_LOCKS, sqlite.PATCHES)
         self._process = weakref.finalize(self, _close_for_runs)
