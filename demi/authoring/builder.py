@@ -745,6 +745,11 @@ def declare_obligation(
     target._declare_property(function, "", 1, kind, adapt)
 
 
+def declare_check(target: TargetBuilder, make: Callable[[Config], Invariant]) -> None:
+    """Do what `target.check` does, for an invariant that depends on a run's settings."""
+    target._invariants.append(make)
+
+
 def _obligation_factory(
     premise: Premise | None, within: object, events: object
 ) -> Callable[[Property], Obligation]:

@@ -14,6 +14,8 @@ SILENCE_IS_A_HANG = "without progress are a hang; eventually(within=SECONDS) sta
 PREEMPTS_STATEMENTS = "a thread is preempted between statements of a module that is not in switches"
 PREEMPTS_LINES = "is preempted between two lines"
 
+KEYS_EXPIRE = "keys_expire"
+"""The setting with which a store of registers says that an old key may be missing."""
 FAULTS_WITHOUT_POWER_LOSS = (
     'faults=["crash", "cut", "pause", "isolate", "crash_all", "cut_one_way", "slow_disk",'
     ' "terminate"]'

@@ -43,9 +43,9 @@ def complete_record(subject: Subject, plan: FuzzPlan, record: Exercise) -> Exerc
     ):
         reason = "only some of the runs have it, so make more"
         record.left_out = {**record.left_out, "preemption between statements": reason}
-    if record.runs < MIN_RUNS_FOR_VERDICT:
-        missed = (f"the fault {name}" for name in record.missed_faults)
-        record.left_out = record.left_out | dict.fromkeys(missed, "not completed in so few runs")
+    overdue = record.overdue_faults if record.runs >= MIN_RUNS_FOR_VERDICT else []
+    missed = (f"the fault {name}" for name in record.missed_faults if name not in overdue)
+    record.left_out = record.left_out | dict.fromkeys(missed, "not completed in so few runs")
     if hint := _suggest_bug(subject):
         record.left_out = {**record.left_out, "its known bugs": hint}
     if record.step_limit and plan.profile.program is None:

@@ -74,6 +74,11 @@ class _Nodes(Ledger):
                 " only for messages with `src`, `dest` and `body`; log to standard error.",
             )
 
+    def note_malformed(self, call: Call) -> None:
+        """The client is demi's own, so it is the node that has made the mistake."""
+        text = f"{call} has a reply that Maelstrom would reject: {call.reason}"
+        self.stray_output = self.stray_output or Detail((call.server,), text, "malformed reply")
+
     def note_fault(self) -> None:
         self.final_reads.note_fault()
         super().note_fault()

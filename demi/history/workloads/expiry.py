@@ -1,8 +1,9 @@
 """Tell a key that has expired from one that is lost.
 
 A store may forget a key that nobody has written for some time. No read shows that time, but each shows that
-it is no shorter than the age of the key that was returned. So a missing key is excused only if it is older
-than every key was when it was read. Any real loss also takes a younger key, sooner or later.
+it is no shorter than the age of the key that was returned. So a missing key may have expired only if it is
+older than every key was when it was read. It is then no violation, but a search passes only if the target
+says that its keys expire.
 
 While no write succeeds, as in an outage, all keys grow old together, and there is no younger one. A store has
 to keep the steady keys through such a pause, so it also has to keep the key that was written last before it.

@@ -8,7 +8,7 @@ import pytest
 
 import demi
 from demi.core.clusters.client_lines import FIRST_VALUE
-from demi.core.exercise import MIN_RUNS_FOR_VERDICT, Gap
+from demi.core.exercise import FAULT, MIN_RUNS_FOR_VERDICT, Gap
 from demi.render.clusters.chart.model import chart_of
 from demi.render.clusters.chart.story import tell_story
 
@@ -90,6 +90,15 @@ def test_a_fault_that_finds_nothing_to_hit_is_not_completed():
     record = fuzz("no_files", 1).activity
     assert record.missed_faults == ["damage_file"] and record.left_out
     assert replace(record, runs=MIN_RUNS_FOR_VERDICT).inconclusive.gap is Gap.NO_FAULT
+
+
+def test_a_fault_that_few_runs_have_not_drawn_is_only_untested():
+    record = fuzz("no_files", 1).activity
+    goals = {*record.goals, (FAULT, "terminate")}
+    undrawn = replace(record, goals=goals, reached=record.reached | {(FAULT, "damage_file")})
+    assert undrawn.missed_faults == ["terminate"]
+    assert not replace(undrawn, runs=MIN_RUNS_FOR_VERDICT).overdue_faults
+    assert replace(undrawn, runs=100).overdue_faults == ["terminate"]
 
 
 def test_a_plain_script_lets_the_set_up_reach_the_disk_before_a_power_loss():

@@ -87,7 +87,15 @@ def test_a_read_may_return_siblings_if_the_newest_is_among_them(tmp_path, switch
 
 @pytest.mark.parametrize(("switches", "code"), [("expires", 0), ("expires loses_three", 1)])
 def test_keys_may_expire_but_not_be_lost(tmp_path, switches, code):
-    assert Registers(tmp_path, switches, seconds=40).restart("--no-minimize") == code
+    options = "faults=['crash'], settings={'keys_expire': True}"
+    assert Registers(tmp_path, switches, options, seconds=40).restart("--no-minimize") == code
+
+
+@pytest.mark.parametrize(("switches", "code"), [("expires", 5), ("", 0)])
+def test_only_the_target_can_say_that_its_keys_expire(tmp_path, switches, code):
+    project = Registers(tmp_path, switches, seconds=40)
+    assert project.restart("--no-minimize") == code
+    assert ("keys_expire" in project.text, bool(project.list_rows("held"))) == (code > 0, not code)
 
 
 def test_later_runs_let_the_servers_settle_after_a_failure_without_a_fault(tmp_path):
