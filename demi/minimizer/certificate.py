@@ -81,7 +81,6 @@ def _attempt(problem: Problem, run: ShorterRun) -> Questioning[tuple[RemovalResu
     from demi.minimizer.engine import exact, match_by_cause, match_newest
 
     def untried_positions(match: Match) -> list[int]:
-        """Return the positions whose removal has not yet been replayed with this way of matching."""
         ends = (*contents.items(), *types.items())
         return sorted(
             contents.keys() - {position for position, end in ends if match in end.trial.same}
@@ -138,7 +137,6 @@ def _can_remove_any(
     def plans_without_each(
         run: ShorterRun, positions: Iterable[int]
     ) -> Iterator[tuple[int, Candidate]]:
-        """Yield (position, the plan without that event) for each position."""
         return (
             (position, way(tuple([run.plan[i] for i in positions_without(run, position)])))
             for position in positions
@@ -250,7 +248,6 @@ def add_certificate(
 
 
 def _json(why: RemovalResult, entries: Sequence[Entry]) -> dict[str, object]:
-    """Convert a `RemovalResult` to the JSON of an entry's `why` key."""
     data: dict[str, object] = {"result": why.result}
     if why.fingerprint:
         data["fingerprint"] = why.fingerprint

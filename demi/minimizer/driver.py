@@ -57,9 +57,7 @@ FINAL_RUNS = 2  # to record and verify a cluster's result; their time is kept ba
 
 RUN_COST_FACTOR = 2  # such a run also checks and locates, and so takes longer than its bare steps
 
-RECORDING_SHARE = (
-    0.05  # of the time, for saving the intermediate results of a system with checkpoints
-)
+RECORDING_SHARE = 0.05  # of the time, for saving intermediate results if there are checkpoints
 
 FULL_COLLECTION_INTERVAL = 200  # collections of younger objects; Python's default is 10
 
@@ -249,9 +247,8 @@ def _finish(
 ) -> tuple[Trace, int]:
     """Return the trace of the best run, and how often it has been replayed strictly."""
     confirm_best(problem)
-    is_once_enough = (
-        is_interrupted or len(problem.best.plan) > NO_LUCK_EVENTS
-    )  # Ctrl-C waits for it
+    # After Ctrl-C the user waits for these replays.
+    is_once_enough = is_interrupted or len(problem.best.plan) > NO_LUCK_EVENTS
     verified = 1 if is_once_enough or findings.verified else VERIFICATIONS
     recorded = recorder.best(findings.verified)
     if is_scripted(problem):
@@ -374,7 +371,6 @@ def _shrink_and_certify(
             def attempt(
                 problem: Problem, run: ShorterRun, certify: Certify = certify
             ) -> ShorterRun:
-                """Certify the best run as a pass, keeping the results in `whys`."""
                 whys[:] = engine.result(certify(problem))
                 return problem.best
 
@@ -397,7 +393,6 @@ def _run_rounds(engine: Engine, pipeline: Pipeline, stages: list[Stage]) -> None
 
 
 def run_timed_pass(engine: Engine, name: str, work: Pass, stages: list[Stage]) -> None:
-    """Run one pass, and append its statistics to `stages`."""
     problem = engine.problem
     before = len(problem.best.plan)
     replays = problem.replays
@@ -471,7 +466,6 @@ def _record_result(
     locate: bool = True,
     with_messages: bool = False,
 ) -> Trace:
-    """Return the trace of a minimized run, linked to the original."""
     if not locate and _is_recorded(problem, run, original):
         trace = replace(original, header=replace(original.header, strategy=MINIMIZED))
     else:

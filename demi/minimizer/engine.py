@@ -68,7 +68,6 @@ FADING = 0.9  # of the weight of the past per trial: about the last ten count
 
 
 def with_matching(plan: Candidate, match: Match) -> Candidate:
-    """Return the plan with every delivery matched in the given mode."""
     return tuple(
         want if want.external is not None or want.match is match else replace(want, match=match)
         for want in plan
@@ -111,13 +110,11 @@ class RemovalRate:
     trials: float = 1.0
 
     def note(self, events: int) -> None:
-        """Add one replay that removed `events` events to the average."""
         self.events = self.events * FADING + events
         self.trials = self.trials * FADING + 1
 
     @property
     def rate(self) -> float:
-        """The average number of events removed per replay."""
         return self.events / self.trials
 
 
@@ -133,7 +130,6 @@ class Engine:
     """Runs the passes of one minimization, using `workers` processes if replays are slow."""
 
     def __init__(self, problem: Problem, workers: int = 1) -> None:
-        """Prepare a minimization, with a pool for replays if `workers` is more than 1."""
         self.problem = problem
         self._yields = [RemovalRate() for _ in WAYS]
         self._replayers: Replayers | None = None
@@ -143,7 +139,6 @@ class Engine:
             problem.elsewhere = self._replayers = replayers.Replayers(problem, workers)
 
     def close(self) -> None:
-        """Stop the worker processes."""
         if self._replayers is not None:
             self._replayers.close()
             self.problem.elsewhere = None
@@ -189,7 +184,6 @@ class Engine:
         return None
 
     def _replay_candidate(self, plans: Plans, key: Any, plan: Any) -> ShorterRun | None:
-        """Replay one candidate plan and return its run if it shows the violation, else None."""
         problem = self.problem
         trial = None if plans.follow is None else problem.attempt(plans.follow(plan))
         if plans.ends is None:

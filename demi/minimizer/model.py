@@ -226,7 +226,6 @@ class Spending:
         self._started = time.monotonic()
 
     def elapsed(self) -> float:
-        """Return the wall-clock seconds since the start."""
         return time.monotonic() - self._started
 
     def replay(self) -> None:
@@ -238,7 +237,6 @@ class Spending:
         self.replays += 1
 
     def check_time(self) -> None:
-        """Raise BudgetSpent if the time limit has been reached."""
         if self._budget.seconds and self.elapsed() >= self.usable_share * self._budget.seconds:
             raise BudgetSpent
 
@@ -255,7 +253,6 @@ class TimeLimitObserver:
         self._steps = 0
 
     def began(self, boot: Step) -> None:
-        """Reset the step counter at the start of a replay."""
         self._steps = 0
 
     def before(self, event: Event, enabled: Sequence[Event]) -> None:
@@ -279,7 +276,6 @@ class CandidateKey:
     __slots__ = ("_causes", "_what", "key", "plan", "way")
 
     def __init__(self, plan: Sequence[RequestedEvent]) -> None:
-        """Compute the cache key of a plan from its events, their senders and their matching modes."""
         self.plan = plan
         ways = {w.match for w in plan if w.external is None}
         self.way: Match | None = next(iter(ways)) if len(ways) == 1 else None
@@ -288,7 +284,6 @@ class CandidateKey:
         self.key = self._key([w.match for w in plan] if len(ways) > 1 else ways)
 
     def with_matching(self, way: Match) -> Key:
-        """Return the key of the same plan under another matching mode."""
         return self._key((way,))
 
     def _key(self, ways: Iterable[Match]) -> Key:

@@ -374,7 +374,6 @@ def _record_other_violations(problem: Repeated, original: Trace) -> dict[str, Tr
 
 
 def _record_best_once(problem: Problem, original: Trace) -> Trace | None:
-    """Run the best candidate once more, and return its trace if it fails."""
     return _record(problem, original, problem.again(), problem.fingerprint)
 
 

@@ -51,7 +51,6 @@ class Replayers:
     """A pool of worker processes that replay upcoming candidates in advance."""
 
     def __init__(self, problem: Problem, workers: int) -> None:
-        """Prepare a pool of `workers` processes, which are not started yet."""
         self._problem = problem
         self._count = workers
         self._subject = problem.subject
@@ -103,7 +102,6 @@ class Replayers:
         return None if isinstance(found, Killed) else found
 
     def close(self) -> None:
-        """Stop all worker processes."""
         self._handed.clear()
         if self._workers is not None:
             self._workers.__exit__()
@@ -137,7 +135,6 @@ class Replayers:
         prefixes = Prefixes()
 
         def work(task: Task) -> ReplayAnswer:
-            """Rebuild the strategy from a task, replay it and return the result."""
             kind, fields, masked = task[1]
             strategy = object.__new__(kind)
             vars(strategy).update(fields, **{MASK: subject.target.mask if masked else None})

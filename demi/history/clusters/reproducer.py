@@ -8,10 +8,10 @@ confirmation, in which the clients probe the servers.
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import accumulate, pairwise
-from typing import Any
+from typing import Any, TypeVar
 
 from demi.core.clusters.client_lines import (
     FIRST_GIVEN_VALUE,
@@ -124,6 +124,9 @@ class WaitStep(Step):
         return cls(seconds, position, f"cue {position}", cue.actor, event, cue.patience, cue)
 
 
+_Step = TypeVar("_Step", bound=Step)
+
+
 def measure_gap(earlier: Step, later: Step) -> float:
     """Return the seconds from the end of one step to the beginning of the next."""
     lasted = earlier.lasted if isinstance(earlier, InjectionStep) else 0.0
@@ -189,6 +192,11 @@ class Reproducer:
         )
         return replace(self, steps=tuple(steps))
 
+    def changing(self, sort: type[_Step], change: Callable[[_Step], Step]) -> Reproducer:
+        """Apply a change to each step of one sort."""
+        steps = (change(step) if isinstance(step, sort) else step for step in self.steps)
+        return replace(self, steps=tuple(steps))
+
     def with_repairs(self, repairs: Sequence[Injection]) -> Reproducer:
         """Add the repairs that the run did not live to see."""
         added = (
@@ -199,13 +207,10 @@ class Reproducer:
 
     def with_backlog_by_age(self, position: int) -> Reproducer:
         """Let the messages that the repair at a position releases arrive oldest first."""
-        steps = (
-            replace(one, backlog=())
-            if isinstance(one, InjectionStep) and one.position == position
-            else one
-            for one in self.steps
+        return self.changing(
+            InjectionStep,
+            lambda step: replace(step, backlog=()) if step.position == position else step,
         )
-        return replace(self, steps=tuple(steps))
 
     def shifted(self, position: int, seconds: float) -> Reproducer:
         """Move all steps from a position of the trace on."""
@@ -328,13 +333,11 @@ def portable_reproducer_of(trace: Trace) -> Reproducer | None:
             return values.setdefault(argument, FIRST_GIVEN_VALUE + len(values))
         return argument
 
-    steps = (
-        replace(one, operation=one.operation._replace(arguments=renumber(one.operation.arguments)))
-        if isinstance(one, OperationStep)
-        else one
-        for one in found.steps
-    )
-    return replace(found, steps=tuple(steps))
+    def with_new_values(step: OperationStep) -> OperationStep:
+        arguments = renumber(step.operation.arguments)
+        return replace(step, operation=step.operation._replace(arguments=arguments))
+
+    return found.changing(OperationStep, with_new_values)
 
 
 def may_depend_on_results(operations: Sequence[OperationStep]) -> bool:

@@ -12,18 +12,10 @@ from demi.core.target import EPISODES, Profile
 from demi.faults.clusters.load import follows_list
 from demi.faults.clusters.plan import Injection
 from demi.faults.recognize import is_disturbance, is_interrupt
-from demi.minimizer.clusters.candidate import (
-    CandidateRun,
-    CandidateSettings,
-    injections_of,
-)
+from demi.minimizer.clusters.candidate import CandidateRun, CandidateSettings, injections_of
 from demi.minimizer.model import ShorterRun
 from demi.minimizer.problem import Problem
-from demi.scheduler.clusters.orders import (
-    Recover,
-    Until,
-    exactly,
-)
+from demi.scheduler.clusters.orders import Recover, Until, exactly
 from demi.scheduler.clusters.roles import describe_cluster
 
 EXTRA_STEPS = 3000

@@ -46,9 +46,8 @@ def list_in_place(run: Reproducer, cited: Collection[str]) -> Edits:
     yield from _list_narrowings(run)
     yield from _list_smaller_fills(run)
     if not run.follows_steps:
-        yield from (
-            Edit(("end", tail.position), _end_before(run, tail)) for tail in _list_tails(run, cited)
-        )
+        for tail in _list_tails(run, cited):
+            yield Edit(("end", tail.position), _end_before(run, tail))
 
 
 def list_all(run: Reproducer, cited: Collection[str]) -> Edits:
@@ -69,8 +68,8 @@ def leave_out(run: Reproducer, groups: Collection[str]) -> Reproducer:
 
 def _list_first_steps(steps: Sequence[Step]) -> list[Step]:
     """Return the step with which each group begins."""
-    firsts = {one.group: one for one in reversed(steps)}
-    return sorted(firsts.values(), key=lambda one: one.position)
+    firsts = {step.group: step for step in reversed(steps)}
+    return sorted(firsts.values(), key=lambda step: step.position)
 
 
 # ---- removals
@@ -80,12 +79,11 @@ def _list_removals(run: Reproducer, cited: Collection[str]) -> Edits:
     """Leave out parts of the operations or of the faults, down to single ones."""
     sorts: list[Sequence[Step]] = [run.operations, run.injections]
     for sort, steps in enumerate(sorts):
-        groups = [one.group for one in _list_first_steps(steps)]
+        groups = [step.group for step in _list_first_steps(steps)]
         if len(groups) <= MAX_PARTS:
             for group in reversed(groups):
-                yield Edit(
-                    group, leave_out(run, [group]), is_proof=True, doubt=2 * (group in cited)
-                )
+                doubt = 2 * (group in cited)
+                yield Edit(group, leave_out(run, [group]), is_proof=True, doubt=doubt)
         others = [group for group in groups if group not in cited]
         parts = 1
         # Of few, each is tried alone anyway.
@@ -99,7 +97,7 @@ def _list_removals(run: Reproducer, cited: Collection[str]) -> Edits:
 
 def _list_narrowings(run: Reproducer) -> Edits:
     """Leave one server or link out of a fault that has several, once few faults are left."""
-    groups = [one.group for one in _list_first_steps(run.injections)]
+    groups = [step.group for step in _list_first_steps(run.injections)]
     for group in groups if len(groups) <= MAX_PARTS // 4 else ():
         own = [step for step in run.injections if step.group == group]
         faults = [step for step in own if is_fault(step.external)]
@@ -117,13 +115,13 @@ def _list_smaller_fills(run: Reproducer) -> Edits:
         writes = sum(map(count_writes, own))
         # One that is stopped at a compaction has no write to spare, if that compaction is needed at all.
         is_stopped = own[-1].is_stopped
-        counts = [
-            max(1, round(share * writes)) for share in FILL_SHARES[: 1 if is_stopped else None]
-        ]
-        if len(own) > 1 or own[0].external.args["pause"]:
+        shares = FILL_SHARES[:1] if is_stopped else FILL_SHARES
+        counts = [max(1, round(share * writes)) for share in shares]
+        is_plain = len(own) == 1 and not own[0].external.args["pause"]
+        if not is_plain:
             counts.append(writes + SPARE_FILL_WRITES * is_stopped)
         for count in dict.fromkeys(counts):
-            if count != writes or len(own) > 1 or own[0].external.args["pause"]:
+            if count != writes or not is_plain:
                 yield Edit(("fill", group, count), _replace_fills(run, own, count))
 
 
@@ -138,8 +136,8 @@ def _replace_fills(run: Reproducer, fills: Sequence[InjectionStep], writes: int)
         writes=min(writes, total),
         is_stopped=last.is_stopped and writes > total,
     )
-    kept = (one for one in run.steps if one not in fills[:-1])
-    rest = replace(run, steps=tuple(new if one is last else one for one in kept))
+    kept = (step for step in run.steps if step not in fills[:-1])
+    rest = replace(run, steps=tuple(new if step is last else step for step in kept))
     for fill in fills[:-1]:
         rest = rest.shifted(fill.position, -fill.lasted)
     return rest
@@ -147,29 +145,24 @@ def _replace_fills(run: Reproducer, fills: Sequence[InjectionStep], writes: int)
 
 def _list_waits(run: Reproducer) -> Edits:
     """Cut the long waits short, with or without the events that they await."""
-    timed = [one for one in (run.start, *run.steps, run.end) if not isinstance(one, WaitStep)]
+    timed = [step for step in (run.start, *run.steps, run.end) if not isinstance(step, WaitStep)]
     at_once = run
     for earlier, later in pairwise(timed):
-        waits = [one for one in run.steps if earlier.position <= one.position <= later.position]
-        waits = [one for one in waits if isinstance(one, WaitStep)]
+        at = later.position
+        waits = [step for step in run.steps if earlier.position <= step.position <= at]
+        waits = [step for step in waits if isinstance(step, WaitStep)]
         seconds = measure_gap(earlier, later)
         if seconds <= LONG_WAIT_SECONDS:
             continue
-        plain = replace(run, steps=tuple(one for one in run.steps if one not in waits))
-        yield Edit(
-            ("wait", later.position), plain.shifted(later.position, SHORT_WAIT_SECONDS - seconds)
-        )
+        plain = replace(run, steps=tuple(step for step in run.steps if step not in waits))
+        yield Edit(("wait", at), plain.shifted(at, SHORT_WAIT_SECONDS - seconds))
         if waits:
             seconds = later.seconds - waits[-1].seconds
         if seconds > LONG_WAIT_SECONDS:
-            at_once = at_once.shifted(later.position, SHORT_WAIT_SECONDS - seconds)
-            yield Edit(
-                ("rest of wait", later.position),
-                run.shifted(later.position, SHORT_WAIT_SECONDS - seconds),
-            )
+            at_once = at_once.shifted(at, SHORT_WAIT_SECONDS - seconds)
+            yield Edit(("rest of wait", at), run.shifted(at, SHORT_WAIT_SECONDS - seconds))
         for share in WAIT_CUT_SHARES if seconds > TOLD_WAIT_SECONDS else ():
-            name = "cut", later.position, round(seconds), share
-            yield Edit(name, run.shifted(later.position, -share * seconds))
+            yield Edit(("cut", at, round(seconds), share), run.shifted(at, -share * seconds))
     if at_once is not run:
         yield Edit("all waits", at_once)
 
@@ -181,9 +174,9 @@ def _list_moves(run: Reproducer) -> list[Step]:
     """Return the first step of each move."""
     pairs = pairwise([None, *_list_first_steps(run.injections)])
     return [
-        one
-        for before, one in pairs
-        if one and (not before or one.seconds - before.seconds > INSTANT_SECONDS)
+        step
+        for before, step in pairs
+        if step and (not before or step.seconds - before.seconds > INSTANT_SECONDS)
     ]
 
 
@@ -198,9 +191,9 @@ def _list_tails(run: Reproducer, cited: Collection[str]) -> list[Step]:
     """Return the steps before which the damage may have been done. The clients may notice it much later."""
     if (anchor := _find_anchor(run, cited)) is None or not run.has_confirmation:
         return []
-    last = max(one.position for one in (anchor, *run.injections))
-    later = [one for one in _list_moves(run) if one.position > anchor.position]
-    later += [one for one in run.operations if one.position > last][:1]
+    last = max(step.position for step in (anchor, *run.injections))
+    later = [step for step in _list_moves(run) if step.position > anchor.position]
+    later += [step for step in run.operations if step.position > last][:1]
     return [*(later[reach] for reach in REACHES if reach < len(later) - 1), *later[-1:]]
 
 
@@ -208,7 +201,7 @@ def list_windows(run: Reproducer, cited: Collection[str]) -> Edits:
     """Keep only some moves around the cited steps, and begin them at once."""
     if (anchor := _find_anchor(run, cited)) is None:
         return
-    earlier = [one for one in reversed(_list_moves(run)) if one.position <= anchor.position]
+    earlier = [step for step in reversed(_list_moves(run)) if step.position <= anchor.position]
     if not earlier or anchor.seconds - earlier[0].seconds > INSTANT_SECONDS:
         earlier.insert(0, anchor)
     heads = [earlier[reach] for reach in REACHES if reach < len(earlier)]
@@ -224,8 +217,8 @@ def list_windows(run: Reproducer, cited: Collection[str]) -> Edits:
 
 def _list_loads(run: Reproducer, cited: Collection[str]) -> dict[str, set[str]]:
     """Return the groups to leave out for less of the steady clients' work. A chain's requests were aimed."""
-    steady = {one.group for one in run.operations if not is_for_requests(one.operation.client)}
-    writes = {one.group for one in run.operations if not is_read_only(one.operation.name)}
+    steady = {step.group for step in run.operations if not is_for_requests(step.operation.client)}
+    writes = {step.group for step in run.operations if not is_read_only(step.operation.name)}
     return {"none": steady - {*cited}, "writes": steady - {*cited, *writes}, "all": set()}
 
 
@@ -233,7 +226,7 @@ def _begin_at(run: Reproducer, head: Step | None) -> Reproducer:
     """The server that leads the healthy cluster takes the part of the one that led at `head`."""
     if head is None:
         return run
-    rest = run.without([one.group for one in run.steps if one.position < head.position])
+    rest = run.without([step.group for step in run.steps if step.position < head.position])
     leader = head.leader or run.start.leader
     return replace(rest, start=replace(run.start, seconds=head.seconds, leader=leader))
 
@@ -242,8 +235,8 @@ def _end_before(run: Reproducer, tail: Step | None) -> Reproducer:
     """Earlier faults keep their repairs, and then the clients look for the damage."""
     if tail is None:
         return run
-    begun = {one.group for one in run.steps if one.position < tail.position}
-    rest = leave_out(run, {one.group for one in run.steps} - begun)
+    begun = {step.group for step in run.steps if step.position < tail.position}
+    rest = leave_out(run, {step.group for step in run.steps} - begun)
     last = rest.steps[-1] if rest.steps else rest.start
     seconds = rest.end.seconds - measure_gap(last, rest.end) + SHORT_WAIT_SECONDS
     return replace(rest, end=replace(rest.end, seconds=min(seconds, rest.end.seconds)))
@@ -255,9 +248,9 @@ def _list_splices(run: Reproducer, cited: Collection[str]) -> Edits:
     if len(moves) > MAX_PARTS or not run.follows_steps:
         return
     for first, later in (*pairwise(moves), *zip(moves, moves[2:], strict=False)):
-        before = [one for one in run.steps if one.position < first.position]
-        between = [one for one in run.steps if first.position <= one.position < later.position]
-        gone = {one.group for one in between} - {one.group for one in before}
+        before = [step for step in run.steps if step.position < first.position]
+        between = [step for step in run.steps if first.position <= step.position < later.position]
+        gone = {step.group for step in between} - {step.group for step in before}
         if not gone.isdisjoint(cited):
             continue
         old = _find_cue(before, first)
@@ -265,12 +258,12 @@ def _list_splices(run: Reproducer, cited: Collection[str]) -> Edits:
         if old and old.cue and new and new.cue:
             cue = old.cue._replace(actor=new.cue.actor, source=new.cue.source)
             before[before.index(old)] = replace(old, cue=cue)
-        rest = (one for one in run.steps[len(before) :] if one.group not in gone)
+        rest = (step for step in run.steps[len(before) :] if step.group not in gone)
         spliced = replace(run, steps=(*before, *rest))
         name = "splice", first.position, later.position
         yield Edit(name, spliced.shifted(later.position, first.seconds - later.seconds))
 
 
 def _find_cue(earlier: Sequence[Step], move: Step) -> WaitStep | None:
-    waits = (one for one in reversed(earlier) if isinstance(one, WaitStep) and one.cue)
-    return next((one for one in waits if move.seconds - one.seconds < INSTANT_SECONDS), None)
+    waits = (step for step in reversed(earlier) if isinstance(step, WaitStep) and step.cue)
+    return next((step for step in waits if move.seconds - step.seconds < INSTANT_SECONDS), None)

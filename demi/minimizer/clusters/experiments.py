@@ -15,16 +15,11 @@ from typing import NamedTuple, TypeVar
 
 from demi.core.invariant import HANG, Violation
 from demi.core.locations import LineQuery
-from demi.minimizer.clusters.candidate import (
-    CandidateRun,
-    CandidateSettings,
-)
+from demi.minimizer.clusters.candidate import CandidateRun, CandidateSettings
 from demi.minimizer.clusters.code_facts import CodeFacts
 from demi.minimizer.clusters.facts import Facts
 from demi.minimizer.problem import Problem
-from demi.scheduler.clusters.orders import (
-    Order,
-)
+from demi.scheduler.clusters.orders import Order
 
 LEAST_WAIT_SHARE = 0.25
 """Without `waits_full_limit`, a hang counts after this share of its limit, or twice the longest

@@ -14,9 +14,7 @@ from typing import NamedTuple
 from demi.core.invariant import Detail, list_cited_values
 from demi.core.locations import WORKLOAD_CLIENT
 from demi.core.log_lines import kind_of_line, without_prefix
-from demi.minimizer.clusters.candidate import (
-    ExecutedStep,
-)
+from demi.minimizer.clusters.candidate import ExecutedStep
 
 KIND_WORDS = 8
 """Later words of a line are mostly its arguments."""

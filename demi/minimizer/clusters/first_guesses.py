@@ -47,20 +47,20 @@ def list_guesses(
     """Yield lists with all faults in place, and ever more of the operations."""
     operations = source.operations
     # A refused attempt, as for a lock, would tie its round to that of another client.
-    refused = [one for one in operations if one.call.result is False and one not in cited]
+    refused = [step for step in operations if step.call.result is False and step not in cited]
 
     def keep(kept: Iterable[OperationStep]) -> Reproducer:
         groups = {step.group for step in (*cited, *kept)}
-        gone = {id(one) for one in operations if one.group not in groups or one in refused}
-        return replace(source, steps=tuple(one for one in source.steps if id(one) not in gone))
+        gone = {id(step) for step in operations if step.group not in groups or step in refused}
+        return replace(source, steps=tuple(step for step in source.steps if id(step) not in gone))
 
     is_write = trace.header.effects.is_write
     related = _list_related(source, cited)
-    writes = [one for one in operations if is_write(one.operation.name)]
+    writes = [step for step in operations if is_write(step.operation.name)]
     yield Edit("cited", keep(()))
     # Those of a chain or a relay were aimed.
-    requested = [one for one in operations if is_for_requests(one.operation.client)]
-    yield Edit("requested writes", keep(one for one in requested if one in writes))
+    requested = [step for step in operations if is_for_requests(step.operation.client)]
+    yield Edit("requested writes", keep(step for step in requested if step in writes))
     yield Edit("requested", keep(requested))
     yield Edit("related", keep(related))
     yield Edit("writes", keep([*related, *writes]))
@@ -71,8 +71,8 @@ def list_guesses(
         late = [*guess_late_kinds(trace, first, last)]
         for name, steps, most in ("cited", keep(()), OVERTAKINGS), ("all", source, WHOLE_ORDERS):
             yield from (Edit((name, kinds), replace(steps, late=kinds)) for kinds in late[:most])
-            numbers = range(most if steps.operations else 0)
-            yield from (Edit((name, one), replace(steps, overtaking=one)) for one in numbers)
+            for number in range(most if steps.operations else 0):
+                yield Edit((name, number), replace(steps, overtaking=number))
 
 
 def _list_related(source: Reproducer, cited: Sequence[OperationStep]) -> list[OperationStep]:

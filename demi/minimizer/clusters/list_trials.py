@@ -79,8 +79,8 @@ class ListTrials:
         """Run candidates until one fails, and return its index. Raises OutOfSteps."""
         keys = [*map(repr, candidates)]
         strategies = {
-            key: self._make_strategy(one, self.hang_seconds)
-            for key, one in zip(keys, candidates, strict=True)
+            key: self._make_strategy(steps, self.hang_seconds)
+            for key, steps in zip(keys, candidates, strict=True)
             if key not in self._tested
         }
         self._problem.expect([*strategies.values()])
@@ -109,7 +109,7 @@ class ListTrials:
     def wait_in_full(self) -> None:
         """Forget the failures that were only expected, and end no later candidate early."""
         self.hang_seconds = inf
-        self._tested = {key: one for key, one in self._tested.items() if not one.trial.run}
+        self._tested = {key: tested for key, tested in self._tested.items() if not tested.trial.run}
 
     def _make_strategy(self, steps: Reproducer, hang_seconds: float) -> CandidateRun:
         # A run with the full wait is recorded next, and must not be executed again for that.
@@ -140,5 +140,5 @@ class ListTrials:
         values = violation.detail.evidence.values if violation.detail.evidence else ()
         listed = [*list_scalars([step.operation.arguments for step in self._source.operations])]
         return bool(values) and all(
-            one >= FIRST_LATER_VALUE and one not in listed for one in values
+            value >= FIRST_LATER_VALUE and value not in listed for value in values
         )

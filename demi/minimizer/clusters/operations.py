@@ -143,8 +143,8 @@ def _minimize(problem: Problem) -> str:
     has_times = is_original and any(entry.time for entry in problem.original)
     trace = problem.original if has_times else _record(problem, best)
     chosen = zip(best.chosen or (), best.moments, strict=True)
-    placed = [*zip((at for at, one in chosen if one.external), injections, strict=True)]
-    own = [at for at, one in placed if one.name not in settings.cluster.fixed]
+    placed = [*zip((at for at, choice in chosen if choice.external), injections, strict=True)]
+    own = [at for at, injection in placed if injection.name not in settings.cluster.fixed]
     first = min(own, default=len(trace) - 1)
     steady = CandidateRun(repeat_to_end(injections), replace(settings, steps=first + 1))
     problem.experiment(steady)
@@ -155,7 +155,7 @@ def _minimize(problem: Problem) -> str:
         shared = trace.header.shared_start
         if steady.starting_steps > first:
             return IN_THE_START
-        fixed = [at + 1 for at, one in placed if one.name in settings.cluster.fixed]
+        fixed = [at + 1 for at, injection in placed if injection.name in settings.cluster.fixed]
         if max(fixed, default=0) > first:
             return FIXED_INPUTS
         ready = max(steady.starting_steps, min(first, shared.steps) if shared else 0, *fixed)
@@ -167,7 +167,8 @@ def _minimize(problem: Problem) -> str:
     if start >= len(steady.log):
         return RARE_RACE
     moment = steady.log[start].moment
-    prefix = [*exactly(one for one in injections if one.moment < moment), Until(moment), Branch()]
+    earlier = (injection for injection in injections if injection.moment < moment)
+    prefix = [*exactly(earlier), Until(moment), Branch()]
     return _Reducer(problem, settings, prefix, trace, source).reduce()
 
 
@@ -179,10 +180,8 @@ def _record(problem: Problem, run: ShorterRun) -> Trace:
 def _count_confirmation_seconds(problem: Problem) -> float | None:
     """Return for how long the best run has only waited for its verdict, or None if that came at once."""
     violation = problem.best.violation
-    if (
-        violation.invariant == FAILOVER
-    ):  # All that has followed the last fault only shows the standstill.
-        return inf
+    if violation.invariant == FAILOVER:
+        return inf  # All that follows the last fault only shows the standstill.
     if not violation.detail.key.endswith(HANG):
         return None
     return problem.best.waited_seconds or limit_of(problem.subject.invariants, violation.invariant)
@@ -203,6 +202,37 @@ def _count_faults(steps: Reproducer) -> int:
     return len({step.group for step in steps.injections if is_fault(step.external)})
 
 
+def _group_by_round(step: OperationStep) -> OperationStep:
+    return replace(step, group=f"round {step.round}")
+
+
+def _as_plain_crash(step: InjectionStep) -> InjectionStep:
+    """A failure that a crash causes in the place of an assumed power loss needs no assumption."""
+    crash = as_plain_crash(Injection(step.external, After(step.seconds)))
+    return replace(step, external=crash.external)
+
+
+def _with_fewer_clients(steps: Reproducer) -> Reproducer:
+    """Return a list with as few clients as its overlapping calls allow."""
+    last_ends: dict[str, float] = {}
+    for step in steps.operations:
+        client = step.operation.client
+        last_ends[client] = max(last_ends.get(client, 0), step.call.step or inf)
+    busy_until: dict[str, float] = {}
+    names: dict[str, str] = {}
+
+    def rename(step: OperationStep) -> OperationStep:
+        client = step.operation.client
+        if client not in names:
+            marks = "", SECOND, *(f"{SECOND}{number + 2}" for number in range(len(names)))
+            offered = (server_of(client) + mark for mark in marks)
+            names[client] = next(n for n in offered if busy_until.get(n, 0) <= step.position)
+            busy_until[names[client]] = last_ends[client]
+        return replace(step, operation=step.operation._replace(client=names[client]))
+
+    return steps.changing(OperationStep, rename)
+
+
 class _Reducer:
     def __init__(
         self,
@@ -221,11 +251,7 @@ class _Reducer:
         self._was_reordered = is_reordered(problem)
         self._keeps_rounds = clients is not None and clients.has_dependent_operations
         if self._keeps_rounds:
-            steps = (
-                replace(one, group=f"round {one.round}") if isinstance(one, OperationStep) else one
-                for one in source.steps
-            )
-            source = replace(source, steps=tuple(steps))
+            source = source.changing(OperationStep, _group_by_round)
         self._source = source
         self._cited = list_cited(trace, problem.best.violation, source)
         self._result = OperationsResult(
@@ -355,13 +381,12 @@ class _Reducer:
         """Return the groups of the operations at issue. A smaller run may have lost another value."""
         tested = self._trials.find(steps)
         run = tested.trial.run if tested else None
-        values = (
-            run.violation.detail.evidence.values if run and run.violation.detail.evidence else ()
-        )
+        evidence = run.violation.detail.evidence if run else None
+        values = evidence.values if evidence else ()
         writes = (
             step
             for step in steps.operations
-            if any(one in values for one in list_scalars(step.operation.arguments))
+            if any(value in values for value in list_scalars(step.operation.arguments))
         )
         return {step.group for step in (*writes, *self._cited)}
 
@@ -375,9 +400,11 @@ class _Reducer:
             trials.fails(*(roll(self._best.without(groups), number) for number in range(PROBES)))
         self._end_with_damage()
         self._simplify_order()
-        for make_plainer in self._with_fewer_clients, self._with_plain_crashes:
-            if (plainer := make_plainer()) != self._best:
-                trials.fails(plainer)
+        # An owner of a lock, for example, cannot stand in for another.
+        if not self._keeps_rounds and (fewer := _with_fewer_clients(self._best)) != self._best:
+            trials.fails(fewer)
+        if (crashes := self._best.changing(InjectionStep, _as_plain_crash)) != self._best:
+            trials.fails(crashes)
 
     def _end_with_damage(self) -> None:
         """If the confirmation has found the cluster healthy at first, try once to make that time a wait."""
@@ -398,56 +425,13 @@ class _Reducer:
             assert run is not None
             trace = _record(self._problem, run)
             guesses = guess_late_kinds(trace, self._source.start.position, len(trace))
-            trials.fails(*(replace(best, overtaking=None, late=one) for one in [(), *guesses]))
+            trials.fails(*(replace(best, overtaking=None, late=kinds) for kinds in [(), *guesses]))
         for kind in self._best.late:
-            others = tuple(one for one in self._best.late if one != kind)
+            others = tuple(other for other in self._best.late if other != kind)
             trials.fails(replace(self._best, late=others))
         if len(self._best.injections) <= edits.MAX_PARTS:
             for position in [step.position for step in self._best.injections if step.backlog]:
                 trials.fails(self._best.with_backlog_by_age(position))
-
-    def _with_plain_crashes(self) -> Reproducer:
-        """Return the list with crashes for its assumed power losses. Its failure would need no assumption."""
-        steps = (
-            replace(
-                one, external=as_plain_crash(Injection(one.external, After(one.seconds))).external
-            )
-            if isinstance(one, InjectionStep)
-            else one
-            for one in self._best.steps
-        )
-        return replace(self._best, steps=tuple(steps))
-
-    def _with_fewer_clients(self) -> Reproducer:
-        """Return the list with as few clients as its overlapping calls allow."""
-        best = self._best
-        busy_until: dict[str, float] = {}
-        names: dict[str, str] = {}
-        for step in best.operations:
-            client = step.operation.client
-            server = server_of(step.operation.client)
-            if client not in names:
-                own = [
-                    one.call.step or inf
-                    for one in best.operations
-                    if one.operation.client == client
-                ]
-                marks = "", SECOND, *(f"{SECOND}{number + 2}" for number in range(len(names)))
-                free = (
-                    server + one
-                    for one in marks
-                    if busy_until.get(server + one, 0) <= step.position
-                )
-                names[client] = next(free)
-                busy_until[names[client]] = max(own)
-        steps = tuple(
-            replace(one, operation=one.operation._replace(client=names[one.operation.client]))
-            if isinstance(one, OperationStep)
-            else one
-            for one in best.steps
-        )
-        # An owner of a lock, for example, cannot stand in for another.
-        return best if self._keeps_rounds else replace(best, steps=steps)
 
     # ---- the result
 
@@ -472,7 +456,8 @@ class _Reducer:
     def _may_fail_by_waiting(self) -> bool:
         """Return whether the clients have to read during the waits, in which a session may expire."""
         best = self._best
-        has_idled = is_listed(self._steady) or any(one.label == QUIET for one in self._steady.plan)
+        was_quiet = any(event.label == QUIET for event in self._steady.plan)
+        has_idled = was_quiet or is_listed(self._steady)
         if best.keeps_reading or has_idled or not best.has_long_wait:
             return False
         accepted = self._trials.accepted
@@ -529,14 +514,15 @@ class _Reducer:
         if not is_faultless or is_listed(self._steady):
             return False
         injections = injections_of(self._steady.moments)
-        others = (one for one in injections if (one.external.group or one.name) not in groups)
+        others = (kept for kept in injections if (kept.external.group or kept.name) not in groups)
         orders = [*exactly(others), Until(After(self._source.end.seconds)), Recover(WATCH_SECONDS)]
         return self._problem.evaluate(CandidateRun(orders, self._settings)).run is None
 
     def _adopt_best(self) -> bool:
         """Adopt the best list, or else the last one that has all faults at their times."""
         trials = self._trials
-        unchanged = [one for one in trials.accepted if one.injections == self._source.injections]
+        faults = self._source.injections
+        unchanged = [steps for steps in trials.accepted if steps.injections == faults]
         for steps in self._choose_by_cause(), *unchanged[-1:]:
             if (run := trials.confirm(steps)) and self._adopt(steps, run):
                 return True

@@ -196,13 +196,11 @@ class _Rebuilder:
         """Remove faults in place, and then move and replace those that remain."""
         if not is_scripted(self._problem):  # Its deviations may be needless.
             yield from self._trials.try_scripts([exactly(self._injections)])
-        if is_scripted(self._problem) and follows_steps(
-            self._injections
-        ):  # A chain has no episodes.
-            yield from self._remove_in_place()
-            return
         if is_scripted(self._problem):
+            is_chain = follows_steps(self._injections)
             yield from self._remove_in_place()
+            if is_chain:  # It has no episodes.
+                return
             yield from self._move_to_start()
             self._in_place = self._problem.best
         if not self._is_small():

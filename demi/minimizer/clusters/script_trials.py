@@ -47,10 +47,7 @@ class ScriptTrials:
         return [one for episode in self.summary.plan.episodes for one in episode.injections]
 
     def try_scripts(
-        self,
-        scripts: Iterable[list[Order]],
-        *,
-        is_replaced: bool = False,
+        self, scripts: Iterable[list[Order]], *, is_replaced: bool = False
     ) -> Questioning[bool]:
         """Run scripts until one gives a smaller failing run, and return whether one did."""
         last_orders = [*self._write_postfix(), Recover(self.summary.watch_seconds)]

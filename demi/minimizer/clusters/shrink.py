@@ -51,7 +51,8 @@ TryInTurn = Callable[[Sequence[Reproducer]], int | None]
 
 
 def list_fills(steps: Iterable[Step]) -> list[InjectionStep]:
-    return [one for one in steps if isinstance(one, InjectionStep) and one.external.label == FILL]
+    injections = (step for step in steps if isinstance(step, InjectionStep))
+    return [step for step in injections if step.external.label == FILL]
 
 
 def count_writes(fill: InjectionStep) -> int:
@@ -139,7 +140,7 @@ class Shrinker:
             edit = left[name := min(left, key=price)]
             is_first = name not in tried
             # Without a fault there is no election to roll.
-            can_roll = may_roll and any(is_fault(one.external) for one in edit.steps.injections)
+            can_roll = may_roll and any(is_fault(step.external) for step in edit.steps.injections)
             is_due = is_first and (edit.is_proof or not misses[name])
             if not is_due and (price(name) > limit or not (is_first or can_roll)):
                 del left[name]
@@ -154,11 +155,11 @@ def _describe(run: Reproducer) -> Hashable:
     """Return what tells two edits of one list apart."""
     steps = (
         (
-            one.group,
-            one.position,
-            one.seconds,
-            repr(one.external) if isinstance(one, InjectionStep) else "",
+            step.group,
+            step.position,
+            step.seconds,
+            repr(step.external) if isinstance(step, InjectionStep) else "",
         )
-        for one in (run.start, *run.steps, run.end)
+        for step in (run.start, *run.steps, run.end)
     )
     return *steps, replace(run, steps=(), start=run.end), run.start.leader

@@ -91,7 +91,6 @@ def _tails(
 
 
 def _plan_without(run: ShorterRun, positions: Iterable[int]) -> Candidate:
-    """Return the run's plan without the events at these positions."""
     gone = frozenset(positions)
     return tuple([want for index, want in enumerate(run.plan) if index not in gone])
 

@@ -127,7 +127,6 @@ class ForwardSearch:
     _bound: int = 0
 
     def __post_init__(self) -> None:
-        """Extract the inputs and choices from the plan of the run."""
         outside = [want.external for want in self.run.plan if want.external is not None]
         self._inputs = Inputs(outside, self.ordered)
         self._names = [self.graph.input(external) for external in outside]
@@ -205,7 +204,6 @@ class ForwardSearch:
         return moves
 
     def _is_wanted(self, broken: Violation) -> bool:
-        """Return whether a violation is the one being minimized."""
         return self.problem.is_wanted(broken)
 
     def _spend(self) -> None:
@@ -285,7 +283,6 @@ def _graph(problem: Problem, run: ShorterRun) -> StateGraph:
 
 
 def _shorter_run(problem: Problem, run: ShorterRun, engine: ForwardSearch) -> ShorterRun:
-    """Return the shorter run that the search found, or else `run`."""
     if engine.found is None:
         return run
     better = rerun(problem, engine.graph.choices(engine.found))
@@ -380,7 +377,6 @@ def _both_happen(run: ShorterRun, first: int, second: int, absent: set[int]) -> 
 
 
 def _share_channel(plan: Candidate, first: int, second: int) -> bool:
-    """Return whether two events are deliveries on the same channel."""
     a = plan[first].choice
     b = plan[second].choice
     if isinstance(a, External) or isinstance(b, External):

@@ -57,7 +57,6 @@ def external_ddmin(problem: Problem, run: ShorterRun) -> Asking:
     """Remove atomic groups of externals with ddmin, and return the smallest failing run."""
 
     def plan_of(kept: Sequence[Positions]) -> Candidate:
-        """Return the plan with all internal events and only the `kept` groups of externals."""
         wanted = {position for group in kept for position in group}
         return tuple(
             [w for index, w in enumerate(run.plan) if w.external is None or index in wanted]
@@ -216,7 +215,6 @@ def _plans_with_shared_zero(
 
 
 def _has_requested_length(asked: Candidate, found: ShorterRun) -> bool:
-    """Return whether a run has exactly as many events as were requested."""
     return len(found.plan) == len(asked)
 
 
@@ -226,7 +224,6 @@ def _draws_of(external: External | None) -> Drawn | None:
 
 
 def _numbers(plan: Candidate) -> set[int]:
-    """Return the numbers of the generated choices that a plan's inputs come from."""
     return {drawn.number for want in plan if (drawn := _draws_of(want.external)) is not None}
 
 
@@ -278,7 +275,6 @@ class _DrawShrinker:
     """Shrinks the random draws behind the inputs that one generated choice contributes to a run."""
 
     def __init__(self, run: ShorterRun, generator: Generator, number: int) -> None:
-        """Find the inputs of a run that come from the generated choice with this number."""
         self._generator = generator
         self._at = [
             index
@@ -386,7 +382,6 @@ class _DrawShrinker:
 
 
 def _replace_draw(drawn: Drawn, position: int, number: int) -> Drawn:
-    """Return the draws with the one at position `position` replaced by `number`."""
     draws = (*drawn.draws[:position], number, *drawn.draws[position + 1 :])
     return replace(drawn, draws=draws)
 

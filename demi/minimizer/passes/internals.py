@@ -179,7 +179,6 @@ class Clocks:
         self.next_due: list[float] = []
 
     def began(self, boot: Step) -> None:
-        """Discard the times of the previous run."""
         self.before_each.clear()
         self.after_each.clear()
         self.next_due.clear()
@@ -191,7 +190,6 @@ class Clocks:
         self.next_due.append(min(due, default=0.0))
 
     def after(self, step: Step) -> None:
-        """Record the node's time after a step."""
         self.after_each.append(self._node_time(step.event[1]))
 
 
@@ -234,7 +232,6 @@ def timer_rows(run: ShorterRun) -> list[tuple[int, int]]:
 
 
 def _is_time_input(want: RequestedEvent) -> bool:
-    """Return whether a requested event is a `time passes` input."""
     return passes_time(want.external)
 
 
@@ -263,7 +260,6 @@ def _replace_timer_rows(
 
 
 def _make_time_input(node: str, nth: int, seconds: float) -> RequestedEvent:
-    """Create the input that lets `seconds` pass at a node."""
     external = kinds.TIME_PASSES.at(node, args={"seconds": seconds}, nth=nth)
     return RequestedEvent(external.id, external, external.label)
 
@@ -323,14 +319,12 @@ def _seconds_until_last_timer(problem: Problem, run: ShorterRun, position: int) 
 
 
 def _seconds(run: ShorterRun, position: int) -> float:
-    """Return the duration of the `time passes` input at position `position`."""
     external = run.plan[position].external
     assert external is not None  # it is time that passes
     return float(external.args["seconds"])
 
 
 def _with_duration(plan: Candidate, position: int, seconds: float) -> Candidate:
-    """Return the plan with the `time passes` input at `position` set to `seconds`."""
     external = plan[position].external
     assert external is not None  # it is time that passes
     shorter = _make_time_input(external.nodes[0], external.nth, seconds)

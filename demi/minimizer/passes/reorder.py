@@ -72,7 +72,6 @@ def _breaks_causality(run: ShorterRun, position: int, to: int) -> bool:
 
 
 def _external_ids(plan: Candidate) -> list[str]:
-    """Return the ids of a plan's externals, in order."""
     return [want.external.id for want in plan if want.external is not None]
 
 

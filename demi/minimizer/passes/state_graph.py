@@ -42,7 +42,6 @@ class GraphState:
     __slots__ = ("edges", "memory", "moves", "texts")
 
     def __init__(self, memory: Sequence[object], texts: Sequence[bytes]) -> None:
-        """Create an unexpanded state with the invariants' memories and their digests, `texts`."""
         self.memory = memory
         self.texts = texts
         self.moves: Sequence[tuple[Move, int]] | None = None
@@ -153,7 +152,6 @@ class StateGraph:
         return found
 
     def input(self, external: External) -> Move:
-        """Return the move that stands for an input."""
         if external not in self._inputs:
             self._inputs.append(external)
         return INPUT, self._inputs.index(external), 0, 0
@@ -185,7 +183,6 @@ class StateGraph:
         return edge
 
     def enter(self, move: Move) -> None:
-        """Extend the path by one move."""
         if self._at == len(self.path) and self._ahead == move:
             self._at = self._at + 1
             self._ahead = None
@@ -193,7 +190,6 @@ class StateGraph:
         self._marks.append(None)
 
     def leave(self) -> None:
-        """Remove the last move from the path."""
         self.path.pop()
         self._marks.pop()
         if self._at > len(self.path):
@@ -237,7 +233,6 @@ class StateGraph:
         self._ahead = None
 
     def _event_to_move(self, event: Event) -> Move:
-        """Convert an event of the world's current state to a move."""
         kind, node, peer, _ = event
         if kind == TIMER:
             return kind, node, peer, 0
@@ -269,7 +264,6 @@ class StateGraph:
 
 
 def _digest_memory(memory: object) -> bytes:
-    """Return the digest of an invariant's memory."""
     return blake2b(repr(memory).encode(), digest_size=16).digest()
 
 

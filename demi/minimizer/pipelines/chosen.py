@@ -26,28 +26,12 @@ from itertools import groupby
 from typing import Any
 
 from demi.core.branching import shared_start_of
-from demi.core.events import (
-    FIRST_EXTERNAL,
-    NEXT_TURN,
-    REST,
-    Event,
-    Kind,
-    Wait,
-    parse_id,
-)
+from demi.core.events import FIRST_EXTERNAL, NEXT_TURN, REST, Event, Kind, Wait, parse_id
 from demi.core.target import EPISODES
 from demi.core.world import Step, World
 from demi.faults.recognize import is_interrupt, passes_time
-from demi.minimizer.certificate import (
-    RemovalResult,
-    positions_without,
-    summarize_removal,
-)
-from demi.minimizer.clusters.best_run import (
-    is_listed,
-    is_scripted,
-    make_candidate_settings,
-)
+from demi.minimizer.certificate import RemovalResult, positions_without, summarize_removal
+from demi.minimizer.clusters.best_run import is_listed, is_scripted, make_candidate_settings
 from demi.minimizer.clusters.candidate import (
     CandidateRun,
     injections_of,
@@ -80,9 +64,7 @@ from demi.minimizer.passes.internals import remove_chunks
 from demi.minimizer.pipelines.default import Pipeline, Whys, certified
 from demi.minimizer.problem import Problem
 from demi.scheduler.candidate import RequestedEvent
-from demi.scheduler.clusters.orders import (
-    Order,
-)
+from demi.scheduler.clusters.orders import Order
 from demi.scheduler.execute import Scripted, execute
 from demi.scheduler.lenient import Lenient
 from demi.scheduler.strategies.deviate import Chosen, Deviations, Scheduled
@@ -108,14 +90,10 @@ class Settled(Lenient):
     def __init__(
         self, plan: Sequence[RequestedEvent], mask: Callable[[str, Any], Any] | None = None
     ) -> None:
-        """Prepare to replay `plan`. If it contains only inputs, the system runs to quiescence after each
-        of them.
-        """
         super().__init__(plan, mask)
         self._plain = all(want.external is not None for want in plan)
 
     def begin(self, world: World, seed: int, boot: Step) -> bool:
-        """Reset the first-in, first-out order of pending events for a new run."""
         self._fifo = FifoOrder()
         self._fifo.begin(world, seed, boot)
         self._drained = 0
@@ -150,7 +128,6 @@ def plain_inputs(problem: Problem, run: ShorterRun) -> Asking:
     groups = atoms(run)
 
     def plan_of(kept: Sequence[Positions]) -> Candidate:
-        """Return the plan that consists only of the `kept` inputs."""
         wanted = {at for group in kept for at in group}
         return tuple([want for at, want in enumerate(run.plan) if at in wanted])
 
@@ -291,7 +268,6 @@ def remove_deviations(problem: Problem, run: ShorterRun) -> Asking:
         return run
 
     def plan_of(kept: Sequence[Group]) -> list[Chosen]:
-        """Return all inputs and the `kept` deviations, in order of time."""
         return _in_order([*inputs, *(one for stretch in kept for one in stretch)])
 
     return (yield from fewest(run, propose_halves(out_of_turn), plan_of, _scheduled(problem)))
@@ -331,7 +307,6 @@ def remove_inputs(problem: Problem, run: ShorterRun) -> Asking:
     follow = _scheduled(problem)
 
     def plan_of(kept: Sequence[Group]) -> list[Chosen]:
-        """Return all deviations and the `kept` groups of inputs, in order of time."""
         return _in_order([*others, *(one for group in kept for one in group)])
 
     def fewer(start: int) -> Iterator[tuple[tuple[int, list[Group]], list[Chosen]]]:
@@ -481,7 +456,6 @@ def shorten_waits(problem: Problem, run: ShorterRun) -> Asking:
 
 
 def _earlier(events: Sequence[Chosen], at: int, seconds: float) -> list[Chosen]:
-    """Return the events with those from position `at` on moved `seconds` earlier."""
     return [
         replace(one, moment=(max(0.0, one.moment[0] - seconds), 0)) if here >= at else one
         for here, one in enumerate(events)
@@ -550,7 +524,6 @@ def _attempt(problem: Problem) -> Questioning[Whys | None]:
 
 
 def _in_order(events: Sequence[Chosen]) -> list[Chosen]:
-    """Sort chosen events by their time."""
     return sorted(events, key=lambda one: one.moment)
 
 

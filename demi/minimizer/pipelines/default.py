@@ -166,14 +166,7 @@ def proof(problem: Problem, run: ShorterRun) -> ShorterRun:
     return run
 
 
-DELETE = (
-    "prefixes",
-    "clock-values",
-    "externals",
-    "loose-topology",
-    "causal-tails",
-    "internals",
-)
+DELETE = ("prefixes", "clock-values", "externals", "loose-topology", "causal-tails", "internals")
 
 
 DEFAULT = Pipeline(
