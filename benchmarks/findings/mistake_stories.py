@@ -9,14 +9,15 @@ seconds of all processes until the first story is printed and until the command 
 point has no run of its own, so its figures include the whole search. `timers` makes the heartbeats and the
 election timeouts 30 % longer, after which `demi again` has to say "still". `fixed` takes the mistake
 away, after which it must not. All commands use one core, and get Ctrl-C after `--cpu-seconds`.
+With `--only-story` they get it after the final story, which leaves out the examination of single events.
 Each project and its outputs stay in `FOLDER/stories`, and a step that has a result there is not repeated.
 """
 
 from __future__ import annotations
 
 import argparse
-import math
 import re
+import shlex
 import shutil
 import signal
 import subprocess
@@ -35,22 +36,25 @@ from demi.trace.codec import load
 EDITS = {"timers": ("{heartbeat}", "260ms"), "fixed": ("{mistake}", "none")}
 _ANSWER = re.compile(r"^(gone|still|unclear)\b", re.MULTILINE)
 _STORY = re.compile(r"^(so far|VIOLATED|POSSIBLE)", re.MULTILINE)
+_FINAL_STORY = re.compile(r"^(VIOLATED|POSSIBLE)", re.MULTILINE)
 
 
-def run_demi(project: Path, limit: float, *arguments: str) -> tuple[int, float, float]:
+def run_demi(options: argparse.Namespace, project: Path, *words: str) -> tuple[int, float, float]:
     """Return the exit code of a command, and its CPU seconds until it prints a story and in all."""
-    output, before, until_story = project / f"{arguments[0]}.txt", read_cpu_seconds(), 0.0
+    output, before, until_story = project / f"{words[0]}.txt", read_cpu_seconds(), 0.0
+    is_interrupted = False
     with output.open("w") as file:
-        command = [sys.executable, "-m", "demi", *arguments, "-j", "1"]
+        command = [*shlex.split(options.demi), *words, "-j", "1"]
         process = subprocess.Popen(command, cwd=project, stdout=file, stderr=file)
     while process.poll() is None:
         time.sleep(POLL_SECONDS)
         seconds = read_cpu_seconds() - before
         if not until_story and _STORY.search(output.read_text()):
             until_story = seconds
-        if seconds > limit:
+        is_told = options.only_story and _FINAL_STORY.search(output.read_text())
+        if (is_told or seconds > options.cpu_seconds) and not is_interrupted:
             process.send_signal(signal.SIGINT)
-            limit = math.inf
+            is_interrupted = True
     seconds = read_cpu_seconds() - before
     return process.returncode, until_story or seconds, seconds
 
@@ -62,9 +66,9 @@ def minimize(options: argparse.Namespace, mistake: str, project: Path) -> str:
     traces = (options.folder / mistake).glob("*.jsonl")
     found = load(max(traces, key=lambda path: path.stat().st_mtime))
     search = f"fuzz target.py:{options.target} --set mistake={mistake} --seed {found.header.seed}"
-    _, until_story, seconds = run_demi(project, options.cpu_seconds, *search.split(), "-n", "1")
+    _, until_story, seconds = run_demi(options, project, *search.split(), "-n", "1")
     if not any(project.glob("traces/*")):
-        _, until_story, seconds = run_demi(project, options.cpu_seconds, *search.split())
+        _, until_story, seconds = run_demi(options, project, *search.split())
     before = chart_of(found)
     after = chart_of(load(min(project.glob("traces/*.min.jsonl"))))
     operations = len(after.reproducer.operations) if after.reproducer else "all"
@@ -76,7 +80,7 @@ def recheck(options: argparse.Namespace, project: Path, old: str, new: str) -> s
     shutil.copytree(project.with_name("minimize"), project)
     target = project / "target.py"
     target.write_text(target.read_text().replace(old, new))
-    code, _, seconds = run_demi(project, options.cpu_seconds, "again", "1")
+    code, _, seconds = run_demi(options, project, "again", "1")
     answer = _ANSWER.search((project / "again.txt").read_text())
     return f"{answer[1] if answer else f'exit {code}'} after {seconds:.0f} s"
 
@@ -89,6 +93,8 @@ def main() -> None:
     parser.add_argument("--steps", nargs="+", choices=steps, default=steps)
     parser.add_argument("--target", default="target", choices=["target", "checked"])
     parser.add_argument("--cpu-seconds", type=float, default=180)
+    parser.add_argument("--only-story", action="store_true")
+    parser.add_argument("--demi", default=f"{sys.executable} -m demi", help="another release")
     options = parser.parse_args()
     adopt_orphans()
     folder = options.folder

@@ -5,7 +5,7 @@ A *move* is a set of faults that begin together. Steps are *cited* if the violat
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
 from itertools import pairwise, product
 
@@ -32,6 +32,8 @@ Two limits that differ by less are taken for one.
 """
 REACHES = 0, 1, 2, 3, 5, 8, 13, 21, 34
 """A window has so many moves before, or after, the operations that the violation cites."""
+STRIDE_FACTOR = 4
+"""With it, three strides cross the longest chain."""
 MAX_PARTS = 16
 """A list is cut into halves, then quarters and so on, up to so many parts. More steps are a load."""
 FILL_SHARES = 0.0, 0.5, 0.75, 0.875
@@ -197,22 +199,54 @@ def _list_tails(run: Reproducer, cited: Collection[str]) -> list[Step]:
     return [*(later[reach] for reach in REACHES if reach < len(later) - 1), *later[-1:]]
 
 
-def list_windows(run: Reproducer, cited: Collection[str]) -> Edits:
-    """Keep only some moves around the cited steps, and begin them at once."""
+def list_windows(run: Reproducer, cited: Collection[str], *, may_end_early: bool = True) -> Edits:
+    """Keep only some moves before the cited steps or before the last move, and begin them at once."""
     if (anchor := _find_anchor(run, cited)) is None:
         return
-    earlier = [step for step in reversed(_list_moves(run)) if step.position <= anchor.position]
-    if not earlier or anchor.seconds - earlier[0].seconds > INSTANT_SECONDS:
-        earlier.insert(0, anchor)
-    heads = [earlier[reach] for reach in REACHES if reach < len(earlier)]
-    loads = _list_loads(run, cited).items()
-    for head, tail, (load, gone) in product(
-        [*heads, None], [*_list_tails(run, cited), None], loads
-    ):
+    moves = _list_moves(run)
+    heads = [*_list_heads(moves, anchor), None]
+    if (
+        run.follows_steps and moves
+    ):  # Its last moves may lose any write, and not only the cited one.
+        heads[:0] = _list_heads(moves, moves[-1])
+    tails = _list_tails(run, cited) if may_end_early else []
+    for head, tail, (load, gone) in product(heads, [*tails, None], _list_loads(run, cited).items()):
         window = _begin_at(_end_before(run.without([*gone]), tail), head)
         if len(window.steps) < len(run.steps):
             name = head and head.position, tail and tail.position, load
             yield Edit(name, window, doubt=load == "all" and bool(run.operations[MAX_PARTS:]))
+
+
+def _list_heads(moves: Sequence[Step], anchor: Step) -> list[Step]:
+    earlier = [step for step in reversed(moves) if step.position <= anchor.position]
+    if not earlier or anchor.seconds - earlier[0].seconds > INSTANT_SECONDS:
+        earlier.insert(0, anchor)
+    return [earlier[reach] for reach in REACHES if reach < len(earlier)]
+
+
+def cut_after_damage(
+    run: Reproducer, cited: Collection[str], is_damaged_before: Callable[[Step], bool], looks: int
+) -> Reproducer:
+    """Leave out the moves of a chain that only let the clients notice the damage.
+
+    That is mostly done soon after the cited steps, so the search takes growing strides from there. A stretch
+    counts as harmless only if so many `looks`, before consecutive moves, have shown nothing.
+    """
+    anchor = _find_anchor(run, cited)
+    later = [move for move in _list_moves(run) if anchor and move.position > anchor.position]
+    passing = -1
+    failing = len(later)
+    stride = looks
+    while failing - passing >= 2 * looks:
+        first = min(passing + stride, (passing + failing) // 2)
+        tried = range(first, min(first + looks, failing))
+        shown = next((at for at in tried if is_damaged_before(later[at])), None)
+        if shown is None:
+            passing = tried[-1]
+            stride *= STRIDE_FACTOR
+        else:
+            failing = shown
+    return _end_before(run, later[failing] if failing < len(later) else None)
 
 
 def _list_loads(run: Reproducer, cited: Collection[str]) -> dict[str, set[str]]:

@@ -13,13 +13,14 @@ from typing import NamedTuple
 from demi.core.clusters.client_lines import FIRST_LATER_VALUE
 from demi.core.clusters.operations import list_scalars
 from demi.core.invariant import HANG, Violation
+from demi.faults.clusters.load import quiet_clients
 from demi.history.clusters.reproducer import Reproducer
-from demi.minimizer.clusters.best_run import choose_hang_seconds, profile_of
+from demi.minimizer.clusters.best_run import DAMAGE_SECONDS, choose_hang_seconds, profile_of
 from demi.minimizer.clusters.candidate import CandidateRun, CandidateSettings
 from demi.minimizer.clusters.shrink import list_fills
 from demi.minimizer.model import ShorterRun, Trial
 from demi.minimizer.problem import Problem
-from demi.scheduler.clusters.orders import Branch, FollowSteps, Order, Recover
+from demi.scheduler.clusters.orders import Branch, FollowSteps, Inject, Order, Recover
 
 LAST_SECONDS = 1.0
 """A candidate passes no sooner than so long after the moment at which its list has failed."""
@@ -97,6 +98,14 @@ class ListTrials:
     def fails(self, *candidates: Reproducer) -> bool:
         """Return whether one of some lists fails, which then is the latest accepted one."""
         return self.try_in_turn(candidates) is not None
+
+    def shows_damage(self, beginning: Sequence[Order]) -> bool:
+        """Return whether the clients see any failure when they go on after some orders."""
+        patience = self._problem.short_wait_seconds
+        ending = Branch(is_last=True), Inject(quiet_clients(0)), Recover(LAST_SECONDS, patience)
+        settings = replace(self._settings, hang_seconds=DAMAGE_SECONDS, least_fault_seconds=0.0)
+        run = CandidateRun([*beginning, *ending], settings)
+        return bool(self._problem.experiment(run) or run.hang)
 
     def confirm(self, steps: Reproducer) -> ShorterRun | None:
         """Return the run of a list with the full wait, if that fails."""

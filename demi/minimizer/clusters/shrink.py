@@ -37,12 +37,14 @@ class Edit(NamedTuple):
         name: Its misses are remembered under this, also when the present list has changed.
         is_proof: It lacks a single step, so it is tried once at any price, to show that this is needed.
         doubt: It is priced as if it had missed so often.
+        rolls: So many of its misses count as one, since it needs much luck even if it is right.
     """
 
     name: Hashable
     steps: Reproducer
     is_proof: bool = False
     doubt: int = 0
+    rolls: int = 1
 
 
 Edits = Iterator[Edit]
@@ -134,7 +136,7 @@ class Shrinker:
         tried: set[Hashable] = set()
 
         def price(name: Hashable) -> float:
-            return float(costs[name] * 2 ** (misses[name] + left[name].doubt))
+            return float(costs[name] * 2 ** (misses[name] / left[name].rolls + left[name].doubt))
 
         while left:
             edit = left[name := min(left, key=price)]
