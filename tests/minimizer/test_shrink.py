@@ -7,7 +7,7 @@ import pytest
 from demi.core.events import FILL, External, Kind
 from demi.faults import kinds
 from demi.history.clusters.reproducer import InjectionStep, Reproducer, Step
-from demi.minimizer.clusters.edits import list_all
+from demi.minimizer.clusters.edits import cut_after_damage, list_all
 from demi.minimizer.clusters.shrink import Shrinker, count_writes, list_fills
 
 
@@ -77,3 +77,21 @@ def test_a_fill_shrinks_to_the_writes_that_the_failure_needs():
     best, _ = shrink(whole, lambda run: sum(map(count_writes, list_fills(run.steps))) >= 300)
     (left,) = best.steps
     assert 300 <= count_writes(left) <= 300 * 8 / 7
+
+
+@pytest.mark.parametrize("damage", [2, 3, 17, 38, 59])
+@pytest.mark.parametrize("looks", [1, 3])
+def test_a_chain_is_cut_soon_after_its_damage_also_if_that_seldom_shows(damage, looks):
+    whole = make_list(make_pauses(60))
+    looked = []
+
+    def is_damaged_before(move):
+        looked.append(move)
+        number = whole.steps.index(move)
+        return number > damage and number % looks == 0
+
+    kept = list_groups(cut_after_damage(whole, ["pause 2"], is_damaged_before, looks))
+    assert kept == list_groups(whole)[: len(kept)]
+    assert damage < len(kept) <= damage + 3 * looks - 2
+    strides, halvings = 3, 6
+    assert len(looked) <= (strides + halvings) * looks
