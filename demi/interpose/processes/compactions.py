@@ -15,7 +15,7 @@ from __future__ import annotations
 import os
 import re
 from collections import Counter, defaultdict
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
 
 from demi.interpose.processes.kernel.node import ProcessNode
@@ -35,13 +35,25 @@ def measure_files(host: ProcessNode) -> dict[str, int]:
     """Return the size of each file in the folders in which a node has written, by a path below the run's."""
     sizes = {}
     for folder in {*host.changed_folders, *host.written_folders}:
-        if not (folder and is_data(f"{folder}/")):
-            continue
-        with suppress(OSError), os.scandir(host.in_real_folder(f"{folder}/")) as entries:
-            for entry in entries:
-                if entry.is_file(follow_symlinks=False):
-                    sizes[entry.path.removeprefix(host.own[1])] = entry.stat().st_size
+        if folder and is_data(f"{folder}/"):
+            for path, size in list_sizes(host.in_real_folder(f"{folder}/")):
+                sizes[path.removeprefix(host.own[1])] = size
     return sizes
+
+
+def list_sizes(folder: str, *, with_snapshots: bool = True) -> Iterator[tuple[str, int]]:
+    """Yield the path and size of each file in a folder, and in its snapshots that are folders.
+
+    Those are often written under another name, so the node has never written in them.
+    """
+    has_snapshots = _SNAPSHOT.search(os.path.basename(folder.rstrip("/")))
+    with suppress(OSError), os.scandir(folder) as entries:
+        for entry in entries:
+            is_snapshot = with_snapshots and (has_snapshots or _SNAPSHOT.search(entry.name))
+            if entry.is_file(follow_symlinks=False):
+                yield entry.path, entry.stat().st_size
+            elif is_snapshot and entry.is_dir(follow_symlinks=False):
+                yield from list_sizes(entry.path, with_snapshots=False)
 
 
 def _name_family(path: str) -> str:

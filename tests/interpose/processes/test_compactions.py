@@ -2,7 +2,7 @@
 
 import pytest
 
-from demi.interpose.processes.compactions import CompactionWatch
+from demi.interpose.processes.compactions import CompactionWatch, list_sizes
 
 LOOKS = range(1, 40)
 
@@ -74,3 +74,20 @@ def saves_everything_at_each_write(look):
 )
 def test_other_changes_are_none(files_at):
     assert list_compactions(files_at) == []
+
+
+@pytest.mark.parametrize(
+    ("folder", "is_snapshot"),
+    [("snapshots/2-40-1700", True), ("data/snapshot_40", True), ("data/table_40", False)],
+)
+def test_a_snapshot_may_be_a_folder_that_is_renamed_into_place(tmp_path, folder, is_snapshot):
+    path = tmp_path / folder
+    draft = path.with_name("draft")
+    watch = CompactionWatch()
+    watch.begin({})
+    draft.mkdir(parents=True)
+    (draft / "state.bin").write_text("state")
+    draft.rename(path)
+    listed = list_sizes(f"{path.parent}/")
+    sizes = {name.removeprefix(str(tmp_path)): size for name, size in listed}
+    assert [watch.sees_compaction(sizes) for _ in range(2)] == [False, is_snapshot]
