@@ -301,6 +301,7 @@ class BlockTally:
     `before` is the result of runs made earlier. With `look`, the search ends after its first runs if
     they show that more cannot help. `step_limit` is that of the runs. A certain violation within
     `further_runs` of the first takes its place, unless the first is certain itself.
+    The runs end after `pause` of them unless one of those has passed.
     `late` is set if time ran out before all runs were made.
     """
 
@@ -313,6 +314,7 @@ class BlockTally:
         look: bool = False,
         step_limit: int = 0,
         further_runs: int = 0,
+        pause: int | None = None,
     ) -> None:
         """Prepare for a search of `runs` runs that collects `keep` violations, continuing from `before`."""
         self.runs = runs
@@ -334,7 +336,8 @@ class BlockTally:
         self._classes: set[int] = set()
         self._start_notices: tuple[str, ...] = ()
         self._states: set[int] = set()
-        self._limit = self._last_of_plan = runs
+        self._last_of_plan = runs
+        self._limit = self._pause = runs if pause is None else pause
         self._made = before.runs
         self._beyond_gap: dict[int, int] = {}
         self._blocks_with_found: list[Block] = []
@@ -370,13 +373,17 @@ class BlockTally:
                 self._looks = []
                 self._hopeless_after = [runs]
                 self._limit = min(self._limit, runs)
-        if block.found or block.error is not None or block.refused:
+        ends_pause = self._pause < self.runs and any(one.passed_runs for _, one in block.activity)
+        if ends_pause:
+            self._pause = self.runs
+        if ends_pause or block.found or block.error is not None or block.refused:
             needed = runs_needed(self._found(), self.keep, self.further_runs)
             enough = [] if needed is None else [needed]
             failed = [b.done for b in self.blocks if b.error]
             self._row = row_end([number for number, _ in self._refused()])
             row = [self._row] if self._row else []
-            self._limit = min([self._last_of_plan, *self._hopeless_after, *enough, *failed, *row])
+            last = min(self._last_of_plan, self._pause)
+            self._limit = min([last, *self._hopeless_after, *enough, *failed, *row])
 
     def _take_contents(self, block: Block) -> None:
         """Index a block, and take from it what is too large to keep for each."""

@@ -8,6 +8,7 @@ import pytest
 from systems import LOCK_PROFILE, lock
 
 from demi.core.errors import ContractError
+from demi.core.exercise import Exercise
 from demi.core.invariant import Detail, Violation
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.results import REFUSED_MAX, Block, BlockTally, FoundRun
@@ -90,3 +91,13 @@ def test_what_blocks_gave_back_is_made_lowest_first() -> None:
     firsts = [0, BLOCK_RUNS, 2 * BLOCK_RUNS]
     assert engine.given[:6] == [*firsts, *(first + 10 for first in firsts)]
     assert sorted(engine.given) == list(range(0, 3 * BLOCK_RUNS, 10))
+
+
+@pytest.mark.parametrize(("passing", "limit"), [(None, 8), (0, 200), (7, 200)])
+def test_the_first_runs_end_at_their_pause_only_if_none_has_passed(passing, limit) -> None:
+    campaign = BlockTally(200, 1, each=True, pause=8)
+    for number in range(8):
+        one = block(number, number + 1, range(0))
+        one.activity = [(number, Exercise(passed_runs=int(number == passing)))]
+        campaign.add(one)
+    assert campaign.limit() == limit

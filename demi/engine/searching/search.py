@@ -266,7 +266,7 @@ def _begin_runs(
     share: Share | None,
     pause: int,
 ) -> Generator[HuntEvent, None, HuntResult]:
-    """Make the runs up to the first pause, which comes after `pause` of them at the latest."""
+    """Make the runs up to the first pause, which comes after `pause` of them if none has passed."""
     if before is not None and memory is not None:
         seeds = memory.provisional_seeds()
         yield from collector.restore_postponed(
@@ -313,7 +313,8 @@ def _make_runs(
     runs = search(
         lambda: Subject(subject.target, dict(subject.config)),
         job.plan,
-        runs=job.runs if pause is None else pause,
+        runs=job.runs,
+        pause=pause,
         seconds=seconds,
         keep=job.keep,
         workers=job.workers,
