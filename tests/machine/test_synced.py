@@ -162,3 +162,24 @@ def test_damage_hits_the_data_of_a_written_file(tmp_path, how, left):
     log = tmp_path / "log"
     assert (log.read_bytes() if log.exists() else None) == left
     assert (tmp_path / "program").read_bytes() == b"spared"
+
+
+def test_disks_keep_one_copy_of_a_program_and_of_an_unchanged_file(tmp_path):
+    program, data = Random(1).randbytes(2 << 20), Random(2).randbytes(2 << 20)
+    for name in ("n1", "n2", "n3"):
+        (tmp_path / name).mkdir()
+        (tmp_path / name / "server").write_bytes(program)
+        (tmp_path / name / "server").chmod(0o755)
+    (tmp_path / "n1" / "data").write_bytes(data)
+    disks = [SyncedFiles(str(tmp_path / name)) for name in ("n1", "n2", "n3")]
+    checkpoint = [content for disk in disks for content in disk._content.values()]
+    for disk in disks:
+        disk.sync_all()
+    now = [content for disk in disks for content in disk._content.values()]
+    assert len({*map(id, checkpoint + now)}) == 2
+    (tmp_path / "n2" / "server").write_bytes(data)
+    disks[1].sync_all()
+    for disk in disks:
+        disk.lose_power(None)
+    assert (tmp_path / "n1" / "server").read_bytes() == program
+    assert (tmp_path / "n2" / "server").read_bytes() == data

@@ -8,7 +8,7 @@ from bisect import bisect_right
 from collections.abc import Iterator
 from functools import cached_property
 from hashlib import blake2b
-from mmap import ACCESS_READ, mmap
+from mmap import ACCESS_READ, MADV_DONTNEED, mmap
 from typing import NamedTuple
 from zlib import crc32, decompress
 from zlib import error as ZlibError
@@ -167,7 +167,9 @@ class ElfFile:
     @cached_property
     def checksum(self) -> tuple[int, int]:
         """The size and CRC of the file, which recognize the copy that each run of a node may have."""
-        return len(self._image), crc32(self._image)
+        crc = crc32(self._image)
+        self._image.madvise(MADV_DONTNEED)  # Each cached copy would otherwise stay in memory whole.
+        return len(self._image), crc
 
     def compute_digest(self) -> str:
         """Return a hash of the file that tells it from all its other builds."""
