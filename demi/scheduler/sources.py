@@ -326,7 +326,7 @@ def _imported_modules(file: Path) -> Iterator[str]:
                 yield main[1]
         elif isinstance(node, ast.If) and ast.unparse(node.test).endswith("TYPE_CHECKING"):
             pending += node.orelse
-        else:
+        elif not isinstance(node, ast.Name):  # The most frequent node has nothing of interest.
             pending += ast.iter_child_nodes(node)
 
 
@@ -338,6 +338,9 @@ def _find_source(name: str, importer: Path) -> Path | None:
     if steps:
         places = (importer.parents[steps - 1],)
     for place in places:
+        top = os.path.join(place or os.curdir, *parts[:1])
+        if not (os.path.isdir(top) or os.path.isfile(f"{top}.py")):
+            continue
         for length in range(len(parts), 0, -1):
             # A `Path` for each candidate would take a second for a large package.
             module = os.path.join(place or os.curdir, *parts[:length])

@@ -6,7 +6,8 @@ Messages are decoded only on request, so runs that nobody inspects do not pay fo
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from functools import cached_property, lru_cache, partial
 from typing import Any
 
 from demi.core.errors import TargetError
@@ -64,13 +65,19 @@ class Reading(Flight):
             return brief_frame(item.packet.data).split(" ", 1)[0]
         return NAMES[event[2]] if event[0] == TIMER else self.external(event).label
 
+    @cached_property
+    def _key_of_message(self) -> Callable[[bytes], object]:
+        """`equal_in` with a cache, since the replays of a minimizer send the same messages."""
+        return lru_cache(maxsize=4096)(partial(readable.equal_in, hosts=self.mac_names))
+
     def fingerprint(self, event: Event) -> object:
         """Return a key that identifies equivalent messages across runs, or None for other events."""
         if event[0] != DELIVER:
             return None
         item = self._item(event)
         if isinstance(item, bytes):
-            return readable.equal_in(item, self.mac_names)
+            no_transaction_id = bytes(len(item[4:8]))
+            return self._key_of_message(item[:4] + no_transaction_id + item[8:])
         if isinstance(item, Between):
             return item if item.port else item.label  # proxies number what they say
         return item.packet.data, item.port

@@ -6,6 +6,7 @@ A table change affects few pairs. Only those are checked again, and the other re
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
+from functools import lru_cache
 from typing import NamedTuple
 
 from demi.targets.sdn.check.classes import Traffic, list_rewrites, transport_matches
@@ -14,7 +15,7 @@ from demi.targets.sdn.check.transport import DATAGRAM, FIELDS, Conditions, Packe
 from demi.targets.sdn.check.walk import Fate, Node, Walker
 from demi.targets.sdn.network.pipeline import Forwarding
 from demi.targets.sdn.network.wiring import Host, Wiring
-from demi.targets.sdn.openflow.oxm import Match
+from demi.targets.sdn.openflow.oxm import Headers, Match
 
 
 class Broken(NamedTuple):
@@ -52,6 +53,33 @@ class Pair(NamedTuple):
 Question = Callable[[Policy, Pair, Fate], Broken | None]
 
 
+class _FurtherClasses:
+    """The classes of packets beside the datagram, for one content of the flow tables."""
+
+    def __init__(
+        self, matches: frozenset[Match], rewrites: frozenset[Rewrite], fields: frozenset[int]
+    ) -> None:
+        self._conditions = Conditions(matches, rewrites)
+        self._traffic = Traffic(fields)
+        self._known: dict[object, tuple[dict[Headers, PacketClass], bool]] = {}
+
+    def find(self, src: Host, dst: Host) -> tuple[Mapping[Headers, PacketClass], bool]:
+        """Return the classes between two hosts by their headers, and whether none was left out."""
+        key = src.ends, src.at[1], dst.ends
+        if key not in self._known:
+            division = self._conditions.divide(src, dst)
+            classes: dict[Headers, PacketClass] = {}
+            for kind in division.classes:
+                classes.setdefault(self._traffic.between(src, dst, kind), kind)
+            classes.pop(self._traffic.between(src, dst), None)
+            self._known[key] = classes, division.is_complete
+        return self._known[key]
+
+
+_get_further_classes = lru_cache(maxsize=64)(_FurtherClasses)
+"""The replays of a minimizer pass through the same few dozen contents of the tables."""
+
+
 class Fates:
     """A cache of the forwarding outcome and the check results for every pair of hosts.
 
@@ -67,11 +95,13 @@ class Fates:
         self._policy = policy
         self._questions = questions
         self._wiring: Wiring | None = None
-        self._stamp: tuple[int, int] = (-1, -1)
+        self._stamp: tuple[int, ...] = ()
+        self._checked_changes = 0
         self._versions: list[tuple[Forwarding, int]] = []
         self._matches: frozenset[Match] = frozenset()
         self._rewrites: frozenset[Rewrite] = frozenset()
         self.is_complete = True
+        self._datagrams: list[Pair] = []
         self.pairs: list[Pair] = []
         self.fates: list[Fate | None] = []
         self._broken: dict[str, dict[int, Broken]] = {}
@@ -82,18 +112,25 @@ class Fates:
         With `by_class`, every class of IPv4 packets is followed, and not only a datagram.
         """
         if self._wiring is not wiring:
-            self._wiring, self.walker, self._stamp = wiring, Walker(wiring), (-1, -1)
+            self._wiring, self.walker, self._stamp = wiring, Walker(wiring), ()
         walker = self.walker
         walker.refresh()
         has_classes = by_class and not FIELDS.isdisjoint(walker.fields)
         has_new_classes = has_classes and self._read_matches(wiring)
-        if has_new_classes or self._stamp != (wiring.version, walker.epoch):
-            self._stamp = (wiring.version, walker.epoch)
-            self.pairs = _pairs(wiring, walker)
+        stamp = wiring.version, walker.epoch, has_classes
+        has_new_pairs = self._stamp != stamp
+        if has_new_pairs:
+            self._stamp = stamp
+            self._datagrams = _pairs(wiring, walker, DATAGRAM if has_classes else None)
+        if has_new_pairs or has_new_classes:
+            self.pairs = self._datagrams.copy()
             if has_classes:
                 self._add_classes()
             self.fates = [None] * len(self.pairs)
             self._broken = {name: {} for name in self._questions}
+        elif self._checked_changes == walker.changes:  # Each invariant asks, and one has already.
+            return
+        self._checked_changes = walker.changes
         for index, pair in enumerate(self.pairs):
             fate = walker.at(pair.start)
             if fate is not self.fates[index]:
@@ -114,22 +151,15 @@ class Fates:
 
     def _add_classes(self) -> None:
         """Add each further class of packets of each pair of hosts to `pairs`."""
-        conditions = Conditions(self._matches, self._rewrites)
-        traffic = Traffic(self.walker.fields)
-        datagrams = [pair._replace(kind=DATAGRAM) for pair in self.pairs]
-        self.pairs = list(datagrams)
+        further = _get_further_classes(self._matches, self._rewrites, self.walker.fields)
         self.is_complete = True
-        for pair in datagrams:
-            division = conditions.divide(pair.src, pair.dst)
-            self.is_complete = self.is_complete and division.is_complete
-            seen = {pair.start}
-            for kind in division.classes:
-                start = (pair.start[0], traffic.between(pair.src, pair.dst, kind))
-                if start not in seen:
-                    seen.add(start)
-                    self.pairs.append(
-                        Pair(pair.src, pair.dst, start, pair.connected, pair.walker, kind)
-                    )
+        for src, dst, (switch, _), connected, walker, _ in self._datagrams:
+            classes, is_complete = further.find(src, dst)
+            self.is_complete = self.is_complete and is_complete
+            self.pairs += [
+                Pair(src, dst, (switch, headers), connected, walker, kind)
+                for headers, kind in classes.items()
+            ]
 
     def _check_pair(self, index: int, pair: Pair, fate: Fate) -> None:
         """Run every check on one pair of hosts, and store the results."""
@@ -161,7 +191,7 @@ class Fates:
         return None if index is None else self._broken[question][index]
 
 
-def _pairs(wiring: Wiring, walker: Walker) -> list[Pair]:
+def _pairs(wiring: Wiring, walker: Walker, kind: PacketClass | None) -> list[Pair]:
     """List the ordered pairs of plugged-in hosts whose source is at a running switch."""
     traffic = Traffic(walker.fields)
     parts = islands(wiring)
@@ -177,7 +207,8 @@ def _pairs(wiring: Wiring, walker: Walker) -> list[Pair]:
             if dst is src or dst.at in wiring.out:
                 continue
             connected = parts.get(here) == parts.get(dst.at[0])
-            pairs.append(Pair(src, dst, (here, traffic.between(src, dst)), connected, walker))
+            start = here, traffic.between(src, dst)
+            pairs.append(Pair(src, dst, start, connected, walker, kind))
     return pairs
 
 

@@ -71,6 +71,7 @@ class Walker:
         hops: How many pipeline runs were needed so far.
         fields: The header fields that some switch reads.
         epoch: A counter that changes whenever the header classes do.
+        changes: How often a switch's tables were found changed.
     """
 
     def __init__(self, wiring: Wiring) -> None:
@@ -83,6 +84,7 @@ class Walker:
         self._fates: dict[Node, Fate] = {}
         self.fields: frozenset[int] = frozenset()
         self.epoch = 0
+        self.changes = 0
         self.hops = 0
 
     # ---- keeping up
@@ -97,6 +99,7 @@ class Walker:
                 self._versions[name] = version
                 self._reads[name] = frozenset() if switch is None else deciding(switch.forwarding)
                 changed.append(name)
+        self.changes += len(changed)
         fields = frozenset().union(*self._reads.values()) if changed else self.fields
         if wiring.version != self._wired or fields != self.fields:
             self._wired = wiring.version

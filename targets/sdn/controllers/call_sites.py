@@ -54,9 +54,12 @@ class CallSites:
         points = []
         frame: FrameType | None = sys._getframe(1)
         while frame is not None:
-            code = frame.f_code
-            if _is_application_file(code.co_filename):
-                points.append(CodePoint(code.co_filename, frame.f_lineno, code.co_qualname))
+            # Each read of `f_code` calls the audit hooks, and most frames are the framework's.
+            module_file = frame.f_globals.get("__file__")
+            if not module_file or _is_application_file(module_file):
+                code = frame.f_code
+                if _is_application_file(code.co_filename):
+                    points.append(CodePoint(code.co_filename, frame.f_lineno, code.co_qualname))
             frame = frame.f_back
         self.add(dpid, data, tuple(points))
 

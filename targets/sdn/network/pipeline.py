@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from demi.targets.sdn.network.table import Entry, Table
 from demi.targets.sdn.openflow import oxm
-from demi.targets.sdn.openflow.actions import Action
+from demi.targets.sdn.openflow.actions import NO_GOTO, Action
 from demi.targets.sdn.openflow.messages import (
     BY_ACTION,
     NO_FLOOD,
@@ -33,6 +33,8 @@ DEPTH_MAX = 8  # groups inside groups: more is a loop
 SELECT_FIELDS = (oxm.ETH_SRC, oxm.ETH_DST, oxm.IPV4_SRC, oxm.IPV4_DST, oxm.UDP_DST, oxm.TCP_DST)
 """The header fields from which a select group chooses its bucket."""
 _EMPTY = Table()
+
+_LAST_PORT = int(Port.MAX)
 
 
 class Output(NamedTuple):
@@ -68,11 +70,12 @@ class Result(NamedTuple):
 class Forwarding:
     """The forwarding state of one switch: its tables, groups and the link state of its ports.
 
-    Call `changed` after every modification.
+    Call `changed` or `note_new_entry` after every modification.
     """
 
     __slots__ = (
         "_cache",
+        "_earlier",
         "config",
         "groups",
         "is_1_0",
@@ -92,6 +95,8 @@ class Forwarding:
         """Whether the switch behaves as OpenFlow 1.0 specifies where that differs from 1.3."""
         self.version = 0
         self._cache: dict[Headers, Result] = {}
+        self._earlier: dict[Headers, Result] = {}
+        """The results since which entries have been added, and nothing else has changed."""
 
     def table(self, number: int) -> Table:
         """Return a table for modification. Unused tables share one empty object until then."""
@@ -117,10 +122,28 @@ class Forwarding:
         """Increase the version and clear the result cache, after the forwarding state was modified."""
         self.version += 1
         self._cache.clear()
+        self._earlier.clear()
+
+    def note_new_entry(self) -> None:
+        """Increase the version after an entry was added, which leaves most packets their results."""
+        self.version += 1
+        self._earlier.update(self._cache)
+        self._cache.clear()
+
+    def _recall(self, headers: Headers) -> Result | None:
+        """Return an earlier result if the one entry that made it still gets these headers."""
+        result = self._earlier.get(headers)
+        if result is None or len(result.entries) != 1:
+            return None
+        (entry,) = result.entries
+        if entry.instructions.goto != NO_GOTO or self.tables[0].lookup(headers) is not entry:
+            return None
+        self._cache[headers] = result
+        return result
 
     def process(self, headers: Headers) -> Result:
         """Run a packet's headers through the flow tables, and return the (cached) result."""
-        result = self._cache.get(headers)
+        result = self._cache.get(headers) or self._recall(headers)
         if result is None:
             run = _Run(self, headers)
             if self.forbids(headers[oxm.IN_PORT], NO_RECEIVE):
@@ -246,17 +269,22 @@ class _Run:
         if headers[index] != value:
             self.headers = (*headers[:index], value, *headers[index + 1 :])
 
+    def _is_forbidden(self, port: int, reason: int) -> bool:
+        """Return whether the configuration of a port keeps the packet from an output."""
+        came = self.headers[oxm.IN_PORT]
+        # As in Open vSwitch, NO_PACKET_IN leaves alone what an entry sends to the controller.
+        may_be_muted = reason == NO_MATCH and self.entry is None
+        return self.forwarding.forbids(came if port == Port.IN_PORT else port, NO_FORWARD) or (
+            port == Port.CONTROLLER and may_be_muted and self.forwarding.forbids(came, NO_PACKET_IN)
+        )
+
     def _output(self, port: int, reason: int, table: int) -> None:
         """Execute an output action, including flooding and the other reserved ports."""
         ports = self.forwarding.ports
         came = self.headers[oxm.IN_PORT]
-        # As in Open vSwitch, NO_PACKET_IN leaves alone what an entry sends to the controller.
-        may_be_muted = reason == NO_MATCH and self.entry is None
-        if self.forwarding.forbids(came if port == Port.IN_PORT else port, NO_FORWARD) or (
-            port == Port.CONTROLLER and may_be_muted and self.forwarding.forbids(came, NO_PACKET_IN)
-        ):
+        if self.forwarding.config and self._is_forbidden(port, reason):
             self.lost.append("drop")
-        elif port <= Port.MAX:
+        elif port <= _LAST_PORT:
             if port == came:
                 self.lost.append("in_port")
             elif ports.get(port):

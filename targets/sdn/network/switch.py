@@ -368,7 +368,7 @@ class Switch:
             entry.bytes = same.bytes
         table.add(entry)
         self.expiring += bool(mod.idle or mod.hard)
-        self.forwarding.changed()
+        self.forwarding.note_new_entry()
 
     def remove(self, gone: list[tuple[Table, Entry]], reason: int, now: float) -> list[Effect]:
         """Remove flow entries, and return flow-removed messages for those that requested one."""

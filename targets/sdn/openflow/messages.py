@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 import struct
 from collections.abc import Mapping
+from functools import lru_cache
 from typing import Any, NamedTuple
 
 from demi.targets.sdn.openflow.actions import (
@@ -110,7 +111,11 @@ class PortInfo(NamedTuple):
 
 def decode_flow_mod(message: Message, *, refuses_repeats: bool = False) -> FlowMod:
     """Decode a flow-mod message. Raises Malformed."""
-    data = message.data
+    return _decode_flow_mod(bytes(8) + message.data[8:], refuses_repeats)
+
+
+@lru_cache(maxsize=4096)  # All runs install much the same entries, under other transaction ids.
+def _decode_flow_mod(data: bytes, refuses_repeats: bool) -> FlowMod:
     if len(data) < 8 + _FLOW_MOD.size + 8:
         raise Malformed("a flow_mod is cut short")
     head = _FLOW_MOD.unpack_from(data, 8)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import random
 
 import pytest
@@ -118,6 +119,19 @@ def test_remembered_fates_are_those_by_definition(name: str, seed: int) -> None:
                 found = ask(Policy(), pair, wanted)
                 first = fates.first(question)
                 assert found is None or first is not None
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_a_result_that_outlasts_a_new_entry_is_that_of_a_fresh_run(seed: int) -> None:
+    draw = random.Random(seed)
+    wiring = Wiring(find_topology("line:2"))
+    pipeline = wiring.switches["s1"].forwarding
+    packets = [(1, 0, *traffic_between((1, 1), (mac, mac))[2:]) for mac in (1, 2, 3)]
+    for _ in range(80):
+        change(wiring, draw)
+        fresh = copy.copy(pipeline)
+        fresh._cache, fresh._earlier = {}, {}
+        assert [*map(pipeline.process, packets)] == [*map(fresh.process, packets)]
 
 
 def test_one_changed_entry_costs_the_hops_of_one_switch() -> None:
