@@ -185,6 +185,9 @@ def _explain_missing_relay(finished: HuntFinished, row: Guarantee) -> str:
         return "each run with a compaction ended in a failure, or could not have broken it"
     if row.name == names.CATCH_UP:
         return "no server could be away during a compaction and be read afterwards"
+    events = list_events(finished.job.plan.profile.choices, finished.job.subject.world.names)
+    if kinds.CRASH not in map(kind_of, events):  # A restart after a power loss has its own row.
+        return "add crash to faults="
     return "no server was restarted after a compaction"
 
 
