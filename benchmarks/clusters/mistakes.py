@@ -3,8 +3,11 @@
     python benchmarks/clusters/mistakes.py --seconds 60 --seed 7001
     python benchmarks/clusters/mistakes.py --seconds 180 --target checked old_term_commit
     python benchmarks/clusters/mistakes.py --store paxos --native
+    python benchmarks/clusters/mistakes.py --store snapshots
 
-It needs Go. The search was tuned on `raft`, and `paxos` was written afterwards.
+It needs Go. The search was tuned on `raft`, and `paxos` was written afterwards. `snapshots` is two stores
+with mistakes in their files, each with its own threshold and limit (`stores/snapshots/mistakes.toml`). Those
+are searched with `--each`, and their correct twins must hold in every row but "replicas agree".
 
 Each search is `demi fuzz` on one core, and ends at its first finding or after so many CPU
 seconds of all its processes. `POSSIBLE` counts only for a mistake that needs a power loss. The store without
@@ -27,6 +30,7 @@ import subprocess
 import sys
 import tempfile
 import time
+import tomllib
 from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
@@ -36,12 +40,16 @@ sys.path.append(str(Path(__file__).parents[1]))
 from measuring import cpu_seconds_of_tree
 
 STORES = Path(__file__).with_name("stores")
+PYTHON_STORE = Path(__file__).parents[2] / "tests/fuzzer/relays/project"
+SNAPSHOTS = "snapshots"
 NO_MISTAKE = "none"
 WITH_FIVE = {"match_kept"}
 """Of three servers, the leader and the one that has acknowledged are a majority, which hides this one."""
 NEEDS_POWER_LOSS = {"no_sync"}
+SECONDS = 60
 POLL_SECONDS = 0.25
 _FINDING = re.compile(r"^(VIOLATED|POSSIBLE).*?^id +(\S+)", re.MULTILINE | re.DOTALL)
+_UNHELD_ROW = re.compile(r"^(?!replicas agree)(\w.*?)  +(?:not tested|(?:possibly )?broken)", re.M)
 _ENDINGS = {"crash": "restart", "pause": "resume", "drop": "heal"}
 
 
@@ -51,33 +59,75 @@ class Result(NamedTuple):
     text: str
 
 
-def search(options: argparse.Namespace, folder: Path, mistake: str) -> Result:
-    output = folder / f"{mistake}.txt"
-    command = [*shlex.split(options.demi), "fuzz", f"target.py:{options.target}", "-j", "1"]
-    command += "--set", f"mistake={mistake}", "--seed", str(options.seed)
-    command += "--no-minimize", "--out", mistake
+class Case(NamedTuple):
+    """One search. `every` is the threshold of a store that has that setting."""
+
+    mistake: str
+    target: str
+    seconds: float
+    every: int = 0
+    needs_power_loss: bool = False
+
+
+def search(options: argparse.Namespace, folder: Path, name: str, case: Case) -> Result:
+    output = folder / f"{name}.txt"
+    command = [*shlex.split(options.demi), "fuzz", f"target.py:{case.target}", "-j", "1"]
+    command += "--set", f"mistake={case.mistake}", "--seed", str(options.seed)
+    command += "--no-minimize", "--out", name
+    if case.every:
+        command += "--each", "--set", f"every={case.every}"
     with output.open("w") as file:
         demi = subprocess.Popen(command, cwd=folder, stdout=file, stderr=file)
     seconds, counting, findings = 0.0, [], []
+    needs_table = case.every and case.mistake == NO_MISTAKE
     try:
-        while not counting and seconds < options.seconds and demi.poll() is None:
+        while not counting and seconds < case.seconds and demi.poll() is None:
             time.sleep(POLL_SECONDS)
             seconds = max(seconds, cpu_seconds_of_tree(demi.pid))
             findings = _FINDING.findall(output.read_text())
-            counting = [
-                one for one in findings if one[0] == "VIOLATED" or mistake in NEEDS_POWER_LOSS
-            ]
+            counting = [one for one in findings if one[0] == "VIOLATED" or case.needs_power_loss]
         code = demi.poll()
     finally:
         demi.terminate()
+        while not needs_table and demi.poll() is None:  # A further signal skips what is left to do.
+            time.sleep(4 * POLL_SECONDS)
+            demi.terminate()
         demi.wait()
-    shown = ", ".join(map(" ".join, counting or findings))
-    return Result(bool(counting), seconds, shown or (f"exit {code}" if code else ""))
+    shown = ", ".join(map(" ".join, counting or findings)) or (f"exit {code}" if code else "")
+    if needs_table and not shown:
+        text = output.read_text()
+        unheld = _UNHELD_ROW.findall(text) if " held in " in text else ["any row"]
+        return Result(bool(unheld), seconds, f"not held: {', '.join(unheld)}" if unheld else "held")
+    return Result(bool(counting), seconds, shown)
 
 
-def loop_natively(options: argparse.Namespace, folder: Path, mistake: str) -> Result:
-    exported = folder / f"{mistake}-native"
-    _export_loop(options, folder, mistake, exported)
+def build_store(options: argparse.Namespace, folder: Path) -> dict[str, Case]:
+    """Copy a store to a new folder, compile it, and return its searches by name."""
+    shutil.copytree(STORES / options.store, folder)
+    if options.store == SNAPSHOTS:
+        shutil.copytree(PYTHON_STORE, folder, dirs_exist_ok=True)
+        subprocess.run(["go", "build", "-o", "server", "store.go"], cwd=folder, check=True)
+        tables = tomllib.loads((folder / "mistakes.toml").read_text())
+        cases = {name: Case(**{"mistake": name, **table}) for name, table in tables.items()}
+    else:
+        shutil.copytree(STORES / "common", folder, dirs_exist_ok=True)
+        subprocess.run(["go", "build", "-o", "server"], cwd=folder, check=True)
+        listed = subprocess.check_output([folder / "server", "-mistake", "list"], text=True)
+        cases = {
+            name: Case(name, options.target, SECONDS, needs_power_loss=name in NEEDS_POWER_LOSS)
+            for name in (*re.findall(r"(?m)^\S+", listed), NO_MISTAKE)
+        }
+    if unknown := {*options.mistakes} - cases.keys():
+        sys.exit(f"unknown mistake {min(unknown)}; choose from {', '.join(cases)}")
+    return {
+        name: cases[name]._replace(seconds=options.seconds or cases[name].seconds)
+        for name in options.mistakes or cases
+    }
+
+
+def loop_natively(options: argparse.Namespace, folder: Path, name: str, case: Case) -> Result:
+    exported = folder / f"{name}-native"
+    _export_loop(options, folder, case, exported)
     began, command = time.monotonic(), [sys.executable, "run.py", "-n", "1"]
     pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT, "text": True}
     with subprocess.Popen(command, cwd=exported, **pipes) as loop:
@@ -90,7 +140,7 @@ def loop_natively(options: argparse.Namespace, folder: Path, mistake: str) -> Re
     return Result(is_found, time.monotonic() - began, text[:70] if is_found else verdict)
 
 
-def _export_loop(options: argparse.Namespace, folder: Path, mistake: str, exported: Path) -> None:
+def _export_loop(options: argparse.Namespace, folder: Path, case: Case, exported: Path) -> None:
     from demi.authoring.workloads.invariants import Consistency
     from demi.core.target import configure
     from demi.engine.clusters.native import list_agreements
@@ -100,18 +150,18 @@ def _export_loop(options: argparse.Namespace, folder: Path, mistake: str, export
     from demi.scheduler.execute import Subject
 
     # A copy of its own is loaded anew, with the present number of servers.
-    own = shutil.copyfile(folder / "target.py", folder / f"target_{mistake}.py")
-    target = load_target(f"{own}:{options.target}", read_configuration(folder)).target
+    own = shutil.copyfile(folder / "target.py", folder / f"target_{case.mistake}.py")
+    target = load_target(f"{own}:{case.target}", read_configuration(folder)).target
     exported.mkdir()
-    with Subject(target, configure(target, "", {"mistake": mistake})) as subject:
+    with Subject(target, configure(target, "", {"mistake": case.mistake})) as subject:
         world, servers = subject.world, target.profile(subject.config).steady_clients.servers
         subject.session(options.seed)
         (check,) = (one for one in subject.invariants if isinstance(one, Consistency))
         nodes = write_nodes(exported, world.servers, world.beside, world.addresses(0))
         finding = {"invariant": "", "key": "", "crash": None, "text": "", "recovery": 40.0}
-        finding |= {"seconds": options.seconds, "agreements": list_agreements(subject)}
+        finding |= {"seconds": case.seconds, "agreements": list_agreements(subject)}
         finding |= {"goes_past": [], "assumes_failover": False}
-        faults = [*_draw_faults(servers, options.seconds, random.Random(options.seed))]
+        faults = [*_draw_faults(servers, case.seconds, random.Random(options.seed))]
         write_plan(exported, nodes, faults, check.make_ledger().promises, finding)
 
 
@@ -135,32 +185,29 @@ def _draw_faults(servers: list[str], seconds: float, draws: random.Random) -> It
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("mistakes", nargs="*", help="by default all, and none")
-    parser.add_argument("--store", default="raft", choices=["raft", "paxos"])
+    parser.add_argument("--store", default="raft", choices=["raft", "paxos", SNAPSHOTS])
     parser.add_argument("--target", default="target", choices=["target", "checked"])
-    parser.add_argument("--seconds", type=float, default=60)
+    parser.add_argument("--seconds", type=float, help=f"by default {SECONDS}")
     parser.add_argument("--seed", type=int, default=7001)
     parser.add_argument("--native", action="store_true", help="run the loop instead of demi")
     parser.add_argument("--demi", default=f"{sys.executable} -P -m demi", help="another release")
     parser.add_argument("--out", type=Path, help="a new folder that keeps the findings")
     options = parser.parse_args()
+    if options.native and options.store == SNAPSHOTS:
+        parser.error("the native loop makes too few writes for a snapshot")
     with tempfile.TemporaryDirectory() as scratch:
         folder = (options.out or Path(scratch, "store")).resolve()
-        shutil.copytree(STORES / options.store, folder)
-        shutil.copytree(STORES / "common", folder, dirs_exist_ok=True)
-        subprocess.run(["go", "build", "-o", "server"], cwd=folder, check=True)
-        listed = subprocess.check_output([folder / "server", "-mistake", "list"], text=True)
-        mistakes = options.mistakes or [*re.findall(r"(?m)^\S+", listed), NO_MISTAKE]
-        found = []
-        for mistake in mistakes:
-            os.environ["SERVERS"] = "5" if mistake in WITH_FIVE else "3"
-            result = (loop_natively if options.native else search)(options, folder, mistake)
+        cases = build_store(options, folder)
+        found = set()
+        for name, case in cases.items():
+            os.environ["SERVERS"] = "5" if name in WITH_FIVE else "3"
+            result = (loop_natively if options.native else search)(options, folder, name, case)
             verdict = "found" if result.is_found else "not found"
-            print(f"{mistake:22}{result.seconds:5.0f} s  {verdict:10}{result.text}", flush=True)
-            found += [mistake] if result.is_found else []
-    print(
-        f"{len({*found} - {NO_MISTAKE})} of {len({*mistakes} - {NO_MISTAKE})} mistakes were found"
-    )
-    sys.exit("the correct store was blamed" if NO_MISTAKE in found else 0)
+            print(f"{name:22}{result.seconds:5.0f} s  {verdict:10}{result.text}", flush=True)
+            found |= {name} if result.is_found else set()
+    mistakes = {name for name, case in cases.items() if case.mistake != NO_MISTAKE}
+    print(f"{len(found & mistakes)} of {len(mistakes)} mistakes were found")
+    sys.exit("a correct store has not passed" if found - mistakes else 0)
 
 
 if __name__ == "__main__":

@@ -80,8 +80,9 @@ def _list_findings(finished: HuntFinished) -> Iterator[tuple[Trace, FindingMatch
 def _collect_evidence(finished: HuntFinished, declared: Guarantees) -> dict[str, list[_Evidence]]:
     evidence = defaultdict[str, list[_Evidence]](list)
     runs = sorted(finished.result.activity.guarantees_broken)
-    # A failure that also occurs without a compaction says nothing about one.
-    independent = {run.fingerprint for run in runs if not run.follows_compaction}
+    # A failure that also occurs without a compaction says nothing about one. One symptom can break
+    # several rows, as a loss does with and without a power loss.
+    independent = {(run.guarantee, run.fingerprint) for run in runs if not run.follows_compaction}
     listed = {row.name for row in declared.rows}
     first_seed = finished.job.plan.seed
 
@@ -92,7 +93,7 @@ def _collect_evidence(finished: HuntFinished, declared: Guarantees) -> dict[str,
             )  # That run has repeated the trial of the failover.
         evidence[name].append(item)
         further = names.AFTER_COMPACTION.get(name, "")
-        if follows_compaction and fingerprint not in independent and further in listed:
+        if follows_compaction and (name, fingerprint) not in independent and further in listed:
             evidence[further].append(item)
 
     for trace, match in _list_findings(finished):
@@ -104,7 +105,7 @@ def _collect_evidence(finished: HuntFinished, declared: Guarantees) -> dict[str,
         is_certain = violation.severity is Severity.FAILURE
         has_compaction = any(list_compactors(entry.log) for entry in inputs)
         if not has_compaction:
-            independent.add(violation.fingerprint)
+            independent.add((name, violation.fingerprint))
         item = _Evidence(is_certain, trace.header.seed, match.finding.id if match else None)
         add(name, violation.fingerprint, has_compaction, item)
     for run in runs:
@@ -180,7 +181,7 @@ def _explain_missing_relay(finished: HuntFinished, row: Guarantee) -> str:
             return "a failure came first"
         how_many = f"{plural(writes, 'write')}{f' ({obstacle})' if obstacle else ''}"
         longer = "" if obstacle or writes >= MOST_WRITES else ", or search for longer"
-        return f"no server compacted its files in {how_many}; lower its threshold{longer}"
+        return f"no compaction was seen in {how_many}; lower its threshold{longer}"
     if activity.guarantees_broken:
         return "each run with a compaction ended in a failure, or could not have broken it"
     if row.name == names.CATCH_UP:

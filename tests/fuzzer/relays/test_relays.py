@@ -128,9 +128,7 @@ def test_a_store_that_never_compacts_is_not_blamed(store, habit):
     project = store(f"every=0 {habit}")
     assert not project.relay()
     assert "durability" in project.list_rows("held")
-    assert project.reason("compaction").startswith(
-        "no server compacted its files in 162 writes; lower"
-    )
+    assert project.reason("compaction").startswith("no compaction was seen in 162 writes; lower")
 
 
 def test_a_read_that_returns_only_one_page_ends_the_fill(store):

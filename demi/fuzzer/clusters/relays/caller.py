@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 from demi.core.clusters.client_lines import (
     BEGINS,
+    FILL_BEGINNING,
     FILL_OVER,
     OK,
     count_filled,
@@ -19,6 +20,7 @@ from demi.core.locations import WORKLOAD_CLIENT
 from demi.faults.clusters.load import make_fill, request_operation
 from demi.faults.clusters.point_remarks import REACHED, has_remark
 from demi.fuzzer.clusters.cluster_run import ClusterRun
+from demi.scheduler.clusters.ending import list_client_lines
 from demi.scheduler.clusters.orders import Inject, Orders
 
 SILENT_SECONDS = 15.0
@@ -32,6 +34,9 @@ class Stretch(NamedTuple):
 
     writes: int
     pause: float = 0.0
+
+
+FEW_WRITES = Stretch(6)
 
 
 class Filled(NamedTuple):
@@ -70,6 +75,15 @@ class Caller:
 
     def ask(self, server: str, kind: str) -> Orders[bool]:
         """Request one round on a server, and return whether all its calls have succeeded."""
+        yield from self.request(server, kind)
+        return (yield from self.await_round())
+
+    def request(self, server: str, kind: str) -> Orders[None]:
+        self._mark = self._run.session.log.entry
+        yield Inject(request_operation(server, kind))
+
+    def await_round(self) -> Orders[bool]:
+        """Go on until the latest request has ended, and return whether all its calls have succeeded."""
         run = self._run
         statuses: list[str] = []
 
@@ -83,8 +97,6 @@ class Caller:
             # A round begins its next call in the step in which the one before has ended.
             return bool(statuses) and statuses[-1] != BEGINS
 
-        self._mark = run.session.log.entry
-        yield Inject(request_operation(server, kind))
         seen = -1
         while not is_over() and len(statuses) > seen:
             seen = len(statuses)
@@ -113,6 +125,7 @@ class Caller:
     def fill(self, stretch: Stretch) -> Orders[Filled]:
         """Make the writes of a stretch on the present server, unless something ends them early."""
         run = self._run
+        yield from self._await_earlier_fill()
         if not (yield Inject(make_fill(self.server, *stretch))):
             return Filled()
         lines = run.executor.last_step.log
@@ -121,3 +134,11 @@ class Caller:
         has_succeeded = all(event.status == OK for event in parse_events(lines[-2:]))
         is_complete = writes == stretch.writes and FILL_OVER in lines and not compactors
         return Filled(writes, compactors, has_remark(lines, REACHED), is_complete and has_succeeded)
+
+    def _await_earlier_fill(self) -> Orders[None]:
+        """A kill ends the step of a fill at once, while its client still waits for a write."""
+        run = self._run
+        lines = list_client_lines(run.session)
+        if lines.count(FILL_BEGINNING) > lines.count(FILL_OVER):
+            seconds = self._timeout + SILENT_SECONDS
+            yield from run.work(seconds, lambda: FILL_OVER in run.executor.last_step.log)

@@ -107,18 +107,18 @@ class Legs:
         if not self.away or self.has_failed():
             return False
         self.can_hand_on = False
-        yield from self._gather()
+        yield from self.gather()
         return (yield from self.serve(WRITE))
 
     def finish(self) -> Orders[None]:
         """Let all servers return, and the steady clients go on."""
-        yield from self._gather()
+        yield from self.gather()
         if not self.has_failed() and not self.sees_loss():
             yield from self.serve(WRITE)
         yield Renew()  # Renewed now, the clients read the relay's many keys only once.
         yield Inject(quiet_clients(0))
 
-    def _gather(self) -> Orders[None]:
+    def gather(self) -> Orders[None]:
         yield from self._faults.repair()
         self.present += self.away
         self.away = []
@@ -212,7 +212,7 @@ class Legs:
 
     def restart(self, servers: Sequence[str]) -> Orders[None]:
         """Let those that are away return, and then restart some servers together."""
-        yield from self._gather()
+        yield from self.gather()
         faults = ChainFaults(self.run, self.course.declared, loses_power=self.loses_power)
         if len(servers) == 1:
             yield from faults.restart(servers[0])

@@ -1,16 +1,29 @@
 """End a run with a power loss of all servers, right after they have acknowledged a write.
 
-It comes last, since whatever follows an assumed power loss is only a possible failure.
+It comes last, since whatever follows an assumed power loss is only a possible failure. Where the faults
+allow it, one server first loses power during a write.
 """
 
 from __future__ import annotations
 
+from dataclasses import replace
+
+from demi.core.events import External
 from demi.faults import kinds
+from demi.faults.arguments import is_assumed
+from demi.faults.clusters.load import WRITE
 from demi.fuzzer.clusters.chain_faults import ChainFaults
 from demi.fuzzer.clusters.cluster_run import ClusterRun
+from demi.fuzzer.clusters.relays.caller import FEW_WRITES
 from demi.fuzzer.clusters.relays.legs import Course, Legs
+from demi.machine.synced import SYNC_WAITS
 from demi.scheduler.clusters.ending import end_run
-from demi.scheduler.clusters.orders import Orders
+from demi.scheduler.clusters.orders import Inject, Orders, Proceed
+
+TEARS = 2
+"""Half of the torn writes leave a short record whole."""
+SYNC_SECONDS = 0.5
+"""A server gets so long to begin the sync of a write. One that needs longer does not wait for its syncs."""
 
 
 def lose_power(run: ClusterRun, course: Course) -> Orders[None]:
@@ -23,7 +36,11 @@ def lose_power(run: ClusterRun, course: Course) -> Orders[None]:
         losses = [loss for loss in losses if declared.allows([loss])]
     if not losses or legs.has_failed() or not (yield from end_run(run.executor)):
         return
-    if (yield from legs.begin(sends_away=False)):
+    if tears := _list_tears(run, course, losses):
+        is_served = (yield from legs.begin()) and (yield from _tear_writes(legs, tears))
+    else:
+        is_served = yield from legs.begin(sends_away=False)
+    if is_served:
         # The server that has taken the write returns last, since it may be the only one that has synced it.
         writer = (legs.caller.server,) if legs.can_hand_on else ()
         yield from legs.keep_away([loss for loss in losses if loss.nodes == writer])
@@ -34,3 +51,53 @@ def lose_power(run: ClusterRun, course: Course) -> Orders[None]:
         yield from legs.check()
     yield from legs.finish()
     yield from run.recover()
+
+
+def _list_tears(run: ClusterRun, course: Course, losses: list[External]) -> dict[str, External]:
+    """Return the torn write of each server that may get one. Assuming a power loss includes that."""
+    # A failure names only its first assumption, which would then be too weak to repeat it.
+    has_assumed = any(is_assumed(one.external) for one in run.executor.recorder.plan().injections)
+    tears = {}
+    for loss in losses:
+        (server,) = loss.nodes
+        if declared := course.declared.find(kinds.TORN_WRITE, server):
+            tears[server] = declared
+        elif is_assumed(loss) and not has_assumed:
+            tears[server] = kinds.TORN_WRITE.at(server, args=loss.args)
+    return tears
+
+
+def _tear_writes(legs: Legs, tears: dict[str, External]) -> Orders[bool]:
+    """Tear a server's writes, and test its copy. Return whether all servers are then back, and take writes.
+
+    A server that skips a torn record but leaves it in its log loses what follows it at its next start.
+    """
+    run = legs.run
+    servers = [one for one in legs.present if one in tears]
+    if not servers:
+        yield from legs.gather()
+        return (yield from legs.serve(WRITE))
+    # The leader gets twice the chance, since only it may append to its log in place.
+    victim = run.draws.choice([*servers, *{legs.caller.server}.intersection(servers)])
+    legs.choose_carrier(victim)
+    for _ in range(TEARS):
+        group = run.name_group()
+        yield Inject(kinds.SLOW_DISK.at(victim, group=group))
+        yield from legs.caller.request(legs.caller.server, WRITE)
+        yield Proceed(SYNC_SECONDS, lambda: SYNC_WAITS in run.executor.last_step.log, is_limit=True)
+        yield Inject(replace(tears[victim], group=group))
+        yield Inject(kinds.RESTART.at(victim, group=group))
+        yield from legs.caller.await_round()
+        yield from run.work(legs.course.failover_seconds)
+        if legs.has_failed() or not (yield from legs.serve(WRITE)):
+            return False
+    yield from legs.caller.fill(FEW_WRITES)
+    if legs.can_hand_on and legs.away:
+        yield from legs.hand_on(restarts=True, prefers_cuts=False)
+    else:
+        yield from legs.restart([victim])
+    yield from legs.check()
+    if legs.has_failed() or legs.sees_loss():
+        return False
+    yield from legs.gather()
+    return (yield from legs.serve(WRITE))

@@ -8,14 +8,14 @@ from enum import Enum, auto
 from demi.core.branching import mark_branch_point
 from demi.core.clusters.guarantees import CATCH_UP, COMPACTION
 from demi.faults.clusters.load import WRITE, quiet_clients
-from demi.faults.clusters.point_remarks import REACHED
-from demi.faults.clusters.points import ANY_PAIR, RISKY_PAIR, AtDiskCall, is_under_way, read_pair
+from demi.faults.clusters.points import is_under_way
 from demi.fuzzer.clusters.cluster_run import ClusterRun
-from demi.fuzzer.clusters.relays.caller import Stretch
+from demi.fuzzer.clusters.relays.caller import FEW_WRITES, Stretch
+from demi.fuzzer.clusters.relays.kills import Kills
 from demi.fuzzer.clusters.relays.legs import QUIET_SECONDS, Course, Legs
 from demi.fuzzer.clusters.relays.opening import FillPlan, fill, open_relay
 from demi.fuzzer.deck import deal
-from demi.scheduler.clusters.orders import Inject, Orders
+from demi.scheduler.clusters.orders import Inject, Orders, Proceed
 
 
 class End(Enum):
@@ -26,26 +26,25 @@ class End(Enum):
     POWER_LOSS = auto()
     KILL = auto()
     """It is killed between two changes of its files."""
+    AGAIN = auto()
+    """It has also carried the leg before, and restarts."""
 
 
 STYLES = {
-    (End.KILL, End.NOTHING, End.RESTART, End.KILL): 3,
+    (End.KILL, End.NOTHING, End.AGAIN, End.KILL): 3,
     (End.POWER_LOSS, End.RESTART, End.NOTHING): 2,
-    (End.NOTHING, End.NOTHING, End.RESTART): 1,
+    (End.NOTHING, End.NOTHING, End.AGAIN, End.RESTART): 1,
 }
 """The legs of a relay. The first has a compaction, so the carrier of the second has needed a snapshot. The
 weights are guesses."""
-FEW_WRITES = Stretch(6)
 SPARE_WRITES = 1_200
 MAX_COMPACTIONS = 4
-"""A relay reaches further compactions within so many writes, which cost about as much as an ordinary run."""
-PAIRS = {(RISKY_PAIR, 1): 3, (RISKY_PAIR, 2): 2, (RISKY_PAIR, 3): 1, (ANY_PAIR, 0): 2}
-MOST_PAIRS = 8
-"""Which of the new pairs of changes a kill falls between, where 0 is any. A compaction has few risky ones."""
-ROUTINE_STEPS = 2
-"""A kill that is meant for a compaction leaves out the pairs of so many ordinary writes."""
+"""A relay reaches further compactions within so many writes, which cost about as much as an ordinary run.
+Those come before the legs of its style, and each gets a kill."""
 SETTLING_SECONDS = 1.0
 """A server gets so long to finish a compaction that it has begun in the background."""
+ANSWER_SECONDS = 0.2
+"""After a kill, the write that is under way gets so long to be acknowledged. The restart comes later."""
 CUT_INTERVAL = 3
 """In one leg of so many, the servers that go away are cut off and so keep their memory."""
 
@@ -61,11 +60,11 @@ class Relay:
         self._draws = run.draws
         self._course = course
         self._plan = plan
-        self._ends, self._turn = deal("relay", STYLES, turn, opens=True)
+        self._ends, turn_of_style = deal("relay", STYLES, turn, opens=True)
         self._has_compacted = False
         self._behind: list[str] = []
         """The servers that were away during a compaction."""
-        self._points = 0
+        self._kills = Kills(run, turn if self._count_spare_compactions() else turn_of_style)
 
     def follow(self) -> Orders[None]:
         run = self._run
@@ -88,19 +87,18 @@ class Relay:
         else:
             legs.choose_carrier(self._draws.choice(legs.present))
         first, *ends = self._ends
-        repetitions = self._count_spare_compactions()
-        if first is End.KILL:
-            long_legs = [(first, self._plan.rest)] + [(first, self._list_period())] * repetitions
-            plan = [*long_legs, *((end, ()) for end in ends)]
-        else:
-            # Some servers cut their log only at the second compaction, and some fail at one after a snapshot.
-            plan = [(first, self._plan.rest), *((end, ()) for end in ends)]
-            if repetitions:
-                # A compaction of its own would replace the snapshot that the second carrier has received.
-                leg = self._draws.choice([0, 2] if ends[0] is End.RESTART else [0, 1, 2])
-                plan[leg] = plan[leg][0], self._list_period()
-                yield from self._write(self._plan.rest if leg == 0 else ())
+        # Some servers cut their log only at the second compaction, and some fail at one after a snapshot.
+        spare = self._count_spare_compactions()
+        fills = [self._plan.rest, *[self._list_period()] * spare]
+        plan = [
+            *zip([*[End.KILL] * spare, first], fills, strict=True),
+            *((end, ()) for end in ends),
+        ]
+        earlier_carrier = legs.carrier
         for end, stretches in plan:
+            if end is End.AGAIN:
+                legs.choose_carrier(earlier_carrier)
+            earlier_carrier = legs.carrier
             if not (yield from self._run_leg(end, stretches)):
                 return
         if not legs.can_hand_on:
@@ -110,15 +108,25 @@ class Relay:
     def _run_leg(self, end: End, stretches: Sequence[Stretch]) -> Orders[bool]:
         """Return whether the servers have then returned all data, and take writes."""
         legs = self._legs
-        if end is End.KILL:
-            yield from self._set_point(legs.carrier, ROUTINE_STEPS if stretches else 0)
+        kills = self._kills
+        has_kill = end is End.KILL and legs.can_restart(legs.carrier)
+        if has_kill:
+            yield from kills.aim_at_carrier(legs.carrier, in_compaction=bool(stretches))
         yield from self._write(stretches)
         if end is not End.POWER_LOSS or not stretches:
             yield from self._write([FEW_WRITES])
-        if end is End.KILL and legs.away and self._draws.below(2):
-            yield from self._set_point(
-                legs.away[0], ROUTINE_STEPS
-            )  # It strikes while that catches up.
+        if has_kill and not self._is_carrier_down():
+            kills.begin_anew()
+        elif has_kill and kills.writes_afterwards:
+            yield from legs.await_point()
+            if legs.has_failed() or not (yield from legs.serve(WRITE)):
+                return False
+            yield from self._write([FEW_WRITES])
+        elif has_kill:
+            # The carrier may have confirmed a write just before the kill, and lost it.
+            yield Proceed(ANSWER_SECONDS, is_limit=True)
+        if has_kill and legs.away and legs.can_restart(legs.away[0]) and self._draws.below(2):
+            yield from kills.aim_at_returning(legs.away[0])
         legs.loses_power = end is End.POWER_LOSS
         restarts = end is not End.NOTHING and not self._is_carrier_down()
         return (yield from self._end_leg(restarts=restarts))
@@ -138,7 +146,13 @@ class Relay:
         legs = self._legs
         if self._is_carrier_down():
             return
-        if (yield from fill(legs, stretches)).compactors:
+        filled = yield from fill(legs, stretches)
+        if filled.has_reached_point and not (filled.compactors or self._is_carrier_down()):
+            # The point of an earlier leg has hit a companion, without which no write succeeds.
+            yield from legs.await_point()
+            if not legs.has_failed() and (yield from legs.serve(WRITE)):
+                filled = yield from fill(legs, stretches)
+        if filled.compactors:
             self._note_compaction()
             if not self._is_carrier_down():
                 yield from self._run.work(SETTLING_SECONDS, self._is_carrier_down)
@@ -146,22 +160,6 @@ class Relay:
     def _note_compaction(self) -> None:
         self._has_compacted = True
         self._behind = [*self._legs.away]
-
-    # ---- kills
-
-    def _set_point(self, server: str, routine_steps: int) -> Orders[None]:
-        """The first point of each relay is taken in turn, since a search may reach only few compactions."""
-        _, _, output = self._run.session.log.read_since(None)
-        remarks = (line for _, lines, _ in output for line in lines if line.startswith(REACHED))
-        used = tuple(dict.fromkeys(map(read_pair, remarks)))
-        (call, nth), _ = deal("pair of changes", PAIRS, self._turn, opens=True)
-        if self._points:
-            call, nth = self._draws.weighted_choice(PAIRS.items())
-        nth = nth or 1 + self._draws.below(MOST_PAIRS)
-        self._points += 1
-        if self._legs.can_restart(server):
-            point = AtDiskCall(call, nth=nth, before=used, routine_steps=routine_steps)
-            yield Inject(point.at(server))
 
     def _is_carrier_down(self) -> bool:
         faults = self._run.session.view.faults

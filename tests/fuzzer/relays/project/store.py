@@ -74,17 +74,19 @@ class Server:
     def read_log(self):
         with open("log", "a+") as file:
             file.seek(0)
-            lines = [json.loads(line) for line in file if line.endswith("\n")]
+            *whole, _ = file.read().partition("\0")[0].split("\n")  # A torn write leaves zeros.
+        lines = [*map(json.loads, whole)]
         for index, *entry in lines:
             if index == self.base and entry[0] != self.base_term:
                 break  # A received snapshot has replaced this log.
             if self.base < index <= self.last() + 1:
                 self.entries[index - self.base - 1 :] = [entry]
-        self.rewrite_log()
+        if "torn_record_kept" not in WORDS or not lines:
+            self.rewrite_log()
+        self.file = open("log", "a")  # noqa: SIM115
 
     def rewrite_log(self):
         save("log", self.format(self.base + 1, self.entries))
-        self.file = open("log", "a")  # noqa: SIM115
 
     def format(self, first, entries):
         return "".join(json.dumps([index, *one]) + "\n" for index, one in enumerate(entries, first))
@@ -112,8 +114,11 @@ class Server:
         self.base, self.base_term, _ = snapshot
         if saves:
             syncs = "unsynced_snapshot" not in WORDS
-            save("snapshot", json.dumps(snapshot), syncs=syncs, in_place="in_place" in WORDS)
+            if "only_first_saved" not in WORDS or not os.path.exists("snapshot"):
+                save("snapshot", json.dumps(snapshot), syncs=syncs, in_place="in_place" in WORDS)
             self.rewrite_log()
+            if "log_not_reopened" not in WORDS:
+                self.file = open("log", "a")  # noqa: SIM115
 
     # ---- replication
 
