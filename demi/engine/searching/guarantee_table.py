@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from demi.trace.model import Trace
 
 STOPPED_AT_FINDING = "the search stopped at a finding"
-NO_RELAY = "no run wrote enough for a compaction; allow ten runs"
+NO_RELAY = "no run was a relay; allow ten runs"
 
 
 class _Evidence(NamedTuple):
