@@ -10,7 +10,7 @@ from dataclasses import replace
 
 from demi.core.events import External
 from demi.faults import kinds
-from demi.faults.arguments import is_assumed
+from demi.faults.arguments import arguments_of, is_assumed
 from demi.faults.clusters.load import WRITE
 from demi.fuzzer.clusters.chain_faults import ChainFaults
 from demi.fuzzer.clusters.cluster_run import ClusterRun
@@ -20,8 +20,6 @@ from demi.machine.synced import SYNC_WAITS
 from demi.scheduler.clusters.ending import end_run
 from demi.scheduler.clusters.orders import Inject, Orders, Proceed
 
-TEARS = 2
-"""Half of the torn writes leave a short record whole."""
 SYNC_SECONDS = 0.5
 """A server gets so long to begin the sync of a write. One that needs longer does not wait for its syncs."""
 
@@ -37,7 +35,7 @@ def lose_power(run: ClusterRun, course: Course) -> Orders[None]:
     if not losses or legs.has_failed() or not (yield from end_run(run.executor)):
         return
     if tears := _list_tears(run, course, losses):
-        is_served = (yield from legs.begin()) and (yield from _tear_writes(legs, tears))
+        is_served = (yield from legs.begin()) and (yield from _tear_write(legs, tears))
     else:
         is_served = yield from legs.begin(sends_away=False)
     if is_served:
@@ -67,8 +65,8 @@ def _list_tears(run: ClusterRun, course: Course, losses: list[External]) -> dict
     return tears
 
 
-def _tear_writes(legs: Legs, tears: dict[str, External]) -> Orders[bool]:
-    """Tear a server's writes, and test its copy. Return whether all servers are then back, and take writes.
+def _tear_write(legs: Legs, tears: dict[str, External]) -> Orders[bool]:
+    """Tear a write of one server, and test its copy. Return whether all servers are then back, and take writes.
 
     A server that skips a torn record but leaves it in its log loses what follows it at its next start.
     """
@@ -80,17 +78,18 @@ def _tear_writes(legs: Legs, tears: dict[str, External]) -> Orders[bool]:
     # The leader gets twice the chance, since only it may append to its log in place.
     victim = run.draws.choice([*servers, *{legs.caller.server}.intersection(servers)])
     legs.choose_carrier(victim)
-    for _ in range(TEARS):
-        group = run.name_group()
-        yield Inject(kinds.SLOW_DISK.at(victim, group=group))
-        yield from legs.caller.request(legs.caller.server, WRITE)
-        yield Proceed(SYNC_SECONDS, lambda: SYNC_WAITS in run.executor.last_step.log, is_limit=True)
-        yield Inject(replace(tears[victim], group=group))
-        yield Inject(kinds.RESTART.at(victim, group=group))
-        yield from legs.caller.await_round()
-        yield from run.work(legs.course.failover_seconds)
-        if legs.has_failed() or not (yield from legs.serve(WRITE)):
-            return False
+    group = run.name_group()
+    yield Inject(kinds.SLOW_DISK.at(victim, group=group))
+    yield from legs.caller.request(legs.caller.server, WRITE)
+    yield Proceed(SYNC_SECONDS, lambda: SYNC_WAITS in run.executor.last_step.log, is_limit=True)
+    # Left to chance, half of the short records would survive whole.
+    arguments = {**arguments_of(tears[victim]), kinds.KEEPS_ONLY_SIZES: True}
+    yield Inject(replace(tears[victim], args=arguments, group=group))
+    yield Inject(kinds.RESTART.at(victim, group=group))
+    yield from legs.caller.await_round()
+    yield from run.work(legs.course.failover_seconds)
+    if legs.has_failed() or not (yield from legs.serve(WRITE)):
+        return False
     yield from legs.caller.fill(FEW_WRITES)
     if legs.can_hand_on and legs.away:
         yield from legs.hand_on(restarts=True, prefers_cuts=False)

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Collection
 from pathlib import Path
 
 from demi.confinement.policy import is_inside
 from demi.confinement.shadow import is_device
+from demi.faults import kinds
 from demi.interpose.processes.kernel.node import ProcessNode
 from demi.interpose.processes.nodes.state import ProcessState
 from demi.interpose.processes.programs.node_disk import (
@@ -21,7 +23,7 @@ from demi.interpose.processes.programs.project_files import (
 from demi.interpose.processes.syscalls.file_status import forget_inodes
 from demi.machine.damage import NO_DATA_REACHED, NO_SECOND_DISK, damage_file, list_files
 from demi.machine.shared_volume import SharedVolume
-from demi.machine.synced import SyncedFiles
+from demi.machine.synced import Draw, SyncedFiles
 
 _IN_MEMORY = "/dev/shm", "/run"
 _KEEPS_UNLINKS = "a removal reaches the disk before earlier unsynced writes, which POSIX allows"
@@ -29,6 +31,10 @@ _LOSES_NAMES = (
     "the file system loses a new file whose folder was not synced, which POSIX allows but ext4, XFS and"
     " Btrfs do not do"
 )
+
+
+def _keep_nothing(bound: int) -> int:
+    return 0
 
 
 class NodeDisks(ProcessState):
@@ -99,10 +105,11 @@ class NodeDisks(ProcessState):
     def _volumes(self) -> dict[str, SharedVolume]:
         return self._containers.volumes if self._containers else {}
 
-    def lose_power(
-        self, host: ProcessNode, is_torn: bool, loses_names: bool, keeps_unlinks: bool = False
-    ) -> None:
-        """Stop a node without a word to its peers, and take from its disk what was not synced."""
+    def lose_power(self, host: ProcessNode, is_torn: bool, given: Collection[str]) -> None:
+        """Stop a node without a word to its peers, and take from its disk what was not synced.
+
+        `given` are the names of the fault's arguments.
+        """
         assert host.saves_syncs
         self._write_back(host)
         for end in host.machine.connections:
@@ -111,11 +118,13 @@ class NodeDisks(ProcessState):
         self.stop(host.index, off=True)
         self.update_tcp_timers()
         forget_inodes()
-        if loses_names and host.synced.drop_unsafe_names():
+        if kinds.LOSES_NAMES in given and host.synced.drop_unsafe_names():
             self.assume(_LOSES_NAMES)
-        if keeps_unlinks and host.synced.drop_unlinked_names():
+        if kinds.KEEPS_UNLINKS in given and host.synced.drop_unlinked_names():
             self.assume(_KEEPS_UNLINKS)
-        draw = host.random.randrange if is_torn else None
+        draw: Draw | None = host.random.randrange if is_torn else None
+        if kinds.KEEPS_ONLY_SIZES in given:
+            draw = _keep_nothing
         host.unsynced = host.synced.lose_power(draw)
         running = [one.name for one in self.kernel.hosts if one.main is not None]
         for volume in self._volumes.values():
