@@ -172,6 +172,6 @@ def test_every_third_run_ends_with_a_power_loss(store, monkeypatch):
 @pytest.mark.parametrize(("mistake", "rows"), [("torn_record_kept", ["power_loss"]), ("", [])])
 def test_a_write_is_torn_before_the_last_power_loss(store, monkeypatch, mistake, rows):
     project = store(f"every=0 {mistake}")
-    monkeypatch.setitem(ENVIRONMENT, "DEMI_TACTICS", "restarts,last_power_loss")
-    project.demi("fuzz target.py --seed 0 -n 1 -j 1 --no-coverage --each --no-minimize")
+    monkeypatch.setitem(ENVIRONMENT, "DEMI_TACTICS", "relay")
+    project.demi(f"fuzz target.py --seed {PLAIN} -n 1 -j 1 --no-coverage --each --no-minimize")
     assert project.list_rows("possibly broken") == rows

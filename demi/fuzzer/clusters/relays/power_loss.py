@@ -66,7 +66,7 @@ def _list_tears(run: ClusterRun, course: Course, losses: list[External]) -> dict
 
 
 def _tear_write(legs: Legs, tears: dict[str, External]) -> Orders[bool]:
-    """Tear a write of one server, and test its copy. Return whether all servers are then back, and take writes.
+    """Tear a write of one server, and test its copy. Return whether all are then back, and take writes.
 
     A server that skips a torn record but leaves it in its log loses what follows it at its next start.
     """
