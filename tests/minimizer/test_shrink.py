@@ -7,7 +7,7 @@ import pytest
 from demi.core.events import FILL, External, Kind
 from demi.faults import kinds
 from demi.history.clusters.reproducer import InjectionStep, Reproducer, Step
-from demi.minimizer.clusters.edits import cut_after_damage, list_all
+from demi.minimizer.clusters.edits import LOOKS, cut_after_damage, list_all
 from demi.minimizer.clusters.shrink import Shrinker, count_writes, list_fills
 
 
@@ -80,18 +80,17 @@ def test_a_fill_shrinks_to_the_writes_that_the_failure_needs():
 
 
 @pytest.mark.parametrize("damage", [2, 3, 17, 38, 59])
-@pytest.mark.parametrize("looks", [1, 3])
-def test_a_chain_is_cut_soon_after_its_damage_also_if_that_seldom_shows(damage, looks):
+@pytest.mark.parametrize("servers", [1, 3])
+def test_a_chain_is_cut_soon_after_its_damage_also_if_only_one_leader_shows_it(damage, servers):
     whole = make_list(make_pauses(60))
     looked = []
 
     def is_damaged_before(move):
         looked.append(move)
         number = whole.steps.index(move)
-        return number > damage and number % looks == 0
+        return number > damage and number % servers == 0
 
-    kept = list_groups(cut_after_damage(whole, ["pause 2"], is_damaged_before, looks))
+    kept = list_groups(cut_after_damage(whole, ["pause 2"], is_damaged_before))
     assert kept == list_groups(whole)[: len(kept)]
-    assert damage < len(kept) <= damage + 3 * looks - 2
-    strides, halvings = 3, 6
-    assert len(looked) <= (strides + halvings) * looks
+    assert damage < len(kept) <= damage + 2 * LOOKS + servers - 2
+    assert len(looked) <= len(whole.steps) / 3

@@ -33,7 +33,10 @@ Two limits that differ by less are taken for one.
 REACHES = 0, 1, 2, 3, 5, 8, 13, 21, 34
 """A window has so many moves before, or after, the operations that the violation cites."""
 STRIDE_FACTOR = 4
-"""With it, three strides cross the longest chain."""
+"""With it, four strides cross the longest chain."""
+LOOKS = 3
+"""What one server lacks may show only while it leads. So a chain counts as harmless up to a move only if
+the clients have also seen nothing after the next ones, each of which changes who leads."""
 MAX_PARTS = 16
 """A list is cut into halves, then quarters and so on, up to so many parts. More steps are a load."""
 FILL_SHARES = 0.0, 0.5, 0.75, 0.875
@@ -225,21 +228,20 @@ def _list_heads(moves: Sequence[Step], anchor: Step) -> list[Step]:
 
 
 def cut_after_damage(
-    run: Reproducer, cited: Collection[str], is_damaged_before: Callable[[Step], bool], looks: int
+    run: Reproducer, cited: Collection[str], is_damaged_before: Callable[[Step], bool]
 ) -> Reproducer:
     """Leave out the moves of a chain that only let the clients notice the damage.
 
-    That is mostly done soon after the cited steps, so the search takes growing strides from there. A stretch
-    counts as harmless only if so many `looks`, before consecutive moves, have shown nothing.
+    That is mostly done soon after the cited steps, so the search takes growing strides from there.
     """
     anchor = _find_anchor(run, cited)
     later = [move for move in _list_moves(run) if anchor and move.position > anchor.position]
     passing = -1
     failing = len(later)
-    stride = looks
-    while failing - passing >= 2 * looks:
+    stride = 1
+    while failing - passing >= 2 * LOOKS:
         first = min(passing + stride, (passing + failing) // 2)
-        tried = range(first, min(first + looks, failing))
+        tried = range(first, min(first + LOOKS, failing))
         shown = next((at for at in tried if is_damaged_before(later[at])), None)
         if shown is None:
             passing = tried[-1]

@@ -35,6 +35,10 @@ class OutOfSteps(Exception):
     """The candidates have used up `ListTrials.steps_left`."""
 
 
+def _list_values(violation: Violation) -> Sequence[int]:
+    return violation.detail.evidence.values if violation.detail.evidence else ()
+
+
 class ListTrials:
     """Runs no list twice.
 
@@ -100,12 +104,14 @@ class ListTrials:
         return self.try_in_turn(candidates) is not None
 
     def shows_damage(self, beginning: Sequence[Order]) -> bool:
-        """Return whether the clients see any failure when they go on after some orders."""
+        """Return whether the clients miss the same values if they go on after a part of the failing run."""
         patience = self._problem.short_wait_seconds
         ending = Branch(is_last=True), Inject(quiet_clients(0)), Recover(LAST_SECONDS, patience)
         settings = replace(self._settings, hang_seconds=DAMAGE_SECONDS, least_fault_seconds=0.0)
         run = CandidateRun([*beginning, *ending], settings)
-        return bool(self._problem.experiment(run) or run.hang)
+        seen = self._problem.experiment(run) or run.hang
+        known = _list_values(self._problem.best.violation)
+        return seen is not None and not (known and {*known}.isdisjoint(_list_values(seen)))
 
     def confirm(self, steps: Reproducer) -> ShorterRun | None:
         """Return the run of a list with the full wait, if that fails."""
@@ -146,7 +152,7 @@ class ListTrials:
         self._tested[key] = Tested(trial, strategy.copy_results())
 
     def _is_of_probes(self, violation: Violation) -> bool:
-        values = violation.detail.evidence.values if violation.detail.evidence else ()
+        values = _list_values(violation)
         listed = [*list_scalars([step.operation.arguments for step in self._source.operations])]
         return bool(values) and all(
             value >= FIRST_LATER_VALUE and value not in listed for value in values

@@ -21,7 +21,7 @@ from demi.core.clusters.cues import After
 from demi.core.clusters.evidence import MISSING, REVIVED
 from demi.core.clusters.operations import list_scalars
 from demi.core.events import BURST, QUIET
-from demi.core.invariant import FAILOVER, HANG, MISSING_ON_A_SERVER
+from demi.core.invariant import FAILOVER, HANG
 from demi.core.target import EPISODES
 from demi.faults.clusters.plan import Injection
 from demi.faults.clusters.points import list_kills
@@ -76,9 +76,8 @@ ADOPTION_RUNS = 3
 SHORT_STORY_FAULTS = 6
 SHORT_STORY_OPERATIONS = 20
 """A list with no more of both fits on a screen, and is told while the rest of its steps are tried."""
-WINDOW_ROLLS = 3
+WINDOW_ROLLS = 2
 """Even the right moves of a chain seldom meet the right elections. The number is a guess."""
-LOOKS_FOR_ONE_SERVER = 3
 QUICK_GROUPS = 4
 """With no more steps, the final story follows so soon that a first one would only delay it."""
 
@@ -385,15 +384,9 @@ class _Reducer:
                 source.has_confirmation and self._has_clients and not self._was_reordered
             )
             if is_noticed_late:
-                looks = self._count_looks()
-                source = edits.cut_after_damage(source, cited, self._is_damaged_before, looks)
+                source = edits.cut_after_damage(source, cited, self._is_damaged_before)
             for window in edits.list_windows(source, cited, may_end_early=not is_noticed_late):
                 yield window._replace(rolls=WINDOW_ROLLS)
-
-    def _count_looks(self) -> int:
-        """What one server lacks may show only while that server leads, and each move changes who does."""
-        is_on_one = self._steady.violation.detail.key.startswith(MISSING_ON_A_SERVER)
-        return LOOKS_FOR_ONE_SERVER if is_on_one else 1
 
     def _is_damaged_before(self, move: Step) -> bool:
         """A list would meet other elections than the run, so this repeats the run itself up to the move."""
