@@ -13,6 +13,8 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
+import msgspec
+
 from demi.core.clusters.guarantees import GuaranteeRow
 from demi.core.errors import TraceError
 from demi.core.events import EventName, Kind
@@ -111,8 +113,7 @@ def original_of(path: Path, parent: str) -> Path | None:
     return None
 
 
-@dataclass(frozen=True, slots=True)
-class ExportedStep:
+class ExportedStep(msgspec.Struct, frozen=True):
     """One step of a trace, described for export. Texts are empty where they do not apply.
 
     Attributes:
