@@ -1,7 +1,8 @@
 """Choose between which two changes of its files a relay kills a server, and what follows the kill.
 
 A search reaches only few compactions. So the kills of one relay take the pairs of changes in turn, and
-each relay begins at another pair.
+each relay skips another number of them. One with a spare compaction begins with the first risky pair, where
+a snapshot is overwritten in place or a log is cut too early.
 """
 
 from __future__ import annotations
@@ -12,7 +13,8 @@ from demi.fuzzer.clusters.cluster_run import ClusterRun
 from demi.fuzzer.deck import deal
 from demi.scheduler.clusters.orders import Inject, Orders
 
-PAIRS = {(RISKY_PAIR, 1): 3, (RISKY_PAIR, 2): 2, (RISKY_PAIR, 3): 2, (ANY_PAIR, 0): 1}
+FIRST_PAIR = RISKY_PAIR, 1
+PAIRS = {FIRST_PAIR: 3, (RISKY_PAIR, 2): 2, (RISKY_PAIR, 3): 2, (ANY_PAIR, 0): 1}
 MOST_PAIRS = 8
 """Which of the new pairs of changes a kill falls between, where 0 is any. A compaction has few risky ones."""
 ROUTINE_STEPS = 2
@@ -20,7 +22,7 @@ ROUTINE_STEPS = 2
 
 
 class Kills:
-    """The fault points of one relay. `turn` counts the relays of lower seeds that have kills.
+    """The fault points of one relay. `turn` counts the relays of its style that have lower seeds.
 
     Attributes:
         writes_afterwards: Whether a killed carrier takes more writes and restarts again before it hands on.
@@ -28,16 +30,19 @@ class Kills:
             what the kill itself has lost, so both cases are needed.
     """
 
-    def __init__(self, run: ClusterRun, turn: int) -> None:
+    def __init__(self, run: ClusterRun, turn: int, *, has_spare: bool) -> None:
         self._run = run
-        self._pair, _ = deal("pair of changes", PAIRS, turn, opens=True)
+        dealt, _ = deal("pair of changes", PAIRS, turn, opens=True)
+        self._pair = FIRST_PAIR if has_spare else dealt
+        self._next_pair = dealt
         self.writes_afterwards = turn % 2 == 1
         self._forgotten = 0
 
     def aim_at_carrier(self, server: str, *, in_compaction: bool) -> Orders[None]:
         if in_compaction:
             yield from self._set_point(server, self._pair, ROUTINE_STEPS)
-            self._pair = RISKY_PAIR, max(1, self._pair[1])
+            self._pair = self._next_pair
+            self._next_pair = RISKY_PAIR, max(1, self._pair[1])
         else:
             # An ordinary write has few pairs. One between its parts leaves a torn record for later writes.
             self.writes_afterwards = True
@@ -50,7 +55,8 @@ class Kills:
 
     def begin_anew(self) -> None:
         """Note that a point was not reached. The pairs have then run out, and get the other case."""
-        self._pair = RISKY_PAIR, 1
+        self._pair = FIRST_PAIR
+        self._next_pair = FIRST_PAIR
         self.writes_afterwards = not self.writes_afterwards
         self._forgotten = len(self._list_reached())
 

@@ -40,7 +40,7 @@ weights are guesses."""
 SPARE_WRITES = 1_200
 MAX_COMPACTIONS = 4
 """A relay reaches further compactions within so many writes, which cost about as much as an ordinary run.
-Those come before the legs of its style, and each gets a kill."""
+Those come before the legs of its style, and each gets a kill. A style that begins with no kill has one."""
 SETTLING_SECONDS = 1.0
 """A server gets so long to finish a compaction that it has begun in the background."""
 ANSWER_SECONDS = 0.2
@@ -60,11 +60,11 @@ class Relay:
         self._draws = run.draws
         self._course = course
         self._plan = plan
-        self._ends, turn_of_style = deal("relay", STYLES, turn, opens=True)
+        self._ends, turn = deal("relay", STYLES, turn, opens=True)
         self._has_compacted = False
         self._behind: list[str] = []
         """The servers that were away during a compaction."""
-        self._kills = Kills(run, turn if self._count_spare_compactions() else turn_of_style)
+        self._kills = Kills(run, turn, has_spare=self._count_spare_compactions() > 0)
 
     def follow(self) -> Orders[None]:
         run = self._run
@@ -135,7 +135,8 @@ class Relay:
 
     def _count_spare_compactions(self) -> int:
         plan = self._plan
-        return min(MAX_COMPACTIONS - 1, SPARE_WRITES // max(1, plan.writes)) if plan.rest else 0
+        most = MAX_COMPACTIONS - 1 if self._ends[0] is End.KILL else 1
+        return min(most, SPARE_WRITES // max(1, plan.writes)) if plan.rest else 0
 
     def _list_period(self) -> tuple[Stretch, ...]:
         """Return the stretches that lead from one compaction to the next."""
