@@ -238,6 +238,8 @@ def _complete_evidence(
         if not claims_held or job.new_only:
             return result, False
         listener(Notice(CONTROL_AFTER_INTERRUPT, is_warning=True))
+    if not result.runs and job.plan.profile.steady_clients is not None:
+        return result, True  # The control takes as long as a run, for which there was no time.
     record = result.activity
     if result.found:
         record = replace(record, reached={*record.reached, ANY_PASS})
