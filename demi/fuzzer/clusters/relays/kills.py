@@ -35,11 +35,16 @@ class Kills:
         dealt, _ = deal("pair of changes", PAIRS, turn, opens=True)
         self._pair = FIRST_PAIR if has_spare else dealt
         self._next_pair = dealt
-        self.writes_afterwards = turn % 2 == 1
+        self._next_writes_afterwards = turn % 2 == 1
+        # A log that is cut too early shows only if the carrier hands on at once.
+        self._is_opening = has_spare
+        self.writes_afterwards = False
         self._forgotten = 0
 
     def aim_at_carrier(self, server: str, *, in_compaction: bool) -> Orders[None]:
         if in_compaction:
+            self.writes_afterwards = self._next_writes_afterwards and not self._is_opening
+            self._is_opening = False
             yield from self._set_point(server, self._pair, ROUTINE_STEPS)
             self._pair = self._next_pair
             self._next_pair = RISKY_PAIR, max(1, self._pair[1])
@@ -57,7 +62,7 @@ class Kills:
         """Note that a point was not reached. The pairs have then run out, and get the other case."""
         self._pair = FIRST_PAIR
         self._next_pair = FIRST_PAIR
-        self.writes_afterwards = not self.writes_afterwards
+        self._next_writes_afterwards = not self._next_writes_afterwards
         self._forgotten = len(self._list_reached())
 
     def _list_reached(self) -> list[str]:
