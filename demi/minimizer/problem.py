@@ -97,6 +97,7 @@ class Problem:
         seconds_limit: The value of `elapsed` at which the budget ends.
         known: Results that passes leave for later passes.
         races: The races that the certificate names.
+        notes: Free storage for the passes and oracles of plug-ins.
     """
 
     def __init__(
@@ -116,12 +117,15 @@ class Problem:
         self.seed = trace.header.seed
         self.fingerprint = first.violation.fingerprint
         self.first = self.best = first
+        self._best_without_growth = subject, first, False
         self._confirmed = first, False
+        self._may_grow = True
         self.known = KnownRun()
         self.seconds_limit = budget.seconds or inf
         self.earlier_operations = operations_result_of(trace)
         self.short_wait_seconds = REACTION_SECONDS
         self.has_slow_recovery = False
+        self.notes: dict[str, object] = {}
         self.races: Sequence[DecidingRace] = ()
         self.others: dict[str, ShorterRun] = {}
         self.bound: Bound | None = None
@@ -155,11 +159,27 @@ class Problem:
         """Whether the best run has more events than the original, in exchange for fewer inputs."""
         return len(self.best.plan) > len(self.first.plan)
 
+    def forbid_growth(self) -> None:
+        """Go back to the last best run that had no more events than the original, and adopt no longer one.
+
+        This is for the passes of plug-ins. demi's own prefer fewer inputs and faults to fewer events.
+        """
+        self._may_grow = False
+        if self.has_grown:
+            self.subject, self.best, self.known.is_replaced = self._best_without_growth
+            self.bound = None
+
+    def allows(self, run: ShorterRun) -> bool:
+        """Return whether a run is short enough to become the best one."""
+        return self._may_grow or len(run.plan) <= len(self.first.plan)
+
     @property
     def replays(self) -> int:
+        """The number of replays so far."""
         return self._spending.replays
 
     def elapsed(self) -> float:
+        """Return the wall-clock seconds since the start."""
         return self._spending.elapsed()
 
     def test(self, plan: Sequence[RequestedEvent]) -> ShorterRun | None:
@@ -226,7 +246,7 @@ class Problem:
         """Execute one run under a strategy that follows a plan. Raises BudgetSpent."""
         self._spending.replay()
         trial = self._replay(strategy)
-        if trial.run is not None and trial.run.size < self.best.size:
+        if trial.run is not None and trial.run.size < self.best.size and self.allows(trial.run):
             self.better(trial.run)
         if self._progress:
             self._progress(self.stage, len(self.best.plan), self.replays)
@@ -241,6 +261,7 @@ class Problem:
         return trial
 
     def expect(self, strategies: Sequence[CandidateRun]) -> None:
+        """Announce the next experiments, so that workers can begin them."""
         if self.elsewhere is not None:
             self.elsewhere.expect(iter(strategies))
 
@@ -299,12 +320,15 @@ class Problem:
             self._spending.usable_share = share
 
     def better(self, run: ShorterRun) -> None:
+        """Adopt a failing run as the best one so far."""
         self.best, self.reached = run, self.replays
         self.known.is_replaced |= self.known.is_replacing
         self._answers.forget_ends()
         if run.waited_seconds:
             return
         self._confirmed = run, self.known.is_replaced
+        if not self.has_grown and self.subject.world is self.home.world:
+            self._best_without_growth = self.subject, run, self.known.is_replaced
         if self.keep is not None:
             self.keep(run)
 
@@ -334,6 +358,7 @@ class Problem:
         return self._oracle(self, self.best.plan)
 
     def _count_accepted(self, level: str) -> None:
+        """Count one candidate as accepted by an oracle level."""
         self.accepted[level] = self.accepted.get(level, 0) + 1
 
     def spend(self, replays: int) -> None:
@@ -342,6 +367,7 @@ class Problem:
             self._spending.replay()
 
     def check_time(self) -> None:
+        """Raise BudgetSpent if the time limit has been reached."""
         self._spending.check_time()
 
     def _replay(self, strategy: Lenient) -> Trial:
