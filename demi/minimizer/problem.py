@@ -246,7 +246,7 @@ class Problem:
         """Execute one run under a strategy that follows a plan. Raises BudgetSpent."""
         self._spending.replay()
         trial = self._replay(strategy)
-        if trial.run is not None and trial.run.size < self.best.size and self.allows(trial.run):
+        if trial.run is not None and trial.run.size < self.best.size:
             self.better(trial.run)
         if self._progress:
             self._progress(self.stage, len(self.best.plan), self.replays)
@@ -402,6 +402,9 @@ class Problem:
                 self.fingerprint, run.violation.fingerprint
             ):
                 self._note_other(run)
+            run = None
+        # A pass that got such a run would take it for progress, and ask again for ever.
+        if run is not None and not self.allows(run):
             run = None
         # A restore without its backup loses data too, but that is another failure.
         if run is not None and not run.failed_actions <= self.first.failed_actions:

@@ -1,10 +1,14 @@
 """Fewer inputs and faults beat fewer events."""
 
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 import demi
+from demi.minimizer.driver import minimize
+from demi.minimizer.pipelines.chosen import INPUTS
+from demi.scheduler.execute import Subject
 
 
 class Tank(demi.Node):
@@ -35,6 +39,18 @@ def test_an_input_goes_although_the_run_then_fails_only_later():
     (found,) = demi.fuzz(tank, seed=1, minimize=False).violations
     result = demi.minimize(found.run, tank, pipeline="inputs").best.trace
     assert result.externals == 1 and len(result) > 50 > len(found.run.trace)
+
+
+def test_a_pass_of_a_plug_in_can_forbid_a_longer_run():
+    def forbid_growth(problem, run):
+        problem.forbid_growth()
+        return run
+
+    (found,) = demi.fuzz(tank, seed=1, minimize=False).violations
+    pipeline = replace(INPUTS, once={"limit": forbid_growth, **INPUTS.once})
+    with Subject(tank.target, {}) as subject:
+        result = minimize(subject, found.run.trace, pipeline=pipeline).trace
+    assert result.externals == 2 and len(result) <= len(found.run.trace)
 
 
 @pytest.mark.slow
