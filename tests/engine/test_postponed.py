@@ -75,3 +75,12 @@ def test_it_is_stored_if_a_later_run_ends_the_search_with_an_error(fuzz, monkeyp
     done = fuzz("True", 5)
     assert done.code == 2 and "the program is gone" in done.text
     assert len(done.all("advisory")) == len(run_json("findings").all("finding")) == 1
+
+
+def test_its_report_does_not_stand_for_a_certain_failure_with_the_same_symptom(project_folder):
+    text = TARGET.format(words=["late", "wrong"], is_possible="'late' in words")
+    (path := project_folder / "words.py").write_text(text)
+    done = run_json("fuzz", path, "--seed", 1, "-n", 12, "-j", 1, "--each", "--no-minimize")
+    (advisory,), (violation,) = done.all("advisory"), done.all("violation")
+    assert advisory["seed"] < violation["seed"]
+    assert done.code == 1 and violation["only_if"] == ""

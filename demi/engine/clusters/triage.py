@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from demi.core.clusters.run_code import FindingCode, RunCode, has_new_lines
 from demi.core.errors import DemiError
-from demi.core.invariant import Violation, same_bug
+from demi.core.invariant import Severity, Violation, same_bug
 from demi.engine.events import FindingMatch
 from demi.engine.hunt_store import HuntStore
 from demi.engine.prepare import PreparedHunt
@@ -54,7 +54,8 @@ class Triage:
     def __init__(self, prepared: PreparedHunt, store: HuntStore) -> None:
         self._prepared = prepared
         self._store = store
-        self._reported: set[int] = set()
+        self._reported: dict[int, bool] = {}
+        """Whether each finding that this search has reported was certain."""
         self.seconds = prepared.mode.recheck_seconds
         """The time that known failures have cost."""
         limit = prepared.settings.max_time
@@ -68,16 +69,21 @@ class Triage:
         # Recording the run before, and verifying the result after, each cost about one comparison.
         return self._allowance - self.seconds - 2 * self._comparison_seconds
 
-    def note_reported(self, match: FindingMatch) -> None:
+    def note_reported(self, match: FindingMatch, violation: Violation) -> None:
         """Treat a finding as known for the rest of the search."""
-        self._reported.add(match.finding.id)
+        self._reported[match.finding.id] = violation.severity is Severity.FAILURE
         self._free_memory()
 
-    def is_known(self, match: FindingMatch) -> bool:
+    def is_known(self, match: FindingMatch, violation: Violation) -> bool:
         """Return whether this search has reported the finding, or wants only new ones and it is old."""
-        return match.finding.id in self._reported or (
-            self._prepared.mode.new_only and not match.is_new
-        )
+        is_old = self._prepared.mode.new_only and not match.is_new
+        return is_old or self._has_reported(match.finding, violation)
+
+    def _has_reported(self, finding: Finding, violation: Violation) -> bool:
+        """The report of a possible failure does not stand for a certain one with the same symptom."""
+        if finding.id not in self._reported:
+            return False
+        return self._reported[finding.id] or violation.severity is not Severity.FAILURE
 
     def charge(self, seconds: float, *, was_minimized: bool) -> None:
         """Count the time for a run that has shown nothing new."""
@@ -98,7 +104,7 @@ class Triage:
         return [
             finding
             for finding in self._store.list_findings(violation)
-            if self._prepared.mode.new_only or finding.id in self._reported
+            if self._prepared.mode.new_only or self._has_reported(finding, violation)
         ]
 
     def can_wait(self, found: FoundRun) -> bool:

@@ -359,12 +359,13 @@ class FindingCollector:
             )
             return Notice(text, "unsorted", is_warning=True, data={"id": match.finding.id})
         if match is not None:
-            if triage.is_known(match) if triage else self.job.new_only and not match.is_new:
+            is_old = self.job.new_only and not match.is_new
+            if triage.is_known(match, finding.violation) if triage else is_old:
                 self.known.append(match)
                 self.skipped += 1
                 return KnownFindingSkipped(finding, match)
             if triage is not None:
-                triage.note_reported(match)
+                triage.note_reported(match, finding.violation)
         if not self.job.plan.fails(finding.violation):
             self.advisories.append(finding)
             self.skipped += 1

@@ -212,6 +212,9 @@ def _find_missing_declaration(finished: HuntFinished, declared: Guarantees, row:
         return ""
     events = list_events(profile.choices, subject.world.names)
     if row.name == names.POWER_LOSS and not has_power_loss(events):
+        of_target = list_events(subject.target.profile(subject.config).choices, subject.world.names)
+        if has_power_loss(of_target):
+            return "the search went on without that fault, after a possible failure"
         return "add power_loss to faults="
     if row.name in (names.RESTART, names.COMPACTION) and kinds.RESTART not in map(kind_of, events):
         return "add crash to faults="
