@@ -75,12 +75,12 @@ _FLASK = {
 }
 
 
-def _store(search: str, line: str) -> Column:
+def _store(search: str, line: str, seed: int = 1) -> Column:
     """Return the column of one of the targets in `projects/store`."""
     return Column(
         PROJECTS / "store",
-        f"{search} --seed 1 -j 1",
-        f"{search} --seed 1 -j 1 --no-minimize".replace("store.py", "./store.py"),
+        f"{search} --seed {seed} -j 1",
+        f"{search} --seed {seed} -j 1 --no-minimize".replace("store.py", "./store.py"),
         "store.c",
         ("strcmp(defect, name) == 0", "0"),
         rename=("save(", "persist("),
@@ -133,7 +133,8 @@ COLUMNS = {
     "point-kill": _store("explore store.py:kill", "while (rename"),
     "point-error": _store("explore store.py:error", "write(file"),
     "scenario": _store("fuzz store.py:scenario --scenario restart", "values[0] = 0"),
-    "state": _store("fuzz store.py:state", "write(file"),
+    # Seed 1 is a relay, whose restart follows a kill. The lead is then the call of that kill.
+    "state": _store("fuzz store.py:state", "format = 2", seed=2),
     "background": _store("fuzz store.py:background", "values[0] = 0"),
     "test-python": Column(
         PROJECTS / "python",

@@ -189,7 +189,7 @@ BUFFER = """
 
     log = open("values", "a+")
     log.seek(0)
-    values = log.read().split()
+    values = log.read().replace(chr(0), " ").split()  # A torn write leaves zeros.
     os.fsync(os.open(".", os.O_RDONLY))
 
     def add(value):
