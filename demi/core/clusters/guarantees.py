@@ -57,12 +57,13 @@ IMPLIED = {
 """A row cannot hold while one that it implies is broken."""
 AFTER_COMPACTION = {
     DURABILITY: COMPACTION,
+    POWER_LOSS: COMPACTION,
     RESTART: COMPACTION,
     REPLICAS_AGREE: CATCH_UP,
     MAJORITY: CATCH_UP,
     RECOVERY: CATCH_UP,
 }
-"""The further row that a failure breaks if it needs a compaction."""
+"""The further row that a failure breaks if it was seen only after a compaction."""
 WRONG_RESULTS = "wrong_results"
 LOST_WRITES = "lost_writes"
 """In the setting `goes_past`: a workload's check of each result, and the obligation of registers."""
@@ -132,6 +133,17 @@ class Guarantees(NamedTuple):
         if violation.detail.key.endswith(STALE_READ):
             return FRESH_READS
         return STALE_OR_LOST if evidence and evidence.expected else RIGHT_RESULTS
+
+
+class RequiredTest(NamedTuple):
+    """Something that a run must have done before a row holds, or one that implies it.
+
+    Attributes:
+        text: It completes the sentence "No run has ...".
+    """
+
+    guarantee: str
+    text: str
 
 
 class BrokenRun(NamedTuple):

@@ -23,7 +23,8 @@ from demi.faults import kinds
 from demi.faults.declared import list_events
 from demi.faults.recognize import is_disturbance, kind_of
 from demi.fuzzer.clusters.failover import TRIAL_SEEDS
-from demi.fuzzer.clusters.relays.pilot import ENDS_IN_FAILURE, MOST_WRITES
+from demi.fuzzer.clusters.relays.opening import ENDS_IN_FAILURE
+from demi.fuzzer.clusters.relays.pilot import MOST_WRITES
 from demi.fuzzer.clusters.run_guarantees import has_power_loss
 from demi.trace.codec import load
 
@@ -165,7 +166,21 @@ def _find_obstacle(
         return _explain_missing_relay(finished, row)
     if broken and not runs:
         return "each run had a failure, or could not have broken it"
-    return "" if runs else "no run could have broken it"
+    return _explain_missing_tests(finished, row) if runs else "no run could have broken it"
+
+
+def _explain_missing_tests(finished: HuntFinished, row: Guarantee) -> str:
+    """Return what is left to do for a guarantee that some runs have held, or ""."""
+    activity = finished.result.activity
+    concerned = row.name, *names.IMPLIED.get(row.name, ())
+    missing = activity.tests_required - activity.tests_passed
+    texts = sorted(test.text for test in missing if test.guarantee in concerned)
+    if not texts:
+        return ""
+    others = f" ({plural(len(texts), 'such test')} are left)" if texts[1:] else ""
+    if activity.guarantees_broken:
+        return f"no run without a failure has {texts[0]}{others}"
+    return f"no run has {texts[0]}{others}; search for longer"
 
 
 def _explain_missing_relay(finished: HuntFinished, row: Guarantee) -> str:

@@ -38,6 +38,9 @@ RISKY_PAIR = "!"
 """As `AtDiskCall.call`, these mean a change of the disk that forms a new pair with the change before it. A
 pair is risky if both concern one file, or one of them renames, cuts or removes a file."""
 PAIR_SEPARATOR = "` and `"
+IN_ONE_STEP = "changes of files in one step: "
+IN_TWO_STEPS = "changes of files in two steps: "
+"""These begin the lines of a point with `AtDiskCall.only_lists`. A pair follows."""
 FACT_LABELS = "point", "callers", "waiting", "follows", "precedes"
 AFTER_ERROR_SECONDS = 3.0
 """For so long a server goes on after an error, and may acknowledge writes that its restart will lose."""
@@ -67,6 +70,8 @@ class AtDiskCall:
         stops_at_change: If positive, the kill after the error precedes this one of the later changes of
             the disk, and so does not depend on the program's speed.
         routine_steps: The pairs of so many steps that change the disk are not new.
+        pair: If given, only this pair counts, as `read_pair` returns it.
+        only_lists: The point is never reached, and logs each risky pair instead.
     """
 
     call: str
@@ -80,6 +85,8 @@ class AtDiskCall:
     after: tuple[str, ...] = ()
     stops_at_change: int = field(default=0, repr=False)
     routine_steps: int = field(default=0, repr=False)
+    pair: str = field(default="", repr=False)
+    only_lists: bool = field(default=False, repr=False)
 
     @property
     def is_between_changes(self) -> bool:

@@ -34,8 +34,10 @@ def note_guarantees(
     injected = session.injected
     compacted_at = session.compacted_at
     record.compactions = int(compacted_at is not None)
-    if run is not None and run.fill is not None:
-        record.fills.add(run.fill)
+    if run is not None:
+        record.tests_required |= run.tests_required
+        if run.fill is not None:
+            record.fills.add(run.fill)
     for check in list_workload_checks(session.invariants):
         broken = set()
         for violation in failures:
@@ -52,7 +54,10 @@ def note_guarantees(
             tested = {*_list_tested(session, check, events, record, broken)}
             if run is not None and rows.DURABILITY in tested and not broken:
                 tested |= run.tested_guarantees
-            record.guarantees_held.update(dict.fromkeys(sorted(tested - broken), 1))
+            held = tested - broken
+            record.guarantees_held.update(dict.fromkeys(sorted(held), 1))
+            if run is not None:
+                record.tests_passed |= {test for test in run.tests_made if test.guarantee in held}
 
 
 def _has_recovered(session: Session, check: WorkloadCheck) -> bool:

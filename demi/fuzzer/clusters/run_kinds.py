@@ -11,6 +11,7 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import NamedTuple
 
+from demi.core.clusters.guarantees import DURABILITY, RequiredTest
 from demi.core.events import Program
 from demi.core.target import Profile
 from demi.faults.declared import list_events
@@ -31,10 +32,10 @@ from demi.fuzzer.clusters.opening import (
     waits_until_ready,
 )
 from demi.fuzzer.clusters.relays.legs import Course
-from demi.fuzzer.clusters.relays.opening import FillPlan
-from demi.fuzzer.clusters.relays.pilot import ENDS_IN_FAILURE, Length, Pilot
+from demi.fuzzer.clusters.relays.opening import ENDS_IN_FAILURE, FillPlan
+from demi.fuzzer.clusters.relays.pilot import Length, Pilot
 from demi.fuzzer.clusters.relays.power_loss import lose_power
-from demi.fuzzer.clusters.relays.relay import Relay
+from demi.fuzzer.clusters.relays.relay import OWN_COPIES, Relay
 from demi.fuzzer.clusters.scenario_attempt import ScenarioAttempt
 from demi.fuzzer.clusters.scenario_turns import find_turn
 from demi.fuzzer.clusters.script_run import ScriptRun
@@ -61,6 +62,9 @@ POWER_LOSS_INTERVAL = 3
 FIRST_RUNS = {Length.SHORT: 0, Length.MEDIUM: 3, Length.LONG: 15}
 """From which run of a search on its relays may have a fill of each length. The quick kinds of run come
 before the first one that costs several of them, and a search of ten runs reaches a threshold of 1,000."""
+ELECTIONS = RequiredTest(DURABILITY, "been a chain of faults in elections")
+REQUIRED_KINDS = {CHAIN: ELECTIONS, RELAY: OWN_COPIES}
+"""Most lost writes need one of these kinds of run, so no search says without them that writes survive."""
 UNSEEN_COMPACTION_INTERVAL = 4
 """If even the long fill has shown no compaction, one relay in so many still has it, in case there was one."""
 
@@ -88,6 +92,7 @@ class Turn(NamedTuple):
     number: int
     of_all: int
     fill: FillPlan = FillPlan()
+    required: frozenset[RequiredTest] = frozenset()
 
 
 class RunKind(NamedTuple):
@@ -112,6 +117,7 @@ def _draw_episodes(run: ClusterRun, turn: Turn) -> Orders[None]:
 def _follow_chain(run: ClusterRun, turn: Turn) -> Orders[None]:
     assert turn.means.trial.failover is not None
     yield from run.overrun(Chain(run, turn.means.trial.failover, turn.number).follow())
+    run.tests_made.add(ELECTIONS)
 
 
 def _follow_relay(run: ClusterRun, turn: Turn) -> Orders[None]:
@@ -207,7 +213,8 @@ def choose_cluster_run(
     # A selected kind that this target cannot have leaves the search as it is.
     weights = {name: weight for name, weight in weights.items() if name in selected} or weights
     name, number = deal("kind of run", weights, turn.number, opens=True, regular=(CHAIN, RELAY))
-    dealt = Turn(means, number, turn.number)
+    required = frozenset(test for kind, test in REQUIRED_KINDS.items() if kind in weights)
+    dealt = Turn(means, number, turn.number, required=required)
     # Only these runs know that the cluster replaces a leader.
     assumes_failover = name in (CHAIN, RELAY) and bool(trial.failover and trial.failover.has_leader)
     if name == RELAY:
@@ -283,6 +290,7 @@ def _make_recipe(seed: int, cluster: ClusterRecipe) -> RunRecipe:
 
 
 def _disturb(kind: RunKind, turn: Turn, loses_power: bool, run: ClusterRun) -> Orders[None]:
+    run.tests_required |= turn.required
     if not kind.opens_itself:
         yield from await_work(run)
         yield from start_background(run)

@@ -23,8 +23,9 @@ WORKLOADS = {
     "log": "append=ops.add, read=ops.read_all",
     "queue": "enqueue=ops.add, dequeue=ops.take",
 }
-KILLS, POWER_LOSS, PLAIN = 0, 2, 4
-"""The seeds whose relays have each style."""
+FIRST_PAIR = 0
+WITH_POWER_LOSS = 3
+"""The seeds of the relay that kills at the first pair of changes, and of one whose last leg loses power."""
 
 
 class Store(Project):
@@ -44,10 +45,10 @@ class Store(Project):
     def plant(self, defects):
         (self.folder / "switches").write_text(defects)
 
-    def relay(self, seed=PLAIN, tactics="", options="--each --no-minimize"):
-        """Make one relay, and return the rows that it has broken."""
+    def relay(self, seed=FIRST_PAIR, tactics="", options="--each --no-minimize", runs=1):
+        """Make some relays, and return the rows that they have broken."""
         self._monkeypatch.setitem(ENVIRONMENT, "DEMI_TACTICS", f"relay,-last_power_loss,{tactics}")
-        self.demi(f"fuzz target.py --seed {seed} -n 1 -j 1 --no-coverage {options}")
+        self.demi(f"fuzz target.py --seed {seed} -n {runs} -j 1 --no-coverage {options}")
         return {*self.list_rows("broken"), *self.list_rows("possibly broken")}
 
     def reason(self, row):
@@ -62,13 +63,16 @@ def store(tmp_path, monkeypatch):
 @pytest.mark.parametrize(
     ("mistake", "seed", "rows"),
     [
-        ("not_restored", PLAIN, {"durability", "compaction"}),
-        ("install_not_loaded", PLAIN, {"durability", "compaction"}),
-        ("install_not_saved", POWER_LOSS, {"durability", "compaction"}),
-        ("in_place", KILLS, {"restart", "compaction"}),
-        ("unsynced_snapshot", POWER_LOSS, {"restart", "compaction"}),
-        ("no_transfer", PLAIN, {"majority", "catch_up"}),
-        ("no_first_entry every=0", PLAIN, {"majority"}),
+        ("not_restored", FIRST_PAIR, {"durability", "compaction"}),
+        ("install_not_loaded", FIRST_PAIR, {"durability", "compaction"}),
+        ("install_not_saved", FIRST_PAIR, {"durability", "compaction"}),
+        ("log_not_reopened", FIRST_PAIR, {"durability", "compaction"}),
+        ("first_entry_wins every=0", FIRST_PAIR, {"durability"}),
+        ("in_place", FIRST_PAIR, {"restart", "compaction"}),
+        ("install_in_place", FIRST_PAIR, {"restart", "compaction"}),
+        ("unsynced_snapshot", WITH_POWER_LOSS, {"restart", "compaction"}),
+        ("no_transfer", FIRST_PAIR, {"majority", "catch_up"}),
+        ("no_first_entry every=0", FIRST_PAIR, {"majority"}),
     ],
 )
 def test_each_mistake_breaks_its_rows(store, mistake, seed, rows):
@@ -93,19 +97,42 @@ def test_a_finding_of_a_relay_shrinks_to_its_cause(store, mistake, most_faults, 
     assert (project.demi("export small.jsonl --target target.py --to scenario") == 0) == has_fill
 
 
-@pytest.mark.parametrize("seed", [KILLS, POWER_LOSS, PLAIN])
-def test_the_correct_twin_holds_in_the_new_rows(store, seed):
+def test_the_correct_twin_holds_in_the_rows_of_compactions(store):
     project = store()
-    assert not project.relay(seed)
+    assert not project.relay(runs=2)
     assert {"compaction", "catch_up"} <= {*project.list_rows("held")}
+
+
+def test_a_row_does_not_hold_until_each_pair_of_changes_has_had_its_kills(store):
+    project = store("marks_progress")
+    assert not project.relay()
+    assert project.reason("compaction").startswith("no run has killed a server between `")
+    assert "durability" in project.list_rows("held")
+
+
+def test_writes_are_not_said_to_survive_before_a_chain_and_a_relay(store, monkeypatch):
+    project = store("every=0")
+    monkeypatch.setitem(ENVIRONMENT, "DEMI_TACTICS", "chain,relay")
+    assert project.demi("fuzz target.py --seed 0 -n 1 -j 1 --no-coverage --each") == 0
+    assert (
+        project.reason("durability")
+        == "no run has tested each server's own copy; search for longer"
+    )
+    assert "recovery" in project.list_rows("held")
+
+
+def test_a_failure_before_a_known_compaction_is_not_blamed_on_the_threshold(store):
+    project = store("primary marks_progress=in_place", SET, 2)
+    assert "restart" in project.relay(tactics="episodes", runs=2)
+    assert project.reason("catch_up") == "a failure came first"
 
 
 @pytest.mark.parametrize("workload", [*WORKLOADS][1:])
 def test_every_workload_that_stores_data_gets_a_relay(store, workload):
     project = store("not_restored", WORKLOADS[workload])
-    assert "compaction" in project.relay(POWER_LOSS)
+    assert "compaction" in project.relay()
     project.plant("")
-    assert not project.relay(POWER_LOSS)
+    assert not project.relay()
     assert "compaction" in project.list_rows("held")
 
 
@@ -114,7 +141,7 @@ def test_a_primary_and_its_backups_are_restarted_instead(store, servers):
     project = store("primary not_restored", SET, servers)
     assert project.relay() & {"compaction", "catch_up"}
     project.plant("primary")
-    assert not project.relay()
+    assert not project.relay(runs=2)  # Only one of them lets a backup catch up without a kill.
     held = {"compaction", "catch_up"} if servers > 1 else {"compaction"}
     assert held <= {*project.list_rows("held")}
 
@@ -173,5 +200,5 @@ def test_every_third_run_ends_with_a_power_loss(store, monkeypatch):
 def test_a_write_is_torn_before_the_last_power_loss(store, monkeypatch, mistake, rows):
     project = store(f"every=0 {mistake}")
     monkeypatch.setitem(ENVIRONMENT, "DEMI_TACTICS", "relay")
-    project.demi(f"fuzz target.py --seed {PLAIN} -n 1 -j 1 --no-coverage --each --no-minimize")
+    project.demi(f"fuzz target.py --seed {FIRST_PAIR} -n 1 -j 1 --no-coverage --each --no-minimize")
     assert project.list_rows("possibly broken") == rows

@@ -67,6 +67,7 @@ class Caller:
         self._failover_seconds = failover_seconds
         self._client = run.world.names.index(WORKLOAD_CLIENT)
         self._mark: object = None
+        self._callee = ""
         self.server = ""
 
     def _read_new_lines(self) -> Iterator[str]:
@@ -80,6 +81,7 @@ class Caller:
 
     def request(self, server: str, kind: str) -> Orders[None]:
         self._mark = self._run.session.log.entry
+        self._callee = server
         yield Inject(request_operation(server, kind))
 
     def await_round(self) -> Orders[bool]:
@@ -92,6 +94,7 @@ class Caller:
             statuses.extend(
                 event.status
                 for event in events
+                if event.server == self._callee
                 if is_for_requests(event.client) and not is_for_fills(event.client)
             )
             # A round begins its next call in the step in which the one before has ended.

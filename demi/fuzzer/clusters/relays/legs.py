@@ -20,12 +20,12 @@ from demi.faults.clusters.load import CHECK, WRITE, quiet_clients
 from demi.faults.clusters.points import MAX_SECONDS, is_under_way
 from demi.fuzzer.clusters.chain_faults import ChainFaults, DeclaredFaults
 from demi.fuzzer.clusters.chain_styles import Isolation
-from demi.fuzzer.clusters.chains import STANDSTILL_TIMEOUTS, list_members
+from demi.fuzzer.clusters.chains import STANDSTILL_TIMEOUTS, STRANDED_WRITES, list_members
 from demi.fuzzer.clusters.cluster_run import ClusterRun
 from demi.fuzzer.clusters.failover import NO_LEADER, TrialResult
 from demi.fuzzer.clusters.relays.caller import Caller
 from demi.history.workloads.own_load import SECONDS_PER_MISSED_WRITE
-from demi.scheduler.clusters.orders import Inject, Orders, Renew
+from demi.scheduler.clusters.orders import Inject, Orders, Proceed, Renew
 
 QUIET_SECONDS = 3600.0
 """The steady clients are quiet for the whole relay, since their writes would even out the servers' copies."""
@@ -33,6 +33,8 @@ ASSUMED_FAILOVER_SECONDS = 1.0
 """It paces the requests to a cluster in which the trial has seen no takeover."""
 PATIENT_FAILOVERS = 8
 """Service that no promise covers is awaited for so many failover times, beside the clients' timeouts."""
+ANSWER_SECONDS = 0.2
+"""A write that is under way gets so long to reach the disks, and to be acknowledged if it can be."""
 REREAD_PAUSES = 0.5, 1.5, 4.0
 """A server that lacks data is read again after each of these, since it may be catching up."""
 
@@ -152,7 +154,7 @@ class Legs:
         checks = list_workload_checks(session.invariants)
         return any(check.sees_loss(session.view) for check in checks)
 
-    def _list_callees(self) -> list[str]:
+    def list_callees(self) -> list[str]:
         """The client of a server that is away may know the addresses of the others."""
         endpoints = self._clients.endpoints
         return [one for one in self.present if one in endpoints] or [*endpoints]
@@ -166,14 +168,14 @@ class Legs:
             seconds += (clients.failover_seconds or 0.0) + 2 * clients.recovery_seconds
         seconds += STANDSTILL_TIMEOUTS * clients.timeout_seconds
         seconds += SECONDS_PER_MISSED_WRITE * self.missed_writes
-        return (yield from self.caller.serve(kind, self._list_callees(), seconds))
+        return (yield from self.caller.serve(kind, self.list_callees(), seconds))
 
     def check(self) -> Orders[list[str]]:
         """Read all data on each server that takes reads. Return those, or none if data stays missing."""
         if not (yield from self.serve(CHECK)):
             return []
         readers = [self.caller.server]
-        for server in self._list_callees():
+        for server in self.list_callees():
             if server not in readers and (yield from self.caller.ask(server, CHECK)):
                 readers.append(server)
         for seconds in REREAD_PAUSES:
@@ -192,8 +194,11 @@ class Legs:
 
     # ---- the end of a leg
 
-    def hand_on(self, *, restarts: bool, prefers_cuts: bool) -> Orders[None]:
-        """Replace the carrier's companions by the servers that were away, which then carry next."""
+    def hand_on(self, *, restarts: bool, prefers_cuts: bool, strands: bool = False) -> Orders[None]:
+        """Replace the carrier's companions by the servers that were away, which then carry next.
+
+        With `strands`, a leader that is cut off gets writes, which its log has to give up at its return.
+        """
         carrier, *companions = self.present
         returning = self.away
         leaving = companions[-len(returning) :]
@@ -203,6 +208,10 @@ class Legs:
         if self._is_cut_off and not all(map(self.can_restart, leaving)):
             yield from earlier.repair()
         yield from self._send_away(leaving, prefers_cuts=prefers_cuts)
+        if strands and self._is_cut_off and self.caller.server in leaving:
+            for _ in range(STRANDED_WRITES):
+                yield from self.caller.request(self.caller.server, WRITE)
+            yield Proceed(ANSWER_SECONDS, is_limit=True)
         if restarts:
             yield from self._faults.restart(carrier)
         yield from earlier.repair()

@@ -15,8 +15,22 @@ from demi.fuzzer.clusters.relays.caller import Filled, Stretch
 from demi.fuzzer.clusters.relays.legs import Course, Legs
 from demi.scheduler.clusters.orders import Orders
 
+ENDS_IN_FAILURE = "then the run ended in a failure"
 MAX_INTERRUPTIONS = 3
 """A stretch is given up once so many of its writes have failed. An election may cost one."""
+
+
+class RiskyPairs(NamedTuple):
+    """The pairs of changes of its files between which a kill may harm a server (`rehearsal.py`).
+
+    Attributes:
+        compacting: Those that the server `victim` makes while it compacts its files.
+        catching_up: Those of a server that returns after that.
+    """
+
+    victim: str = ""
+    compacting: tuple[str, ...] = ()
+    catching_up: tuple[str, ...] = ()
 
 
 class FillPlan(NamedTuple):
@@ -37,6 +51,11 @@ class FillPlan(NamedTuple):
     writes: int = 0
     compactor: str = ""
     obstacle: str = ""
+    pairs: RiskyPairs = RiskyPairs()
+
+
+SETTLING_SECONDS = 1.0
+"""A server gets so long to finish a compaction that it has begun in the background."""
 
 
 def open_relay(run: ClusterRun, course: Course) -> Orders[tuple[Legs, bool]]:

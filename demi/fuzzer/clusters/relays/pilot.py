@@ -26,7 +26,8 @@ from demi.fuzzer.clusters.conclusion import MAX_STEPS
 from demi.fuzzer.clusters.going_on import ContinuingSession
 from demi.fuzzer.clusters.relays.caller import Filled, Stretch
 from demi.fuzzer.clusters.relays.legs import Course
-from demi.fuzzer.clusters.relays.opening import FillPlan, fill, open_relay
+from demi.fuzzer.clusters.relays.opening import ENDS_IN_FAILURE, FillPlan, fill, open_relay
+from demi.fuzzer.clusters.relays.rehearsal import Rehearsal
 from demi.fuzzer.clusters.strategy import ClusterStrategy, follow_prefix
 from demi.fuzzer.hangs import session_with_hang_limit
 from demi.fuzzer.warm_up import execute_from_start, keeping_start_rule, start_of
@@ -66,7 +67,6 @@ _ALL_INPUTS = 1_000_000
 FAILED_WRITES = "then the writes failed"
 FAILED_READS = "then the reads failed or lacked values, perhaps since they return only so many"
 TOO_COSTLY = "more would take too long"
-ENDS_IN_FAILURE = "then the run ended in a failure"
 
 _plans = WeakKeyDictionary[World, dict[Length, FillPlan]]()
 
@@ -81,8 +81,11 @@ class _Flight:
         has_error: Whether a violation or an error has ended the run.
     """
 
-    def __init__(self, course: Course, stretches: Sequence[Stretch], known: int) -> None:
+    def __init__(
+        self, course: Course, stretches: Sequence[Stretch], known: int, rehearsal: Rehearsal | None
+    ) -> None:
         """Earlier flights have left checkpoints after the first `known` stretches."""
+        self._rehearsal = rehearsal
         self._course = course
         self._stretches = stretches
         self._known = known
@@ -105,6 +108,8 @@ class _Flight:
             ):
                 mark_branch_point(run.world)
             if is_last:
+                if self._rehearsal is not None:
+                    yield from self._rehearsal.follow(legs)
                 return
             if count_system_calls(run.world) > MAX_SYSTEM_CALLS:
                 self.obstacle = TOO_COSTLY
@@ -157,7 +162,12 @@ class Pilot:
             return plan._replace(shared=failing, inputs=_ALL_INPUTS, obstacle=ENDS_IN_FAILURE)
         if flight.has_error or not flight.last.compactors:
             return plan._replace(obstacle=FAILED_READS if flight.has_error else flight.obstacle)
-        return self._approach_compaction(plan, flight.last)
+        plan = self._approach_compaction(plan, flight.last)
+        if not plan.compactor:
+            return plan
+        rehearsal = Rehearsal(plan.rest)
+        self._fly(plan.shared, len(plan.shared), rehearsal)
+        return plan._replace(pairs=rehearsal.pairs)
 
     def _do_reads_grow(self) -> bool:
         """Such a read may outgrow a buffer or a page of the user's client, which is no fault of a server."""
@@ -185,7 +195,9 @@ class Pilot:
             return before._replace(obstacle=FAILED_READS)
         return plan  # A timer has brought the compaction forward.
 
-    def _fly(self, stretches: Sequence[Stretch], known: int) -> _Flight:
+    def _fly(
+        self, stretches: Sequence[Stretch], known: int, rehearsal: Rehearsal | None = None
+    ) -> _Flight:
         subject = self._subject
         profile = self._profile
         assert profile.steady_clients is not None
@@ -194,11 +206,13 @@ class Pilot:
             plain, profile.steady_clients, subject.config, goes_past_all=False, limit=0
         )
         start = start_of(subject, self._observer).with_shared_inputs(_ALL_INPUTS)
-        flight = _Flight(self._course, stretches, known)
+        flight = _Flight(self._course, stretches, known, rehearsal)
         opening = follow_prefix(subject.target, profile, start.prefix_items)
         strategy = ClusterStrategy(session, subject.target, profile, opening, flight.follow)
         most = sum(stretch.writes for stretch in stretches)
         phase = f"making up to {most:,} writes, until a server compacts its files"
+        if rehearsal is not None:
+            phase = "watching how the servers compact their files"
         with keeping_start_rule(subject.world), in_phase(phase):
             try:
                 violation = execute_from_start(

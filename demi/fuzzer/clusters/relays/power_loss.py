@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from demi.core.clusters.guarantees import POWER_LOSS, RequiredTest
 from demi.core.events import External
 from demi.faults import kinds
 from demi.faults.arguments import arguments_of, is_assumed
@@ -20,6 +21,8 @@ from demi.machine.synced import SYNC_WAITS
 from demi.scheduler.clusters.ending import end_run
 from demi.scheduler.clusters.orders import Inject, Orders, Proceed
 
+TORN_WRITE = RequiredTest(POWER_LOSS, "torn a write and tested that server's copy")
+LAST_POWER_LOSS = RequiredTest(POWER_LOSS, "cut the power right after an acknowledged write")
 SYNC_SECONDS = 0.5
 """A server gets so long to begin the sync of a write. One that needs longer does not wait for its syncs."""
 
@@ -32,7 +35,10 @@ def lose_power(run: ClusterRun, course: Course) -> Orders[None]:
     ]
     if not declared.allows(losses):
         losses = [loss for loss in losses if declared.allows([loss])]
-    if not losses or legs.has_failed() or not (yield from end_run(run.executor)):
+    if not losses:
+        return
+    run.tests_required.add(LAST_POWER_LOSS)
+    if legs.has_failed() or not (yield from end_run(run.executor)):
         return
     if tears := _list_tears(run, course, losses):
         is_served = (yield from legs.begin()) and (yield from _tear_write(legs, tears))
@@ -47,6 +53,7 @@ def lose_power(run: ClusterRun, course: Course) -> Orders[None]:
         yield from others.repair()
         yield from run.work(course.failover_seconds)
         yield from legs.check()
+        run.tests_made.add(LAST_POWER_LOSS)
     yield from legs.finish()
     yield from run.recover()
 
@@ -62,6 +69,8 @@ def _list_tears(run: ClusterRun, course: Course, losses: list[External]) -> dict
             tears[server] = declared
         elif is_assumed(loss) and not has_assumed:
             tears[server] = kinds.TORN_WRITE.at(server, args=loss.args)
+        if declared or is_assumed(loss):
+            run.tests_required.add(TORN_WRITE)
     return tears
 
 
@@ -71,6 +80,7 @@ def _tear_write(legs: Legs, tears: dict[str, External]) -> Orders[bool]:
     A server that skips a torn record but leaves it in its log loses what follows it at its next start.
     """
     run = legs.run
+    run.tests_made.add(TORN_WRITE)
     servers = [one for one in legs.present if one in tears]
     if not servers:
         yield from legs.gather()

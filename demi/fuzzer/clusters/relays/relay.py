@@ -3,50 +3,25 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from enum import Enum, auto
 
 from demi.core.branching import mark_branch_point
-from demi.core.clusters.guarantees import CATCH_UP, COMPACTION
+from demi.core.clusters.guarantees import CATCH_UP, COMPACTION, DURABILITY, RequiredTest
 from demi.faults.clusters.load import WRITE, quiet_clients
-from demi.faults.clusters.points import is_under_way
+from demi.faults.clusters.points import AtDiskCall, is_under_way
 from demi.fuzzer.clusters.cluster_run import ClusterRun
 from demi.fuzzer.clusters.relays.caller import FEW_WRITES, Stretch
-from demi.fuzzer.clusters.relays.kills import Kills
-from demi.fuzzer.clusters.relays.legs import QUIET_SECONDS, Course, Legs
-from demi.fuzzer.clusters.relays.opening import FillPlan, fill, open_relay
-from demi.fuzzer.deck import deal
+from demi.fuzzer.clusters.relays.legs import ANSWER_SECONDS, QUIET_SECONDS, Course, Legs
+from demi.fuzzer.clusters.relays.opening import (
+    ENDS_IN_FAILURE,
+    SETTLING_SECONDS,
+    FillPlan,
+    fill,
+    open_relay,
+)
+from demi.fuzzer.clusters.relays.rounds import Carrier, End, Leg, list_rounds, plan_legs
 from demi.scheduler.clusters.orders import Inject, Orders, Proceed
 
-
-class End(Enum):
-    """What happens to the carrier at the end of a leg."""
-
-    NOTHING = auto()
-    RESTART = auto()
-    POWER_LOSS = auto()
-    KILL = auto()
-    """It is killed between two changes of its files."""
-    AGAIN = auto()
-    """It has also carried the leg before, and restarts."""
-
-
-STYLES = {
-    (End.KILL, End.NOTHING, End.AGAIN, End.KILL): 3,
-    (End.POWER_LOSS, End.RESTART, End.NOTHING): 2,
-    (End.NOTHING, End.NOTHING, End.AGAIN, End.RESTART): 1,
-}
-"""The legs of a relay. The first has a compaction, so the carrier of the second has needed a snapshot. The
-weights are guesses."""
-SPARE_WRITES = 1_200
-MAX_COMPACTIONS = 4
-"""A relay reaches further compactions within so many writes, which cost about as much as an ordinary run.
-Those come before the legs of its style, and each gets a kill. A style that begins with no kill has one."""
-SETTLING_SECONDS = 1.0
-"""A server gets so long to finish a compaction that it has begun in the background."""
-ANSWER_SECONDS = 0.2
-"""After a kill, the write that is under way gets so long to be acknowledged. The restart comes later."""
-CUT_INTERVAL = 3
-"""In one leg of so many, the servers that go away are cut off and so keep their memory."""
+OWN_COPIES = RequiredTest(DURABILITY, "tested each server's own copy")
 
 
 class Relay:
@@ -57,90 +32,97 @@ class Relay:
     def __init__(self, run: ClusterRun, course: Course, plan: FillPlan, turn: int) -> None:
         """`turn` counts the relays of lower seeds."""
         self._run = run
-        self._draws = run.draws
         self._course = course
         self._plan = plan
-        self._ends, turn = deal("relay", STYLES, turn, opens=True)
+        self._turn = turn
+        self._stretches = plan.rest
+        """Those that lead to the next compaction."""
         self._has_compacted = False
         self._behind: list[str] = []
         """The servers that were away during a compaction."""
-        self._kills = Kills(run, turn, has_spare=self._count_spare_compactions() > 0)
+        self._tests: set[RequiredTest] = set()
+        """What the legs so far have begun to test."""
 
     def follow(self) -> Orders[None]:
         run = self._run
+        plan = self._plan
+        # If the pilot has seen a compaction, only a failure can keep this run from seeing it too.
+        run.fill = plan.writes, ENDS_IN_FAILURE if plan.compactor else plan.obstacle
         legs, is_served = yield from open_relay(run, self._course)
         self._legs = legs
-        is_filled = is_served and (yield from fill(legs, self._plan.shared)).is_read_back
+        for first, *_ in list_rounds(plan.pairs) if plan.rest else ():
+            run.tests_required.update(first.list_tests(has_returning=bool(legs.away)))
+        is_filled = is_served and (yield from fill(legs, plan.shared)).is_read_back
         mark_branch_point(run.world)
         # This is the last input that the relays share, so that the steps up to the checkpoint are recorded.
         yield Inject(quiet_clients(QUIET_SECONDS))
-        run.fill = self._plan.writes, self._plan.obstacle
-        if is_filled and not legs.has_failed():
-            yield from self._run_legs()
+        if is_filled and not legs.has_failed() and (yield from self._run_legs()):
+            run.tests_made |= self._tests
+        # A cluster that may stop without a server has then had all the legs that it allows.
+        if not legs.has_failed():
+            run.tests_made.add(OWN_COPIES)
         yield from legs.finish()
         yield from run.recover()
 
-    def _run_legs(self) -> Orders[None]:
+    def _run_legs(self) -> Orders[bool]:
+        """Return whether the servers have returned all data after each leg."""
         legs = self._legs
-        if self._plan.compactor in legs.present and self._draws.below(3):
-            legs.choose_carrier(self._plan.compactor)
-        else:
-            legs.choose_carrier(self._draws.choice(legs.present))
-        first, *ends = self._ends
-        # Some servers cut their log only at the second compaction, and some fail at one after a snapshot.
-        spare = self._count_spare_compactions()
-        fills = [self._plan.rest, *[self._list_period()] * spare]
-        plan = [
-            *zip([*[End.KILL] * spare, first], fills, strict=True),
-            *((end, ()) for end in ends),
-        ]
+        draws = self._run.draws
+        victim = self._plan.pairs.victim or self._plan.compactor
+        legs.choose_carrier(victim or draws.choice(legs.present))
         earlier_carrier = legs.carrier
-        for end, stretches in plan:
-            if end is End.AGAIN:
+        for leg in plan_legs(self._plan, self._turn, draws, can_hand_on=legs.can_hand_on):
+            if leg.carrier is Carrier.SAME:
                 legs.choose_carrier(earlier_carrier)
+            elif leg.carrier is Carrier.LEADER:
+                legs.choose_carrier(legs.caller.server)
+            elif leg.has_compaction and not legs.can_hand_on:
+                legs.choose_carrier(victim)
             earlier_carrier = legs.carrier
-            if not (yield from self._run_leg(end, stretches)):
-                return
-        if not legs.can_hand_on:
-            yield from legs.restart(legs.present)
-            yield from self._check(has_restarted=True)
+            if not (yield from self._run_leg(leg)):
+                return False
+        if legs.can_hand_on:
+            return True
+        yield from legs.restart(legs.present)
+        return (yield from self._check(has_restarted=True))
 
-    def _run_leg(self, end: End, stretches: Sequence[Stretch]) -> Orders[bool]:
+    def _run_leg(self, leg: Leg) -> Orders[bool]:
         """Return whether the servers have then returned all data, and take writes."""
         legs = self._legs
-        kills = self._kills
-        has_kill = end is End.KILL and legs.can_restart(legs.carrier)
-        if has_kill:
-            yield from kills.aim_at_carrier(legs.carrier, in_compaction=bool(stretches))
-        yield from self._write(stretches)
-        if end is not End.POWER_LOSS or not stretches:
+        self._tests.update(leg.list_tests(has_returning=bool(legs.away)))
+        yield from self._set_point(leg.kill, legs.carrier)
+        if leg.has_compaction:
+            yield from self._write(self._stretches)
+            self._stretches = *self._plan.shared, *self._plan.rest
+        if leg.end is not End.POWER_LOSS:
             yield from self._write([FEW_WRITES])
-        if has_kill and not self._is_carrier_down():
-            kills.begin_anew()
-        elif has_kill and kills.writes_afterwards:
-            yield from legs.await_point()
-            if legs.has_failed() or not (yield from legs.serve(WRITE)):
-                return False
-            yield from self._write([FEW_WRITES])
-        elif has_kill:
+        if self._is_carrier_down() and not (yield from self._follow_kill(leg)):
+            return False
+        if legs.away:
+            yield from self._set_point(leg.returning_kill, legs.away[0])
+        legs.loses_power = leg.end is End.POWER_LOSS
+        return (yield from self._end_leg(leg))
+
+    def _set_point(self, point: AtDiskCall | None, server: str) -> Orders[None]:
+        if point is not None and self._legs.can_restart(server):
+            yield Inject(point.at(server))
+
+    def _follow_kill(self, leg: Leg) -> Orders[bool]:
+        """Go on after the carrier has been killed, and return whether the leg can be ended."""
+        legs = self._legs
+        if leg.kill is not None and leg.kill.pair:
+            self._note_compaction()  # The kill may have come before the files could show it.
+        if not leg.writes_after_kill:
             # The carrier may have confirmed a write just before the kill, and lost it.
             yield Proceed(ANSWER_SECONDS, is_limit=True)
-        if has_kill and legs.away and legs.can_restart(legs.away[0]) and self._draws.below(2):
-            yield from kills.aim_at_returning(legs.away[0])
-        legs.loses_power = end is End.POWER_LOSS
-        restarts = end is not End.NOTHING and not self._is_carrier_down()
-        return (yield from self._end_leg(restarts=restarts))
+            return True
+        yield from legs.await_point()
+        if legs.has_failed() or not (yield from legs.serve(WRITE)):
+            return False
+        yield from self._write([FEW_WRITES])
+        return True
 
     # ---- writes
-
-    def _count_spare_compactions(self) -> int:
-        plan = self._plan
-        most = MAX_COMPACTIONS - 1 if self._ends[0] is End.KILL else 1
-        return min(most, SPARE_WRITES // max(1, plan.writes)) if plan.rest else 0
-
-    def _list_period(self) -> tuple[Stretch, ...]:
-        """Return the stretches that lead from one compaction to the next."""
-        return *self._plan.shared, *self._plan.rest
 
     def _write(self, stretches: Sequence[Stretch]) -> Orders[None]:
         """Fill the servers that are present, unless the carrier has just been killed."""
@@ -168,19 +150,21 @@ class Relay:
 
     # ---- the end of a leg
 
-    def _end_leg(self, *, restarts: bool) -> Orders[bool]:
+    def _end_leg(self, leg: Leg) -> Orders[bool]:
         """Test the carrier's copy. Return whether the servers have returned all data, and take writes."""
         legs = self._legs
         carrier = legs.carrier
+        restarts = leg.end is not End.NOTHING and not self._is_carrier_down()
         has_restarted = self._is_carrier_down() or (restarts and legs.can_restart(carrier))
         if legs.has_failed():
             return False
         if legs.can_hand_on and legs.away:
-            prefers_cuts = not self._draws.below(CUT_INTERVAL)
-            yield from legs.hand_on(restarts=restarts, prefers_cuts=prefers_cuts)
+            yield from legs.hand_on(
+                restarts=restarts, prefers_cuts=leg.cuts_off, strands=leg.strands
+            )
         else:
             yield from legs.restart([carrier] if restarts else [])
-            legs.choose_carrier(self._draws.choice(legs.present))
+            legs.choose_carrier(self._run.draws.choice(legs.present))
         return (yield from self._check(has_restarted=has_restarted))
 
     def _check(self, *, has_restarted: bool) -> Orders[bool]:

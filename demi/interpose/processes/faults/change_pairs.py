@@ -3,8 +3,15 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Callable
 
-from demi.faults.clusters.points import ANY_PAIR, PAIR_SEPARATOR, AtDiskCall
+from demi.faults.clusters.points import (
+    ANY_PAIR,
+    IN_ONE_STEP,
+    IN_TWO_STEPS,
+    PAIR_SEPARATOR,
+    AtDiskCall,
+)
 from demi.linux.disk_calls import MAP, RENAME, SYNC, TRUNCATE, UNLINK, DiskCall, pattern_of
 
 _REPLACING = RENAME, TRUNCATE, UNLINK
@@ -19,10 +26,12 @@ class ChangePairs:
         previous: The change before the latest one.
     """
 
-    def __init__(self, point: AtDiskCall) -> None:
+    def __init__(self, point: AtDiskCall, log: Callable[[str], None]) -> None:
+        self._point = point
+        self._log = log
         self._wants_all = point.call == ANY_PAIR
         self._known = {*point.before}
-        self._routine_steps = point.routine_steps
+        self._listed_in_step: set[str] = set()
         self._steps = 0
         self._step_began = -1
         self._latest = DiskCall("", "")
@@ -40,11 +49,20 @@ class ChangePairs:
         is_in_one_step = step_began == self._step_began
         self._steps += not is_in_one_step
         self._step_began = step_began
+        if not is_in_one_step:
+            self._listed_in_step.clear()
         # Other faults fall between two steps, unless the server finishes a replacement only in a later one.
         if not (is_in_one_step or self.previous.kind in _REPLACING):
             return False
         pair = pattern_of(self.describe(call))
-        is_new = pair not in self._known and self._steps > self._routine_steps
+        if self._point.only_lists:
+            if self._is_risky(call) and pair not in self._listed_in_step:
+                self._listed_in_step.add(pair)
+                self._log(f"{IN_ONE_STEP if is_in_one_step else IN_TWO_STEPS}{pair}")
+            return False
+        if self._point.pair:
+            return pair == self._point.pair
+        is_new = pair not in self._known and self._steps > self._point.routine_steps
         self._known.add(pair)
         return is_new and (self._wants_all or self._is_risky(call))
 

@@ -35,7 +35,10 @@ class DiskPoint(NodePoint):
         self._later_changes = 0
         self._progress = (0, 0)
         self._stops_without_progress = 0
-        self._pairs = ChangePairs(point) if point.is_between_changes else None
+        self._pairs = ChangePairs(point, self._log) if point.is_between_changes else None
+
+    def _log(self, line: str) -> None:
+        self._node.stall_notes.append(line)
 
     def find_victim(self, thread: Thread) -> DiskCall | None:
         """Count the call at which a thread has stopped, and return it if `strike` must take it over."""

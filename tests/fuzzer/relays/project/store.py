@@ -55,6 +55,7 @@ def perform(data, verb, key, value):
 class Server:
     def __init__(self):
         self.term, self.vote = load("state", [0, ""])
+        load("progress", 0)
         self.snapshot = load("snapshot", [0, 0, "{}"])
         self.base, self.base_term, text = self.snapshot
         self.data = {} if "not_restored" in WORDS else json.loads(text)
@@ -79,6 +80,8 @@ class Server:
         for index, *entry in lines:
             if index == self.base and entry[0] != self.base_term:
                 break  # A received snapshot has replaced this log.
+            if "first_entry_wins" in WORDS and index <= self.last():
+                continue
             if self.base < index <= self.last() + 1:
                 self.entries[index - self.base - 1 :] = [entry]
         if "torn_record_kept" not in WORDS or not lines:
@@ -109,15 +112,18 @@ class Server:
         elif is_long:
             os.truncate("diary.log", 0)
 
-    def use_snapshot(self, snapshot, entries, *, saves=True):
+    def use_snapshot(self, snapshot, entries, *, is_own):
         self.snapshot, self.entries = snapshot, entries
         self.base, self.base_term, _ = snapshot
-        if saves:
+        if is_own or "install_not_saved" not in WORDS:
             syncs = "unsynced_snapshot" not in WORDS
             if "only_first_saved" not in WORDS or not os.path.exists("snapshot"):
-                save("snapshot", json.dumps(snapshot), syncs=syncs, in_place="in_place" in WORDS)
+                if "marks_progress" in WORDS:
+                    save("progress", str(self.base), in_place=bool(WORDS["marks_progress"]))
+                in_place = ("in_place" if is_own else "install_in_place") in WORDS
+                save("snapshot", json.dumps(snapshot), syncs=syncs, in_place=in_place)
             self.rewrite_log()
-            if "log_not_reopened" not in WORDS:
+            if not (is_own and "log_not_reopened" in WORDS):
                 self.file = open("log", "a")  # noqa: SIM115
 
     # ---- replication
@@ -193,7 +199,7 @@ class Server:
         self.wait()
         index, term, text = snapshot
         if index > self.commit and (index > self.last() or self.term_at(index) != term):
-            self.use_snapshot(snapshot, [], saves="install_not_saved" not in WORDS)
+            self.use_snapshot(snapshot, [], is_own=False)
             self.commit = self.applied = index
             if "install_not_loaded" not in WORDS:
                 self.data = json.loads(text)
@@ -232,7 +238,7 @@ class Server:
         self.waiting = [one for one in self.waiting if not self.answer(results, *one)]
         if 0 < EVERY <= self.applied - self.base:
             snapshot = [self.applied, self.term_at(self.applied), json.dumps(self.data)]
-            self.use_snapshot(snapshot, self.entries[self.applied - self.base :])
+            self.use_snapshot(snapshot, self.entries[self.applied - self.base :], is_own=True)
 
     # ---- clients
 

@@ -1,0 +1,98 @@
+"""Watch one compaction and one catch-up, and list the moments in them at which a relay will kill a server.
+
+With that list, no compaction is spent on a kill that cannot come, and a search knows when it has tried all.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+
+from demi.faults.clusters.load import WRITE
+from demi.faults.clusters.points import IN_ONE_STEP, IN_TWO_STEPS, RISKY_PAIR, AtDiskCall
+from demi.fuzzer.clusters.relays.caller import FEW_WRITES, Stretch
+from demi.fuzzer.clusters.relays.legs import PATIENT_FAILOVERS, Legs
+from demi.fuzzer.clusters.relays.opening import SETTLING_SECONDS, RiskyPairs, fill
+from demi.scheduler.clusters.orders import Inject, Orders
+
+MAX_PAIRS = 6
+"""Only the first so many pairs of each list get a kill of their own, since each costs about one run."""
+MAX_STEPS_WITH_PAIR = 2
+"""A pair that comes in more steps belongs to ordinary writes."""
+
+
+class Rehearsal:
+    """The end of a pilot's run. `stretches` lead from the shared fill to the compaction."""
+
+    def __init__(self, stretches: Sequence[Stretch]) -> None:
+        self._stretches = stretches
+        self.pairs = RiskyPairs()
+
+    def follow(self, legs: Legs) -> Orders[None]:
+        run = legs.run
+        watched = [*filter(legs.can_restart, (*legs.present, *legs.away))]
+        if not watched:
+            return
+        for server in watched:
+            yield Inject(AtDiskCall(RISKY_PAIR, only_lists=True).at(server))
+        yield from fill(legs, self._stretches)
+        yield from run.work(SETTLING_SECONDS)
+        yield from fill(legs, [FEW_WRITES])
+        # A follower may hold a write that it has confirmed but not applied, so it has more to lose than a
+        # leader. A backup gets everything back from its primary, so it has less.
+        for server in reversed(legs.present) if legs.can_hand_on else legs.present:
+            if compacting := list_compacting_pairs(_read_lines(legs, server)):
+                self.pairs = RiskyPairs(server, compacting)
+                break
+        if not legs.away:
+            return
+        returning = legs.away[0]
+        if legs.can_hand_on:
+            yield from legs.hand_on(restarts=False, prefers_cuts=False)
+        else:
+            yield from legs.restart([])
+        # A server that never catches up is left to the relays, which wait for it as long as they must.
+        seconds = PATIENT_FAILOVERS * legs.course.failover_seconds
+        yield from legs.caller.serve(WRITE, legs.list_callees(), seconds)
+        yield from run.work(SETTLING_SECONDS)
+        routine = _find_routine(_read_lines(legs, self.pairs.victim or legs.present[-1]))
+        lines = _read_lines(legs, returning)
+        catching_up = list_catching_up_pairs(lines, self.pairs.compacting, routine)
+        self.pairs = self.pairs._replace(catching_up=catching_up)
+
+
+def _read_lines(legs: Legs, server: str) -> list[str]:
+    index = legs.run.world.names.index(server)
+    _, _, output = legs.run.session.log.read_since(None)
+    lines = (line for node, lines, _ in output if node == index for line in lines)
+    return [line for line in lines if line.startswith((IN_ONE_STEP, IN_TWO_STEPS))]
+
+
+def _parse_pair(line: str) -> str:
+    return line.removeprefix(IN_ONE_STEP).removeprefix(IN_TWO_STEPS)
+
+
+def _find_routine(lines: Sequence[str]) -> set[str]:
+    counts = Counter(map(_parse_pair, lines))
+    return {pair for pair, count in counts.items() if count > MAX_STEPS_WITH_PAIR}
+
+
+def list_compacting_pairs(lines: Sequence[str]) -> tuple[str, ...]:
+    """Return the pairs of a compaction, from the lines of a server that has also taken ordinary writes."""
+    routine = _find_routine(lines)
+    rare = [line for line in lines if _parse_pair(line) not in routine]
+    if rare and rare[-1].startswith(IN_TWO_STEPS):
+        rare.pop()  # The compaction is over by then, so this kill would be an ordinary restart.
+    return tuple(dict.fromkeys(map(_parse_pair, rare)))[:MAX_PAIRS]
+
+
+def list_catching_up_pairs(
+    lines: Sequence[str], compacting: Sequence[str], routine: set[str]
+) -> tuple[str, ...]:
+    """Return the pairs of a server's start and catch-up. Its elections add many that span two steps."""
+    telling = (
+        _parse_pair(line)
+        for line in lines
+        if line.startswith(IN_ONE_STEP) or _parse_pair(line) in compacting
+    )
+    return tuple(pair for pair in dict.fromkeys(telling) if pair not in routine)[:MAX_PAIRS]
