@@ -71,6 +71,7 @@ class AtDiskCall:
             the disk, and so does not depend on the program's speed.
         routine_steps: The pairs of so many steps that change the disk are not new.
         pair: If given, only this pair counts, as `read_pair` returns it.
+        in_one_step: That pair counts only if one step makes both of its changes.
         only_lists: The point is never reached, and logs each risky pair instead.
     """
 
@@ -86,6 +87,7 @@ class AtDiskCall:
     stops_at_change: int = field(default=0, repr=False)
     routine_steps: int = field(default=0, repr=False)
     pair: str = field(default="", repr=False)
+    in_one_step: bool = field(default=False, repr=False)
     only_lists: bool = field(default=False, repr=False)
 
     @property

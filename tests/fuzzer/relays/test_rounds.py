@@ -2,35 +2,32 @@
 
 import pytest
 
-from demi.faults.clusters.points import IN_ONE_STEP, IN_TWO_STEPS
 from demi.fuzzer.clusters.relays.caller import Stretch
-from demi.fuzzer.clusters.relays.opening import FillPlan, RiskyPairs
+from demi.fuzzer.clusters.relays.opening import FillPlan, Pair, RiskyPairs
 from demi.fuzzer.clusters.relays.rehearsal import list_catching_up_pairs, list_compacting_pairs
 from demi.fuzzer.clusters.relays.rounds import list_rounds, plan_legs
 from demi.scheduler.strategies.base import Draws
 
-PAIRS = RiskyPairs("n2", ("save, cut", "cut, reopen"), ("cut, save", "save, mark", "mark, reopen"))
+SAVE_CUT, CUT_SAVE = Pair("save, cut", False), Pair("cut, save", True)
+CUT_FILL, SAVE_MARK = Pair("cut, fill", True), Pair("save, mark", True)
+WRITES = [Pair("write, mark", True), Pair("mark, write", False)] * 3
+PAIRS = RiskyPairs("n2", (SAVE_CUT, CUT_FILL), (CUT_SAVE, SAVE_MARK, CUT_FILL))
 
 
 def test_a_compaction_has_neither_the_pairs_of_ordinary_writes_nor_that_after_its_end():
-    writes = [f"{IN_TWO_STEPS}rename state, create state"] * 3
-    compaction = [
-        f"{IN_TWO_STEPS}save, cut",
-        f"{IN_ONE_STEP}cut, fill",
-        f"{IN_TWO_STEPS}fill, write",
-    ]
-    assert list_compacting_pairs([*writes, *compaction, *writes]) == ("save, cut", "cut, fill")
+    seen = [*WRITES, SAVE_CUT, CUT_FILL, Pair("fill, write", False), *WRITES]
+    assert list_compacting_pairs(seen) == (SAVE_CUT, CUT_FILL)
+
+
+def test_a_log_that_is_replaced_twice_in_one_step_is_not_taken_for_two_writes():
+    two_writes, compaction = Pair("rename, create", False), Pair("rename, create", True)
+    assert list_compacting_pairs([*[two_writes] * 5, compaction, two_writes]) == (compaction,)
 
 
 def test_a_catch_up_has_the_pairs_of_a_start_but_not_those_of_an_election():
-    lines = [
-        f"{IN_ONE_STEP}truncate log, write log",
-        f"{IN_TWO_STEPS}rename vote, create snapshot",
-        f"{IN_TWO_STEPS}save, cut",
-        f"{IN_ONE_STEP}write log, write log",
-    ]
-    pairs = list_catching_up_pairs(lines, ["save, cut"], {"write log, write log"})
-    assert pairs == ("truncate log, write log", "save, cut")
+    start, election = Pair("truncate, write", True), Pair("vote, save", False)
+    seen = [start, election, SAVE_CUT, *WRITES]
+    assert list_catching_up_pairs(seen, [*WRITES, SAVE_CUT, CUT_FILL]) == (start, SAVE_CUT)
 
 
 @pytest.mark.parametrize(

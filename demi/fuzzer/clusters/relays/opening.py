@@ -20,6 +20,16 @@ MAX_INTERRUPTIONS = 3
 """A stretch is given up once so many of its writes have failed. An election may cost one."""
 
 
+class Pair(NamedTuple):
+    """Two consecutive changes of a server's files.
+
+    Two ordinary writes may replace a log twice, and so may one compaction. Only the steps tell them apart.
+    """
+
+    text: str
+    is_in_one_step: bool
+
+
 class RiskyPairs(NamedTuple):
     """The pairs of changes of its files between which a kill may harm a server (`rehearsal.py`).
 
@@ -29,8 +39,8 @@ class RiskyPairs(NamedTuple):
     """
 
     victim: str = ""
-    compacting: tuple[str, ...] = ()
-    catching_up: tuple[str, ...] = ()
+    compacting: tuple[Pair, ...] = ()
+    catching_up: tuple[Pair, ...] = ()
 
 
 class FillPlan(NamedTuple):

@@ -5,14 +5,13 @@ With that list, no compaction is spent on a kill that cannot come, and a search 
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Sequence
 
 from demi.faults.clusters.load import WRITE
 from demi.faults.clusters.points import IN_ONE_STEP, IN_TWO_STEPS, RISKY_PAIR, AtDiskCall
 from demi.fuzzer.clusters.relays.caller import FEW_WRITES, Stretch
 from demi.fuzzer.clusters.relays.legs import PATIENT_FAILOVERS, Legs
-from demi.fuzzer.clusters.relays.opening import SETTLING_SECONDS, RiskyPairs, fill
+from demi.fuzzer.clusters.relays.opening import SETTLING_SECONDS, Pair, RiskyPairs, fill
 from demi.scheduler.clusters.orders import Inject, Orders
 
 MAX_PAIRS = 6
@@ -41,7 +40,8 @@ class Rehearsal:
         # A follower may hold a write that it has confirmed but not applied, so it has more to lose than a
         # leader. A backup gets everything back from its primary, so it has less.
         for server in reversed(legs.present) if legs.can_hand_on else legs.present:
-            if compacting := list_compacting_pairs(_read_lines(legs, server)):
+            of_victim = _read_pairs(legs, server)
+            if compacting := list_compacting_pairs(of_victim):
                 self.pairs = RiskyPairs(server, compacting)
                 break
         if not legs.away:
@@ -55,44 +55,38 @@ class Rehearsal:
         seconds = PATIENT_FAILOVERS * legs.course.failover_seconds
         yield from legs.caller.serve(WRITE, legs.list_callees(), seconds)
         yield from run.work(SETTLING_SECONDS)
-        routine = _find_routine(_read_lines(legs, self.pairs.victim or legs.present[-1]))
-        lines = _read_lines(legs, returning)
-        catching_up = list_catching_up_pairs(lines, self.pairs.compacting, routine)
+        catching_up = list_catching_up_pairs(_read_pairs(legs, returning), of_victim)
         self.pairs = self.pairs._replace(catching_up=catching_up)
 
 
-def _read_lines(legs: Legs, server: str) -> list[str]:
+def _read_pairs(legs: Legs, server: str) -> list[Pair]:
     index = legs.run.world.names.index(server)
     _, _, output = legs.run.session.log.read_since(None)
     lines = (line for node, lines, _ in output if node == index for line in lines)
-    return [line for line in lines if line.startswith((IN_ONE_STEP, IN_TWO_STEPS))]
-
-
-def _parse_pair(line: str) -> str:
-    return line.removeprefix(IN_ONE_STEP).removeprefix(IN_TWO_STEPS)
-
-
-def _find_routine(lines: Sequence[str]) -> set[str]:
-    counts = Counter(map(_parse_pair, lines))
-    return {pair for pair, count in counts.items() if count > MAX_STEPS_WITH_PAIR}
-
-
-def list_compacting_pairs(lines: Sequence[str]) -> tuple[str, ...]:
-    """Return the pairs of a compaction, from the lines of a server that has also taken ordinary writes."""
-    routine = _find_routine(lines)
-    rare = [line for line in lines if _parse_pair(line) not in routine]
-    if rare and rare[-1].startswith(IN_TWO_STEPS):
-        rare.pop()  # The compaction is over by then, so this kill would be an ordinary restart.
-    return tuple(dict.fromkeys(map(_parse_pair, rare)))[:MAX_PAIRS]
-
-
-def list_catching_up_pairs(
-    lines: Sequence[str], compacting: Sequence[str], routine: set[str]
-) -> tuple[str, ...]:
-    """Return the pairs of a server's start and catch-up. Its elections add many that span two steps."""
-    telling = (
-        _parse_pair(line)
+    return [
+        Pair(line.removeprefix(beginning), beginning == IN_ONE_STEP)
         for line in lines
-        if line.startswith(IN_ONE_STEP) or _parse_pair(line) in compacting
-    )
-    return tuple(pair for pair in dict.fromkeys(telling) if pair not in routine)[:MAX_PAIRS]
+        for beginning in (IN_ONE_STEP, IN_TWO_STEPS)
+        if line.startswith(beginning)
+    ]
+
+
+def _is_routine(pair: Pair, seen: Sequence[Pair]) -> bool:
+    """Return whether a point at this pair would be reached in ordinary writes."""
+    alike = (other for other in seen if other.is_in_one_step or not pair.is_in_one_step)
+    return sum(other.text == pair.text for other in alike) > MAX_STEPS_WITH_PAIR
+
+
+def list_compacting_pairs(seen: Sequence[Pair]) -> tuple[Pair, ...]:
+    """Return the pairs of a compaction, among those of a server that has also taken ordinary writes."""
+    rare = [pair for pair in dict.fromkeys(seen) if not _is_routine(pair, seen)]
+    if rare and not rare[-1].is_in_one_step:
+        rare.pop()  # The compaction is over by then, so this kill would be an ordinary restart.
+    return tuple(rare[:MAX_PAIRS])
+
+
+def list_catching_up_pairs(seen: Sequence[Pair], of_victim: Sequence[Pair]) -> tuple[Pair, ...]:
+    """Return the pairs of a server's start and catch-up. Its elections add many that span two steps."""
+    compacting = list_compacting_pairs(of_victim)
+    telling = (pair for pair in dict.fromkeys(seen) if pair.is_in_one_step or pair in compacting)
+    return tuple(pair for pair in telling if not _is_routine(pair, of_victim))[:MAX_PAIRS]

@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from demi.core.clusters.guarantees import CATCH_UP, COMPACTION, RequiredTest
 from demi.faults.clusters.points import ANY_PAIR, RISKY_PAIR, AtDiskCall
-from demi.fuzzer.clusters.relays.opening import FillPlan, RiskyPairs
+from demi.fuzzer.clusters.relays.opening import FillPlan, Pair, RiskyPairs
 from demi.scheduler.strategies.base import Draws
 
 SPARE_WRITES = 1_200
@@ -134,8 +134,11 @@ def list_rounds(pairs: RiskyPairs) -> list[list[Leg]]:
     return rounds
 
 
-def _aim(pairs: Sequence[str], turn: int) -> AtDiskCall | None:
-    return AtDiskCall(RISKY_PAIR, pair=pairs[turn % len(pairs)]) if pairs else None
+def _aim(pairs: Sequence[Pair], turn: int) -> AtDiskCall | None:
+    if not pairs:
+        return None
+    pair = pairs[turn % len(pairs)]
+    return AtDiskCall(RISKY_PAIR, pair=pair.text, in_one_step=pair.is_in_one_step)
 
 
 def _draw_further_leg(pairs: RiskyPairs, turn: int, draws: Draws) -> Leg:
@@ -146,5 +149,6 @@ def _draw_further_leg(pairs: RiskyPairs, turn: int, draws: Draws) -> Leg:
     if turn % 2:
         return Leg(End.POWER_LOSS, Carrier.LEADER, has_compaction=True)
     call, nth = draws.choice([(RISKY_PAIR, 1), (ANY_PAIR, 1 + draws.below(MOST_PAIRS))])
-    point = AtDiskCall(call, nth=nth, before=pairs.compacting, routine_steps=ROUTINE_STEPS)
+    listed = tuple(pair.text for pair in pairs.compacting)
+    point = AtDiskCall(call, nth=nth, before=listed, routine_steps=ROUTINE_STEPS)
     return Leg(End.RESTART, Carrier.LEADER, has_compaction=True, kill=point)

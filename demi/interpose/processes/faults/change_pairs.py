@@ -61,7 +61,7 @@ class ChangePairs:
                 self._log(f"{IN_ONE_STEP if is_in_one_step else IN_TWO_STEPS}{pair}")
             return False
         if self._point.pair:
-            return pair == self._point.pair
+            return pair == self._point.pair and (is_in_one_step or not self._point.in_one_step)
         is_new = pair not in self._known and self._steps > self._point.routine_steps
         self._known.add(pair)
         return is_new and (self._wants_all or self._is_risky(call))
