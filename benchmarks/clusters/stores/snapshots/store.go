@@ -103,6 +103,10 @@ func saveSnapshot() {
 		write("snapshot", line(snapshot))
 		return
 	}
+	if *mistake == "term_not_saved" {
+		replace("snapshot", line(Snapshot{Index: snapshot.Index, Data: snapshot.Data}))
+		return
+	}
 	replace("snapshot", line(snapshot))
 }
 
@@ -138,6 +142,9 @@ func load() {
 		clear(data)
 	}
 	text, _ := os.ReadFile("log")
+	if *mistake == "log_ignored" && snapshot.Index > 0 {
+		text = nil
+	}
 	for _, one := range bytes.Split(text, []byte("\n")) {
 		var entry Entry
 		if json.Unmarshal(one, &entry) != nil || entry.Index > last()+1 {
@@ -213,7 +220,12 @@ func apply() {
 			rewriteLog()
 		}
 		saveSnapshot()
+		tail := entries
+		if *mistake == "tail_dropped" {
+			entries = nil
+		}
 		rewriteLog()
+		entries = tail
 	}
 	var rest []waiter
 	for _, w := range waiting {

@@ -113,13 +113,17 @@ class Server:
             os.truncate("diary.log", 0)
 
     def use_snapshot(self, snapshot, entries, *, is_own):
-        self.snapshot, self.entries = snapshot, entries
+        if "first_snapshot_sent" not in WORDS or not self.base:
+            self.snapshot = snapshot
+        self.entries = entries
         self.base, self.base_term, _ = snapshot
         if is_own or "install_not_saved" not in WORDS:
             syncs = "unsynced_snapshot" not in WORDS
             if "only_first_saved" not in WORDS or not os.path.exists("snapshot"):
                 if "marks_progress" in WORDS:
                     save("progress", str(self.base), in_place=bool(WORDS["marks_progress"]))
+                if "old_snapshot_removed" in WORDS and os.path.exists("snapshot"):
+                    os.remove("snapshot")
                 in_place = ("in_place" if is_own else "install_in_place") in WORDS
                 save("snapshot", json.dumps(snapshot), syncs=syncs, in_place=in_place)
             self.rewrite_log()
