@@ -10,7 +10,7 @@ with mistakes in their files, each with its own threshold and limit (`stores/sna
 are searched with `--each`, and their correct twins must hold in every row but "replicas agree".
 
 Each search is `demi fuzz` on one core, and ends at its first finding or after so many CPU
-seconds of all its processes. `POSSIBLE` counts only for a mistake that needs a power loss. The store without
+seconds of all its processes. `POSSIBLE` counts only for a mistake that needs an assumption. The store without
 a mistake, `none`, must not be blamed. The times end at the confirmed report. Report only seeds that were not
 used for tuning. The target `checked` also declares two agreements of the servers' logs.
 
@@ -66,7 +66,7 @@ class Case(NamedTuple):
     target: str
     seconds: float
     every: int = 0
-    needs_power_loss: bool = False
+    needs_assumption: bool = False
 
 
 def search(options: argparse.Namespace, folder: Path, name: str, case: Case) -> Result:
@@ -85,7 +85,7 @@ def search(options: argparse.Namespace, folder: Path, name: str, case: Case) -> 
             time.sleep(POLL_SECONDS)
             seconds = max(seconds, cpu_seconds_of_tree(demi.pid))
             findings = _FINDING.findall(output.read_text())
-            counting = [one for one in findings if one[0] == "VIOLATED" or case.needs_power_loss]
+            counting = [one for one in findings if one[0] == "VIOLATED" or case.needs_assumption]
         code = demi.poll()
     finally:
         demi.terminate()
@@ -114,7 +114,7 @@ def build_store(options: argparse.Namespace, folder: Path) -> dict[str, Case]:
         subprocess.run(["go", "build", "-o", "server"], cwd=folder, check=True)
         listed = subprocess.check_output([folder / "server", "-mistake", "list"], text=True)
         cases = {
-            name: Case(name, options.target, SECONDS, needs_power_loss=name in NEEDS_POWER_LOSS)
+            name: Case(name, options.target, SECONDS, needs_assumption=name in NEEDS_POWER_LOSS)
             for name in (*re.findall(r"(?m)^\S+", listed), NO_MISTAKE)
         }
     if unknown := {*options.mistakes} - cases.keys():

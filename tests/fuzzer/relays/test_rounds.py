@@ -5,7 +5,7 @@ import pytest
 from demi.fuzzer.clusters.relays.caller import Stretch
 from demi.fuzzer.clusters.relays.opening import FillPlan, Pair, RiskyPairs
 from demi.fuzzer.clusters.relays.rehearsal import list_catching_up_pairs, list_compacting_pairs
-from demi.fuzzer.clusters.relays.rounds import list_rounds, plan_legs
+from demi.fuzzer.clusters.relays.rounds import list_required_tests, plan_legs
 from demi.scheduler.strategies.base import Draws
 
 SAVE_CUT, CUT_SAVE = Pair("save, cut", False), Pair("cut, save", True)
@@ -32,13 +32,12 @@ def test_a_catch_up_has_the_pairs_of_a_start_but_not_those_of_an_election():
 
 @pytest.mark.parametrize(
     ("writes", "can_hand_on", "relays"),
-    [(100, True, 3), (1000, True, 3), (8192, True, 7), (100, False, 6)],
+    [(100, True, 3), (500, True, 3), (1000, True, 3), (8192, True, 7), (100, False, 6)],
 )
 def test_some_relays_in_a_row_make_every_required_test(writes, can_hand_on, relays):
     plan = FillPlan(rest=(Stretch(50),), writes=writes, compactor="n1", pairs=PAIRS)
-    firsts = [first for first, *_ in list_rounds(PAIRS)]
-    required = {test for leg in firsts for test in leg.list_tests(has_returning=True)}
-    assert len(required) == 2 * len(PAIRS.compacting) + len(PAIRS.catching_up) + 1
+    required = list_required_tests(PAIRS, has_returning=True)
+    assert len(required) == 2 * len(PAIRS.compacting) + len(PAIRS.catching_up) + 2
     for first in range(20):
         made = {
             test

@@ -16,6 +16,8 @@ from demi.fuzzer.clusters.relays.legs import Course, Legs
 from demi.scheduler.clusters.orders import Orders
 
 ENDS_IN_FAILURE = "then the run ended in a failure"
+SPARE_WRITES = 1_200
+"""A relay reaches further compactions within so many writes, which cost about as much as an ordinary run."""
 MAX_INTERRUPTIONS = 3
 """A stretch is given up once so many of its writes have failed. An election may cost one."""
 
@@ -36,11 +38,14 @@ class RiskyPairs(NamedTuple):
     Attributes:
         compacting: Those that the server `victim` makes while it compacts its files.
         catching_up: Those of a server that returns after that.
+        compacting_again: Those of the second compaction, which has an old snapshot to remove, if a relay
+            reaches one.
     """
 
     victim: str = ""
     compacting: tuple[Pair, ...] = ()
     catching_up: tuple[Pair, ...] = ()
+    compacting_again: tuple[Pair, ...] = ()
 
 
 class FillPlan(NamedTuple):
@@ -62,6 +67,16 @@ class FillPlan(NamedTuple):
     compactor: str = ""
     obstacle: str = ""
     pairs: RiskyPairs = RiskyPairs()
+
+    @property
+    def period(self) -> tuple[Stretch, ...]:
+        """The stretches that lead from one compaction to the next."""
+        return *self.shared, *self.rest
+
+    @property
+    def spare_compactions(self) -> int:
+        """How many compactions a relay can afford after its first."""
+        return SPARE_WRITES // max(1, self.writes)
 
 
 SETTLING_SECONDS = 1.0

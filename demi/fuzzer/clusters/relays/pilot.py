@@ -165,7 +165,7 @@ class Pilot:
         plan = self._approach_compaction(plan, flight.last)
         if not plan.compactor:
             return plan
-        rehearsal = Rehearsal(plan.rest)
+        rehearsal = Rehearsal(plan)
         self._fly(plan.shared, len(plan.shared), rehearsal)
         return plan._replace(pairs=rehearsal.pairs)
 

@@ -1,4 +1,4 @@
-"""Watch one compaction and one catch-up, and list the moments in them at which a relay will kill a server.
+"""Watch the first compactions and a catch-up, and list the moments at which a relay will kill a server.
 
 With that list, no compaction is spent on a kill that cannot come, and a search knows when it has tried all.
 """
@@ -11,7 +11,7 @@ from demi.faults.clusters.load import WRITE
 from demi.faults.clusters.points import IN_ONE_STEP, IN_TWO_STEPS, RISKY_PAIR, AtDiskCall
 from demi.fuzzer.clusters.relays.caller import FEW_WRITES, Stretch
 from demi.fuzzer.clusters.relays.legs import PATIENT_FAILOVERS, Legs
-from demi.fuzzer.clusters.relays.opening import SETTLING_SECONDS, Pair, RiskyPairs, fill
+from demi.fuzzer.clusters.relays.opening import SETTLING_SECONDS, FillPlan, Pair, RiskyPairs, fill
 from demi.scheduler.clusters.orders import Inject, Orders
 
 MAX_PAIRS = 6
@@ -21,10 +21,10 @@ MAX_STEPS_WITH_PAIR = 2
 
 
 class Rehearsal:
-    """The end of a pilot's run. `stretches` lead from the shared fill to the compaction."""
+    """The end of a pilot's run, which has made the shared part of a plan."""
 
-    def __init__(self, stretches: Sequence[Stretch]) -> None:
-        self._stretches = stretches
+    def __init__(self, plan: FillPlan) -> None:
+        self._plan = plan
         self.pairs = RiskyPairs()
 
     def follow(self, legs: Legs) -> Orders[None]:
@@ -34,9 +34,7 @@ class Rehearsal:
             return
         for server in watched:
             yield Inject(AtDiskCall(RISKY_PAIR, only_lists=True).at(server))
-        yield from fill(legs, self._stretches)
-        yield from run.work(SETTLING_SECONDS)
-        yield from fill(legs, [FEW_WRITES])
+        yield from _compact(legs, self._plan.rest)
         # A follower may hold a write that it has confirmed but not applied, so it has more to lose than a
         # leader. A backup gets everything back from its primary, so it has less.
         for server in reversed(legs.present) if legs.can_hand_on else legs.present:
@@ -44,6 +42,12 @@ class Rehearsal:
             if compacting := list_compacting_pairs(of_victim):
                 self.pairs = RiskyPairs(server, compacting)
                 break
+        if self._plan.spare_compactions:
+            victim = self.pairs.victim or self._plan.compactor
+            earlier = len(_read_pairs(legs, victim))
+            yield from _compact(legs, self._plan.period)
+            again = list_compacting_pairs(_read_pairs(legs, victim)[earlier:])
+            self.pairs = self.pairs._replace(compacting_again=again)
         if not legs.away:
             return
         returning = legs.away[0]
@@ -57,6 +61,12 @@ class Rehearsal:
         yield from run.work(SETTLING_SECONDS)
         catching_up = list_catching_up_pairs(_read_pairs(legs, returning), of_victim)
         self.pairs = self.pairs._replace(catching_up=catching_up)
+
+
+def _compact(legs: Legs, stretches: Sequence[Stretch]) -> Orders[None]:
+    yield from fill(legs, stretches)
+    yield from legs.run.work(SETTLING_SECONDS)
+    yield from fill(legs, [FEW_WRITES])
 
 
 def _read_pairs(legs: Legs, server: str) -> list[Pair]:

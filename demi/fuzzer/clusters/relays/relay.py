@@ -18,7 +18,13 @@ from demi.fuzzer.clusters.relays.opening import (
     fill,
     open_relay,
 )
-from demi.fuzzer.clusters.relays.rounds import Carrier, End, Leg, list_rounds, plan_legs
+from demi.fuzzer.clusters.relays.rounds import (
+    Carrier,
+    End,
+    Leg,
+    list_required_tests,
+    plan_legs,
+)
 from demi.scheduler.clusters.orders import Inject, Orders, Proceed
 
 OWN_COPIES = RequiredTest(DURABILITY, "tested each server's own copy")
@@ -50,8 +56,8 @@ class Relay:
         run.fill = plan.writes, ENDS_IN_FAILURE if plan.compactor else plan.obstacle
         legs, is_served = yield from open_relay(run, self._course)
         self._legs = legs
-        for first, *_ in list_rounds(plan.pairs) if plan.rest else ():
-            run.tests_required.update(first.list_tests(has_returning=bool(legs.away)))
+        if plan.rest:
+            run.tests_required |= list_required_tests(plan.pairs, has_returning=bool(legs.away))
         is_filled = is_served and (yield from fill(legs, plan.shared)).is_read_back
         mark_branch_point(run.world)
         # This is the last input that the relays share, so that the steps up to the checkpoint are recorded.
@@ -93,7 +99,7 @@ class Relay:
         yield from self._set_point(leg.kill, legs.carrier)
         if leg.has_compaction:
             yield from self._write(self._stretches)
-            self._stretches = *self._plan.shared, *self._plan.rest
+            self._stretches = self._plan.period
         if leg.end is not End.POWER_LOSS:
             yield from self._write([FEW_WRITES])
         if self._is_carrier_down() and not (yield from self._follow_kill(leg)):
@@ -137,6 +143,9 @@ class Relay:
                 filled = yield from fill(legs, stretches)
         if filled.compactors:
             self._note_compaction()
+            if legs.carrier not in filled.compactors and not self._is_carrier_down():
+                # A follower compacts with the next message. If that is a write, its log has a tail to keep.
+                yield from fill(legs, [Stretch(1)])
             if not self._is_carrier_down():
                 yield from self._run.work(SETTLING_SECONDS, self._is_carrier_down)
 

@@ -1,7 +1,7 @@
 """Plan the legs of a relay: what happens to each carrier, and where in a compaction a server is killed.
 
 A *round* is a leg with a compaction, and the legs that test the copies which it has left. A search reaches
-only few compactions, so its relays take the pairs of the rehearsal in turn, with two rounds for each.
+only few compactions, so its relays take the pairs of the rehearsal in turn.
 """
 
 from __future__ import annotations
@@ -15,12 +15,13 @@ from demi.faults.clusters.points import ANY_PAIR, RISKY_PAIR, AtDiskCall
 from demi.fuzzer.clusters.relays.opening import FillPlan, Pair, RiskyPairs
 from demi.scheduler.strategies.base import Draws
 
-SPARE_WRITES = 1_200
-"""A relay reaches further compactions within so many writes, which cost about as much as an ordinary run."""
+MAX_FINAL_KILLS = 2
+"""A relay ends with at most so many legs of listed kills, to leave time for chains. It is a guess."""
 MOST_PAIRS = 8
 """A kill at any pair of a compaction falls between one of its first so many."""
 ROUTINE_STEPS = 2
 """It leaves out the pairs of so many ordinary writes."""
+UNDISTURBED_COMPACTION = RequiredTest(COMPACTION, "restarted a server after a whole compaction")
 UNDISTURBED_CATCH_UP = RequiredTest(CATCH_UP, "tested the copy of a server that has caught up")
 
 
@@ -72,22 +73,28 @@ class Leg(NamedTuple):
             yield RequiredTest(
                 COMPACTION, f"killed a server between `{self.kill.pair}`, and {then}"
             )
+        elif self.kill is None and self.has_compaction and self.end is End.NOTHING:
+            yield UNDISTURBED_COMPACTION
+        # No later leg tests the server that returns after such a kill.
+        is_final_kill = self.kill is not None and not self.writes_after_kill
         if has_returning and self.returning_kill is not None:
             pair = self.returning_kill.pair
             yield RequiredTest(CATCH_UP, f"killed a returning server between `{pair}`")
-        elif has_returning and self.has_compaction and not self.writes_after_kill:
+        elif has_returning and self.has_compaction and not is_final_kill:
             yield UNDISTURBED_CATCH_UP
 
 
-FIRST_STARTS = Leg(End.RESTART), Leg(End.RESTART)
-"""These test the files of the server that has caught up, and of the one that has compacted undisturbed."""
-MEMORY_THEN_FILES = (
-    Leg(End.NOTHING, cuts_off=True, strands=True),
+AFTER_OPENING = Leg(End.RESTART), Leg(End.RESTART)
+"""These test the files of the server that has caught up, and of the former leader, whose log has had to give
+up some writes."""
+UNDISTURBED_ROUND = (
+    Leg(End.NOTHING, has_compaction=True),
+    Leg(End.NOTHING, cuts_off=True),
     Leg(End.RESTART, Carrier.SAME),
     Leg(End.RESTART),
 )
-"""The server that has caught up hands on from its memory, and then from its files. The last carrier is the
-former leader, whose log has had to give up those writes."""
+"""The server that has compacted hands on from its memory, and so does the one that has caught up. Then both
+do so from their files."""
 
 
 def plan_legs(plan: FillPlan, turn: int, draws: Draws, *, can_hand_on: bool) -> list[Leg]:
@@ -96,42 +103,62 @@ def plan_legs(plan: FillPlan, turn: int, draws: Draws, *, can_hand_on: bool) -> 
         # An ordinary write has few pairs. One between its parts leaves a torn record for later writes.
         point = AtDiskCall(ANY_PAIR, nth=1 + draws.below(2))
         first = Leg(End.RESTART, kill=point, writes_after_kill=turn % 2 == 1)
-        return [first, *MEMORY_THEN_FILES]
-    rounds = list_rounds(plan.pairs)
-    spare = SPARE_WRITES // max(1, plan.writes)
+        return [first, Leg(End.NOTHING, cuts_off=True, strands=True), *UNDISTURBED_ROUND[2:]]
+    openings = [[leg, *AFTER_OPENING] for leg in list_openings(plan.pairs)]
+    kills = list_final_kills(plan.pairs)
+    spare = plan.spare_compactions
+    others = [[*UNDISTURBED_ROUND], *([leg] for leg in kills)]
+    # With few compactions, the relays share out the rounds that one of them would otherwise make.
     if not spare:
-        passes, index = divmod(turn, len(rounds) + 1)
-        if index < len(rounds):
-            return rounds[index]
-        return [_draw_further_leg(plan.pairs, passes, draws), *MEMORY_THEN_FILES]
-    # Without a hand-over, a server is away only through the first compaction, so each round must come first.
-    index = (2 * turn if can_hand_on else turn) % len(rounds)
-    legs = [*rounds[index], *rounds[(index + 1) % len(rounds)]]
-    if spare > 1 and turn % 2:
-        legs.append(_draw_further_leg(plan.pairs, turn // 2, draws))
-    return legs
+        further = _draw_further_leg(plan.pairs, turn // (len(openings) + len(others) + 1), draws)
+        rounds = [*openings, *others, [further]]
+        return rounds[turn % len(rounds)]
+    opening, *rest = openings[(turn if can_hand_on else turn // 2) % len(openings)]
+    if turn % 2 and not can_hand_on:
+        # A server is then away only through the first compaction, and must also catch up undisturbed.
+        opening = opening._replace(returning_kill=None)
+    if spare == 1:
+        return [opening, *rest, *others[turn % len(others)]]
+    count = min(MAX_FINAL_KILLS, spare - 1, len(kills))
+    last = [kills[(turn * count + index) % len(kills)] for index in range(count)]
+    if turn % 2:
+        last.append(_draw_further_leg(plan.pairs, turn // 2, draws))
+    return [opening, *rest, *UNDISTURBED_ROUND, *last]
 
 
-def list_rounds(pairs: RiskyPairs) -> list[list[Leg]]:
-    """Return the rounds that a search has to make.
+def list_required_tests(pairs: RiskyPairs, *, has_returning: bool) -> set[RequiredTest]:
+    """Return what the relays of a search test between them, if they reach a compaction."""
+    legs = *list_openings(pairs), *UNDISTURBED_ROUND, *list_final_kills(pairs)
+    return {test for leg in legs for test in leg.list_tests(has_returning=has_returning)}
 
-    They come in twos, as a relay makes them. The one with further writes is first. The log then has only
-    entries of the present leader, so no conflict makes the server rewrite what its start has left wrong. The
-    other takes the next pair, since most mistakes show after either kind of kill.
+
+def list_openings(pairs: RiskyPairs) -> list[Leg]:
+    """Return the legs for a relay's first compaction, whose carrier takes further writes after its kill.
+
+    Its log then has only entries of the present leader, so no conflict makes it rewrite what its start has
+    left wrong.
     """
-    rounds = []
-    for index in range(max(1, len(pairs.compacting), len(pairs.catching_up))):
-        later = Leg(
+    return [
+        Leg(
             End.RESTART,
             has_compaction=True,
             kill=_aim(pairs.compacting, index),
             writes_after_kill=True,
             returning_kill=_aim(pairs.catching_up, index),
             cuts_off=True,
+            strands=True,
         )
-        at_once = Leg(End.RESTART, has_compaction=True, kill=_aim(pairs.compacting, index + 1))
-        rounds += [[later, *FIRST_STARTS], [at_once, *MEMORY_THEN_FILES]]
-    return rounds
+        for index in range(max(1, len(pairs.compacting), len(pairs.catching_up)))
+    ]
+
+
+def list_final_kills(pairs: RiskyPairs) -> list[Leg]:
+    """Return the legs whose carrier hands on right after its kill."""
+    listed = pairs.compacting_again or pairs.compacting
+    return [
+        Leg(End.RESTART, has_compaction=True, kill=_aim(listed, index))
+        for index in range(len(listed))
+    ]
 
 
 def _aim(pairs: Sequence[Pair], turn: int) -> AtDiskCall | None:
@@ -144,11 +171,11 @@ def _aim(pairs: Sequence[Pair], turn: int) -> AtDiskCall | None:
 def _draw_further_leg(pairs: RiskyPairs, turn: int, draws: Draws) -> Leg:
     """Return a power loss right after a leader's compaction, or a kill at a pair that is not listed.
 
-    A later compaction may have pairs that the first has not, and a start may stumble over a temporary file.
+    A later compaction may have further pairs, and a start may stumble over a temporary file.
     """
     if turn % 2:
         return Leg(End.POWER_LOSS, Carrier.LEADER, has_compaction=True)
     call, nth = draws.choice([(RISKY_PAIR, 1), (ANY_PAIR, 1 + draws.below(MOST_PAIRS))])
-    listed = tuple(pair.text for pair in pairs.compacting)
+    listed = tuple(pair.text for pair in (*pairs.compacting, *pairs.compacting_again))
     point = AtDiskCall(call, nth=nth, before=listed, routine_steps=ROUTINE_STEPS)
     return Leg(End.RESTART, Carrier.LEADER, has_compaction=True, kill=point)

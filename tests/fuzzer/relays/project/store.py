@@ -126,7 +126,9 @@ class Server:
                     os.remove("snapshot")
                 in_place = ("in_place" if is_own else "install_in_place") in WORDS
                 save("snapshot", json.dumps(snapshot), syncs=syncs, in_place=in_place)
+            self.entries = [] if "tail_dropped" in WORDS else entries
             self.rewrite_log()
+            self.entries = entries
             if not (is_own and "log_not_reopened" in WORDS):
                 self.file = open("log", "a")  # noqa: SIM115
 
