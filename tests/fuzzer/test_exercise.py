@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 import demi
-from demi.core.clusters.guarantees import BrokenRun
+from demi.core.clusters.guarantees import BrokenRun, RequiredTest
 from demi.core.errors import TargetError
 from demi.core.exercise import ANY_FAULT, Exercise, Gap, PassedRun, UnjudgedRun, merge_exercises
 from demi.core.target import TRY_SWITCHES
@@ -37,6 +37,8 @@ def full_record() -> Exercise:
         "pairs": {("a", "b")},
         "fills": {(162, "")},
         "guarantees_broken": {BrokenRun("durability", 7, "nothing_lost", True)},
+        "tests_required": {RequiredTest("durability", "torn a write")},
+        "tests_passed": {RequiredTest("compaction", "killed a server")},
     }
     by_type = {"int": 1, "float": 1.5, "bool": True, "str": "a", "set[str]": {"a"}}
     by_type |= {"dict[str, int]": {"a": 1}, "dict[str, str]": {"a": "b"}}
