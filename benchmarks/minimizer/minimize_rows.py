@@ -17,12 +17,12 @@ from pathlib import Path
 from originals import original
 from published import BUGS
 
-from demi.minimizer.certificate import NOT_ESTABLISHED, minimality
 from demi.minimizer.driver import Report, minimize
 from demi.minimizer.model import Budget
 from demi.minimizer.pipelines.default import PIPELINES
 from demi.scheduler.execute import Subject
 from demi.scheduler.replay import replay
+from demi.trace.certificate import NOT_ESTABLISHED, minimality
 from demi.trace.model import Trace
 
 STRICT = 20  # replays of each result of ours

@@ -517,7 +517,7 @@ def _load_recorded(name: str, target: Targets | None) -> LoadedTarget:
 
 def _make_found(target: Target, trace: Trace, minimized: Trace | None) -> Found:
     """Wrap a violating trace and its minimized form, if any, as a `Found`."""
-    from demi.minimizer.certificate import minimality
+    from demi.trace.certificate import minimality
 
     run = Run(trace, target)
     seed = trace.header.seed

@@ -31,12 +31,12 @@ from demi.export.steps import (
     steps,
     title,
 )
-from demi.minimizer.certificate import minimality
 from demi.render.cause import explanation_lines
 from demi.render.cells import brief, safe
 from demi.render.explanation import Explanation, Fact, Sentence
 from demi.render.origin import describe_requests, is_race_of_tests, user_settings
 from demi.render.summary import VERDICT_MAX
+from demi.trace.certificate import minimality
 from demi.trace.model import Trace
 
 PICTURE_MAX = 400  # events of the drawing for readers without scripts

@@ -17,7 +17,6 @@ from demi.core.identity import TESTS_PREFIX
 from demi.core.invariant import Severity
 from demi.core.quoting import longest_fence, markdown, markup, visible_lines
 from demi.export.steps import KNOWN_TEXT, ExportedStep, Source, reversals, steps
-from demi.minimizer.certificate import ONE_MINIMAL, minimality
 from demi.render.call_tree import call_rows
 from demi.render.cause import explanation_lines, find_cause
 from demi.render.cells import brief, clip, safe
@@ -31,6 +30,7 @@ from demi.render.lanes import render
 from demi.render.origin import describe_requests, is_race_of_tests, user_settings
 from demi.render.outline import Outline, outline
 from demi.trace.causality import Causality, members
+from demi.trace.certificate import ONE_MINIMAL, minimality
 from demi.trace.clusters.sequence import sequence_of
 from demi.trace.model import Trace, original_text
 

@@ -19,7 +19,6 @@ from demi.core.clusters.guarantees import GuaranteeRow
 from demi.core.errors import TraceError
 from demi.core.events import EventName, Kind
 from demi.core.secrets import Masker
-from demi.minimizer.certificate import explanation
 from demi.render.cause import (
     describe_failed_connections,
     describe_locations,
@@ -42,6 +41,7 @@ from demi.render.sites import describe_deciding
 from demi.render.threads import thread_trace
 from demi.render.timeline import StepDiff, losses, story_of, why_lost
 from demi.trace.causality import Causality
+from demi.trace.certificate import explanation
 from demi.trace.clusters.sequence import sequence_of
 from demi.trace.codec import digest, load, stem
 from demi.trace.deciding import CODE_LEADS

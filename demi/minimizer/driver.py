@@ -16,13 +16,7 @@ from demi.core.invariant import same_bug
 from demi.core.target import EPISODES
 from demi.core.world import World, supports
 from demi.history.clusters.reproducer import OPERATIONS
-from demi.minimizer.certificate import (
-    EXPLANATION,
-    NOT_JUDGED,
-    RemovalResult,
-    add_certificate,
-    build_explanation,
-)
+from demi.minimizer.certificate import RemovalResult, add_certificate, build_explanation
 from demi.minimizer.clusters.best_run import confirm_best, is_scripted, profile_of
 from demi.minimizer.clusters.same_cause import shows_any
 from demi.minimizer.clusters.selection import select_sequence
@@ -36,6 +30,7 @@ from demi.scheduler.execute import Subject, execute, header_of, record
 from demi.scheduler.outcome import Observers
 from demi.scheduler.replay import Replayed, StrictReplay, replay
 from demi.scheduler.sources import describe_changes
+from demi.trace.certificate import EXPLANATION, NOT_JUDGED
 from demi.trace.clusters.explored import explored_order_of, with_explored_order
 from demi.trace.clusters.sequence import with_sequence
 from demi.trace.codec import digest
@@ -217,7 +212,9 @@ def minimize(
             progress(VERIFYING, len(problem.best.plan), problem.replays)
         minimal, verified = _finish(problem, recorder, findings, whys, interrupted)
         problem.subject = problem.home
-        others = _record_others(problem, trace) if records_others else {}
+        met = sorted(problem.others.items()) if records_others else ()
+        locate = not (interrupted or exhausted)
+        others = {name: _record_result(problem, run, trace, locate) for name, run in met}
     except KeyboardInterrupt:
         if story is None:
             raise
@@ -233,11 +230,6 @@ def _require_violation(trace: Trace) -> None:
         )
 
 
-def _record_others(problem: Problem, original: Trace) -> dict[str, Trace]:
-    met = sorted(problem.others.items())
-    return {name: _record_result(problem, run, original) for name, run in met}
-
-
 def _finish(
     problem: Problem,
     recorder: RecordedRun,
@@ -249,6 +241,10 @@ def _finish(
     confirm_best(problem)
     # After Ctrl-C the user waits for these replays.
     is_once_enough = is_interrupted or len(problem.best.plan) > NO_LUCK_EVENTS
+    original = problem.original
+    if is_interrupted and not findings.verified and _is_recorded(problem, problem.best, original):
+        # `first_run` has replayed this very trace.
+        findings.verified = _record_result(problem, problem.best, original, locate=False)
     verified = 1 if is_once_enough or findings.verified else VERIFICATIONS
     recorded = recorder.best(findings.verified)
     if is_scripted(problem):

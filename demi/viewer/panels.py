@@ -10,11 +10,11 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from demi.core.events import Kind
-from demi.minimizer.certificate import explanation
 from demi.render.cause import describe_failed_connections, describe_locations, describe_sender
 from demi.render.cells import ASCII, UNICODE, Glyphs, brief, clip, safe, width
 from demi.render.summary import TWICE, describe_node_history, nodes_to_explain
 from demi.render.timeline import UNKNOWN, losses
+from demi.trace.certificate import explanation
 from demi.trace.message_details import content_of, list_undelivered
 from demi.trace.model import Entry, Trace, original_text
 from demi.trace.threads import caption_of

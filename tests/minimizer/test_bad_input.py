@@ -15,11 +15,11 @@ from demi.core.invariant import Detail, StateInvariant, View
 from demi.interpose.actors.node import Context, Node
 from demi.interpose.actors.world import ActorWorld
 from demi.minimizer import model as budget_module
-from demi.minimizer.certificate import NOT_ESTABLISHED, NOT_JUDGED, ONE_MINIMAL, WHY, minimality
 from demi.minimizer.driver import first_run, minimize
 from demi.minimizer.model import Budget, BudgetSpent
 from demi.minimizer.problem import REFUSALS_MAX, Problem
 from demi.scheduler.execute import Subject, record
+from demi.trace.certificate import NOT_ESTABLISHED, NOT_JUDGED, ONE_MINIMAL, WHY, minimality
 
 from .test_minimize import recorded
 

@@ -13,17 +13,7 @@ from demi.core.events import Kind
 from demi.core.invariant import Detail, StateInvariant, View
 from demi.interpose.actors.node import Context, Node
 from demi.interpose.actors.world import ActorWorld
-from demi.minimizer.certificate import (
-    ANOTHER,
-    NOT_ESTABLISHED,
-    ONE_MINIMAL,
-    WITHIN_BOUND,
-    RemovalResult,
-    certify,
-    explanation,
-    minimality,
-    positions_without,
-)
+from demi.minimizer.certificate import RemovalResult, certify, positions_without
 from demi.minimizer.driver import first_run, minimize
 from demi.minimizer.engine import Asking, Engine, match_newest
 from demi.minimizer.model import Budget, ShorterRun
@@ -32,6 +22,14 @@ from demi.minimizer.problem import Problem
 from demi.scheduler.execute import Subject, record
 from demi.scheduler.replay import replay
 from demi.targets.raft import TARGET as RAFT
+from demi.trace.certificate import (
+    ANOTHER,
+    NOT_ESTABLISHED,
+    ONE_MINIMAL,
+    WITHIN_BOUND,
+    explanation,
+    minimality,
+)
 from demi.trace.codec import encode, load, loads
 from demi.trace.model import Trace
 

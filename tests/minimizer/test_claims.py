@@ -19,9 +19,9 @@ from demi.core.invariant import View
 from demi.interpose.actors.node import Context, Node
 from demi.interpose.actors.world import ActorWorld
 from demi.interpose.network.model import timer_slot
-from demi.minimizer.certificate import NOT_ESTABLISHED, WITHIN_BOUND, bound_of, minimality
 from demi.minimizer.driver import minimize
 from demi.scheduler.execute import Subject, record
+from demi.trace.certificate import NOT_ESTABLISHED, WITHIN_BOUND, bound_of, minimality
 from demi.trace.model import Trace
 
 from .test_minimize import recorded

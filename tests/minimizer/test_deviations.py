@@ -15,7 +15,6 @@ from demi.core.events import number
 from demi.fuzzer.plan import generate
 from demi.interpose.actors.node import Context, Node
 from demi.interpose.actors.world import ActorWorld
-from demi.minimizer.certificate import ONE_MINIMAL, minimality
 from demi.minimizer.driver import minimize
 from demi.render.lanes import render
 from demi.render.outline import SHOWN_MAX, outline
@@ -23,6 +22,7 @@ from demi.render.timeline import Story
 from demi.scheduler.execute import Choices, Scripted, Subject, execute, record
 from demi.scheduler.replay import replay
 from demi.scheduler.strategies.deviate import Chosen, Deviations, Scheduled
+from demi.trace.certificate import ONE_MINIMAL, minimality
 from demi.trace.codec import save
 from demi.trace.model import Trace
 from demi.trace.reader import TraceFile

@@ -6,16 +6,11 @@ from pathlib import Path
 
 import pytest
 
-from demi.minimizer.certificate import (
-    CHAIN_MAX,
-    chain_line,
-    explanation_lines,
-    race_lines,
-    summarize_changes,
-)
+from demi.minimizer.certificate import CHAIN_MAX, chain_line, race_lines, summarize_changes
 from demi.minimizer.driver import minimize
 from demi.scheduler.execute import Subject
 from demi.targets.raft import TARGET as RAFT
+from demi.trace.certificate import explanation_lines
 from demi.trace.codec import load
 from demi.trace.model import Entry
 

@@ -20,7 +20,6 @@ from demi.core.errors import UsageError
 from demi.core.events import Program
 from demi.interpose.actors.node import Context, Node
 from demi.interpose.actors.world import ActorWorld
-from demi.minimizer.certificate import NOT_ESTABLISHED, minimality
 from demi.minimizer.driver import first_run, minimize
 from demi.minimizer.model import Budget
 from demi.minimizer.pipelines.default import find_pipeline
@@ -28,6 +27,7 @@ from demi.minimizer.problem import Problem
 from demi.scheduler.candidate import Match, RequestedEvent
 from demi.scheduler.execute import Subject, execute
 from demi.targets.raft import TARGET as RAFT
+from demi.trace.certificate import NOT_ESTABLISHED, minimality
 from demi.trace.codec import load
 
 from .test_minimize import Term, check, lock_traces, recorded

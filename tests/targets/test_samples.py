@@ -10,11 +10,11 @@ from systems import hunt
 from demi.core.target import Target, configure
 from demi.fuzzer.plan import FuzzPlan, matches
 from demi.fuzzer.record import record_run
-from demi.minimizer.certificate import WITHIN_BOUND, minimality
 from demi.minimizer.driver import minimize
 from demi.minimizer.model import Budget
 from demi.scheduler.execute import Subject
 from demi.targets.samples.bank import W0, W1
+from demi.trace.certificate import WITHIN_BOUND, minimality
 
 
 def first(target: Target, strategy: str, seed: int, runs: int) -> int | None:

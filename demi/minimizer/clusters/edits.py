@@ -208,12 +208,13 @@ def list_windows(run: Reproducer, cited: Collection[str], *, may_end_early: bool
         return
     moves = _list_moves(run)
     heads = [*_list_heads(moves, anchor), None]
-    if (
-        run.follows_steps and moves
-    ):  # Its last moves may lose any write, and not only the cited one.
+    # The last moves of a chain may lose any write, and not only the cited one.
+    if run.follows_steps and moves:
         heads[:0] = _list_heads(moves, moves[-1])
     tails = _list_tails(run, cited) if may_end_early else []
     for head, tail, (load, gone) in product(heads, [*tails, None], _list_loads(run, cited).items()):
+        if head and tail and tail.position <= head.position:
+            continue
         window = _begin_at(_end_before(run.without([*gone]), tail), head)
         if len(window.steps) < len(run.steps):
             name = head and head.position, tail and tail.position, load

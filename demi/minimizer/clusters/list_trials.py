@@ -10,17 +10,19 @@ from dataclasses import replace
 from math import inf
 from typing import NamedTuple
 
-from demi.core.clusters.client_lines import FIRST_LATER_VALUE
+from demi.core.clusters.client_lines import FIRST_LATER_VALUE, RENEW
 from demi.core.clusters.operations import list_scalars
+from demi.core.events import REST
 from demi.core.invariant import HANG, Violation
-from demi.faults.clusters.load import quiet_clients
+from demi.faults.clusters.load import make_client_order, quiet_clients
+from demi.faults.recognize import is_fault, is_repair
 from demi.history.clusters.reproducer import Reproducer
 from demi.minimizer.clusters.best_run import DAMAGE_SECONDS, choose_hang_seconds, profile_of
-from demi.minimizer.clusters.candidate import CandidateRun, CandidateSettings
+from demi.minimizer.clusters.candidate import CandidateRun, CandidateSettings, injections_of
 from demi.minimizer.clusters.shrink import list_fills
 from demi.minimizer.model import ShorterRun, Trial
 from demi.minimizer.problem import Problem
-from demi.scheduler.clusters.orders import Branch, FollowSteps, Inject, Order, Recover
+from demi.scheduler.clusters.orders import Branch, FollowSteps, Inject, Order, Recover, Renew
 
 LAST_SECONDS = 1.0
 """A candidate passes no sooner than so long after the moment at which its list has failed."""
@@ -37,6 +39,14 @@ class OutOfSteps(Exception):
 
 def _list_values(violation: Violation) -> Sequence[int]:
     return violation.detail.evidence.values if violation.detail.evidence else ()
+
+
+def _ends_with_new_clients(run: ShorterRun) -> bool:
+    """Return whether the clients of a run were renewed after its last fault or repair."""
+    for event in reversed([injection.external for injection in injections_of(run.moments)]):
+        if event.args == make_client_order(RENEW).args or is_fault(event) or is_repair(event):
+            return event.label == REST
+    return False
 
 
 class ListTrials:
@@ -68,6 +78,7 @@ class ListTrials:
         self._settings = replace(
             settings, known_hangs=(problem.fingerprint, *losses), hold_seconds=0.0
         )
+        self._has_new_clients = _ends_with_new_clients(problem.best)
         self._tested: dict[str, Tested] = {}
         self.accepted: list[Reproducer] = []
         self.hang_seconds = choose_hang_seconds(problem)
@@ -134,6 +145,9 @@ class ListTrials:
         middle: list[Order] = (
             [follow, *unshared] if list_fills(steps.steps) else [*unshared, follow]
         )
+        # The ending would else read all data twice, with the kept clients and with new ones.
+        if self._has_new_clients and steps.has_confirmation:
+            middle.append(Renew())
         ending = Recover(LAST_SECONDS, inf if steps.has_confirmation else 0.0)
         # Another hang may delay the known one, but a list can have that time as a wait.
         other_seconds = hang_seconds + self._problem.short_wait_seconds

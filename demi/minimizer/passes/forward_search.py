@@ -22,7 +22,6 @@ from dataclasses import dataclass, field
 from demi.core.events import External, Kind
 from demi.core.invariant import Violation
 from demi.interpose.actors.step_cache import Steps, known_steps
-from demi.minimizer.certificate import ANOTHER, NO_VIOLATION
 from demi.minimizer.engine import with_matching
 from demi.minimizer.model import (
     Bound,
@@ -38,6 +37,7 @@ from demi.minimizer.problem import Problem, has_whole_groups
 from demi.scheduler.candidate import CandidateRecorder, Match
 from demi.scheduler.execute import Scripted, execute
 from demi.scheduler.record import Taken
+from demi.trace.certificate import ANOTHER, NO_VIOLATION
 
 SHORTEST_ENDING = 3  # events: the first anchor leaves so many
 COUNT_BITS = 16  # of each class in the number that says how many events are left

@@ -13,11 +13,11 @@ from demi.core.target import configure
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.record import record_run
 from demi.fuzzer.run import one_run
-from demi.minimizer.certificate import minimality
 from demi.minimizer.driver import minimize
 from demi.scheduler.execute import Subject
 from demi.scheduler.replay import replay
 from demi.targets.sdn import TARGET
+from demi.trace.certificate import minimality
 from demi.trace.model import Trace
 
 pytest.importorskip("os_ken", reason="os-ken is an extra")
