@@ -32,6 +32,8 @@ Two limits that differ by less are taken for one.
 """
 REACHES = 0, 1, 2, 3, 5, 8, 13, 21, 34
 """A window has so many moves before, or after, the operations that the violation cites."""
+EXTENSIONS = 2, 5, 8
+"""A window that has nearly failed gets so many further moves."""
 STRIDE_FACTOR = 4
 """With it, four strides cross the longest chain."""
 LOOKS = 3
@@ -50,15 +52,15 @@ def list_in_place(run: Reproducer, cited: Collection[str]) -> Edits:
     yield from _list_removals(run, cited)
     yield from _list_narrowings(run)
     yield from _list_smaller_fills(run)
-    if not run.follows_steps:
-        for tail in _list_tails(run, cited):
-            yield Edit(("end", tail.position), _end_before(run, tail))
+    # Up to its end, such a list meets the same elections as the one that has failed.
+    for tail in _list_tails(run, cited):
+        yield Edit(("end", tail.position), _end_before(run, tail), doubt=-1)
 
 
 def list_all(run: Reproducer, cited: Collection[str]) -> Edits:
     yield from list_in_place(run, cited)
     yield from _list_waits(run)
-    yield from list_windows(run, cited)
+    yield from list_windows(run, cited, may_end_early=False)
     yield from _list_splices(run, cited)
 
 
@@ -202,7 +204,7 @@ def _list_tails(run: Reproducer, cited: Collection[str]) -> list[Step]:
     return [*(later[reach] for reach in REACHES if reach < len(later) - 1), *later[-1:]]
 
 
-def list_windows(run: Reproducer, cited: Collection[str], *, may_end_early: bool = True) -> Edits:
+def list_windows(run: Reproducer, cited: Collection[str], *, may_end_early: bool) -> Edits:
     """Keep only some moves before the cited steps or before the last move, and begin them at once."""
     if (anchor := _find_anchor(run, cited)) is None:
         return
@@ -219,6 +221,18 @@ def list_windows(run: Reproducer, cited: Collection[str], *, may_end_early: bool
         if len(window.steps) < len(run.steps):
             name = head and head.position, tail and tail.position, load
             yield Edit(name, window, doubt=load == "all" and bool(run.operations[MAX_PARTS:]))
+
+
+def list_extensions(run: Reproducer, window: Reproducer) -> Edits:
+    """Let some later moves follow a window. They may take a value from the one server that still has it."""
+    groups = {step.group for step in window.steps}
+    last = max((step.position for step in _list_first_steps(window.steps)), default=0)
+    gone = [step.group for step in _list_first_steps(run.steps) if step.position <= last]
+    rest = replace(run.without([*{*gone} - groups]), start=window.start)
+    later = [move for move in _list_moves(run) if move.position > last]
+    for reach in EXTENSIONS if later else ():
+        longer = _end_before(rest, later[reach] if reach < len(later) else None)
+        yield Edit(("longer", window.start.seconds, len(longer.steps)), longer, doubt=-2)
 
 
 def _list_heads(moves: Sequence[Step], anchor: Step) -> list[Step]:

@@ -5,11 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 
-from demi.core.clusters.client_lines import OK, is_for_requests, parse_ranges
+from demi.core.clusters.client_lines import OK, is_for_requests, is_read_only, parse_ranges
+from demi.core.clusters.evidence import MISSING
 from demi.core.invariant import Violation
+from demi.faults.clusters.load import ListedOperation
 from demi.faults.clusters.roles import Message
 from demi.history.clusters.late_messages import find_late_messages
-from demi.history.clusters.reproducer import OperationStep, Reproducer, WaitStep
+from demi.history.clusters.reproducer import OperationStep, Reproducer, Step, WaitStep
 from demi.minimizer.clusters.shrink import Edit, Edits
 from demi.trace.clusters.calls import find_cited, find_evidence, read_history
 from demi.trace.model import Trace
@@ -21,6 +23,8 @@ WHOLE_ORDERS = 3
 MAX_SINGLE_KINDS = 6
 MAX_KINDS_TOGETHER = 4
 """So many kinds of late messages are tried alone, and up to so many together. All four are guesses."""
+REREAD_SHARES = 0.3, 0.6, 1.0
+"""A lost value is read at these shares of a chain's longest wait, which has had room for an election."""
 
 
 def list_cited(trace: Trace, violation: Violation, source: Reproducer) -> list[OperationStep]:
@@ -39,6 +43,26 @@ def list_cited(trace: Trace, violation: Violation, source: Reproducer) -> list[O
         cited += filter(None, [next(reads, None)])
     places = {call.began for call in cited}
     return [step for step in source.operations if step.call.began in places]
+
+
+def repeat_wrong_read(trace: Trace, chain: Reproducer, servers: Sequence[str]) -> Reproducer | None:
+    """Return a list that only asks each server for what a chain has lost, if a read can show that."""
+    evidence = trace.violation.detail.evidence if trace.violation else None
+    if not (chain.has_confirmation and evidence and evidence.symptom == MISSING):
+        return None
+    reads = find_cited([evidence.wrong], read_history(trace))
+    if not (reads and is_read_only(reads[0].name)):
+        return None
+    read = ListedOperation.of(reads[0])
+    longest = max(
+        step.cue.waited for step in chain.steps if isinstance(step, WaitStep) and step.cue
+    )
+    steps = tuple(
+        OperationStep(share * longest, 0, "", "", read._replace(client=server), reads[0])
+        for share in REREAD_SHARES
+        for server in servers
+    )
+    return Reproducer(Step(0.0, 0, "", ""), steps, steps[-1], has_confirmation=False)
 
 
 def list_guesses(

@@ -10,19 +10,21 @@ from dataclasses import replace
 from math import inf
 from typing import NamedTuple
 
+from demi.core.clusters.checks import list_workload_checks
 from demi.core.clusters.client_lines import FIRST_LATER_VALUE, RENEW
+from demi.core.clusters.evidence import MISSING
 from demi.core.clusters.operations import list_scalars
 from demi.core.events import REST
 from demi.core.invariant import HANG, Violation
-from demi.faults.clusters.load import make_client_order, quiet_clients
+from demi.faults.clusters.load import make_client_order
 from demi.faults.recognize import is_fault, is_repair
 from demi.history.clusters.reproducer import Reproducer
-from demi.minimizer.clusters.best_run import DAMAGE_SECONDS, choose_hang_seconds, profile_of
+from demi.minimizer.clusters.best_run import choose_hang_seconds, profile_of
 from demi.minimizer.clusters.candidate import CandidateRun, CandidateSettings, injections_of
 from demi.minimizer.clusters.shrink import list_fills
 from demi.minimizer.model import ShorterRun, Trial
 from demi.minimizer.problem import Problem
-from demi.scheduler.clusters.orders import Branch, FollowSteps, Inject, Order, Recover, Renew
+from demi.scheduler.clusters.orders import Branch, FollowSteps, Order, Recover, Renew
 
 LAST_SECONDS = 1.0
 """A candidate passes no sooner than so long after the moment at which its list has failed."""
@@ -34,11 +36,7 @@ class Tested(NamedTuple):
 
 
 class OutOfSteps(Exception):
-    """The candidates have used up `ListTrials.steps_left`."""
-
-
-def _list_values(violation: Violation) -> Sequence[int]:
-    return violation.detail.evidence.values if violation.detail.evidence else ()
+    """The candidates have reached `ListTrials.step_limit`."""
 
 
 def _ends_with_new_clients(run: ShorterRun) -> bool:
@@ -59,6 +57,7 @@ class ListTrials:
     Attributes:
         accepted: The lists that have failed, the latest last.
         hang_seconds: For how long the known damage must last in a candidate.
+        steps: How many all candidates have taken after their common start.
     """
 
     def __init__(
@@ -82,7 +81,8 @@ class ListTrials:
         self._tested: dict[str, Tested] = {}
         self.accepted: list[Reproducer] = []
         self.hang_seconds = choose_hang_seconds(problem)
-        self.steps_left = inf
+        self.steps = 0
+        self.step_limit = inf
 
     def find(self, steps: Reproducer) -> Tested | None:
         return self._tested.get(repr(steps))
@@ -102,7 +102,7 @@ class ListTrials:
         self._problem.expect([*strategies.values()])
         for index, key in enumerate(keys):
             if key not in self._tested:
-                if self.steps_left < 0:
+                if self.steps > self.step_limit:
                     raise OutOfSteps
                 self._run(key, strategies[key])
             if self._tested[key].trial.run is not None:
@@ -114,15 +114,21 @@ class ListTrials:
         """Return whether one of some lists fails, which then is the latest accepted one."""
         return self.try_in_turn(candidates) is not None
 
-    def shows_damage(self, beginning: Sequence[Order]) -> bool:
-        """Return whether the clients miss the same values if they go on after a part of the failing run."""
-        patience = self._problem.short_wait_seconds
-        ending = Branch(is_last=True), Inject(quiet_clients(0)), Recover(LAST_SECONDS, patience)
-        settings = replace(self._settings, hang_seconds=DAMAGE_SECONDS, least_fault_seconds=0.0)
-        run = CandidateRun([*beginning, *ending], settings)
-        seen = self._problem.experiment(run) or run.hang
-        known = _list_values(self._problem.best.violation)
-        return seen is not None and not (known and {*known}.isdisjoint(_list_values(seen)))
+    def is_near_miss(self, steps: Reproducer) -> bool:
+        """Return whether a list that has been run has lost data in another way than the best run."""
+        trial, strategy = self.recall(steps)
+        seen = trial.violation and trial.violation.detail.evidence
+        known = self._problem.best.violation.detail.evidence
+        is_other = trial.run is None and not strategy.steps_taken.has_read_no_loss
+        return bool(is_other and seen and known and seen.symptom == known.symptom == MISSING)
+
+    def shows_loss(self, beginning: Sequence[Order], reads: Reproducer) -> bool:
+        """Return whether some reads show a loss if they follow a part of the failing run."""
+        run = CandidateRun([*beginning, Branch(is_last=True), FollowSteps(reads)], self._settings)
+        if self._problem.experiment(run):
+            return True
+        checks = list_workload_checks(run.session.invariants)
+        return any(check.sees_loss(run.session.view) for check in checks)
 
     def confirm(self, steps: Reproducer) -> ShorterRun | None:
         """Return the run of a list with the full wait, if that fails."""
@@ -158,7 +164,7 @@ class ListTrials:
 
     def _run(self, key: str, strategy: CandidateRun) -> None:
         trial = self._problem.evaluate(strategy)
-        self.steps_left -= len(strategy.log) - self._source.start.position
+        self.steps += len(strategy.log) - self._source.start.position
         # The confirmation writes too, and its operations must not stand in for listed ones.
         is_unread = strategy.steps_taken.has_read_no_loss
         if trial.run and (is_unread or self._is_of_probes(trial.run.violation)):
@@ -166,7 +172,7 @@ class ListTrials:
         self._tested[key] = Tested(trial, strategy.copy_results())
 
     def _is_of_probes(self, violation: Violation) -> bool:
-        values = _list_values(violation)
+        values = violation.detail.evidence.values if violation.detail.evidence else ()
         listed = [*list_scalars([step.operation.arguments for step in self._source.operations])]
         return bool(values) and all(
             value >= FIRST_LATER_VALUE and value not in listed for value in values

@@ -11,6 +11,7 @@ from bisect import bisect_left
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from itertools import pairwise
 from math import inf
 
@@ -55,7 +56,12 @@ from demi.minimizer.clusters.candidate import (
     injections_of,
     repeat_to_end,
 )
-from demi.minimizer.clusters.first_guesses import guess_late_kinds, list_cited, list_guesses
+from demi.minimizer.clusters.first_guesses import (
+    guess_late_kinds,
+    list_cited,
+    list_guesses,
+    repeat_wrong_read,
+)
 from demi.minimizer.clusters.list_trials import ListTrials, OutOfSteps, Tested
 from demi.minimizer.clusters.rebuild import PROBES, rebuild_episodes
 from demi.minimizer.clusters.same_cause import MAX_READABLE_FAULTS, is_another_cause
@@ -76,6 +82,8 @@ ADOPTION_RUNS = 3
 SHORT_STORY_FAULTS = 6
 SHORT_STORY_OPERATIONS = 20
 """A list with no more of both fits on a screen, and is told while the rest of its steps are tried."""
+SLOW_STEPS = 10_000
+"""So many take about five seconds. From then on, a short list is also told for a run with few faults."""
 WINDOW_ROLLS = 2
 """Even the right moves of a chain seldom meet the right elections. The number is a guess."""
 QUICK_GROUPS = 4
@@ -252,6 +260,7 @@ class _Reducer:
         self._trace = trace
         self._steady = problem.best
         self._has_clients = clients is not None
+        self._servers = clients.endpoints if clients else ()
         self._was_reordered = is_reordered(problem)
         self._keeps_rounds = clients is not None and clients.has_dependent_operations
         if self._keeps_rounds:
@@ -313,7 +322,7 @@ class _Reducer:
         """Find a list that fails, and reduce it. If that is stopped, adopt the best list if it is sound."""
         trials = self._trials
         trials.accepted.clear()
-        trials.steps_left = LIMIT_OF_STEPS * self._settings.steps
+        trials.step_limit = trials.steps + LIMIT_OF_STEPS * self._settings.steps
         self._in_place = None
         try:
             with suppress(OutOfSteps):
@@ -324,7 +333,7 @@ class _Reducer:
                     self._adopt_if_sound()
             raise
         finally:
-            trials.steps_left = inf
+            trials.step_limit = inf
 
     def _adopt_if_sound(self) -> bool:
         """Give the best list the full check before the search has ended, and return whether it passes."""
@@ -336,7 +345,8 @@ class _Reducer:
     def _tell_if_short(self, steps: Reproducer) -> None:
         """Have the first short list of a long run told at once, if it passes the full check."""
         tell = self._problem.tell_first_story
-        was_long = _count_faults(self._source) > SHORT_STORY_FAULTS
+        is_slow = self._trials.steps > SLOW_STEPS
+        was_long = is_slow or _count_faults(self._source) > SHORT_STORY_FAULTS
         has_few_faults = _count_faults(steps) <= SHORT_STORY_FAULTS
         is_short = has_few_faults and len(steps.operations) <= SHORT_STORY_OPERATIONS
         if not (was_long and is_short) or self._has_checked_short:
@@ -348,22 +358,24 @@ class _Reducer:
             tell()
         del accepted[count:]
 
-    def _list_edits(self, steps: Reproducer) -> Edits:
+    def _list_edits(self, steps: Reproducer, *, is_in_place: bool = False) -> Edits:
         self._tell_if_short(steps)
-        return edits.list_all(steps, self._list_cited(steps))
+        list_edits = edits.list_in_place if is_in_place else edits.list_all
+        return list_edits(steps, self._list_cited(steps))
 
     def _shrink(self, shrinker: Shrinker) -> None:
         source = self._source
-        if not shrinker.find_failing(source, self._list_guesses()):
+
+        def extend(steps: Reproducer) -> Edits:
+            if source.follows_steps and self._trials.is_near_miss(steps):
+                yield from edits.list_extensions(source, steps)
+
+        if not shrinker.find_failing(source, self._list_guesses(), follow_up=extend):
             return
         self._simplify_order()
         # Each move of a chain depends on those before it, so one can seldom be removed in place.
         if not source.follows_steps:
-            shrinker.shrink(
-                self._best,
-                lambda run: edits.list_in_place(run, self._list_cited(run)),
-                may_roll=False,
-            )
+            shrinker.shrink(self._best, partial(self._list_edits, is_in_place=True), may_roll=False)
             self._in_place = self._best
         count = 0
         while count < len(self._trials.accepted):
@@ -380,21 +392,22 @@ class _Reducer:
         yield from list_guesses(self._trace, source, self._cited, is_order_varied=is_order_varied)
         if source.follows_steps:
             cited = self._list_cited(source)
-            is_noticed_late = (
-                source.has_confirmation and self._has_clients and not self._was_reordered
+            reads = (
+                None
+                if self._was_reordered
+                else repeat_wrong_read(self._trace, source, self._servers)
             )
-            if is_noticed_late:
-                source = edits.cut_after_damage(source, cited, self._is_damaged_before)
-            for window in edits.list_windows(source, cited, may_end_early=not is_noticed_late):
+            if reads:
+                source = edits.cut_after_damage(source, cited, partial(self._is_lost_before, reads))
+            for window in edits.list_windows(source, cited, may_end_early=not reads):
                 yield window._replace(rolls=WINDOW_ROLLS)
 
-    def _is_damaged_before(self, move: Step) -> bool:
+    def _is_lost_before(self, reads: Reproducer, move: Step) -> bool:
         """A list would meet other elections than the run, so this repeats the run itself up to the move."""
         injections = injections_of(self._steady.moments)
         count = bisect_left(self._steady.chosen or (), move.position - 1)
-        return self._trials.shows_damage(
-            [*exactly(injections[:count]), Until(injections[count].moment)]
-        )
+        beginning = [*exactly(injections[:count]), Until(injections[count].moment)]
+        return self._trials.shows_loss(beginning, reads)
 
     def _list_cited(self, steps: Reproducer) -> set[str]:
         """Return the groups of the operations at issue. A smaller run may have lost another value."""
@@ -507,10 +520,12 @@ class _Reducer:
         if best.rereads or not (self._is_loss and best.has_confirmation):
             return False
         rereading = replace(best, rereads=True)
-        if self._trials.confirm(rereading) is None:
-            return self._trials.confirm(best) is not None
-        self._trials.accepted.append(rereading)
-        return False
+        if self._trials.confirm(rereading) is not None:
+            self._trials.accepted.append(rereading)
+            return False
+        # Writes may spread a loss that reads have shown on one server, but then have not caused it.
+        is_unread = not self._trials.is_near_miss(rereading)
+        return is_unread and self._trials.confirm(best) is not None
 
     def _fails_without_faults(self) -> bool:
         groups = [step.group for step in self._source.injections if is_fault(step.external)]

@@ -113,16 +113,29 @@ class Shrinker:
             run = smaller
 
     def find_failing(
-        self, run: Reproducer, edits: Iterable[Edit], *, may_roll: bool = True
+        self,
+        run: Reproducer,
+        edits: Iterable[Edit],
+        *,
+        may_roll: bool = True,
+        follow_up: Callable[[Reproducer], Iterable[Edit]] = lambda steps: (),
     ) -> Reproducer | None:
-        """Return the first list that fails, in the order of the prices. `run` need not fail itself."""
-        tries = self._order(run, edits, may_roll)
+        """Return the first list that fails, in the order of the prices. `run` need not fail itself.
+
+        `follow_up` gets each list that has missed, and returns the edits that this makes promising.
+        """
+        known = {edit.name: edit for edit in edits}
+        tries = self._order(run, known.values(), may_roll)
         while batch := [*islice(tries, BATCH)]:
             found = self._try_in_turn([edit.steps for edit in batch])
             self._misses.update(edit.name for edit in batch[:found])
             if found is not None:
                 self._has_failed = True
                 return batch[found].steps
+            further = {new.name: new for edit in batch for new in follow_up(edit.steps)}
+            if further.keys() - known.keys():
+                known |= further
+                tries = self._order(run, known.values(), may_roll)
         return None
 
     def _order(self, run: Reproducer, edits: Iterable[Edit], may_roll: bool) -> Edits:
