@@ -4,5 +4,7 @@ IGNORED_SIGNAL = "the signal has no effect, since the program has no handler for
 FAILING = "the service has failed, and is started again"
 STEADY = "the service no longer fails"
 """A server owes this line after the one above."""
+OTHER_WORKER = "another worker reads it"
+"""The process that has taken a request follows. This also comes after each restart."""
 REJECTED_OUTPUT = "demi: Maelstrom would reject "
 """The mistake follows, and after a colon what the node has printed."""

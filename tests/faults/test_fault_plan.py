@@ -6,7 +6,9 @@ import pytest
 
 import demi
 from demi.core.clusters.cues import After, AtEvent
+from demi.core.service_lines import OTHER_WORKER
 from demi.faults.clusters.plan_recorder import find_leaders, read_plan
+from demi.faults.clusters.point_remarks import OVER
 from demi.faults.clusters.roles import Message, Roles
 from demi.scheduler.clusters.orders import AwaitEvent, Proceed
 from demi.scheduler.clusters.roles import find_renamings
@@ -157,3 +159,10 @@ def test_responses_that_arrive_after_a_crash_give_the_stopped_server_no_role():
     last = find_leaders(entries, NODES)[-1]
     assert (last.leader, last.used) == (None, "")
     assert leaders([*entries, Entry("ext:restart(n2)#1"), *writes("n2", 9)]) == ["n2", None, "n2"]
+
+
+@pytest.mark.parametrize("remark", [f"{OTHER_WORKER}: process 7", f"{OVER}n1 serves again"])
+def test_a_fault_waits_for_a_line_of_a_server_and_not_for_a_remark_of_demi(remark):
+    entries = [Entry("ext:pause(n2)#1"), tick("n1", 1, "compacting"), tick("n1", 2, remark)]
+    _, crash = read_plan([*entries, Entry("ext:crash(n1)#1")], NODES).injections
+    assert crash.last_line.kind == "compacting"

@@ -6,9 +6,16 @@ import pytest
 
 from demi.core.events import FILL, External, Kind
 from demi.faults import kinds
-from demi.history.clusters.reproducer import InjectionStep, Reproducer, Step
-from demi.minimizer.clusters.edits import LOOKS, cut_after_damage, list_all
-from demi.minimizer.clusters.shrink import Shrinker, count_writes, list_fills
+from demi.history.clusters.reproducer import InjectionStep, Reproducer, Step, read_steady_run
+from demi.minimizer.clusters.edits import (
+    LOOKS,
+    cut_after_damage,
+    list_all,
+    list_extensions,
+    list_windows,
+)
+from demi.minimizer.clusters.shrink import Edit, Shrinker, count_writes, list_fills
+from tests.render.test_chart import run as make_trace
 
 
 def make_list(externals):
@@ -94,3 +101,32 @@ def test_a_chain_is_cut_soon_after_its_damage_also_if_only_one_leader_shows_it(d
     assert kept == list_groups(whole)[: len(kept)]
     assert damage < len(kept) <= damage + 2 * LOOKS + servers - 2
     assert len(looked) <= len(whole.steps) / 3
+
+
+def test_no_window_is_empty():
+    windows = list_windows(make_list(make_pauses(30)), ["pause 10"], may_end_early=True)
+    assert min(len(window.steps.steps) for window in windows) == 1
+
+
+@pytest.mark.parametrize("is_near", [True, False])
+def test_only_a_window_that_has_nearly_failed_gets_later_moves(is_near):
+    whole = make_list(make_pauses(30))
+    window = whole.without([group for group in list_groups(whole) if group != "pause 10"])
+
+    def try_in_turn(candidates):
+        failing = (at for at, run in enumerate(candidates) if "pause 14" in list_groups(run))
+        return next(failing, None)
+
+    def extend(steps):
+        return list_extensions(whole, steps) if is_near and len(steps.steps) == 1 else ()
+
+    found = Shrinker(try_in_turn).find_failing(whole, [Edit("window", window)], follow_up=extend)
+    assert (found and list_groups(found)) == (list_groups(whole)[10:16] if is_near else None)
+
+
+def test_the_list_of_a_standstill_ends_with_its_faults_although_requests_go_on():
+    requests = ["ext:demi_request(client)"] * 40
+    trace = make_trace(["n1> ready", "n1> leads", "ext:pause(n1)", *requests])
+    steps = read_steady_run(trace, 1, float("inf"))
+    assert [step.external.id for step in steps.injections] == ["ext:pause(n1)#3"]
+    assert steps.end.seconds == 5

@@ -14,8 +14,10 @@ from demi.core.events import FILL, REST, EventName, External, Kind
 from demi.core.invariant import Fault
 from demi.core.locations import WORKLOAD_CLIENT
 from demi.core.log_lines import classify_line, kind_of_line
+from demi.core.service_lines import OTHER_WORKER
 from demi.faults.arguments import duration_of
 from demi.faults.clusters.plan import Episode, FaultPlan, Injection
+from demi.faults.clusters.point_remarks import REMARK
 from demi.faults.clusters.roles import Leader, Message, RoleTracker
 from demi.faults.in_force import faults_after
 from demi.faults.recognize import StoredEvent, is_disturbance, kind_of, kind_of_entry
@@ -203,7 +205,8 @@ class _TriggerFinder:
         """Return the last kind of line that is new since the injection before, and rare in the run."""
         firsts: dict[str, After] = {}
         for line in lines:
-            firsts.setdefault(classify_line(line.text), line.moment)
+            if not line.text.startswith((OTHER_WORKER, REMARK)):  # These are demi's own.
+                firsts.setdefault(classify_line(line.text), line.moment)
         for kind, logged in reversed(firsts.items()):
             if self._lines[kind] <= RARE_COUNT and any(map(str.isalpha, kind)):
                 seconds = moment.seconds - logged.seconds

@@ -301,7 +301,7 @@ def read_steady_run(trace: Trace, ready: int, confirmation_seconds: float | None
     end = len(trace)
     if confirmation_seconds is not None:
         shown = bisect_left(reader.times, reader.times[-1] - confirmation_seconds)
-        end = max(start, shown, *reader.injections)
+        end = max(start, shown, reader.find_last_disturbance())
     rounds = {
         call: first.began
         for call, first in reader.find_rounds().items()
@@ -396,6 +396,12 @@ class _Reader:
             if is_known and not any(one.first_step <= position < one.step for one in self.calls):
                 return position
         return max(ready, latest)
+
+    def find_last_disturbance(self) -> int:
+        """Return the last injection, apart from requests that only go on asking long after all others."""
+        own = (at for at, one in self.injections.items() if one.external.label not in LOAD_INPUTS)
+        limit = self.times[max(own, default=-1)] + LONG_WAIT_SECONDS
+        return max((at for at in self.injections if self.times[at] <= limit), default=0)
 
     def find_rounds(self) -> dict[Call, Call]:
         """Return for each call the first one of its round."""

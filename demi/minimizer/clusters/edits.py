@@ -10,7 +10,8 @@ from dataclasses import replace
 from itertools import pairwise, product
 
 from demi.core.clusters.client_lines import is_for_requests, is_read_only
-from demi.faults.recognize import is_fault
+from demi.faults.kinds import CRASH
+from demi.faults.recognize import is_fault, kind_of
 from demi.history.clusters.reproducer import (
     INSTANT_SECONDS,
     LONG_WAIT_SECONDS,
@@ -224,8 +225,10 @@ def list_windows(run: Reproducer, cited: Collection[str], *, may_end_early: bool
 
 
 def list_extensions(run: Reproducer, window: Reproducer) -> Edits:
-    """Let some later moves follow a window. They may take a value from the one server that still has it."""
+    """Let some other moves follow a window. They may take a value from the one server that still has it."""
     groups = {step.group for step in window.steps}
+    if restarts := _list_restarts(run, groups):
+        yield Edit(("restarts", window.start.seconds), _append(window, restarts), doubt=-3)
     last = max((step.position for step in _list_first_steps(window.steps)), default=0)
     gone = [step.group for step in _list_first_steps(run.steps) if step.position <= last]
     rest = replace(run.without([*{*gone} - groups]), start=window.start)
@@ -233,6 +236,27 @@ def list_extensions(run: Reproducer, window: Reproducer) -> Edits:
     for reach in EXTENSIONS if later else ():
         longer = _end_before(rest, later[reach] if reach < len(later) else None)
         yield Edit(("longer", window.start.seconds, len(longer.steps)), longer, doubt=-2)
+
+
+def _list_restarts(run: Reproducer, used: Collection[str]) -> list[InjectionStep]:
+    """Return an unused crash of each server with its restart. They clear what is only in its memory."""
+    pairs = {
+        crash.external.nodes: (crash, restart)
+        for crash, restart in pairwise(run.injections)
+        if kind_of(crash.external) is CRASH and crash.group == restart.group
+        if crash.group not in used
+    }
+    return [step for pair in pairs.values() for step in pair]
+
+
+def _append(run: Reproducer, injections: Sequence[InjectionStep]) -> Reproducer:
+    first = max(step.position for step in (*run.steps, run.end)) + 1
+    added = [
+        InjectionStep(run.end.seconds, position, step.group, "", replace(step.external, cue=None))
+        for position, step in enumerate(injections, first)
+    ]
+    end = Step(run.end.seconds + SHORT_WAIT_SECONDS, first + len(added), "", "")
+    return replace(run, steps=(*run.steps, *added), end=end)
 
 
 def _list_heads(moves: Sequence[Step], anchor: Step) -> list[Step]:

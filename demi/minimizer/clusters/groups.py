@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
 from typing import TypeVar
 
@@ -26,22 +26,6 @@ def groups_of(events: Sequence[_Event]) -> list[tuple[_Event, ...]]:
     return [tuple(group) for group in groups.values()]
 
 
-def list_halves(split: Callable[[], list[Group]]) -> Iterator[tuple[list[Group], list[Group]]]:
-    """Yield halves of some parts, then quarters and so on, late ones first. Each comes with the other parts.
-
-    `split` returns the present parts, which become fewer whenever the caller has removed some.
-    """
-    length = len(split())
-    while length > 1:
-        length = (length + 1) // 2
-        end = len(split())
-        while end > 0 and len(parts := split()) > length:
-            end = min(end, len(parts))
-            start = max(0, end - length)
-            yield parts[start:end], [*parts[:start], *parts[end:]]
-            end = start
-
-
 def pair_faults(events: Sequence[Injection]) -> list[Group]:
     """Partition events so that each fault is with its own repair alone, as one link of a partition is."""
     pairs: list[list[Injection]] = []
@@ -56,15 +40,6 @@ def pair_faults(events: Sequence[Injection]) -> list[Group]:
             if kind is not None and kind.repair is not None:
                 in_force[kind.repair, external.nodes] = pairs[-1]
     return [tuple(pair) for pair in pairs]
-
-
-def group_repeats(events: Sequence[Injection]) -> list[Group]:
-    """Partition events so that all repeats of one action are together."""
-    repeats: dict[str, list[Injection]] = {}
-    for group in groups_of(events):
-        action = [(event.external.stem, event.external.args) for event in group]
-        repeats.setdefault(repr(action), []).extend(group)
-    return [tuple(group) for group in repeats.values()]
 
 
 def join_repeats(events: Sequence[Injection]) -> list[Injection]:

@@ -42,7 +42,6 @@ from demi.minimizer.certificate import RemovalResult, summarize_removal
 from demi.minimizer.clusters import edits
 from demi.minimizer.clusters.best_run import (
     confirm_best,
-    follows_steps,
     is_listed,
     is_reordered,
     is_scripted,
@@ -62,8 +61,9 @@ from demi.minimizer.clusters.first_guesses import (
     list_guesses,
     repeat_wrong_read,
 )
+from demi.minimizer.clusters.groups import groups_of
 from demi.minimizer.clusters.list_trials import ListTrials, OutOfSteps, Tested
-from demi.minimizer.clusters.rebuild import PROBES, rebuild_episodes
+from demi.minimizer.clusters.rebuild import PROBES, SMALL_GROUPS, rebuild_episodes
 from demi.minimizer.clusters.same_cause import MAX_READABLE_FAULTS, is_another_cause
 from demi.minimizer.clusters.shrink import Edit, Edits, Shrinker, count_groups, roll
 from demi.minimizer.engine import Asking
@@ -107,8 +107,7 @@ def minimize_operations(problem: Problem, run: ShorterRun) -> ShorterRun:
     if known.listed is problem.best or (known.operations and not known.operations.obstacle):
         return problem.best
     if profile_of(problem).steady_clients is None:
-        # Its other runs have too few inputs to need a list.
-        if is_scripted(problem) and follows_steps(injections_of(problem.best.moments)):
+        if is_scripted(problem) and len(groups_of(problem.best.moments)) > SMALL_GROUPS:
             _minimize(problem)
             known.listed = problem.best
         return problem.best

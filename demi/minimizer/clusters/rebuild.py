@@ -1,23 +1,23 @@
-"""Minimize the fault plan of a failing run, by removing faults and by replacing them.
+"""Replace the faults of a run by fewer others, which no edit of its list of steps can do (`operations.py`).
 
-Halves of the faults are removed first, while the rest stays in place. That cannot reach the one long fault
-that has the effect of a storm, if the run never had it. So what remains is then moved, and replaced by the
-target's own faults, from the last episode to the first.
+Removals cannot reach the one long fault that has the effect of a storm, if the run never had it. So the
+episodes are replaced by the target's own faults, from the last to the first.
 
 An early episode often plants damage, which the last one reveals by chance. So the last one is made small
 first. It then serves as a probe: after each change to an earlier episode it gets its roles anew, and is
 tried a few times from one checkpoint.
 
-This is for targets without a workload, and for runs of which no list of steps fails (`operations.py`).
+This is for targets without a workload, and for runs of which no list fails. Those first lose halves of their
+faults in place, while the steady clients work.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from functools import partial
-from itertools import combinations, islice, pairwise, takewhile
+from itertools import islice, takewhile
 from random import Random
 
 from demi.core.clusters.cues import After
@@ -42,11 +42,8 @@ from demi.minimizer.clusters.candidate import (
 )
 from demi.minimizer.clusters.groups import (
     Group,
-    group_repeats,
     groups_of,
     join_repeats,
-    list_halves,
-    pair_faults,
 )
 from demi.minimizer.clusters.same_cause import should_return_to
 from demi.minimizer.clusters.script_trials import GAP_SECONDS, ScriptTrials
@@ -73,17 +70,11 @@ LONG_RUN_GROUPS = 16
 PROBES = 3
 """How often the last episode is tried after an earlier one has changed."""
 PLAIN_PAIRS = 5
-RETIMINGS = 8
-"""How many pairs of long faults, and how many new timings of one episode, a round tries."""
-MAX_RETIMED_INJECTIONS = 8
+"""How many pairs of long faults a round tries."""
 MAX_ROUNDS = 6
 SMALL_INJECTIONS = 4
 SMALL_GROUPS = 2
 """Only a run with more of both gets rounds, and a second one even if the first has gained nothing."""
-MAX_ORIGINAL_SUBSETS = 24
-"""A result with replaced faults is compared with so many smaller subsets of the original's faults."""
-LEAST_IDLE_SHARE = 0.15
-"""If a run spends more of its time where its first faults used to be, the rest is moved forward."""
 
 
 def _has_requests(injections: Iterable[Injection]) -> bool:
@@ -112,7 +103,6 @@ def rebuild_episodes(problem: Problem, run: ShorterRun) -> Asking:
         )
         rebuilder = _Rebuilder(problem, short, summary)
         yield from rebuilder.rebuild()
-        yield from rebuilder.prefer_original_faults()
         rebuilder.prefer_original_cause()
         rebuilder.prefer_plain_crashes()
     # A workload's run is confirmed only once its operations are minimized too.
@@ -193,7 +183,7 @@ class _Rebuilder:
         return (is_short or has_few) and is_scripted(self._problem)
 
     def rebuild(self) -> Questioning[None]:
-        """Remove faults in place, and then move and replace those that remain."""
+        """Remove faults in place, and then replace those that remain."""
         if not is_scripted(self._problem):  # Its deviations may be needless.
             yield from self._trials.try_scripts([exactly(self._injections)])
         if is_scripted(self._problem):
@@ -201,7 +191,6 @@ class _Rebuilder:
             yield from self._remove_in_place()
             if is_chain:  # It has no episodes.
                 return
-            yield from self._move_to_start()
             self._in_place = self._problem.best
         if not self._is_small():
             yield from self._make_rounds()
@@ -216,21 +205,13 @@ class _Rebuilder:
 
     def _remove_in_place(self) -> Questioning[None]:
         """Leave out halves of all faults, then quarters and so on, late ones first."""
-        for half, _ in list_halves(lambda: groups_of(self._injections)):
-            yield from self._trials.try_scripts([self._leave_out(half)])
-
-    def _move_to_start(self) -> Questioning[None]:
-        """Close the gap that removed faults have left at the start, which every later run would pay for."""
-        summary = self._problem.best.course
-        if summary is None or not self._episodes:
-            return
-        first = self._episodes[0]
-        if first.start - self._first_moment.seconds > LEAST_IDLE_SHARE * summary.plan.end:
-            moved = _repeat_by_role(self._list_movable(), first.start)
-            yield from self._trials.try_scripts(
-                [Until(self._first_moment), Branch(), AssignRoles(first, probe), *moved]
-                for probe in range(PROBES)
-            )
+        length = len(groups_of(self._injections))
+        while length > 1:
+            length = (length + 1) // 2
+            for end in range(len(groups_of(self._injections)), 0, -length):
+                if len(groups := groups_of(self._injections)) > length:
+                    half = groups[:end][-length:]
+                    yield from self._trials.try_scripts([self._leave_out(half)])
 
     def _list_movable(self) -> list[Injection]:
         """Return the injections. The first of an episode follows a routine message, and loses its trigger."""
@@ -263,7 +244,6 @@ class _Rebuilder:
                 break
 
     def _make_round(self) -> Questioning[None]:
-        yield from self._try_episodes_alone()
         # Of faults that are plain already, one is more likely needless than all are replaceable.
         index = 0
         while index < len(self._episodes) - 1 and self._is_plain():
@@ -282,35 +262,6 @@ class _Rebuilder:
             has_changed = yield from self._shrink_episode(len(self._episodes) - 1 - done)
             if not has_changed:
                 done += 1
-        yield from self._retime(self._episodes)
-
-    def prefer_original_faults(self) -> Questioning[None]:
-        """Try the subsets of the original's inputs and faults that are smaller than a result with
-        replaced ones, the smallest first. A replacement may have ended the removal of faults too early.
-        """
-        if not any(injection.external.group in self._new_groups for injection in self._injections):
-            return
-        groups = groups_of(self._original)
-        size = self._size
-        # Late faults come first, since they are nearest to the violation.
-        usable = [group for group in reversed(groups) if len(group) < size]
-        most = (size - 1) // min(map(len, usable), default=size)
-        subsets = (
-            sorted(
-                (injection for group in subset for injection in group),
-                key=lambda injection: injection.moment,
-            )
-            for count in range(1, most + 1)
-            for subset in islice(combinations(usable, count), MAX_ORIGINAL_SUBSETS**2)
-        )
-        distinct: dict[tuple[str, ...], list[Injection]] = {}
-        for injections in (injections for injections in subsets if len(injections) < size):
-            distinct.setdefault(
-                tuple(injection.name.rpartition("#")[0] for injection in injections), injections
-            )
-        smaller = islice(distinct.values(), MAX_ORIGINAL_SUBSETS)
-        if (yield from self._trials.try_scripts(map(exactly, smaller))):
-            self._problem.known.is_replaced = self._was_replaced
 
     def prefer_original_cause(self) -> None:
         """Undo the moving and replacing of faults, if the result executes other code."""
@@ -349,7 +300,6 @@ class _Rebuilder:
         is_first: bool = False,
         is_replaced: bool = False,
         times: int = 1,
-        roles: Episode | None = None,
     ) -> Questioning[bool]:
         """Put `injections` in the place of an episode, and return whether the run has become smaller.
 
@@ -357,9 +307,8 @@ class _Rebuilder:
             is_first: Also leave out all earlier episodes.
             is_replaced: The injections are not the episode's own, so that it takes luck to hit the moment.
             times: The number of episodes to make of them.
-            roles: The episode whose times and nodes the injections refer to, if it is another.
         """
-        old = roles or self._episodes[index]
+        old = self._episodes[index]
         before = () if is_first else self._episodes[:index]
         after = self._episodes[index + 1 :]
         new = [
@@ -421,13 +370,6 @@ class _Rebuilder:
         count = len(self._episodes)
         if index < count - 1 and (yield from self._try_replacement(index, [], is_first=True)):
             return True
-        is_before_last = index == count - 2
-        if (
-            is_before_last
-            and self._is_first_try("retime")
-            and (yield from self._retime(self._episodes[-1:]))
-        ):
-            return True
         if (yield from self._try_replacement(index, [])):
             return True
         tries_single_faults = self._is_first_try("summary", index) and (
@@ -442,16 +384,12 @@ class _Rebuilder:
         ]:
             if (yield from self._try_replacement(index, injections, is_replaced=True, times=times)):
                 return True
-        if (yield from self._try_replacement(index, join_repeats(episode.injections))):
-            return True
-        return (yield from self._remove_parts(index))
+        return (yield from self._try_replacement(index, join_repeats(episode.injections)))
 
     def _narrow(self, index: int) -> Questioning[None]:
-        """Replace a fault of several nodes or links by that of one node, or else leave some of them out."""
+        """Replace a fault of several nodes or links by that of one node."""
         for injections in islice(self._list_single_faults(self._episodes[index]), 1):
-            if (yield from self._try_replacement(index, injections, is_replaced=True)):
-                return
-        yield from self._remove_parts(index)
+            yield from self._try_replacement(index, injections, is_replaced=True)
 
     def _is_first_try(self, *attempt: object) -> bool:
         """Record an attempt. Return True if this round has not made it before."""
@@ -459,23 +397,6 @@ class _Rebuilder:
         is_new = key not in self._tried
         self._tried.add(key)
         return is_new
-
-    def _remove_parts(self, index: int) -> Questioning[bool]:
-        """Leave out halves of an episode, then quarters and so on, late ones first. Return True as soon
-        as that changes the number of episodes.
-        """
-        count = len(self._episodes)
-        for split in group_repeats, groups_of, pair_faults:
-            for _, rest in list_halves(partial(self._split_episode, index, split)):
-                yield from self._try_replacement(index, [one for part in rest for one in part])
-                if len(self._episodes) != count:
-                    return True
-        return False
-
-    def _split_episode(
-        self, index: int, split: Callable[[Sequence[Injection]], list[Group]]
-    ) -> list[Group]:
-        return split(self._episodes[index].injections)
 
     def _list_single_faults(self, episode: Episode) -> Iterator[list[Injection]]:
         """Yield single faults as long as an episode: on the leader, and on the one most hit."""
@@ -527,41 +448,6 @@ class _Rebuilder:
         return begin, [replace(event, group=group) for event in fault.repair]
 
     # ---- the whole run
-
-    def _try_episodes_alone(self) -> Questioning[None]:
-        """Replace the whole run by its last episode, or else by another. Those runs are short."""
-        count = len(self._episodes)
-        if count < 2 or (yield from self._try_replacement(count - 2, [], is_first=True)):
-            return
-        # `_try_single_faults` has the plain ones.
-        others = [one for one in self._episodes[-2::-1] if len(groups_of(one.injections)) > 1]
-        yield from self._trials.try_scripts(
-            self._build_script((), [episode], False, probe)
-            for probe in range(PROBES)
-            for episode in others
-        )
-
-    def _retime(self, episodes: Sequence[Episode]) -> Questioning[bool]:
-        """Try the largest of some episodes alone, with its gaps drawn anew, if it is small."""
-        template = max(episodes[::-1], key=lambda episode: len(episode.injections), default=None)
-        if template is None or len(self._episodes) < 2:
-            return False
-        for _ in range(RETIMINGS if 2 < len(template.injections) <= MAX_RETIMED_INJECTIONS else 0):
-            injections = [template.injections[0]]
-            for earlier, injection in pairwise(template.injections):
-                gap = injection.seconds - earlier.seconds
-                if gap > 0.001:  # What happened together stays together.
-                    gap = gap * 2 ** self._random.uniform(-1.5, 0.5) + self._random.uniform(0, 0.5)
-                injections.append(
-                    replace(
-                        injection,
-                        moment=After(injections[-1].seconds + gap, injections[-1].moment.events),
-                    )
-                )
-            last = len(self._episodes) - 1
-            if (yield from self._try_replacement(last, injections, is_first=True, roles=template)):
-                return True
-        return False
 
     def _find_plain_faults(self) -> list[LongFault]:
         """Return the faults on the leader that may replace a whole run, unless that has inputs."""

@@ -5,6 +5,7 @@ from dataclasses import replace
 import pytest
 from small_cluster import SmallCluster
 
+from demi.faults.clusters.point_remarks import REACHED
 from demi.render.clusters.chart.model import chart_of
 from demi.render.clusters.chart.story import Rank, tell_story
 from demi.render.clusters.messages.lines import describe_messages
@@ -67,6 +68,17 @@ def test_a_datagram_over_a_cut_link_is_a_row(tmp_path):
     assert row in early["story"] and any(f"add({value})" in text for text in early["story"])
     arrows = [line for lines in describe_messages(chart).lines.values() for line in lines]
     assert any(line.missed and f"parcel-{value}" in line.text for line in arrows)
+
+
+def test_a_kill_at_a_fault_point_may_follow_a_message():
+    trace = run(["ext:crash(n2)", "ext:restart(n2)"])
+    arguments = {"effect": "kill", "call": "rename", "file": "*"}
+    point = Entry("ext:fault.disk_point(n1)#1", msg=arguments, extra={"time": 1})
+    message = Entry("n2>n1:rotate#1", msg="term=1", extra={"time": 1})
+    killed = Entry("n1!clock#1", log=(f"{REACHED}n1 is killed",), extra={"time": 1})
+    story = tell_story(chart_of(replace(trace, entries=(point, message, killed, *trace.entries))))
+    told = [event.text for event in story if event.rank is Rank.MESSAGE]
+    assert told == ["n1 gets from n2: rotate term=1"]
 
 
 @pytest.mark.parametrize(("label", "rows"), [("rotate", ["n1 gets from n2: rotate"]), ("ping", [])])

@@ -19,6 +19,7 @@ from demi.core.error_lines import find_first_error
 from demi.core.formatting import plural
 from demi.core.invariant import CRASH
 from demi.core.log_lines import classify_line
+from demi.core.service_lines import OTHER_WORKER
 from demi.faults.clusters.leader_terms import Term
 from demi.faults.clusters.plan_recorder import RARE_COUNT
 from demi.faults.clusters.point_remarks import REMARK
@@ -52,8 +53,6 @@ ERROR_ROWS = 3
 TRANSACTION_CELLS = 64
 MAX_WRITES = 3
 MAX_SENT_ROWS = 3
-_OTHER_WORKER = "another worker reads it"
-"""The machine adds this remark to a server's log, also after each restart."""
 
 
 class Rank(IntEnum):
@@ -383,7 +382,7 @@ def _describe_rare_line(chart: Chart, writes: Sequence[Call]) -> Iterator[StoryE
         for step, entry in enumerate(entries, 1)
         if entry.log and entry.name.node in chart.servers
         for line in entry.log
-        if not line.startswith((_OTHER_WORKER, REMARK, PROGRAM_ENDED))
+        if not line.startswith((OTHER_WORKER, REMARK, PROGRAM_ENDED))
     ]
     kinds = {line: classify_line(line) for _, line in logged}
     counts = Counter(kinds[line] for _, line in logged)

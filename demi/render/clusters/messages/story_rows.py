@@ -16,7 +16,7 @@ from demi.render.clusters.messages.lines import LineWriter
 from demi.render.clusters.messages.peers import PeerMessage, find_messages
 from demi.render.clusters.messages.selection import list_values_at_issue
 from demi.trace.message_details import list_undelivered
-from demi.trace.model import Entry
+from demi.trace.model import CUE, Entry
 
 MAX_LOST_ROWS = MAX_LATE_ROWS = 3
 
@@ -33,7 +33,8 @@ def describe_messages_before_faults(chart: Chart) -> Iterator[Sentence]:
         message = arrivals.get(_find_previous_step(chart, step))
         if message is None or chart.times[step] - chart.times[message.step] > INSTANT_SECONDS:
             continue
-        is_aimed = chart.trace.entries[step - 1].external().cue is not None
+        # A kill at a fault point comes in a server's own step.
+        is_aimed = CUE in chart.trace.entries[step - 1].extra
         if is_aimed or message.kind in rare or message.find_values(cited):
             content = writer.quote(message)
             yield Sentence(
