@@ -145,7 +145,12 @@ def minimize(
         UsageError: If the trace has no violation.
         DivergenceError: If the trace does not replay.
     """
-    _require_violation(trace)
+    if trace.violation is None:
+        raise UsageError(
+            "the trace shows no violation, so there is nothing to minimize",
+            remedy="record one with: demi fuzz " + trace.header.target,
+        )
+    recorded_step = trace.violation.step
     name = subject.target.pipeline_of(subject.config) if pipeline == DEFAULT else pipeline
     chosen = name if isinstance(name, Pipeline) else find_pipeline(name)
     first, budget = _begin(subject, trace, budget or Budget())
@@ -179,7 +184,7 @@ def minimize(
             others,
             (problem.refusals, problem.refusal),
             problem.accepted,
-            _count_events_early(trace, first),
+            max(0, recorded_step - first.violation.step),
             problem.has_slow_recovery,
             is_reduced=story is not None,
         )
@@ -220,14 +225,6 @@ def minimize(
             raise
         return replace(summarize(story, 0, {}), interrupted=True)
     return summarize(minimal, verified, others)
-
-
-def _require_violation(trace: Trace) -> None:
-    if trace.violation is None:
-        raise UsageError(
-            "the trace shows no violation, so there is nothing to minimize",
-            remedy="record one with: demi fuzz " + trace.header.target,
-        )
 
 
 def _finish(
@@ -274,12 +271,6 @@ def _test_steps(
     problem.expect(())  # What workers have begun for an earlier pass is of no use.
     tester.test(is_thorough)
     return run
-
-
-def _count_events_early(trace: Trace, first: ShorterRun) -> int:
-    """Return how many events earlier than recorded the original's violation occurs."""
-    assert trace.violation is not None  # `minimize` refused others
-    return max(0, trace.violation.step - first.violation.step)
 
 
 class RecordedRun:

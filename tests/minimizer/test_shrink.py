@@ -130,3 +130,16 @@ def test_the_list_of_a_standstill_ends_with_its_faults_although_requests_go_on()
     steps = read_steady_run(trace, 1, float("inf"))
     assert [step.external.id for step in steps.injections] == ["ext:pause(n1)#3"]
     assert steps.end.seconds == 5
+
+
+def test_a_window_that_has_nearly_failed_is_followed_by_a_restart_of_each_server():
+    restarts = [
+        kind.at(server, group=f"crash {number}")
+        for number, server in enumerate(["n1", "n2", "n1"])
+        for kind in (kinds.CRASH, kinds.RESTART)
+    ]
+    whole = make_list([*restarts, *make_pauses(1)])
+    window = whole.without(["crash 0", "crash 1", "crash 2"])
+    (longer,) = list_extensions(whole, window)
+    assert list_groups(longer.steps) == ["pause 0", "crash 2", "crash 2", "crash 1", "crash 1"]
+    assert all(step.seconds == window.end.seconds for step in longer.steps.steps[1:])

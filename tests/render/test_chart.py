@@ -16,7 +16,7 @@ from demi.render.cause import find_sites
 from demi.render.clusters.chart.drawing import ChartDrawing
 from demi.render.clusters.chart.faults import count_in_words, find_faults
 from demi.render.clusters.chart.model import chart_of
-from demi.render.clusters.chart.story import format_story, tell_story
+from demi.render.clusters.chart.story import format_story, shorten_story, tell_story
 from demi.render.headline import describe_needs, has_earned_place, state_violation
 from demi.trace.codec import load
 from demi.trace.deciding import DecidingStep
@@ -315,3 +315,12 @@ def test_a_lead_must_earn_its_place(basis, file, is_shown):
 def test_a_leader_is_only_the_last_known_one_after_a_fault(between, name):
     trace = run(["n1> became leader", *between, "ext:crash(n1)", "n2> idle"])
     assert f"{name} crashes" in [event.text for event in tell_story(chart_of(trace))]
+
+
+@pytest.mark.parametrize(("pauses", "is_whole"), [(30, True), (60, False)])
+def test_a_minimized_run_that_is_hardly_reduced_does_not_fill_the_terminal(pauses, is_whole):
+    steps = [f"ext:{word}(n{at % 3 + 1})" for at in range(pauses) for word in ("pause", "resume")]
+    events = tell_story(chart_of(run(steps)))
+    kept, omission = shorten_story(events, 10)
+    assert (kept == events, not omission) == (is_whole, is_whole)
+    assert is_whole or len(kept) <= 10

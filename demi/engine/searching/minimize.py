@@ -148,11 +148,12 @@ class ResultFile:
         )
         save(*self._unannounced)
 
-    def announce(self, listener: Listener) -> None:
-        """Tell the user, once, where the smallest trace so far can be viewed."""
-        if self._unannounced is not None and self._unannounced[0].externals:
-            trace, path = self._unannounced
-            self._unannounced = None
+    def announce(self, listener: Listener, original: Trace) -> None:
+        """Tell the user, once, where the smallest trace so far can be viewed, unless that is the original."""
+        if self._unannounced is None:
+            return
+        (trace, path), self._unannounced = self._unannounced, None
+        if trace.externals and (trace.externals, len(trace)) != (original.externals, len(original)):
             text = (
                 f"the smaller run is saved as {path}; now examining the events between its faults,"
                 " which Ctrl-C skips"
@@ -338,7 +339,7 @@ def minimize_trace(
         def progress(stage: str, size: int, replays: int) -> None:
             """Report the minimizer's progress, and let verification execute its runs without a limit."""
             if stage == TESTING_STEPS and file is not None:
-                file.announce(listener)
+                file.announce(listener, trace)
                 # Reading the servers' line tables can take long, and only the timer interrupts that.
                 limit.bring_forward(end - estimate_final_seconds(subject.world))
             if stage == VERIFYING:

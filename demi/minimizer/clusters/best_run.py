@@ -13,6 +13,8 @@ from demi.faults.clusters.load import follows_list
 from demi.faults.clusters.plan import Injection
 from demi.faults.recognize import is_disturbance, is_interrupt
 from demi.minimizer.clusters.candidate import CandidateRun, CandidateSettings, injections_of
+from demi.minimizer.clusters.edits import MAX_PARTS
+from demi.minimizer.clusters.groups import count_faults
 from demi.minimizer.model import ShorterRun
 from demi.minimizer.problem import Problem
 from demi.scheduler.clusters.orders import Recover, Until, exactly
@@ -22,6 +24,14 @@ EXTRA_STEPS = 3000
 """A candidate may take so many steps more than twice the original."""
 DAMAGE_SECONDS = 2.0
 """A candidate ends once a loss that waiting does not cure has lasted so long."""
+MAX_VAIN_STEPS = 100_000
+"""So many take about a minute. Removing faults one by one costs the square of a run's length, so a pass
+that would take more without any gain is given up."""
+
+
+def is_too_long_to_test(run: ShorterRun) -> bool:
+    """Return whether a run for each of a cluster's inputs and faults would exceed `MAX_VAIN_STEPS`."""
+    return count_faults(run) > max(MAX_PARTS, MAX_VAIN_STEPS / max(1, len(run.plan)))
 
 
 def choose_hang_seconds(problem: Problem) -> float:

@@ -33,7 +33,7 @@ Two limits that differ by less are taken for one.
 """
 REACHES = 0, 1, 2, 3, 5, 8, 13, 21, 34
 """A window has so many moves before, or after, the operations that the violation cites."""
-EXTENSIONS = 2, 5, 8
+EXTENSIONS = 2, 5
 """A window that has nearly failed gets so many further moves."""
 STRIDE_FACTOR = 4
 """With it, four strides cross the longest chain."""
@@ -233,9 +233,11 @@ def list_extensions(run: Reproducer, window: Reproducer) -> Edits:
     gone = [step.group for step in _list_first_steps(run.steps) if step.position <= last]
     rest = replace(run.without([*{*gone} - groups]), start=window.start)
     later = [move for move in _list_moves(run) if move.position > last]
-    for reach in EXTENSIONS if later else ():
+    if not later:
+        return
+    for reach in EXTENSIONS:
         longer = _end_before(rest, later[reach] if reach < len(later) else None)
-        yield Edit(("longer", window.start.seconds, len(longer.steps)), longer, doubt=-2)
+        yield Edit(("longer", window.start.seconds, len(longer.steps)), longer, doubt=-1)
 
 
 def _list_restarts(run: Reproducer, used: Collection[str]) -> list[InjectionStep]:

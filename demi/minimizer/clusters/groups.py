@@ -6,8 +6,10 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import TypeVar
 
+from demi.core.events import REST
 from demi.faults.clusters.plan import Injection
 from demi.faults.recognize import kind_of
+from demi.minimizer.model import ShorterRun
 from demi.scheduler.strategies.deviate import Chosen
 
 Group = tuple[Injection, ...]
@@ -24,6 +26,12 @@ def groups_of(events: Sequence[_Event]) -> list[tuple[_Event, ...]]:
         group = event.external.group if event.external is not None else ""
         groups.setdefault(group or event.name, []).append(event)
     return [tuple(group) for group in groups.values()]
+
+
+def count_faults(run: ShorterRun) -> int:
+    """Return the groups of a run's inputs and faults, without the orders that only steer its clients."""
+    events = [event for event in run.moments if event.external and event.external.label != REST]
+    return len(groups_of(events))
 
 
 def pair_faults(events: Sequence[Injection]) -> list[Group]:

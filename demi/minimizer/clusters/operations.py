@@ -45,6 +45,7 @@ from demi.minimizer.clusters.best_run import (
     is_listed,
     is_reordered,
     is_scripted,
+    is_too_long_to_test,
     make_candidate_settings,
     profile_of,
 )
@@ -61,7 +62,7 @@ from demi.minimizer.clusters.first_guesses import (
     list_guesses,
     repeat_wrong_read,
 )
-from demi.minimizer.clusters.groups import groups_of
+from demi.minimizer.clusters.groups import count_faults
 from demi.minimizer.clusters.list_trials import ListTrials, OutOfSteps, Tested
 from demi.minimizer.clusters.rebuild import PROBES, SMALL_GROUPS, rebuild_episodes
 from demi.minimizer.clusters.same_cause import MAX_READABLE_FAULTS, is_another_cause
@@ -101,13 +102,16 @@ STOPPED = "the minimizer was stopped"
 def minimize_operations(problem: Problem, run: ShorterRun) -> ShorterRun:
     """Make the shortest failing list the best run, and leave `problem.known.operations`. Raises BudgetSpent.
 
-    Another pass may have reduced the run since a list of it last passed. Otherwise nothing is tried twice.
+    Another pass may have reduced the run since a list of it last passed. Otherwise, or if it is still
+    very long, nothing is tried twice.
     """
     known = problem.known
     if known.listed is problem.best or (known.operations and not known.operations.obstacle):
         return problem.best
+    if known.listed is not None and is_too_long_to_test(problem.best):
+        return problem.best
     if profile_of(problem).steady_clients is None:
-        if is_scripted(problem) and len(groups_of(problem.best.moments)) > SMALL_GROUPS:
+        if is_scripted(problem) and count_faults(problem.best) > SMALL_GROUPS:
             _minimize(problem)
             known.listed = problem.best
         return problem.best
@@ -209,7 +213,7 @@ def _as_standstill(problem: Problem, source: Reproducer) -> Reproducer:
     return source
 
 
-def _count_faults(steps: Reproducer) -> int:
+def _count_listed_faults(steps: Reproducer) -> int:
     return len({step.group for step in steps.injections if is_fault(step.external)})
 
 
@@ -345,8 +349,8 @@ class _Reducer:
         """Have the first short list of a long run told at once, if it passes the full check."""
         tell = self._problem.tell_first_story
         is_slow = self._trials.steps > SLOW_STEPS
-        was_long = is_slow or _count_faults(self._source) > SHORT_STORY_FAULTS
-        has_few_faults = _count_faults(steps) <= SHORT_STORY_FAULTS
+        was_long = is_slow or _count_listed_faults(self._source) > SHORT_STORY_FAULTS
+        has_few_faults = _count_listed_faults(steps) <= SHORT_STORY_FAULTS
         is_short = has_few_faults and len(steps.operations) <= SHORT_STORY_OPERATIONS
         if not (was_long and is_short) or self._has_checked_short:
             return
@@ -493,7 +497,7 @@ class _Reducer:
             return False
         accepted = self._trials.accepted
         count = len(accepted)
-        if not _count_faults(best):
+        if not _count_listed_faults(best):
             # Idling is a cause of its own if it fails sooner than the reading clients do.
             self._shorten_longest_wait()
         elif self._fails_without_faults():
@@ -543,7 +547,7 @@ class _Reducer:
         """
         groups = [step.group for step in self._source.injections if is_fault(step.external)]
         # A list that still has a fault has been seen to pass without it.
-        is_faultless = self._has_clients and groups and not _count_faults(self._best)
+        is_faultless = self._has_clients and groups and not _count_listed_faults(self._best)
         if not is_faultless or is_listed(self._steady):
             return False
         injections = injections_of(self._steady.moments)
@@ -567,7 +571,10 @@ class _Reducer:
         in_place = self._in_place
         if (
             in_place is None
-            or not 0 < _count_faults(best) < _count_faults(in_place) <= MAX_READABLE_FAULTS
+            or not 0
+            < _count_listed_faults(best)
+            < _count_listed_faults(in_place)
+            <= MAX_READABLE_FAULTS
         ):
             return best
         before = self._trials.confirm(in_place)

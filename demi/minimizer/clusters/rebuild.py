@@ -26,6 +26,7 @@ from demi.core.target import EPISODES
 from demi.faults.clusters.plan import Episode, Injection
 from demi.faults.recognize import is_interrupt, is_request
 from demi.minimizer.clusters.best_run import (
+    MAX_VAIN_STEPS,
     confirm_best,
     follows_steps,
     is_listed,
@@ -206,12 +207,15 @@ class _Rebuilder:
     def _remove_in_place(self) -> Questioning[None]:
         """Leave out halves of all faults, then quarters and so on, late ones first."""
         length = len(groups_of(self._injections))
+        vain_steps = 0
         while length > 1:
             length = (length + 1) // 2
             for end in range(len(groups_of(self._injections)), 0, -length):
-                if len(groups := groups_of(self._injections)) > length:
-                    half = groups[:end][-length:]
-                    yield from self._trials.try_scripts([self._leave_out(half)])
+                groups = groups_of(self._injections)
+                if len(groups) > length and vain_steps < MAX_VAIN_STEPS:
+                    script = self._leave_out(groups[:end][-length:])
+                    if not (yield from self._trials.try_scripts([script])):
+                        vain_steps += len(self._problem.best.plan)
 
     def _list_movable(self) -> list[Injection]:
         """Return the injections. The first of an episode follows a routine message, and loses its trigger."""

@@ -9,8 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from demi.core.clusters.run_code import RunCode
-from demi.core.events import REST
-from demi.minimizer.clusters.groups import groups_of
+from demi.minimizer.clusters.groups import count_faults
 from demi.minimizer.model import ShorterRun
 from demi.minimizer.problem import Problem
 from demi.scheduler.run_code import watch_schedule
@@ -22,9 +21,9 @@ MAX_READABLE_FAULTS = 4
 def should_return_to(problem: Problem, in_place: ShorterRun) -> bool:
     """Return whether a run with the original's own faults is better than the smaller best one."""
     best = problem.best
-    if best is in_place or not 0 < _count_faults(in_place) <= MAX_READABLE_FAULTS:
+    if best is in_place or not 0 < count_faults(in_place) <= MAX_READABLE_FAULTS:
         return False
-    if not _count_faults(best):  # A failure that needs no fault hides all others anyway.
+    if not count_faults(best):  # A failure that needs no fault hides all others anyway.
         return False
     return is_another_cause(problem, in_place, best)
 
@@ -42,12 +41,6 @@ def shows_any(problem: Problem, bugs: Sequence[RunCode], run: ShorterRun) -> boo
     """Return whether a failing run executes the lines of one of some minimized runs."""
     code = _watch(problem, run) if bugs else None
     return code is not None and any(map(code.may_show, bugs))
-
-
-def _count_faults(run: ShorterRun) -> int:
-    return len(
-        groups_of([one for one in run.moments if one.external and one.external.label != REST])
-    )
 
 
 def _watch(problem: Problem, run: ShorterRun) -> RunCode | None:

@@ -122,9 +122,10 @@ class Shrinker:
     ) -> Reproducer | None:
         """Return the first list that fails, in the order of the prices. `run` need not fail itself.
 
-        `follow_up` gets each list that has missed, and returns the edits that this makes promising.
+        `follow_up` gets each given list that has missed, and returns the edits that this makes promising.
         """
         known = {edit.name: edit for edit in edits}
+        given = {*known}
         tries = self._order(run, known.values(), may_roll)
         while batch := [*islice(tries, BATCH)]:
             found = self._try_in_turn([edit.steps for edit in batch])
@@ -132,7 +133,8 @@ class Shrinker:
             if found is not None:
                 self._has_failed = True
                 return batch[found].steps
-            further = {new.name: new for edit in batch for new in follow_up(edit.steps)}
+            missed = (edit.steps for edit in batch if edit.name in given)
+            further = {new.name: new for steps in missed for new in follow_up(steps)}
             if further.keys() - known.keys():
                 known |= further
                 tries = self._order(run, known.values(), may_roll)

@@ -22,7 +22,11 @@ from demi.faults import kinds
 from demi.faults.arguments import duration_of
 from demi.faults.recognize import is_repair
 from demi.history.clusters.reproducer import reproducer_of
-from demi.minimizer.clusters.best_run import make_candidate_settings, profile_of
+from demi.minimizer.clusters.best_run import (
+    is_too_long_to_test,
+    make_candidate_settings,
+    profile_of,
+)
 from demi.minimizer.clusters.candidate import (
     WATCH_SECONDS,
     CandidateRun,
@@ -148,6 +152,9 @@ class StepTester:
     def test(self, is_thorough: bool) -> None:
         """Find the leads, and if `is_thorough` also freeze the nodes. Raises BudgetSpent."""
         results = self._results
+        if is_too_long_to_test(self._problem.best):
+            results.untested = "no step was tested, since the run still has too many faults"
+            return
         control = CandidateRun(repeat_to_end(self._injections), self._settings)
         violation = self._problem.experiment(control)
         is_same = violation is not None and violation.fingerprint == self._violation.fingerprint

@@ -31,7 +31,12 @@ from demi.core.target import EPISODES
 from demi.core.world import Step, World
 from demi.faults.recognize import is_interrupt, passes_time
 from demi.minimizer.certificate import RemovalResult, positions_without, summarize_removal
-from demi.minimizer.clusters.best_run import is_listed, is_scripted, make_candidate_settings
+from demi.minimizer.clusters.best_run import (
+    is_listed,
+    is_scripted,
+    is_too_long_to_test,
+    make_candidate_settings,
+)
 from demi.minimizer.clusters.candidate import (
     CandidateRun,
     injections_of,
@@ -466,6 +471,8 @@ def certify_chosen(problem: Problem) -> Questioning[Whys]:
     """Return a `RemovalResult` for each chosen event of the best run, and None for the other events."""
     if is_listed(problem.best):
         return problem.known.certificate
+    if is_scripted(problem) and is_too_long_to_test(problem.best):
+        return ()
     size = problem.best.size
     while (whys := (yield from _attempt(problem))) is None:
         pass

@@ -53,6 +53,8 @@ ERROR_ROWS = 3
 TRANSACTION_CELLS = 64
 MAX_WRITES = 3
 MAX_SENT_ROWS = 3
+MAX_NEEDED_ROWS = 48
+"""A minimized run with more than two screens of them is hardly reduced, and is shortened like any other."""
 
 
 class Rank(IntEnum):
@@ -468,6 +470,11 @@ def shorten_story(events: Sequence[StoryEvent], rows: int) -> tuple[list[StoryEv
     A numbered story keeps its steps and the changes of leader between them, even if they do not fit.
     """
     is_numbered = any(event.number for event in events)
+    if not is_numbered and sum(event.rank is Rank.NEEDED for event in events) > MAX_NEEDED_ROWS:
+        events = [
+            event._replace(rank=Rank.FAULT) if event.rank is Rank.NEEDED else event
+            for event in events
+        ]
 
     def is_kept(event: StoryEvent) -> bool:
         return event.rank <= Rank.FAILURE or (
