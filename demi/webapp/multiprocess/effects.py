@@ -10,7 +10,7 @@ from dataclasses import asdict, replace
 from pathlib import Path
 
 from demi.databases.rows import KEPT, Ask
-from demi.interpose.processes.programs.program import Server
+from demi.interpose.processes.programs.program import Onlooker, Server
 from demi.webapp.multiprocess import effects_server
 from demi.webapp.multiprocess.recorded import looks_into
 from demi.webapp.outside.notices import describe_calls
@@ -38,7 +38,7 @@ def add_effects_node(
 def _effects_node(service: str) -> Server:
     """Return the node that runs `effects_server` beside the application's node."""
     rules = json.dumps([asdict(rule) for rule in load_rules(Path.cwd())])
-    return Server(
+    return Onlooker(
         [sys.executable, "-S", "-m", effects_server.__name__, f"../{service}", _RULES_FILE],
         files={_RULES_FILE: rules.encode()},
         environment={"PYTHONPATH": str(Path(__file__).parents[3])},

@@ -187,6 +187,7 @@ def test_databases_have_what_their_variables_name(
     require("postgres", "mariadb")
     (tmp_path / "compose.yaml").write_text(DATABASES.format(client), "utf-8")
     command = [sys.executable, "-m", "demi", "run", "./compose.yaml", "--seed", "3"]
+    command += "--invariant", "crash"
     subprocess.run(command, cwd=tmp_path, check=True, capture_output=True)
     (trace,) = tmp_path.glob("traces/*.jsonl")
     assert f'"type":"ok","f":"ask","value":"{answer}"' in trace.read_text("utf-8")

@@ -32,6 +32,7 @@ from demi.interpose.processes.programs.node_disk import (
 )
 from demi.interpose.processes.programs.program import (
     DataServer,
+    Onlooker,
     command_of,
     expand_argument,
     require_program,
@@ -206,7 +207,8 @@ class NodeCommands(NodeDisks):
         assert place is not None
         # Programs on one machine share their view. A node without a program only runs commands that
         # look at the application, which must leave no trace.
-        name_on_one_machine = "" if server.command else host.name
+        only_looks = not server.command or isinstance(server, Onlooker)
+        name_on_one_machine = host.name if only_looks else ""
         shared = server.shared_folders
         if host.runs_workload:
             shared = sorted(
