@@ -19,8 +19,9 @@ import pytest
 import demi
 from demi.confinement.syscalls import syscall
 from demi.core.branching import AFTER_BOOT, SharedStart, starting_cold
-from demi.core.errors import UsageError
-from demi.core.events import External, Kind
+from demi.core.errors import DivergenceError, UsageError
+from demi.core.events import Event, External, Kind
+from demi.core.world import Step
 from demi.fuzzer import warm_up
 from demi.fuzzer.plan import make_plan
 from demi.fuzzer.record import record_run
@@ -287,6 +288,30 @@ def test_a_watch_keeps_its_number_and_its_unread_events_in_every_branch() -> Non
         assert (events[0], events[16], events[32:36]) == (1, 2, b"show")
         assert [run(world, [], rest) for rest in branches] == expected
         assert world.restores == len(branches)
+
+
+def test_a_repeated_step_may_find_other_locations_but_have_no_other_effects(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    looks = count()
+    monkeypatch.setattr(ProcessWorld, "locate_before", lambda self, event: [next(looks)])
+    with closing(world_of()) as world:
+        run(world, ["write", "sync"], ["show"])
+        # This run leaves the path before its checkpoint, and so repeats the first input from a cold start.
+        assert run(world, ["write"], ["show"]) == run_cold(world, ["write"], ["show"])
+
+    with closing(world_of()) as world:
+        run(world, ["write", "sync"], ["show"])
+        take = ProcessWorld.take
+
+        def take_with_other_log(self: ProcessWorld, event: Event) -> Step:
+            step = take(self, event)
+            step.log = ("another line",)
+            return step
+
+        monkeypatch.setattr(ProcessWorld, "take", take_with_other_log)
+        with pytest.raises(DivergenceError, match="does not repeat"):
+            run(world, ["write"], ["show"])
 
 
 def test_only_the_latest_starts_keep_their_checkpoints() -> None:
