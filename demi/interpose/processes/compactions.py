@@ -1,11 +1,13 @@
 """Tell from the names and sizes of a server's files that it has compacted them.
 
-There are two signs, since a log may lie in a file of fixed size and a snapshot may have any name:
+There are three signs, since a log may lie in a file of fixed size and a snapshot may have any name:
 
 - A file with the name or in the folder of a snapshot is new, or has changed, but not at every write.
 - A log that has been growing shrinks to a fraction, and its content has gone somewhere: into another file, or
   into a shorter form of itself. All files whose names differ only in a number count as one log, so a log that
   merely rotates does not shrink that far, and one that is merely emptied has kept nothing.
+- A log in a single file grows at look after look, and then falls back without becoming empty. Such a file
+  begins with its own snapshot, which may be much larger than the entries that it replaces.
 
 Times of files and their inodes differ from run to run, and so decide nothing.
 """
@@ -74,6 +76,8 @@ class CompactionWatch:
         self._looks = 0
         self._changed_at: dict[str, int] = {}
         self._suspects: set[str] = set()
+        self._growths_in_a_row = Counter[str]()
+        """For each file, at how many of the latest looks it has been larger than at the one before."""
 
     def begin(self, sizes: Mapping[str, int]) -> None:
         """Take what has happened since the last look, such as a restart, for no compaction."""
@@ -81,6 +85,7 @@ class CompactionWatch:
         self._totals = self._add_up(sizes)
         self._peaks = {**self._totals}
         self._suspects = set()
+        self._growths_in_a_row = Counter()
 
     def _add_up(self, sizes: Mapping[str, int]) -> Mapping[str, int]:
         totals = Counter[str]()
@@ -104,6 +109,9 @@ class CompactionWatch:
         self._suspects = {*map(_name_family, snapshots)} - self._busy
         totals = self._add_up(sizes)
         has_cut_log = any(self._is_cut(family, totals.get(family, 0)) for family in self._growths)
+        has_rewritten_log = any(self._is_rewritten(path, sizes) for path in changed)
+        grown = (path for path in changed if sizes[path] > self._sizes.get(path, sizes[path]))
+        self._growths_in_a_row = Counter({path: self._growths_in_a_row[path] + 1 for path in grown})
         for family, total in totals.items():
             if total > self._totals.get(family, total):
                 growths = self._growths[family]
@@ -111,7 +119,7 @@ class CompactionWatch:
             self._peaks[family] = max(total, self._peaks.get(family, 0))
         self._sizes = sizes
         self._totals = totals
-        return has_snapshot or has_cut_log
+        return has_snapshot or has_cut_log or has_rewritten_log
 
     def _is_snapshot(self, path: str, size: int) -> bool:
         """A database in the folder of the snapshots grows now and then, by whole pages."""
@@ -125,6 +133,20 @@ class CompactionWatch:
         self._changed_at.update(dict.fromkeys(families, self._looks))
         often = self._changes_in_a_row.items()
         self._busy.update(family for family, count in often if count > LEAST_GROWTHS)
+
+    def _is_rewritten(self, path: str, sizes: Mapping[str, int]) -> bool:
+        """Return whether a file shows the third sign.
+
+        It must lose more than it gains between two looks, since a file that holds only the present values
+        also varies with their lengths.
+        """
+        if self._growths_in_a_row[path] < LEAST_GROWTHS or sizes[path] > self._sizes[path]:
+            return False
+        family = _name_family(path)
+        has_copies = any(_name_family(other) == family for other in {*sizes, *self._sizes} - {path})
+        growth = max(self._growths[family], default=0)
+        has_lost_entries = self._sizes[path] - sizes[path] > growth
+        return not has_copies and has_lost_entries and sizes[path] > 2 * growth
 
     def _is_cut(self, family: str, total: int) -> bool:
         growths = self._growths[family]

@@ -31,8 +31,19 @@ def into_a_shorter_log(look):
     return {"n1/store.aof": 100 * look if look < 20 else 500 + 100 * (look - 20)}
 
 
+def behind_a_large_snapshot(look):
+    return {"n1/raft.log": 5_000 + 200 * look - 3_000 * (look // 20)}
+
+
 @pytest.mark.parametrize(
-    "files_at", [beside_a_snapshot, in_a_file_of_fixed_size, in_segments, into_a_shorter_log]
+    "files_at",
+    [
+        beside_a_snapshot,
+        in_a_file_of_fixed_size,
+        in_segments,
+        into_a_shorter_log,
+        behind_a_large_snapshot,
+    ],
 )
 def test_a_compaction_is_seen_at_once(files_at):
     assert list_compactions(files_at)[0] in (20, 21)
@@ -62,6 +73,14 @@ def saves_everything_at_each_write(look):
     return {"n1/snapshot.json": 100 * look}
 
 
+def varies_with_its_values(look):
+    return {"n1/data.json": 500 + (0, 3, 5, 6, 4)[look % 5]}
+
+
+def rotates_in_the_middle_of_a_look(look):
+    return {"n1/server.log": 300 + 100 * (look % 10), "n1/server.log.1": 1300}
+
+
 @pytest.mark.parametrize(
     "files_at",
     [
@@ -70,6 +89,8 @@ def saves_everything_at_each_write(look):
         starts_new_segments,
         grows_beside_the_snapshots,
         saves_everything_at_each_write,
+        varies_with_its_values,
+        rotates_in_the_middle_of_a_look,
     ],
 )
 def test_other_changes_are_none(files_at):
