@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from demi.trace.model import Trace
 
 STOPPED_AT_FINDING = "the search stopped at a finding"
-NO_RELAY = "no run was a relay; allow ten runs"
+NO_RELAY = "no run was a relay"
 
 
 class _Evidence(NamedTuple):
@@ -180,7 +180,15 @@ def _explain_missing_tests(finished: HuntFinished, row: Guarantee) -> str:
     others = f" ({plural(len(texts), 'such test')} are left)" if texts[1:] else ""
     if activity.guarantees_broken:
         return f"no run without a failure has {texts[0]}{others}"
-    return f"no run has {texts[0]}{others}; search for longer"
+    return f"no run has {texts[0]}{others}; {_advise_more_runs(finished, 'search for longer')}"
+
+
+def _advise_more_runs(finished: HuntFinished, usual: str) -> str:
+    """Return how to get the missing kinds of run. `usual` is the advice for a target without scenarios."""
+    profile = finished.job.plan.profile
+    if profile.only_scenario:
+        return "search without --scenario"
+    return "search for longer" if profile.scenarios else usual
 
 
 def _explain_missing_relay(finished: HuntFinished, row: Guarantee) -> str:
@@ -189,7 +197,11 @@ def _explain_missing_relay(finished: HuntFinished, row: Guarantee) -> str:
         if finished.job.subject.world.capabilities.how != "processes":
             return "demi does not see the files of black boxes"
         clients = finished.job.plan.profile.steady_clients
-        return "demi makes no fill for workers" if clients and clients.workers else NO_RELAY
+        if clients and clients.workers:
+            return "demi makes no fill for workers"
+        if not finished.job.plan.profile.choices:
+            return "give faults="
+        return f"{NO_RELAY}; {_advise_more_runs(finished, 'allow ten runs')}"
     if not activity.compactions:
         writes, obstacle = max(activity.fills)
         if obstacle == ENDS_IN_FAILURE:

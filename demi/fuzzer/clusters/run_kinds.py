@@ -195,19 +195,23 @@ def choose_cluster_run(
     """Return the recipe of a cluster's run. `observer` sees the trial of the failover, if there is one."""
     profile = plan.profile
     turn = find_turn(profile, seed)
+    selected = _select_kinds(plan.tactics)
+    declared = DeclaredFaults(profile, subject.world.names)
+    can_relay = _can_relay(subject, profile, declared)
+    # A relay states all further requirements, so the runs that are not dealt need to know only this one.
+    needs_relay = can_relay and RELAY in selected
     if turn.scenario is not None:
         attempt = ScenarioAttempt(turn)
-        return _make_recipe(seed, ClusterRecipe(SCENARIO, attempt.follow, attempt=attempt))
-    selected = _select_kinds(plan.tactics)
+        follow = partial(_follow_undealt, attempt.follow, needs_relay)
+        return _make_recipe(seed, ClusterRecipe(SCENARIO, follow, attempt=attempt))
     trial = TrialResult()
     if not {CHAIN, LONG_PARTITION, RELAY}.isdisjoint(selected):
         trial = find_failover(subject, profile, observer)
     if trial.failing_seed is not None and _may_repeat_trial(plan, seed):
-        repetition = ClusterRecipe(TRIAL, FailoverTrial().follow, assumes_failover=True)
-        return _make_recipe(trial.failing_seed, repetition)
+        follow = partial(_follow_undealt, FailoverTrial().follow, needs_relay)
+        return _make_recipe(trial.failing_seed, ClusterRecipe(TRIAL, follow, assumes_failover=True))
     means = find_means(profile, subject.world.names, seed, trial)
-    declared = DeclaredFaults(profile, subject.world.names)
-    if _can_relay(subject, profile, declared):
+    if can_relay:
         means = means._replace(course=Course.from_trial(declared, trial))
     weights = weigh_kinds(means, subject.world.names)
     # A selected kind that this target cannot have leaves the search as it is.
@@ -287,6 +291,15 @@ def _may_repeat_trial(plan: FuzzPlan, seed: int) -> bool:
 
 def _make_recipe(seed: int, cluster: ClusterRecipe) -> RunRecipe:
     return RunRecipe(seed, Program(), cluster=cluster)
+
+
+def _follow_undealt(
+    follow: Callable[[ClusterRun], Orders[None]], needs_relay: bool, run: ClusterRun
+) -> Orders[None]:
+    """Make a scenario's run or the trial, neither of which is enough to show that writes survive."""
+    if needs_relay:
+        run.tests_required.add(OWN_COPIES)
+    yield from follow(run)
 
 
 def _disturb(kind: RunKind, turn: Turn, loses_power: bool, run: ClusterRun) -> Orders[None]:

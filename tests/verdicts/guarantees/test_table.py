@@ -23,7 +23,9 @@ FORMER = "Linearizability/register"
 def test_a_correct_store_holds_each_guarantee_that_its_faults_can_break(tmp_path):
     project = Registers(tmp_path, "")
     assert project.restart() == 0
-    assert project.list_rows("held") == ["fresh_reads", "durability", "restart", "recovery"]
+    assert project.list_rows("held") == ["fresh_reads", "restart", "recovery"]
+    reason = "no run has tested each server's own copy; search without --scenario"
+    assert project.table()["durability"]["reason"] == reason
     assert project.table()["power_loss"]["reason"] == "add power_loss to faults="
 
 
@@ -189,4 +191,4 @@ def test_ctrl_c_reports_a_deferred_failure_and_says_what_has_held(tmp_path):
     assert "VIOLATED" not in earlier and code == 130
     assert "VIOLATED A stale read" in rest and "Ctrl-C again to skip" in rest
     assert re.search(r"reads are fresh +broken: finding 1\n", rest)
-    assert re.search(r"acknowledged writes survive +held in \d+ run", rest)
+    assert re.search(r"servers restart and stay up +held in \d+ run", rest)
