@@ -170,6 +170,12 @@ class Legs:
         seconds += SECONDS_PER_MISSED_WRITE * self.missed_writes
         return (yield from self.caller.serve(kind, self.list_callees(), seconds))
 
+    def takes_write(self) -> Orders[bool]:
+        """Return whether the run has had no failure so far, and the present servers then serve a write."""
+        if self.has_failed():
+            return False
+        return (yield from self.serve(WRITE))
+
     def check(self) -> Orders[list[str]]:
         """Read all data on each server that takes reads. Return those, or none if data stays missing."""
         if not (yield from self.serve(CHECK)):

@@ -1,6 +1,8 @@
 """Begin a relay: send a minority away, and fill the others.
 
-Nothing here depends on the seed of the run, so that all relays of a search can share it.
+A *fill* is a long series of writes, which goes on until a server compacts its files. It is made in
+*stretches*, after each of which the data is read back. Nothing here depends on the seed of the run, so all
+relays of a search can continue from one checkpoint of it.
 """
 
 from __future__ import annotations
@@ -25,7 +27,10 @@ MAX_INTERRUPTIONS = 3
 class Pair(NamedTuple):
     """Two consecutive changes of a server's files.
 
-    Two ordinary writes may replace a log twice, and so may one compaction. Only the steps tell them apart.
+    Attributes:
+        text: The two changes, as the table of guarantees names them.
+        is_in_one_step: Whether the server makes both in response to one event. A log that is replaced twice
+            in one step belongs to a compaction, whereas in two steps it may be two ordinary writes.
     """
 
     text: str
@@ -36,10 +41,11 @@ class RiskyPairs(NamedTuple):
     """The pairs of changes of its files between which a kill may harm a server (`rehearsal.py`).
 
     Attributes:
-        compacting: Those that the server `victim` makes while it compacts its files.
-        catching_up: Those of a server that returns after that.
-        compacting_again: Those of the second compaction, which has an old snapshot to remove, if a relay
-            reaches one.
+        victim: The server whose compaction was watched, and which the relays will kill.
+        compacting: The pairs that it makes in its first compaction.
+        catching_up: The pairs that another server makes when it returns after that compaction.
+        compacting_again: The pairs of the victim's second compaction, which also has an old snapshot to
+            remove. There are none if a relay cannot afford a second one.
     """
 
     victim: str = ""
@@ -49,15 +55,16 @@ class RiskyPairs(NamedTuple):
 
 
 class FillPlan(NamedTuple):
-    """What the pilot has found out about the fill.
+    """How a relay gets to a compaction. A trial run, the *pilot*, has found that out (`pilot.py`).
 
     Attributes:
-        shared: The stretches that all relays have in common.
-        rest: The following ones, among which a compaction is due. None is if there are none.
+        shared: The stretches that all relays have in common. They end shortly before the compaction.
+        rest: The stretches during which the compaction is due. It is empty if the pilot has seen none.
         inputs: How many inputs and faults a run has had at the end of the shared part.
-        writes: How many the pilot has made up to the compaction, or in all.
+        writes: How many writes the pilot has made up to the compaction, or in all if none came.
         compactor: The server that has compacted its files first.
         obstacle: Why the pilot has stopped early without a compaction.
+        pairs: The moments at which the relays kill a server.
     """
 
     shared: tuple[Stretch, ...] = ()
@@ -84,14 +91,21 @@ SETTLING_SECONDS = 1.0
 
 
 def open_relay(run: ClusterRun, course: Course) -> Orders[tuple[Legs, bool]]:
-    """Return the legs of a relay, and whether its servers take writes."""
+    """Wait until the cluster works, and send a minority away.
+
+    Return the record of who is away, and whether the other servers take writes.
+    """
     yield from await_work(run)
     legs = Legs(run, course)
     return legs, (yield from legs.begin())
 
 
 def fill(legs: Legs, stretches: Sequence[Stretch]) -> Orders[Filled]:
-    """Make the writes of some stretches, up to a compaction, a fault point or a failure."""
+    """Make the writes of some stretches, up to a compaction, a fault point or a failure.
+
+    A stretch whose write fails is continued once the servers take writes again. Return how the last stretch
+    has ended, with the number of writes in all of them.
+    """
     last = Filled(is_read_back=True)
     total = 0
     for stretch in stretches:
@@ -102,7 +116,9 @@ def fill(legs: Legs, stretches: Sequence[Stretch]) -> Orders[Filled]:
             total += last.writes
             legs.missed_writes = 0 if last.compactors else legs.missed_writes + last.writes
             is_ended = last.compactors or last.has_reached_point or legs.has_failed()
-            if last.is_read_back or is_ended or not (yield from legs.serve(WRITE)):
+            if last.is_read_back or is_ended:
+                break
+            if not (yield from legs.serve(WRITE)):
                 break
         if not last.is_read_back or legs.has_failed():
             break

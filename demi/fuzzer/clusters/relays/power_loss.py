@@ -6,6 +6,7 @@ allow it, one server first loses power during a write.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import replace
 
 from demi.core.clusters.guarantees import POWER_LOSS, RequiredTest
@@ -13,7 +14,7 @@ from demi.core.events import External
 from demi.faults import kinds
 from demi.faults.arguments import arguments_of, is_assumed
 from demi.faults.clusters.load import WRITE
-from demi.fuzzer.clusters.chain_faults import ChainFaults
+from demi.fuzzer.clusters.chain_faults import ChainFaults, DeclaredFaults
 from demi.fuzzer.clusters.cluster_run import ClusterRun
 from demi.fuzzer.clusters.relays.caller import FEW_WRITES
 from demi.fuzzer.clusters.relays.legs import Course, Legs
@@ -28,44 +29,61 @@ SYNC_SECONDS = 0.5
 
 
 def lose_power(run: ClusterRun, course: Course) -> Orders[None]:
-    declared = course.declared
+    """Test the run's data once more, after a torn write and then after a power loss of all servers."""
     legs = Legs(run, course)
-    losses = [
-        declared.find(kinds.POWER_LOSS, one) or kinds.POWER_LOSS.at(one) for one in legs.present
-    ]
-    if not declared.allows(losses):
-        losses = [loss for loss in losses if declared.allows([loss])]
+    losses = _list_losses(course.declared, legs.present)
     if not losses:
         return
     run.tests_required.add(LAST_POWER_LOSS)
-    if legs.has_failed() or not (yield from end_run(run.executor)):
+    if legs.has_failed():
         return
-    if tears := _list_tears(run, course, losses):
-        is_served = (yield from legs.begin()) and (yield from _tear_write(legs, tears))
-    else:
-        is_served = yield from legs.begin(sends_away=False)
+    # The earlier faults get their verdict first, so that their failures are not blamed on the power loss.
+    has_recovered = yield from end_run(run.executor)
+    if not has_recovered:
+        return
+    tears = _list_tears(run, course, losses)
+    is_served = yield from legs.begin(sends_away=bool(tears))
+    if is_served and tears:
+        is_served = yield from _tear_write(legs, tears)
     if is_served:
-        # The server that has taken the write returns last, since it may be the only one that has synced it.
-        writer = (legs.caller.server,) if legs.can_hand_on else ()
-        yield from legs.keep_away([loss for loss in losses if loss.nodes == writer])
-        others = ChainFaults(run, declared, loses_power=True)
-        yield from others.begin([loss for loss in losses if loss.nodes != writer])
-        yield from others.repair()
-        yield from run.work(course.failover_seconds)
-        yield from legs.check()
+        yield from _cut_power(legs, losses)
         run.tests_made.add(LAST_POWER_LOSS)
     yield from legs.finish()
     yield from run.recover()
 
 
+def _list_losses(declared: DeclaredFaults, servers: Sequence[str]) -> list[External]:
+    """Return the power losses that the target allows at once, of all servers or else of as many as it can."""
+    losses = [
+        declared.find(kinds.POWER_LOSS, server) or kinds.POWER_LOSS.at(server) for server in servers
+    ]
+    if declared.allows(losses):
+        return losses
+    return [loss for loss in losses if declared.allows([loss])]
+
+
+def _cut_power(legs: Legs, losses: Sequence[External]) -> Orders[None]:
+    """Let the servers lose power just after a write, restart them, and read all data."""
+    # The server that has taken the write returns last, since it may be the only one that has synced it.
+    writer = (legs.caller.server,) if legs.can_hand_on else ()
+    yield from legs.keep_away([loss for loss in losses if loss.nodes == writer])
+    others = ChainFaults(legs.run, legs.course.declared, loses_power=True)
+    yield from others.begin([loss for loss in losses if loss.nodes != writer])
+    yield from others.repair()
+    yield from legs.run.work(legs.course.failover_seconds)
+    yield from legs.check()
+
+
 def _list_tears(run: ClusterRun, course: Course, losses: list[External]) -> dict[str, External]:
     """Return the torn write of each server that may get one. Assuming a power loss includes that."""
     # A failure names only its first assumption, which would then be too weak to repeat it.
-    has_assumed = any(is_assumed(one.external) for one in run.executor.recorder.plan().injections)
+    injections = run.executor.recorder.plan().injections
+    has_assumed = any(is_assumed(injection.external) for injection in injections)
     tears = {}
     for loss in losses:
         (server,) = loss.nodes
-        if declared := course.declared.find(kinds.TORN_WRITE, server):
+        declared = course.declared.find(kinds.TORN_WRITE, server)
+        if declared:
             tears[server] = declared
         elif is_assumed(loss) and not has_assumed:
             tears[server] = kinds.TORN_WRITE.at(server, args=loss.args)
@@ -81,12 +99,14 @@ def _tear_write(legs: Legs, tears: dict[str, External]) -> Orders[bool]:
     """
     run = legs.run
     run.tests_made.add(TORN_WRITE)
-    servers = [one for one in legs.present if one in tears]
+    servers = [server for server in legs.present if server in tears]
     if not servers:
         yield from legs.gather()
         return (yield from legs.serve(WRITE))
     # The leader gets twice the chance, since only it may append to its log in place.
-    victim = run.draws.choice([*servers, *{legs.caller.server}.intersection(servers)])
+    if legs.caller.server in servers:
+        servers.append(legs.caller.server)
+    victim = run.draws.choice(servers)
     legs.choose_carrier(victim)
     group = run.name_group()
     yield Inject(kinds.SLOW_DISK.at(victim, group=group))
@@ -98,7 +118,7 @@ def _tear_write(legs: Legs, tears: dict[str, External]) -> Orders[bool]:
     yield Inject(kinds.RESTART.at(victim, group=group))
     yield from legs.caller.await_round()
     yield from run.work(legs.course.failover_seconds)
-    if legs.has_failed() or not (yield from legs.serve(WRITE)):
+    if not (yield from legs.takes_write()):
         return False
     yield from legs.caller.fill(FEW_WRITES)
     if legs.can_hand_on and legs.away:

@@ -1,4 +1,9 @@
-"""Make one relay: the shared fill, the compaction, and the legs that test each server's copy after it."""
+"""Make one relay: the shared fill, the compaction, and the legs that test each server's copy after it.
+
+In each *leg*, the servers that are present take writes. Then one of them, the *carrier*, has to hand all data
+on to those that were away (`legs.py`). `rounds.py` plans the legs, and this module carries them out. It also
+notes which rows of the table of guarantees the run could have broken.
+"""
 
 from __future__ import annotations
 
@@ -36,20 +41,21 @@ class Relay:
     _legs: Legs
 
     def __init__(self, run: ClusterRun, course: Course, plan: FillPlan, turn: int) -> None:
-        """`turn` counts the relays of lower seeds."""
+        """`turn` is the number of relays with lower seeds. It selects the kills that this one makes."""
         self._run = run
         self._course = course
         self._plan = plan
         self._turn = turn
         self._stretches = plan.rest
-        """Those that lead to the next compaction."""
+        """The writes that lead to the next compaction."""
         self._has_compacted = False
         self._behind: list[str] = []
         """The servers that were away during a compaction."""
         self._tests: set[RequiredTest] = set()
-        """What the legs so far have begun to test."""
+        """The tests that the legs so far have begun. They count only if the remaining legs pass too."""
 
     def follow(self) -> Orders[None]:
+        """Yield the orders of the relay, up to the cluster's recovery."""
         run = self._run
         plan = self._plan
         # If the pilot has seen a compaction, only a failure can keep this run from seeing it too.
@@ -58,12 +64,17 @@ class Relay:
         self._legs = legs
         if plan.rest:
             run.tests_required |= list_required_tests(plan.pairs, has_returning=bool(legs.away))
-        is_filled = is_served and (yield from fill(legs, plan.shared)).is_read_back
+        is_filled = False
+        if is_served:
+            filled = yield from fill(legs, plan.shared)
+            is_filled = filled.is_read_back
         mark_branch_point(run.world)
         # This is the last input that the relays share, so that the steps up to the checkpoint are recorded.
         yield Inject(quiet_clients(QUIET_SECONDS))
-        if is_filled and not legs.has_failed() and (yield from self._run_legs()):
-            run.tests_made |= self._tests
+        if is_filled and not legs.has_failed():
+            has_passed = yield from self._run_legs()
+            if has_passed:
+                run.tests_made |= self._tests
         # A cluster that may stop without a server has then had all the legs that it allows.
         if not legs.has_failed():
             run.tests_made.add(OWN_COPIES)
@@ -71,7 +82,7 @@ class Relay:
         yield from run.recover()
 
     def _run_legs(self) -> Orders[bool]:
-        """Return whether the servers have returned all data after each leg."""
+        """Carry out the planned legs, and return whether all data was read back after each of them."""
         legs = self._legs
         draws = self._run.draws
         victim = self._plan.pairs.victim or self._plan.compactor
@@ -93,7 +104,7 @@ class Relay:
         return (yield from self._check(has_restarted=True))
 
     def _run_leg(self, leg: Leg) -> Orders[bool]:
-        """Return whether the servers have then returned all data, and take writes."""
+        """Carry out one leg. Return whether the servers have then returned all data, and take writes."""
         legs = self._legs
         self._tests.update(leg.list_tests(has_returning=bool(legs.away)))
         yield from self._set_point(leg.kill, legs.carrier)
@@ -110,6 +121,7 @@ class Relay:
         return (yield from self._end_leg(leg))
 
     def _set_point(self, point: AtDiskCall | None, server: str) -> Orders[None]:
+        """Arrange for a server to be killed at a fault point, if the target lets it crash."""
         if point is not None and self._legs.can_restart(server):
             yield Inject(point.at(server))
 
@@ -123,7 +135,7 @@ class Relay:
             yield Proceed(ANSWER_SECONDS, is_limit=True)
             return True
         yield from legs.await_point()
-        if legs.has_failed() or not (yield from legs.serve(WRITE)):
+        if not (yield from legs.takes_write()):
             return False
         yield from self._write([FEW_WRITES])
         return True
@@ -139,7 +151,7 @@ class Relay:
         if filled.has_reached_point and not (filled.compactors or self._is_carrier_down()):
             # The point of an earlier leg has hit a companion, without which no write succeeds.
             yield from legs.await_point()
-            if not legs.has_failed() and (yield from legs.serve(WRITE)):
+            if (yield from legs.takes_write()):
                 filled = yield from fill(legs, stretches)
         if filled.compactors:
             self._note_compaction()
@@ -177,6 +189,10 @@ class Relay:
         return (yield from self._check(has_restarted=has_restarted))
 
     def _check(self, *, has_restarted: bool) -> Orders[bool]:
+        """Read all data and make a write. Return whether both have succeeded, and note the rows they test.
+
+        `has_restarted` says whether the carrier has had to load its copy from its files.
+        """
         legs = self._legs
         tested = self._run.tested_guarantees
         readers = yield from legs.check()
@@ -191,7 +207,8 @@ class Relay:
             readers = yield from legs.check()
         # A write without those that are now away shows that the others have caught up.
         is_needed = legs.course.has_leader and legs.away
-        if any(one in legs.present and (is_needed or one in readers) for one in self._behind):
+        returned = [server for server in self._behind if server in legs.present]
+        if any(is_needed or server in readers for server in returned):
             tested.add(CATCH_UP)
         yield from legs.await_point()
         return not legs.has_failed()

@@ -1,7 +1,11 @@
 """Plan the legs of a relay: what happens to each carrier, and where in a compaction a server is killed.
 
-A *round* is a leg with a compaction, and the legs that test the copies which it has left. A search reaches
-only few compactions, so its relays take the pairs of the rehearsal in turn.
+In each *leg*, one server, the *carrier*, has to hand all data on to those that were away (`legs.py`). A
+*round* is a leg with a compaction, together with the legs that test the copies which it has left.
+
+A *pair* is two consecutive changes of a server's files, and a trial run has listed the pairs between which a
+kill may do harm (`rehearsal.py`). Each compaction costs many writes, so one relay can try only a few of those
+kills. The relays of a search therefore take them in turn.
 """
 
 from __future__ import annotations
@@ -18,9 +22,9 @@ from demi.scheduler.strategies.base import Draws
 MAX_FINAL_KILLS = 2
 """A relay ends with at most so many legs of listed kills, to leave time for chains. It is a guess."""
 MOST_PAIRS = 8
-"""A kill at any pair of a compaction falls between one of its first so many."""
+"""A kill that aims at no listed pair hits one of the first so many pairs of a compaction."""
 ROUTINE_STEPS = 2
-"""It leaves out the pairs of so many ordinary writes."""
+"""Such a kill first watches so many ordinary writes, so that it can leave out the pairs that they make."""
 UNDISTURBED_COMPACTION = RequiredTest(COMPACTION, "restarted a server after a whole compaction")
 UNDISTURBED_CATCH_UP = RequiredTest(CATCH_UP, "tested the copy of a server that has caught up")
 
@@ -38,15 +42,19 @@ class Carrier(Enum):
     """Which server carries a leg."""
 
     RETURNED = auto()
-    """The one that has just returned. In the first leg, it is the victim of the rehearsal."""
+    """The one that has just returned. In the first leg, it is the server whose compaction was watched."""
     SAME = auto()
+    """The one that has carried the leg before."""
     LEADER = auto()
+    """The one that has served the latest write."""
 
 
 class Leg(NamedTuple):
     """One leg of a relay.
 
     Attributes:
+        end: What happens to the carrier before it hands the data on.
+        carrier: Which server that is.
         has_compaction: Whether its writes go on until a server compacts its files.
         kill: The point at which the carrier is killed during those writes.
         writes_after_kill: Whether it then takes more writes and restarts again before it hands on. That shows
@@ -67,7 +75,10 @@ class Leg(NamedTuple):
     strands: bool = False
 
     def list_tests(self, *, has_returning: bool) -> Iterator[RequiredTest]:
-        """Yield what this leg does for the table of guarantees, once the rest of its relay has passed."""
+        """Yield what this leg does for the table of guarantees, once the rest of its relay has passed.
+
+        `has_returning` says whether any server is away, and so returns at the end of the leg.
+        """
         if self.kill is not None and self.kill.pair:
             then = "written more" if self.writes_after_kill else "read its copy"
             yield RequiredTest(
@@ -98,7 +109,15 @@ do so from their files."""
 
 
 def plan_legs(plan: FillPlan, turn: int, draws: Draws, *, can_hand_on: bool) -> list[Leg]:
-    """Return the legs of a relay. `turn` counts the relays of lower seeds."""
+    """Return the legs of a relay.
+
+    It begins with an *opening*, which is the round of its first compaction. If further compactions are cheap
+    enough, a round without a kill follows, and then some *final kills*, each in a compaction of its own.
+
+    Args:
+        turn: The number of relays with lower seeds, which selects the kills.
+        can_hand_on: Whether a majority goes on without any one server.
+    """
     if not plan.rest:
         # An ordinary write has few pairs. One between its parts leaves a torn record for later writes.
         point = AtDiskCall(ANY_PAIR, nth=1 + draws.below(2))
@@ -153,7 +172,7 @@ def list_openings(pairs: RiskyPairs) -> list[Leg]:
 
 
 def list_final_kills(pairs: RiskyPairs) -> list[Leg]:
-    """Return the legs whose carrier hands on right after its kill."""
+    """Return a leg for each pair of a later compaction, whose carrier hands on right after its kill."""
     listed = pairs.compacting_again or pairs.compacting
     return [
         Leg(End.RESTART, has_compaction=True, kill=_aim(listed, index))
@@ -162,6 +181,7 @@ def list_final_kills(pairs: RiskyPairs) -> list[Leg]:
 
 
 def _aim(pairs: Sequence[Pair], turn: int) -> AtDiskCall | None:
+    """Return the fault point for the pair whose turn it is, or None if there are no pairs."""
     if not pairs:
         return None
     pair = pairs[turn % len(pairs)]
