@@ -16,7 +16,7 @@ from needs import require
 from starter import run_demi
 
 from demi.core.errors import UsageError
-from demi.export.native import namespaces, run
+from demi.export.native import namespaces, run, stand_in
 from demi.export.native.attempt import choose_leader, find_busiest
 from demi.export.native.faults import require_native_faults, timetable
 from demi.export.native.likeness import describe_crash, is_same_crash
@@ -158,6 +158,20 @@ def test_a_narrow_lead_counts_among_the_servers_that_no_fault_has_hit():
     assert choose_leader(traffic, "n1", hit=["n2"]) == "n3"
     assert choose_leader(traffic, "n1", hit=["n1"]) == "n1"
     assert choose_leader({**traffic, "n2": 21}, "n1", hit=["n1", "n2"]) == "n2"
+
+
+def test_clients_that_have_waited_for_ready_made_servers_start_with_them():
+    recorded = load(Path(__file__).parents[2] / "traces" / "raft" / "raft-45.min.jsonl")
+    trace = replace(recorded, entries=(Entry("ext:start(client)#1"), Entry("ext:crash(n1)#1")))
+    require_native_faults(trace)
+    assert [fault.do for fault in timetable(trace, [1.0, 2.0])] == ["crash", "restart"]
+    with pytest.raises(UsageError, match="start"):
+        require_native_faults(replace(recorded, entries=(Entry("ext:start(n1)#1"),)))
+
+
+def test_the_exported_file_may_change_a_ready_made_server():
+    server = stand_in.server("mariadb")
+    assert replace(server, command=["sh", *server.command], files={**server.files}).command
 
 
 @pytest.mark.parametrize(("more", "busiest"), [(["n2>n1", "n2>n3"], "n2"), ([], "")])

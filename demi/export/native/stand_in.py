@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from dataclasses import dataclass
+
 from demi.authoring.workloads.client.functions import Inert
 from demi.authoring.workloads.client.marks import reconnects
 from demi.authoring.workloads.workload import Workload
@@ -20,7 +23,18 @@ class Action:
         self.run = run
 
 
+@dataclass(init=False, eq=False)
+class _Description(Inert):
+    """Stands for any other part of demi, such as a server that a file changes with `dataclasses.replace`."""
+
+    def __init__(self, **changes: object) -> None:
+        pass
+
+    def __iter__(self) -> Iterator[object]:
+        return iter(())
+
+
 def __getattr__(name: str) -> Inert:
     if name.startswith("__"):
         raise AttributeError(name)
-    return Inert()
+    return _Description()
