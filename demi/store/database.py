@@ -235,18 +235,20 @@ def list_findings_of(store: Store, number: int) -> list[int]:
     return [row[0] for row in rows]
 
 
-def target_spec(store: Store, target: str, seed: int) -> str:
+def target_spec(store: Store, target: str, seed: int, *, needs_seed: bool = False) -> str:
     """Return the name under which a target was last searched, or "" if it never was.
 
-    Several files may define targets of one name, so a search that found this seed is preferred.
+    Several files may define targets of one name, so a search that found this seed is preferred. With
+    `needs_seed`, no other search counts.
     """
     rows = store.rows(
-        "SELECT spec FROM campaigns LEFT JOIN sightings ON campaigns.id = campaign"
-        " WHERE target = ? ORDER BY sightings.seed IS ? DESC, campaigns.id DESC LIMIT 1",
-        target,
+        "SELECT spec, sightings.seed IS ? AS has_seed"
+        " FROM campaigns LEFT JOIN sightings ON campaigns.id = campaign"
+        " WHERE target = ? ORDER BY has_seed DESC, campaigns.id DESC LIMIT 1",
         seed if seed.bit_length() < SQLITE_INTEGER_BITS else None,
+        target,
     )
-    return str(rows[0]["spec"]) if rows else ""
+    return str(rows[0]["spec"]) if rows and (rows[0]["has_seed"] or not needs_seed) else ""
 
 
 SEEDS_MAX = 10  # failing seeds that are retried first; each costs a run

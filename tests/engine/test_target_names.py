@@ -75,6 +75,18 @@ def test_an_installed_name(project_folder: Path) -> None:
     assert_same_result(project_folder, "raft", {}, bug="45")
 
 
+@pytest.mark.slow
+def test_a_trace_leads_to_its_own_file_although_an_installed_target_has_that_name(
+    project_folder: Path,
+) -> None:
+    source = (project_folder / "toy.py").read_text("utf-8")
+    (project_folder / "mine.py").write_text(source.replace('name="toy"', 'name="raft"'), "utf-8")
+    options = "--set=forgetful=true", "--seed=7000", "-j1", "--no-minimize"
+    (violation,) = run_json("fuzz", "mine.py", *options).all("violation")
+    assert run_json("replay", violation["saved"]).code == 1
+    assert run_json("replay", TESTS.parent / "traces/raft/raft-45.min.jsonl").code == 1
+
+
 PROGRAM = "read line; echo got; read line; echo got again; read line"
 TOML = f"""
 [servers.a]

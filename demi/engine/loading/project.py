@@ -31,6 +31,7 @@ from demi.engine.loading.loader import (
     COMMAND_RACES_TARGET,
     RACES_TARGET,
     LoadedTarget,
+    known_targets,
     load_recorded,
     load_target,
 )
@@ -129,6 +130,9 @@ class Project:
         from demi.engine.loading.references import stored_target
         from demi.scheduler.execute import as_recorded
 
+        if not spec and header.target in known_targets(self.configuration):
+            # A user may well call a target `etcd`, which is also the name of an installed one.
+            spec = stored_target(self.store_folder(), header, needs_seed=True)
         with loading_recorded(header):
             try:
                 loaded = load_recorded(header.target, spec, self.configuration)

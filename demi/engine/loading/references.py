@@ -90,13 +90,16 @@ def finding_target_options(finding: Finding, root: Path, here: Path) -> list[str
     return ["--target", spec] if spec else []
 
 
-def stored_target(folder: Path | None, header: RunHeader) -> str:
-    """Return the name under which this project has searched a trace's target, or "" if it has not."""
+def stored_target(folder: Path | None, header: RunHeader, *, needs_seed: bool = False) -> str:
+    """Return the name under which this project has searched a trace's target, or "" if it has not.
+
+    With `needs_seed`, only a search counts in which the trace's seed has failed.
+    """
     from demi.store.database import exists, open_store, target_spec
 
     if folder is not None and exists(folder):
         with suppress(DemiError), open_store(folder) as store:
-            spec = target_spec(store, header.target, header.seed)
+            spec = target_spec(store, header.target, header.seed, needs_seed=needs_seed)
             if spec != header.target or ":" in spec:
                 return rebase_target_path(spec, folder.parent, Path())
     return ""
