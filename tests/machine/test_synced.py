@@ -29,6 +29,32 @@ def test_a_power_loss_names_what_it_has_taken(tmp_path):
     )
 
 
+@pytest.mark.parametrize("loses_names", [False, True])
+def test_a_rotated_log_keeps_a_name_and_its_synced_part(tmp_path, loses_names):
+    (folder := tmp_path / "node").mkdir()
+    (folder / "log").write_text("old")
+    synced = SyncedFiles(str(folder))
+    (folder / "log").write_text("old and unsynced")
+    (folder / "log").rename(folder / "log.1")
+    (folder / "log").write_text("new")
+    synced.sync((folder / "log").stat().st_ino)
+    assert not (loses_names and synced.drop_unsafe_names())
+    assert synced.lose_power(None) == ["the last writes to log.1"]
+    assert tree_of(folder) == {"log": ["new"], "log.1": ["old"]}
+
+
+def test_a_folder_that_is_lost_with_its_synced_files_is_named(tmp_path):
+    (folder := tmp_path / "node").mkdir()
+    synced = SyncedFiles(str(folder))
+    (folder / "data").mkdir()
+    (folder / "data/log").write_text("new")
+    for path in "data/log", "data":
+        synced.sync((folder / path).stat().st_ino)
+    assert synced.drop_unsafe_names()
+    assert synced.lose_power(None) == ["the new folder data"]
+    assert tree_of(folder) == {}
+
+
 def test_a_torn_write_may_keep_a_new_folder(tmp_path):
     (folder := tmp_path / "node").mkdir()
     synced = SyncedFiles(str(folder))
