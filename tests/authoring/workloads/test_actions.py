@@ -139,6 +139,21 @@ def test_a_leader_that_is_being_removed_may_serve_unless_it_is_away(standing, vi
     assert bool(made.find_late_failover(victim, 5)) == is_late
 
 
+REMOVAL = "c is being removed", "c is a spare"
+
+
+@pytest.mark.parametrize(
+    ("changes", "is_owed"),
+    [
+        (REMOVAL, False),
+        ((*REMOVAL, "c is being added", "c has been added", "c is a member"), True),
+        (("c is a spare",), True),  # It has been a pair from the start.
+    ],
+)
+def test_two_servers_that_a_removal_has_left_owe_no_failover(changes, is_owed):
+    assert ledger(*WELL, *changes, FAULT).owes_failover("a") == is_owed
+
+
 def test_the_final_reads_come_after_the_end_of_an_action():
     begun = *WELL, FAULT, "a! compact() begins", *WELL
     assert ledger(*begun).find_outage() and ledger(*begun, "a! compact() ok").find_outage()
