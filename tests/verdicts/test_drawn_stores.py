@@ -84,6 +84,16 @@ def test_a_scenario_sees_an_election_while_the_clients_work(logging, tmp_path):
     assert cluster.demi("fuzz target.py --scenario busy -j 1 -n 1 --seed 1 --no-coverage") == 0
 
 
+@pytest.mark.parametrize("limit", ["KEYS", "CONNECTIONS"])
+def test_a_store_without_room_for_the_writes_of_a_relay_does_not_stand_still(
+    limit, tmp_path, monkeypatch
+):
+    monkeypatch.setitem(ENVIRONMENT, "DEMI_TACTICS", "relay")
+    cluster = make(tmp_path, drawn_stores.PLAIN | {limit: drawn_stores.HARSH[limit]})
+    assert cluster.demi(f"{SEARCH} -n 1 --seed 1") == 0
+    assert list_broken_rows(cluster) == set()
+
+
 @pytest.mark.soak
 @pytest.mark.parametrize("seed", [*range(1, 13), *range(1001, 1009)])
 def test_a_correct_store_passes(seed, tmp_path):

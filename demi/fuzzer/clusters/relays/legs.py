@@ -20,7 +20,12 @@ from demi.faults.clusters.load import CHECK, WRITE, quiet_clients
 from demi.faults.clusters.points import MAX_SECONDS, is_under_way
 from demi.fuzzer.clusters.chain_faults import ChainFaults, DeclaredFaults
 from demi.fuzzer.clusters.chain_styles import Isolation
-from demi.fuzzer.clusters.chains import STANDSTILL_TIMEOUTS, STRANDED_WRITES, list_members
+from demi.fuzzer.clusters.chains import (
+    STANDSTILL_TIMEOUTS,
+    STRANDED_WRITES,
+    list_members,
+    list_served_writes,
+)
 from demi.fuzzer.clusters.cluster_run import ClusterRun
 from demi.fuzzer.clusters.failover import NO_LEADER, TrialResult
 from demi.fuzzer.clusters.relays.caller import Caller
@@ -33,6 +38,9 @@ ASSUMED_FAILOVER_SECONDS = 1.0
 """It paces the requests to a cluster in which the trial has seen no takeover."""
 PATIENT_FAILOVERS = 8
 """Service that no promise covers is awaited for so many failover times, beside the clients' timeouts."""
+REQUESTS_SHARE, STEADY_SHARE = 0.5, 0.25
+"""Once requested writes have failed for the first of these shares of a standstill's limit, the steady clients
+try for the second. That is late enough for most elections, and ends before the cluster is blamed."""
 ANSWER_SECONDS = 0.2
 """A write that is under way gets so long to reach the disks, and to be acknowledged if it can be."""
 REREAD_PAUSES = 0.5, 1.5, 4.0
@@ -168,7 +176,35 @@ class Legs:
             seconds += (clients.failover_seconds or 0.0) + 2 * clients.recovery_seconds
         seconds += STANDSTILL_TIMEOUTS * clients.timeout_seconds
         seconds += SECONDS_PER_MISSED_WRITE * self.missed_writes
+        limit = clients.failover_seconds or clients.recovery_seconds
+        if kind == WRITE and seconds > limit:
+            if (yield from self.caller.serve(kind, self.list_callees(), REQUESTS_SHARE * limit)):
+                return True
+            if self.has_failed():
+                return False
+            if (yield from self._await_steady_write(STEADY_SHARE * limit)):
+                return True
+            seconds -= REQUESTS_SHARE * limit
         return (yield from self.caller.serve(kind, self.list_callees(), seconds))
+
+    def _await_steady_write(self, seconds: float) -> Orders[bool]:
+        """Let the steady clients work for up to so long, and return whether a write of theirs succeeds.
+
+        A requested write needs a further connection, and for registers a new key. A store that has no room
+        for one of those does not stand still.
+        """
+        run = self.run
+
+        def list_writers() -> list[str]:
+            return [one for one in list_served_writes(run) if one in self.list_callees()]
+
+        yield Inject(quiet_clients(0))
+        yield from run.work(seconds, lambda: bool(list_writers()))
+        writers = list_writers()
+        if writers:
+            self.caller.server = writers[0]
+        yield Inject(quiet_clients(QUIET_SECONDS))
+        return bool(writers)
 
     def takes_write(self) -> Orders[bool]:
         """Return whether the run has had no failure so far, and the present servers then serve a write."""
