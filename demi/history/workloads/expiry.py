@@ -34,6 +34,8 @@ class Expiry:
         self._now = 0.0
         self._write_began: dict[str, float] = {}
         self._write_ended: dict[str, float] = {}
+        self._existing: set[str] = set()
+        """The keys that were acknowledged or returned. The write of any other may have failed."""
         self._newest_key = ""
         self._last_acknowledgement = 0.0
         self._pauses: dict[str, float] = {}
@@ -52,6 +54,7 @@ class Expiry:
 
     def note_acknowledgement(self, write: Call) -> None:
         self._note_pause()
+        self._existing.add(write.key)
         self._write_ended[write.key] = self._last_acknowledgement = self._now
         if write.key in self._write_began:
             self._newest_key = write.key
@@ -62,7 +65,9 @@ class Expiry:
 
     def excuses(self, read: Call) -> bool:
         """Return whether a successful read may lack its key because that has expired."""
-        if read.result is None and read.key in self._write_began:
+        if read.result is not None:
+            self._existing.add(read.key)
+        elif read.key in self._write_began and read.key in self._existing:
             # Only its first absence counts, or a key that was lost when young would expire by waiting.
             age = self._now - self._write_began.pop(read.key)
             self._note_pause()

@@ -151,6 +151,16 @@ def test_the_last_key_before_an_outage_does_not_expire_in_it(writes_again):
     assert not keys.is_excused("k5004", 33)
 
 
+@pytest.mark.parametrize("was_returned", [False, True])
+def test_a_key_whose_write_was_not_acknowledged_expires_only_if_it_has_existed(was_returned):
+    keys = AgingKeys()
+    keys.expiry.begin_write(keys.call("write", "k5003", 1), may_expire=True)
+    if was_returned:
+        assert not keys.expiry.excuses(keys.call("read", "k5003", 2, result=1))
+    assert keys.is_excused("k5003", 30) is was_returned
+    assert bool(keys.expiry.expired) is was_returned
+
+
 def test_a_key_that_was_missing_when_young_does_not_expire_by_waiting():
     keys = AgingKeys()
     keys.write("k5003", 1)
