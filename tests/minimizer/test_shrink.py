@@ -4,17 +4,23 @@ from dataclasses import replace
 
 import pytest
 
+from demi.core.clusters.cues import AtStep, Cue, StepKind
 from demi.core.events import FILL, External, Kind
 from demi.faults import kinds
-from demi.history.clusters.reproducer import InjectionStep, Reproducer, Step, read_steady_run
+from demi.history.clusters.reproducer import (
+    InjectionStep,
+    Reproducer,
+    Step,
+    WaitStep,
+    read_steady_run,
+)
 from demi.minimizer.clusters.edits import (
-    LOOKS,
     cut_after_damage,
+    erase_copies,
     list_all,
-    list_extensions,
     list_windows,
 )
-from demi.minimizer.clusters.shrink import Edit, Shrinker, count_writes, list_fills
+from demi.minimizer.clusters.shrink import Shrinker, count_writes, list_fills, roll
 from tests.render.test_chart import run as make_trace
 
 
@@ -99,8 +105,21 @@ def test_a_chain_is_cut_soon_after_its_damage_also_if_only_one_leader_shows_it(d
 
     kept = list_groups(cut_after_damage(whole, ["pause 2"], is_damaged_before))
     assert kept == list_groups(whole)[: len(kept)]
-    assert damage < len(kept) <= damage + 2 * LOOKS + servers - 2
+    assert damage < len(kept) <= damage + servers
     assert len(looked) <= len(whole.steps) / 3
+
+
+def test_two_moves_of_a_chain_at_one_instant_are_told_apart_by_their_cues():
+    steps = []
+    for number, step in enumerate(make_list(make_pauses(4)).steps, 1):
+        cue = Cue(AtStep(StepKind.VOTES), number)
+        steps += (
+            WaitStep.for_cue(cue, 1.0, 10 * number - 1),
+            replace(step, seconds=1.0, position=10 * number),
+        )
+    whole = Reproducer(Step(0, 1, "", "n1"), tuple(steps), Step(2, 50, "", ""), True)
+    kept = cut_after_damage(whole, ["pause 0"], lambda move: move.position > 20)
+    assert [step.group for step in kept.injections] == ["pause 0", "pause 1"]
 
 
 def test_no_window_is_empty():
@@ -108,20 +127,10 @@ def test_no_window_is_empty():
     assert min(len(window.steps.steps) for window in windows) == 1
 
 
-@pytest.mark.parametrize("is_near", [True, False])
-def test_only_a_window_that_has_nearly_failed_gets_later_moves(is_near):
-    whole = make_list(make_pauses(30))
-    window = whole.without([group for group in list_groups(whole) if group != "pause 10"])
-
-    def try_in_turn(candidates):
-        failing = (at for at, run in enumerate(candidates) if "pause 14" in list_groups(run))
-        return next(failing, None)
-
-    def extend(steps):
-        return list_extensions(whole, steps) if is_near and len(steps.steps) == 1 else ()
-
-    found = Shrinker(try_in_turn).find_failing(whole, [Edit("window", window)], follow_up=extend)
-    assert (found and list_groups(found)) == (list_groups(whole)[10:16] if is_near else None)
+def test_each_roll_of_a_list_gives_the_servers_other_random_numbers():
+    whole = make_list(make_pauses(3))
+    assert len({roll(whole, number).draws for number in range(5)}) == 5
+    assert roll(whole, 0) is whole
 
 
 def test_the_list_of_a_standstill_ends_with_its_faults_although_requests_go_on():
@@ -132,14 +141,32 @@ def test_the_list_of_a_standstill_ends_with_its_faults_although_requests_go_on()
     assert steps.end.seconds == 5
 
 
-def test_a_window_that_has_nearly_failed_is_followed_by_a_restart_of_each_server():
+def make_window_and_outages():
     restarts = [
         kind.at(server, group=f"crash {number}")
         for number, server in enumerate(["n1", "n2", "n1"])
         for kind in (kinds.CRASH, kinds.RESTART)
     ]
     whole = make_list([*restarts, *make_pauses(1)])
-    window = whole.without(["crash 0", "crash 1", "crash 2"])
-    (longer,) = list_extensions(whole, window)
-    assert list_groups(longer.steps) == ["pause 0", "crash 2", "crash 2", "crash 1", "crash 1"]
-    assert all(step.seconds == window.end.seconds for step in longer.steps.steps[1:])
+    return whole, whole.without(["crash 0", "crash 1", "crash 2"])
+
+
+def test_a_window_that_has_nearly_failed_is_followed_by_a_restart_of_each_server():
+    whole, window = make_window_and_outages()
+    (longer,) = erase_copies(whole, window, bool, can_fill=False)
+    assert list_groups(longer) == ["pause 0", "crash 2", "crash 2", "crash 1", "crash 1"]
+    assert all(step.seconds == window.end.seconds for step in longer.steps[1:])
+
+
+@pytest.mark.parametrize("is_still_missing", [False, True])
+def test_then_each_server_is_down_while_another_one_is_filled(is_still_missing):
+    whole, window = make_window_and_outages()
+    assert len([*erase_copies(whole, window, lambda run: False, can_fill=True)]) == 1
+
+    def may_go_on(run):
+        return is_still_missing or not list_fills(run.steps)
+
+    _, first, second = erase_copies(whole, window, may_go_on, can_fill=True)
+    assert list_groups(first) == ["pause 0", "crash 2", "fill n2", "crash 2"]
+    earlier = first if is_still_missing else window
+    assert list_groups(second) == [*list_groups(earlier), "crash 1", "fill n1", "crash 1"]

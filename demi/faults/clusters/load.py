@@ -37,6 +37,8 @@ BACKLOG = "backlog"
 DELAY = "delay"
 SHUFFLE = "shuffle"
 """These orders are for the default schedule, and the clients ignore them."""
+REDRAW = "redraw"
+"""This one is for the world of processes."""
 
 
 class ListedOperation(NamedTuple):
@@ -113,6 +115,16 @@ def shuffle_backlogs(number: int) -> External:
 
 def read_shuffling(external: External) -> int | None:
     number = _read_order(external, SHUFFLE)
+    return int(number) if number.isdecimal() else None
+
+
+def redraw(number: int) -> External:
+    """Return the input after which the programs get other random numbers, which a number selects."""
+    return make_client_order(f"{REDRAW} {number}")
+
+
+def read_redrawing(external: External) -> int | None:
+    number = _read_order(external, REDRAW)
     return int(number) if number.isdecimal() else None
 
 

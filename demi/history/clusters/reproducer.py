@@ -41,6 +41,7 @@ from demi.faults.clusters.load import (
     read_delayed,
     read_listed,
     read_overtaking,
+    read_redrawing,
     switch_load,
 )
 from demi.faults.clusters.plan import Injection
@@ -149,6 +150,7 @@ class Reproducer:
         keeps_reading: Whether the clients read all along, since the failure must not be due to their idling.
         rereads: Whether the confirmation begins with reads alone, which have to show the loss.
         late: The kinds of messages that arrive only after all others.
+        draws: The number that selects the programs' random numbers from the start on, or 0 for the seed's.
     """
 
     start: Step
@@ -159,6 +161,7 @@ class Reproducer:
     keeps_reading: bool = False
     rereads: bool = False
     late: tuple[Message, ...] = ()
+    draws: int = 0
 
     @property
     def operations(self) -> list[OperationStep]:
@@ -173,6 +176,12 @@ class Reproducer:
         """Whether it waits for kinds of steps, as a chain does."""
         cues = (step.cue for step in self.steps if isinstance(step, WaitStep))
         return any(cue and isinstance(cue.after, AtStep) for cue in cues)
+
+    @property
+    def longest_cue_seconds(self) -> float:
+        """In a chain, the longest wait for a cue has had room for an election."""
+        waits = (step for step in self.steps if isinstance(step, WaitStep))
+        return max((step.cue.waited for step in waits if step.cue), default=0.0)
 
     @property
     def has_long_wait(self) -> bool:
@@ -205,11 +214,11 @@ class Reproducer:
         )
         return replace(self, steps=(*self.steps, *added))
 
-    def with_backlog_by_age(self, position: int) -> Reproducer:
-        """Let the messages that the repair at a position releases arrive oldest first."""
+    def with_backlog_by_age(self, positions: Sequence[int]) -> Reproducer:
+        """Let the messages that the repairs at some positions release arrive oldest first."""
         return self.changing(
             InjectionStep,
-            lambda step: replace(step, backlog=()) if step.position == position else step,
+            lambda step: replace(step, backlog=()) if step.position in positions else step,
         )
 
     def shifted(self, position: int, seconds: float) -> Reproducer:
@@ -291,6 +300,7 @@ def reproducer_of(trace: Trace) -> Reproducer | None:
         overtaking=next(numbers, None),
         keeps_reading=bool(find_switch(READS)),
         rereads=bool(rereads),
+        draws=next(filter(None, map(read_redrawing, orders.values())), 0),
     )
 
 

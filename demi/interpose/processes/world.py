@@ -351,6 +351,15 @@ class ProcessWorld(ProcessInspection):
             if host.machine is not None:
                 host.machine.packet = ENDLESS if self.net.whole else PACKET
 
+    def redraw(self, number: int) -> None:
+        """Switch to other random streams, also for the programs that start later.
+
+        The new seed keeps its parity, since that decides how messages are split.
+        """
+        self.reseed(
+            2 * Stream(stream_seed(self.seed, f"redraw {number}")).getrandbits(31) + self.seed % 2
+        )
+
     def _reseed_go(self, host: ProcessNode, seed: int, with_stripped: bool) -> None:
         """Reseed a node's Go programs, which ask the kernel for random bytes only at their start."""
         for process in host.processes:

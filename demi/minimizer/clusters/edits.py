@@ -1,15 +1,18 @@
 """List the edits by which `shrink.py` makes a cluster's list of steps smaller.
 
 A *move* is a set of faults that begin together. Steps are *cited* if the violation names their operations.
+A *window* is a stretch of moves that is tried on a healthy cluster, from its *head* up to its *tail*.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import replace
+from functools import cache
 from itertools import pairwise, product
 
 from demi.core.clusters.client_lines import is_for_requests, is_read_only
+from demi.faults.clusters.load import make_fill
 from demi.faults.kinds import CRASH
 from demi.faults.recognize import is_fault, kind_of
 from demi.history.clusters.reproducer import (
@@ -33,10 +36,10 @@ Two limits that differ by less are taken for one.
 """
 REACHES = 0, 1, 2, 3, 5, 8, 13, 21, 34
 """A window has so many moves before, or after, the operations that the violation cites."""
-EXTENSIONS = 2, 5
-"""A window that has nearly failed gets so many further moves."""
+MAX_ROLLS = 4
+"""Each move of a chain has to meet the right election, so a window gets tries for each, up to so many."""
 STRIDE_FACTOR = 4
-"""With it, four strides cross the longest chain."""
+"""Each stride of the search for a chain's damage is so much longer, so that four cross the longest chain."""
 LOOKS = 3
 """What one server lacks may show only while it leads. So a chain counts as harmless up to a move only if
 the clients have also seen nothing after the next ones, each of which changes who leads."""
@@ -134,7 +137,7 @@ def _list_smaller_fills(run: Reproducer) -> Edits:
 
 
 def _replace_fills(run: Reproducer, fills: Sequence[InjectionStep], writes: int) -> Reproducer:
-    """A run waits for a fill, however long that takes, so the time of the new one needs no estimate."""
+    """Put one fill in the place of several. A run waits for it, so its time needs no estimate."""
     last = fills[-1]
     arguments = {**last.external.args, "writes": writes, "pause": 0.0}
     total = sum(fill.writes for fill in fills)
@@ -179,13 +182,15 @@ def _list_waits(run: Reproducer) -> Edits:
 
 
 def _list_moves(run: Reproducer) -> list[Step]:
-    """Return the first step of each move."""
+    """Return the first step of each move. One message, which takes no time, may separate two of a chain."""
+    cues = [step.position for step in run.steps if isinstance(step, WaitStep) and step.cue]
+
+    def is_new(before: Step, step: Step) -> bool:
+        has_waited = any(before.position <= position < step.position for position in cues)
+        return has_waited or step.seconds - before.seconds > INSTANT_SECONDS
+
     pairs = pairwise([None, *_list_first_steps(run.injections)])
-    return [
-        step
-        for before, step in pairs
-        if step and (not before or step.seconds - before.seconds > INSTANT_SECONDS)
-    ]
+    return [step for before, step in pairs if step and (not before or is_new(before, step))]
 
 
 def _find_anchor(run: Reproducer, cited: Collection[str]) -> Step | None:
@@ -221,43 +226,55 @@ def list_windows(run: Reproducer, cited: Collection[str], *, may_end_early: bool
         window = _begin_at(_end_before(run.without([*gone]), tail), head)
         if len(window.steps) < len(run.steps):
             name = head and head.position, tail and tail.position, load
-            yield Edit(name, window, doubt=load == "all" and bool(run.operations[MAX_PARTS:]))
+            is_loaded = load != "none" and run.follows_steps
+            doubt = 2 * is_loaded or (load == "all" and bool(run.operations[MAX_PARTS:]))
+            rolls = min(len(_list_moves(window)), MAX_ROLLS) if run.follows_steps else 1
+            yield Edit(name, window, doubt=doubt, rolls=max(1, rolls))
 
 
-def list_extensions(run: Reproducer, window: Reproducer) -> Edits:
-    """Let some other moves follow a window. They may take a value from the one server that still has it."""
-    groups = {step.group for step in window.steps}
-    if restarts := _list_restarts(run, groups):
-        yield Edit(("restarts", window.start.seconds), _append(window, restarts), doubt=-3)
-    last = max((step.position for step in _list_first_steps(window.steps)), default=0)
-    gone = [step.group for step in _list_first_steps(run.steps) if step.position <= last]
-    rest = replace(run.without([*{*gone} - groups]), start=window.start)
-    later = [move for move in _list_moves(run) if move.position > last]
-    if not later:
-        return
-    for reach in EXTENSIONS:
-        longer = _end_before(rest, later[reach] if reach < len(later) else None)
-        yield Edit(("longer", window.start.seconds, len(longer.steps)), longer, doubt=-1)
+def erase_copies(
+    run: Reproducer, window: Reproducer, may_go_on: Callable[[Reproducer], bool], *, can_fill: bool
+) -> Iterator[Reproducer]:
+    """Let a window be followed by the loss of the last copies of a value that some servers still have.
 
-
-def _list_restarts(run: Reproducer, used: Collection[str]) -> list[InjectionStep]:
-    """Return an unused crash of each server with its restart. They clear what is only in its memory."""
-    pairs = {
-        crash.external.nodes: (crash, restart)
+    The whole run has lost them by chance. A restart clears what is only in a server's memory, and a server
+    that is down during a fill may get its data from a snapshot. `may_go_on` says whether a list has still
+    lost the value somewhere. If restarts bring it back, no fill is tried.
+    """
+    used = {step.group for step in window.steps}
+    outages = {
+        crash.external.nodes[0]: (crash, restart)
         for crash, restart in pairwise(run.injections)
         if kind_of(crash.external) is CRASH and crash.group == restart.group
         if crash.group not in used
     }
-    return [step for pair in pairs.values() for step in pair]
+    if not outages:
+        return
+    yield (longer := _append(window, [(0.0, step) for pair in outages.values() for step in pair]))
+    servers = [*outages] if can_fill and may_go_on(longer) else []
+    writes, seconds = len(run.operations), run.longest_cue_seconds
+    for server, other in pairwise([*servers, *servers[:1]]):
+        crash, restart = outages[server]
+        fill = InjectionStep(0.0, 0, f"fill {other}", "", make_fill(other, writes), writes=writes)
+        yield (longer := _append(window, [(0.0, crash), (seconds, fill), (seconds, restart)]))
+        window = longer if may_go_on(longer) else window
 
 
-def _append(run: Reproducer, injections: Sequence[InjectionStep]) -> Reproducer:
+def _append(run: Reproducer, injections: Sequence[tuple[float, InjectionStep]]) -> Reproducer:
+    """Add injections, each so many seconds after the end of a list."""
     first = max(step.position for step in (*run.steps, run.end)) + 1
     added = [
-        InjectionStep(run.end.seconds, position, step.group, "", replace(step.external, cue=None))
-        for position, step in enumerate(injections, first)
+        InjectionStep(
+            run.end.seconds + seconds,
+            position,
+            step.group,
+            "",
+            replace(step.external, cue=None),
+            writes=step.writes,
+        )
+        for position, (seconds, step) in enumerate(injections, first)
     ]
-    end = Step(run.end.seconds + SHORT_WAIT_SECONDS, first + len(added), "", "")
+    end = Step(added[-1].seconds + SHORT_WAIT_SECONDS, first + len(added), "", "")
     return replace(run, steps=(*run.steps, *added), end=end)
 
 
@@ -277,18 +294,21 @@ def cut_after_damage(
     """
     anchor = _find_anchor(run, cited)
     later = [move for move in _list_moves(run) if anchor and move.position > anchor.position]
+    is_damaged = cache(lambda at: is_damaged_before(later[at]))
     passing = -1
     failing = len(later)
     stride = 1
     while failing - passing >= 2 * LOOKS:
         first = min(passing + stride, (passing + failing) // 2)
         tried = range(first, min(first + LOOKS, failing))
-        shown = next((at for at in tried if is_damaged_before(later[at])), None)
+        shown = next(filter(is_damaged, tried), None)
         if shown is None:
             passing = tried[-1]
             stride *= STRIDE_FACTOR
         else:
             failing = shown
+    # Each move that stays would be a part of every window.
+    failing = next(filter(is_damaged, range(passing + 1, failing)), failing)
     return _end_before(run, later[failing] if failing < len(later) else None)
 
 
@@ -300,7 +320,7 @@ def _list_loads(run: Reproducer, cited: Collection[str]) -> dict[str, set[str]]:
 
 
 def _begin_at(run: Reproducer, head: Step | None) -> Reproducer:
-    """The server that leads the healthy cluster takes the part of the one that led at `head`."""
+    """Drop the steps before `head`. The healthy cluster's leader takes the part of the one that led then."""
     if head is None:
         return run
     rest = run.without([step.group for step in run.steps if step.position < head.position])
@@ -309,7 +329,7 @@ def _begin_at(run: Reproducer, head: Step | None) -> Reproducer:
 
 
 def _end_before(run: Reproducer, tail: Step | None) -> Reproducer:
-    """Earlier faults keep their repairs, and then the clients look for the damage."""
+    """Drop the steps from `tail` on, except for the repairs of earlier faults."""
     if tail is None:
         return run
     begun = {step.group for step in run.steps if step.position < tail.position}

@@ -15,7 +15,7 @@ from demi.core.clusters.client_lines import FIRST_LATER_VALUE, RENEW
 from demi.core.clusters.evidence import MISSING
 from demi.core.clusters.operations import list_scalars
 from demi.core.events import REST
-from demi.core.invariant import HANG, Violation
+from demi.core.invariant import HANG, MISSING_ON_A_SERVER, Violation
 from demi.faults.clusters.load import make_client_order
 from demi.faults.recognize import is_fault, is_repair
 from demi.history.clusters.reproducer import Reproducer
@@ -73,7 +73,8 @@ class ListTrials:
         self._source = source
         self._keeps_rounds = clients is not None and clients.has_dependent_operations
         invariant = problem.best.violation.invariant
-        losses = [f"{invariant}/{key}/{HANG}" for key in (clients.final_keys if clients else ())]
+        keys = (*clients.final_keys, MISSING_ON_A_SERVER) if clients else ()
+        losses = [f"{invariant}/{key}/{HANG}" for key in keys]
         self._settings = replace(
             settings, known_hangs=(problem.fingerprint, *losses), hold_seconds=0.0
         )
@@ -91,8 +92,13 @@ class ListTrials:
         """Return the result of a list that has been run."""
         return self._tested[repr(steps)]
 
-    def try_in_turn(self, candidates: Sequence[Reproducer]) -> int | None:
-        """Run candidates until one fails, and return its index. Raises OutOfSteps."""
+    def try_in_turn(
+        self, candidates: Sequence[Reproducer], *, is_lenient: bool = False
+    ) -> int | None:
+        """Run candidates until one fails, and return its index. Raises OutOfSteps.
+
+        With `is_lenient`, a near miss is returned too when it is first run, but it is not accepted.
+        """
         keys = [*map(repr, candidates)]
         strategies = {
             key: self._make_strategy(steps, self.hang_seconds)
@@ -101,12 +107,14 @@ class ListTrials:
         }
         self._problem.expect([*strategies.values()])
         for index, key in enumerate(keys):
-            if key not in self._tested:
+            if is_new := key not in self._tested:
                 if self.steps > self.step_limit:
                     raise OutOfSteps
                 self._run(key, strategies[key])
             if self._tested[key].trial.run is not None:
                 self.accepted.append(candidates[index])
+                return index
+            if is_lenient and is_new and self.is_near_miss(candidates[index]):
                 return index
         return None
 

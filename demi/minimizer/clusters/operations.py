@@ -85,8 +85,6 @@ SHORT_STORY_OPERATIONS = 20
 """A list with no more of both fits on a screen, and is told while the rest of its steps are tried."""
 SLOW_STEPS = 10_000
 """So many take about five seconds. From then on, a short list is also told for a run with few faults."""
-WINDOW_ROLLS = 2
-"""Even the right moves of a chain seldom meet the right elections. The number is a guess."""
 QUICK_GROUPS = 4
 """With no more steps, the final story follows so soon that a first one would only delay it."""
 
@@ -222,7 +220,7 @@ def _group_by_round(step: OperationStep) -> OperationStep:
 
 
 def _as_plain_crash(step: InjectionStep) -> InjectionStep:
-    """A failure that a crash causes in the place of an assumed power loss needs no assumption."""
+    """Put a crash in the place of an assumed power loss, since a failure then needs no assumption."""
     crash = as_plain_crash(Injection(step.external, After(step.seconds)))
     return replace(step, external=crash.external)
 
@@ -263,6 +261,7 @@ class _Reducer:
         self._trace = trace
         self._steady = problem.best
         self._has_clients = clients is not None
+        self._can_fill = clients is not None and clients.can_fill
         self._servers = clients.endpoints if clients else ()
         self._was_reordered = is_reordered(problem)
         self._keeps_rounds = clients is not None and clients.has_dependent_operations
@@ -361,30 +360,69 @@ class _Reducer:
             tell()
         del accepted[count:]
 
-    def _list_edits(self, steps: Reproducer, *, is_in_place: bool = False) -> Edits:
+    def _list_edits(self, steps: Reproducer) -> Edits:
         self._tell_if_short(steps)
-        list_edits = edits.list_in_place if is_in_place else edits.list_all
-        return list_edits(steps, self._list_cited(steps))
+        return edits.list_all(steps, self._list_cited(steps))
 
     def _shrink(self, shrinker: Shrinker) -> None:
-        source = self._source
-
-        def extend(steps: Reproducer) -> Edits:
-            if source.follows_steps and self._trials.is_near_miss(steps):
-                yield from edits.list_extensions(source, steps)
-
-        if not shrinker.find_failing(source, self._list_guesses(), follow_up=extend):
+        if self._source.follows_steps:
+            self._find_part_of_chain()
+        else:
+            shrinker.find_failing(self._source, self._list_guesses())
+        if not self._trials.accepted:
             return
         self._simplify_order()
-        # Each move of a chain depends on those before it, so one can seldom be removed in place.
-        if not source.follows_steps:
-            shrinker.shrink(self._best, partial(self._list_edits, is_in_place=True), may_roll=False)
-            self._in_place = self._best
+        first = self._best
         count = 0
         while count < len(self._trials.accepted):
             shrinker.shrink(self._best, self._list_edits)
             count = len(self._trials.accepted)
             self._tidy()
+        # Each move of a chain depends on those before it, so one can seldom be removed in place.
+        if not self._source.follows_steps:
+            self._shrink_in_place(first)
+
+    def _find_part_of_chain(self) -> None:
+        """Find a window of a chain that fails.
+
+        A window often loses a value on fewer servers than the whole chain, which is another failure. Such a
+        near miss is made short first, since that is cheaper, and then gets the faults that it lacks.
+        """
+        trials = self._trials
+        find = Shrinker(partial(trials.try_in_turn, is_lenient=True)).find_failing
+        guesses = [*self._list_guesses()]
+        while not trials.accepted and (near := find(self._source, guesses)):
+            while not trials.accepted and _count_listed_faults(near) >= SHORT_STORY_FAULTS:
+                if not (smaller := find(near, edits.list_all(near, self._list_cited(near)))):
+                    break
+                near = smaller
+            longer = edits.erase_copies(
+                self._source, near, trials.is_near_miss, can_fill=self._can_fill
+            )
+            while not trials.accepted and (steps := next(longer, None)):
+                trials.fails(steps)
+
+    def _shrink_in_place(self, first: Reproducer) -> None:
+        """Find the list with which `_choose_by_cause` compares the best one.
+
+        There is nothing to compare if the best list's faults also fail at their original times.
+        """
+        trials = self._trials
+        count = len(trials.accepted)
+        most = min(_count_listed_faults(first), MAX_READABLE_FAULTS)
+        gone = {step.group for step in first.injections} - {step.group for step in self._best.steps}
+
+        def list_edits(steps: Reproducer) -> Edits:
+            return edits.list_in_place(steps, self._list_cited(steps))
+
+        try:
+            has_fewer = 0 < _count_listed_faults(self._best) < most
+            if has_fewer and not trials.fails(edits.leave_out(first, gone)):
+                trials.accepted.append(first)
+                Shrinker(trials.try_in_turn).shrink(first, list_edits, may_roll=False)
+                self._in_place = self._best
+        finally:
+            del trials.accepted[count:]
 
     def _list_guesses(self) -> Edits:
         source = self._source
@@ -395,18 +433,14 @@ class _Reducer:
         yield from list_guesses(self._trace, source, self._cited, is_order_varied=is_order_varied)
         if source.follows_steps:
             cited = self._list_cited(source)
-            reads = (
-                None
-                if self._was_reordered
-                else repeat_wrong_read(self._trace, source, self._servers)
-            )
+            can_repeat = not self._was_reordered
+            reads = repeat_wrong_read(self._trace, source, self._servers) if can_repeat else None
             if reads:
                 source = edits.cut_after_damage(source, cited, partial(self._is_lost_before, reads))
-            for window in edits.list_windows(source, cited, may_end_early=not reads):
-                yield window._replace(rolls=WINDOW_ROLLS)
+            yield from edits.list_windows(source, cited, may_end_early=not reads)
 
     def _is_lost_before(self, reads: Reproducer, move: Step) -> bool:
-        """A list would meet other elections than the run, so this repeats the run itself up to the move."""
+        """Read before a move of the failing run itself, since a list would meet other elections."""
         injections = injections_of(self._steady.moments)
         count = bisect_left(self._steady.chosen or (), move.position - 1)
         beginning = [*exactly(injections[:count]), Until(injections[count].moment)]
@@ -415,8 +449,8 @@ class _Reducer:
     def _list_cited(self, steps: Reproducer) -> set[str]:
         """Return the groups of the operations at issue. A smaller run may have lost another value."""
         tested = self._trials.find(steps)
-        run = tested.trial.run if tested else None
-        evidence = run.violation.detail.evidence if run else None
+        violation = tested.trial.violation if tested else None
+        evidence = violation.detail.evidence if violation else None
         values = evidence.values if evidence else ()
         writes = (
             step
@@ -464,9 +498,10 @@ class _Reducer:
         for kind in self._best.late:
             others = tuple(other for other in self._best.late if other != kind)
             trials.fails(replace(self._best, late=others))
-        if len(self._best.injections) <= edits.MAX_PARTS:
-            for position in [step.position for step in self._best.injections if step.backlog]:
-                trials.fails(self._best.with_backlog_by_age(position))
+        positions = [step.position for step in self._best.injections if step.backlog]
+        if positions and not trials.fails(self._best.with_backlog_by_age(positions)):
+            for position in positions if len(self._best.injections) <= edits.MAX_PARTS else ():
+                trials.fails(self._best.with_backlog_by_age([position]))
 
     # ---- the result
 
@@ -569,21 +604,13 @@ class _Reducer:
         """Return the best list, unless it has lost faults by moving them, and now executes other code."""
         best = self._best
         in_place = self._in_place
-        if (
-            in_place is None
-            or not 0
-            < _count_listed_faults(best)
-            < _count_listed_faults(in_place)
-            <= MAX_READABLE_FAULTS
-        ):
+        most = _count_listed_faults(in_place) if in_place else 0
+        if in_place is None or not 0 < _count_listed_faults(best) < most <= MAX_READABLE_FAULTS:
             return best
         before = self._trials.confirm(in_place)
         after = self._trials.confirm(best)
-        return (
-            in_place
-            if before and after and is_another_cause(self._problem, before, after)
-            else best
-        )
+        has_slid = before and after and is_another_cause(self._problem, before, after)
+        return in_place if has_slid else best
 
     def _find_removal(self, steps: Reproducer, group: str) -> Tested | None:
         """Return the run that has shown a group to be needed, if there was one."""

@@ -17,7 +17,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from functools import partial
-from itertools import islice, takewhile
+from itertools import takewhile
 from random import Random
 
 from demi.core.clusters.cues import After
@@ -63,7 +63,6 @@ from demi.scheduler.clusters.orders import (
     await_cue,
     exactly,
 )
-from demi.scheduler.clusters.variations import as_plain_crash
 from demi.scheduler.strategies.long_faults import LONG_SECONDS, LongFault, find_long_faults
 
 LONG_RUN_GROUPS = 16
@@ -105,7 +104,6 @@ def rebuild_episodes(problem: Problem, run: ShorterRun) -> Asking:
         rebuilder = _Rebuilder(problem, short, summary)
         yield from rebuilder.rebuild()
         rebuilder.prefer_original_cause()
-        rebuilder.prefer_plain_crashes()
     # A workload's run is confirmed only once its operations are minimized too.
     is_final = profile_of(problem).steady_clients is None or not is_scripted(problem)
     if is_final and not confirm_best(problem):
@@ -117,9 +115,7 @@ def _seconds_to_fail(problem: Problem) -> float:
     return problem.known.seconds_to_fail + WATCH_SECONDS
 
 
-def _repeat_by_role(
-    injections: Iterable[Injection], since: float, previous: Injection | None = None
-) -> list[Order]:
+def _repeat_by_role(injections: Iterable[Injection], previous: Injection) -> list[Order]:
     """Return the orders that repeat injections at their times, after earlier ones have been left out.
 
     Another server may lead now. And an exchange of messages that a fault has interrupted, such as a
@@ -132,13 +128,16 @@ def _repeat_by_role(
         if injection.cue is not None:
             if not injection.shares_cue(previous):
                 orders += Proceed(injection.cue.pause), await_cue(injection.cue, injection.seconds)
-        elif trigger is not None and injection.seconds > since and not trigger.delay.seconds:
+        elif (
+            trigger is not None
+            and injection.seconds > previous.seconds
+            and not trigger.delay.seconds
+        ):
             orders.append(Until(After(injection.seconds - trigger.delay.seconds - WATCH_SECONDS)))
             orders.append(AwaitEvent(trigger, 2 * WATCH_SECONDS, injection.seconds))
         else:
             orders.append(Until(injection.moment))
         orders.append(Inject(injection.external, is_recorded=True, leader=injection.leader))
-        since = injection.seconds
         previous = injection
     return orders
 
@@ -197,9 +196,6 @@ class _Rebuilder:
             yield from self._make_rounds()
         if self._is_small():
             yield from self._try_single_faults()
-            for index in reversed(range(len(self._episodes))):
-                if self._size > SMALL_INJECTIONS and index < len(self._episodes):
-                    yield from self._narrow(index)
         # With a single group, the certificate makes the run without any fault.
         if len(groups_of(self._injections)) > 1:
             yield from self._trials.try_scripts([[Until(After(self._episodes[-1].end))]])
@@ -217,25 +213,18 @@ class _Rebuilder:
                     if not (yield from self._trials.try_scripts([script])):
                         vain_steps += len(self._problem.best.plan)
 
-    def _list_movable(self) -> list[Injection]:
-        """Return the injections. The first of an episode follows a routine message, and loses its trigger."""
-        return [
-            injection if position else replace(injection, trigger=None)
-            for episode in self._episodes
-            for position, injection in enumerate(episode.injections)
-        ]
-
     def _leave_out(self, groups: Sequence[Group]) -> list[Order]:
         gone = {injection.name for group in groups for injection in group}
         first = groups[0][0]
         before = [*takewhile(lambda injection: injection.name not in gone, self._injections)]
-        after = (one for one in self._list_movable()[len(before) :] if one.name not in gone)
-        script = [
-            *exactly(before),
-            Until(first.moment),
-            Branch(),
-            *_repeat_by_role(after, first.seconds, first),
+        # The first injection of an episode follows a routine message, which is no trigger.
+        movable = [
+            injection if position else replace(injection, trigger=None)
+            for episode in self._episodes
+            for position, injection in enumerate(episode.injections)
         ]
+        after = (one for one in movable[len(before) :] if one.name not in gone)
+        script = [*exactly(before), Until(first.moment), Branch(), *_repeat_by_role(after, first)]
         return [*script, Until(After(self._episodes[-1].end))]
 
     def _make_rounds(self) -> Questioning[None]:
@@ -248,12 +237,6 @@ class _Rebuilder:
                 break
 
     def _make_round(self) -> Questioning[None]:
-        # Of faults that are plain already, one is more likely needless than all are replaceable.
-        index = 0
-        while index < len(self._episodes) - 1 and self._is_plain():
-            was_removed = yield from self._try_replacement(index, [])
-            if not was_removed:
-                index += 1
         yield from self._try_single_faults()
         if self._is_small():
             return
@@ -273,27 +256,6 @@ class _Rebuilder:
             self._problem.known.is_replaced = self._was_replaced
             self._problem.better(self._in_place)
 
-    def prefer_plain_crashes(self) -> None:
-        """Put crashes in the place of assumed power losses, if the failure then needs no assumption."""
-        problem = self._problem
-        injections = injections_of(problem.best.moments)
-        crashes = [*map(as_plain_crash, injections)]
-        if crashes == injections or not is_scripted(problem):
-            return
-        by_role = [*map(as_plain_crash, self._list_movable())]
-        first = by_role[0]
-        for script in (
-            exactly(crashes),
-            [
-                *exactly([*self._trials.prefix, first]),
-                *_repeat_by_role(by_role[1:], first.seconds, first),
-            ],
-        ):
-            orders = [*script, Recover(self._trials.summary.watch_seconds)]
-            if run := problem.evaluate(CandidateRun(orders, self._settings)).run:
-                problem.better(run)
-                return
-
     # ---- running candidates
 
     def _try_replacement(
@@ -303,30 +265,24 @@ class _Rebuilder:
         *,
         is_first: bool = False,
         is_replaced: bool = False,
-        times: int = 1,
     ) -> Questioning[bool]:
         """Put `injections` in the place of an episode, and return whether the run has become smaller.
 
         Args:
             is_first: Also leave out all earlier episodes.
             is_replaced: The injections are not the episode's own, so that it takes luck to hit the moment.
-            times: The number of episodes to make of them.
         """
         old = self._episodes[index]
         before = () if is_first else self._episodes[:index]
         after = self._episodes[index + 1 :]
-        new = [
-            replace(
-                old, injections=tuple(sorted(injections, key=lambda injection: injection.moment))
-            )
-        ] * times
-        moved = [*(new if injections else ()), *after]
+        new = replace(old, injections=tuple(sorted(injections, key=lambda one: one.moment)))
+        moved = [new, *after] if injections else after
         size = sum(len(episode.injections) for episode in (*before, *moved))
         key = (
             self._round,
             *(
                 (injection.name, injection.moment)
-                for episode in (*before, *new)
+                for episode in (*before, new)
                 for injection in episode.injections
             ),
             *(
@@ -380,20 +336,10 @@ class _Rebuilder:
             count > 1 or not self._round
         )
         single_faults = [*self._list_single_faults(episode)] if tries_single_faults else []
-        # Two faults may stand for a storm, but hardly for inputs.
-        doubled = () if _has_requests(episode.injections) else single_faults[:1]
-        for injections, times in [
-            *((injections, 1) for injections in single_faults),
-            *((injections, 2) for injections in doubled),
-        ]:
-            if (yield from self._try_replacement(index, injections, is_replaced=True, times=times)):
+        for injections in single_faults:
+            if (yield from self._try_replacement(index, injections, is_replaced=True)):
                 return True
         return (yield from self._try_replacement(index, join_repeats(episode.injections)))
-
-    def _narrow(self, index: int) -> Questioning[None]:
-        """Replace a fault of several nodes or links by that of one node."""
-        for injections in islice(self._list_single_faults(self._episodes[index]), 1):
-            yield from self._try_replacement(index, injections, is_replaced=True)
 
     def _is_first_try(self, *attempt: object) -> bool:
         """Record an attempt. Return True if this round has not made it before."""

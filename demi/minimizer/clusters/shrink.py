@@ -68,7 +68,7 @@ def count_groups(run: Reproducer) -> int:
 def list_front(run: Reproducer) -> tuple[Step, ...]:
     """Return the steps up to the largest fill. A list that begins with them continues from a checkpoint."""
     fills = list_fills(run.steps)
-    if not fills:
+    if not fills or run.follows_steps:  # The elections of a chain come before its fill.
         return ()
     group = max(fills, key=count_writes).group
     last = [fill for fill in fills if fill.group == group][-1]
@@ -85,7 +85,10 @@ def estimate_cost(run: Reproducer, front: Sequence[Step] = ()) -> float:
 
 
 def roll(run: Reproducer, number: int) -> Reproducer:
-    """Return a list that meets other timeouts, since it goes on from its front at another moment."""
+    """Return a list that meets other timeouts, since it goes on from its front at another moment.
+
+    No moment changes what a server draws after a restart, so a list without a front gets other draws too.
+    """
     *_, earlier = run.start, *(front := list_front(run))
     later = run.steps[max(0, len(front) - 1) :]
     if not (number and later):
@@ -94,7 +97,8 @@ def roll(run: Reproducer, number: int) -> Reproducer:
     lead = later[0].seconds - earlier.seconds
     # Rolls must not add up to a wait that the story would tell.
     is_short = not front and lead <= LONG_WAIT_SECONDS
-    return run.shifted(later[0].position, offset - lead if is_short else offset)
+    shifted = run.shifted(later[0].position, offset - lead if is_short else offset)
+    return shifted if front else replace(shifted, draws=run.draws + number)
 
 
 class Shrinker:
@@ -113,31 +117,16 @@ class Shrinker:
             run = smaller
 
     def find_failing(
-        self,
-        run: Reproducer,
-        edits: Iterable[Edit],
-        *,
-        may_roll: bool = True,
-        follow_up: Callable[[Reproducer], Iterable[Edit]] = lambda steps: (),
+        self, run: Reproducer, edits: Iterable[Edit], *, may_roll: bool = True
     ) -> Reproducer | None:
-        """Return the first list that fails, in the order of the prices. `run` need not fail itself.
-
-        `follow_up` gets each given list that has missed, and returns the edits that this makes promising.
-        """
-        known = {edit.name: edit for edit in edits}
-        given = {*known}
-        tries = self._order(run, known.values(), may_roll)
+        """Return the first list that fails, in the order of the prices. `run` need not fail itself."""
+        tries = self._order(run, edits, may_roll)
         while batch := [*islice(tries, BATCH)]:
             found = self._try_in_turn([edit.steps for edit in batch])
             self._misses.update(edit.name for edit in batch[:found])
             if found is not None:
                 self._has_failed = True
                 return batch[found].steps
-            missed = (edit.steps for edit in batch if edit.name in given)
-            further = {new.name: new for steps in missed for new in follow_up(steps)}
-            if further.keys() - known.keys():
-                known |= further
-                tries = self._order(run, known.values(), may_roll)
         return None
 
     def _order(self, run: Reproducer, edits: Iterable[Edit], may_roll: bool) -> Edits:

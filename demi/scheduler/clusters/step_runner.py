@@ -22,6 +22,7 @@ from demi.faults.clusters.load import (
     describe_delayed,
     let_overtake,
     order_backlog,
+    redraw,
     set_alarm,
     switch_load,
 )
@@ -125,6 +126,8 @@ class StepRunner:
         reproducer = self._reproducer
         self._swap(reproducer.start.leader, self._tracker.leader_name)
         yield from self._inject(switch_load(LISTED))
+        if reproducer.draws:
+            yield from self._inject(redraw(reproducer.draws))
         if reproducer.keeps_reading:
             yield from self._inject(switch_load(READS))
         if reproducer.overtaking is not None:

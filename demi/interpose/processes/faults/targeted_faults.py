@@ -11,6 +11,7 @@ from typing import Any
 from demi.core.events import UNDECLARED_DEPARTURE, Event, External
 from demi.faults import kinds
 from demi.faults.clusters.actions import is_offline
+from demi.faults.clusters.load import read_redrawing
 from demi.faults.clusters.points import parse_point
 from demi.faults.recognize import is_interrupt, kind_of
 from demi.interpose.network.connection_faults import ConnectionFaults
@@ -35,6 +36,8 @@ class AimedFaults(ConnectionFaults):
             self._world.assume(
                 f"{fault} can happen, which neither the scenario nor the target's faults say"
             )
+        if (number := read_redrawing(external)) is not None:
+            self._world.redraw(number)
         host = self._world.kernel.hosts[event[1]]
         if kind_of(external) is kinds.RESUME and self._is_frozen(event[1]):
             self.withdraw(event)
