@@ -2,14 +2,14 @@
 
     python benchmarks/findings/mistake_stories.py FOLDER [MISTAKE ...] [--steps minimize timers fixed]
 
-The manual's figures are for those of `mistakes.py --seed 9201`.
+The manual's figures are for those of `mistakes.py --seed 9951`.
 
 `minimize` is `demi fuzz` with the seed of the failing run alone. It gives the size of the story, and the CPU
 seconds of all processes until the first story is printed and until the command ends. A failure at a fault
 point has no run of its own, so its figures include the whole search. `timers` makes the heartbeats and the
 election timeouts 30 % longer, after which `demi again` has to say "still". `fixed` takes the mistake
 away, after which it must not. All commands use one core, and get Ctrl-C after `--cpu-seconds`.
-With `--only-story` they get it after the final story, which leaves out the examination of single events.
+With `--only-story` they get it after the first story, whose size is then given.
 Each project and its outputs stay in `FOLDER/stories`, and a step that has a result there is not repeated.
 """
 
@@ -36,7 +36,6 @@ from demi.trace.codec import load
 EDITS = {"timers": ("{heartbeat}", "260ms"), "fixed": ("{mistake}", "none")}
 _ANSWER = re.compile(r"^(gone|still|unclear)\b", re.MULTILINE)
 _STORY = re.compile(r"^(so far|VIOLATED|POSSIBLE)", re.MULTILINE)
-_FINAL_STORY = re.compile(r"^(VIOLATED|POSSIBLE)", re.MULTILINE)
 
 
 def run_demi(options: argparse.Namespace, project: Path, *words: str) -> tuple[int, float, float]:
@@ -51,7 +50,7 @@ def run_demi(options: argparse.Namespace, project: Path, *words: str) -> tuple[i
         seconds = read_cpu_seconds() - before
         if not until_story and _STORY.search(output.read_text()):
             until_story = seconds
-        is_told = options.only_story and _FINAL_STORY.search(output.read_text())
+        is_told = options.only_story and until_story
         if (is_told or seconds > options.cpu_seconds) and not is_interrupted:
             process.send_signal(signal.SIGINT)
             is_interrupted = True

@@ -1,5 +1,6 @@
 """Runs in episodes are reduced to a few faults, and experiments find the steps that matter."""
 
+import re
 import shutil
 from dataclasses import replace
 from pathlib import Path
@@ -33,14 +34,14 @@ TARGETS = Path(__file__).parent / "clusters" / "targets.py"
 on_processes = pytest.mark.needs("ptrace")
 
 
-def find(name, **options):
-    (found,) = demi.fuzz(f"{TARGETS}:{name}", seed=1, runs=20, **options).violations
+def find(name, seed=1, **options):
+    (found,) = demi.fuzz(f"{TARGETS}:{name}", seed=seed, runs=20, **options).violations
     return found
 
 
-def find_and_test_steps(name):
+def find_and_test_steps(name, seed=1):
     """A search alone freezes no node."""
-    return demi.minimize(find(name, minimize=False).run, f"{TARGETS}:{name}")
+    return demi.minimize(find(name, seed, minimize=False).run, f"{TARGETS}:{name}")
 
 
 @pytest.fixture(scope="module")
@@ -254,7 +255,9 @@ def test_repeats_of_a_fault_are_joined_into_one():
 @pytest.mark.slow
 @on_processes
 def test_the_warnings_of_one_statement_are_folded():
-    lines = [row.text for row in lanes.rows(find_and_test_steps("chatty").best.trace, 80)]
+    """This seed gives a long pause, during which the servers log dozens of warnings."""
+    lines = [row.text for row in lanes.rows(find_and_test_steps("chatty", 21).best.trace, 80)]
+    assert any(re.search(r"logs \d\d times: warning", line) for line in lines)
     chart_lines = 8
     assert len(lines) <= 40 + chart_lines and any("handover" in line for line in lines)
     assert 0 < sum("warning" in line for line in lines) <= 8

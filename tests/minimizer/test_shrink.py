@@ -20,7 +20,7 @@ from demi.minimizer.clusters.edits import (
     list_all,
     list_windows,
 )
-from demi.minimizer.clusters.shrink import Shrinker, count_writes, list_fills, roll
+from demi.minimizer.clusters.shrink import Edit, Shrinker, count_writes, list_fills, roll
 from tests.render.test_chart import run as make_trace
 
 
@@ -81,6 +81,13 @@ def test_a_list_of_which_no_edit_fails_stays_and_the_loop_ends():
     assert best is whole
     lists = [list_groups(run) for run in tried]
     assert all(list_groups(whole.without([group])) in lists for group in list_groups(whole))
+
+
+def test_an_edit_that_changes_nothing_is_not_tried():
+    def try_in_turn(candidates):
+        pytest.fail("its failure is known, so the loop would never end")
+
+    Shrinker(try_in_turn).shrink(make_list(make_pauses(2)), lambda run: [Edit("same", run)])
 
 
 def test_a_fill_shrinks_to_the_writes_that_the_failure_needs():

@@ -73,7 +73,9 @@ class ListTrials:
         self._source = source
         self._keeps_rounds = clients is not None and clients.has_dependent_operations
         invariant = problem.best.violation.invariant
-        keys = (*clients.final_keys, MISSING_ON_A_SERVER) if clients else ()
+        keys = clients.final_keys if clients else ()
+        # Only a chain has a use for a near miss. Any other list waits, since the loss may still spread.
+        keys += (MISSING_ON_A_SERVER,) if source.follows_steps else ()
         losses = [f"{invariant}/{key}/{HANG}" for key in keys]
         self._settings = replace(
             settings, known_hangs=(problem.fingerprint, *losses), hold_seconds=0.0

@@ -17,7 +17,7 @@ from math import inf
 
 from demi.core.branching import estimate_cold_seconds
 from demi.core.clusters.checks import limit_of
-from demi.core.clusters.client_lines import SECOND, is_read_only, server_of
+from demi.core.clusters.client_lines import OK, SECOND, is_read_only, server_of
 from demi.core.clusters.cues import After
 from demi.core.clusters.evidence import MISSING, REVIVED
 from demi.core.clusters.operations import list_scalars
@@ -73,6 +73,7 @@ from demi.minimizer.problem import Problem
 from demi.scheduler.clusters.orders import Branch, Order, Recover, Until, exactly
 from demi.scheduler.clusters.variations import as_plain_crash
 from demi.scheduler.execute import record
+from demi.trace.clusters.calls import read_history
 from demi.trace.model import Trace
 
 MAX_WAIT_CUTS = 12
@@ -166,12 +167,16 @@ def _minimize(problem: Problem) -> str:
         start = listed.start.position - 1
     else:
         shared = trace.header.shared_start
-        if steady.starting_steps > first:
+        started = steady.starting_steps
+        if started > first:  # The start lasts long if some servers refuse all writes.
+            writes = (call for call in read_history(trace) if not is_read_only(call.name))
+            started = min((call.step for call in writes if call.status == OK), default=started)
+        if started > first:
             return IN_THE_START
         fixed = [at + 1 for at, injection in placed if injection.name in settings.cluster.fixed]
         if max(fixed, default=0) > first:
             return FIXED_INPUTS
-        ready = max(steady.starting_steps, min(first, shared.steps) if shared else 0, *fixed)
+        ready = max(started, min(first, shared.steps) if shared else 0, *fixed)
         source = read_steady_run(trace, ready, _count_confirmation_seconds(problem))
         source = _as_standstill(problem, source)
         start = source.start.position

@@ -112,8 +112,11 @@ class Shrinker:
     def shrink(
         self, run: Reproducer, list_edits: Callable[[Reproducer], Edits], *, may_roll: bool = True
     ) -> None:
-        """Try ever smaller lists, from one that fails."""
-        while smaller := self.find_failing(run, list_edits(run), may_roll=may_roll):
+        """Try ever smaller lists, from one that fails. An edit that changes nothing would fail for ever."""
+        while True:
+            edits = (edit for edit in list_edits(run) if edit.steps != run)
+            if not (smaller := self.find_failing(run, edits, may_roll=may_roll)):
+                return
             run = smaller
 
     def find_failing(

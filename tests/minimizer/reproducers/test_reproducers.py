@@ -1,8 +1,11 @@
 """A cluster's run is reduced to a few operations, faults and waits, which can be told and run again."""
 
 import json
+import shutil
+from pathlib import Path
 
 import pytest
+from small_cluster import SmallCluster
 
 from demi.history.clusters.reproducer import operations_result_of, reproducer_of
 from demi.render.clusters.chart.model import chart_of
@@ -10,7 +13,14 @@ from demi.render.clusters.chart.story import format_story, tell_story
 from demi.render.headline import describe_needs
 from demi.trace.clusters.calls import read_operations
 from demi.trace.codec import load
-from tests.minimizer.reproducers.journal_cluster import PAUSE, RESTART, WORK, load_result, search
+from tests.minimizer.reproducers.journal_cluster import (
+    PAUSE,
+    RESTART,
+    TARGET,
+    WORK,
+    load_result,
+    search,
+)
 from tests.verdicts.matrix import Project
 
 pytestmark = [pytest.mark.needs("ptrace"), pytest.mark.slow]
@@ -148,3 +158,30 @@ def test_each_workload_keeps_few_operations(tmp_path, workload):
 def test_a_wrong_operation_is_an_error_with_its_line(tmp_path, step, error):
     found = search(tmp_path, "none", step, code=2).last("error")
     assert error in found["what"] and found["where"].endswith("target.py:16")
+
+
+def test_a_failure_before_every_server_has_taken_a_write_is_listed(tmp_path):
+    """n2 refuses all writes, and answers with the data of n1, but lacks the latest of more than three values."""
+    cluster = SmallCluster(tmp_path)
+    shutil.copy(Path(__file__).with_name("journal_server.py"), tmp_path / "store.py")
+    (tmp_path / "defect").write_text("none")
+    (tmp_path / "target.py").write_text(
+        TARGET.partition("target = ")[0]
+        + """
+def add(host, value):
+    if host.endswith("2"):
+        raise demi.Refused("not the leader")
+    ask(host, f"add {value}")
+
+def read(host):
+    values = ask(host[:-1] + "1", "read")
+    return values[:-1] if host.endswith("2") and len(values) > 3 else values
+
+servers = dict.fromkeys(["n1", "n2"], "python3 -S store.py defect")
+target = demi.replicated("store", servers, add=add, read=read, fresh_reads=True, timeout=1)
+"""
+    )
+    assert cluster.demi("fuzz target.py -n 1 --seed 1 -j 1 --no-coverage") == 1
+    trace = load_result(cluster)
+    assert not operations_result_of(trace).obstacle
+    assert len(reproducer_of(trace).operations) <= 5

@@ -1,7 +1,9 @@
 """What saves time changes no verdict: short waits, shared starts and the time limit."""
 
+import signal
 import time
 from dataclasses import replace
+from functools import partial
 from math import inf
 
 import pytest
@@ -120,11 +122,15 @@ def test_a_list_is_not_adopted_without_the_time_to_check_it(subject, found, monk
 
 
 def test_a_stalled_search_for_leads_leaves_the_time_for_the_last_runs(
-    subject, found, monkeypatch, tmp_path
+    subject, found, monkeypatch, tmp_path, request
 ):
     estimates = iter([0.0])
     monkeypatch.setattr(driver, "estimate_final_seconds", lambda _: next(estimates, 9000.0))
     monkeypatch.setattr(driver.StepTester, "test", lambda *_: time.sleep(120))
+    # The limit comes as SIGINT, which conftest.py swallows if the tests were started with `&`.
+    request.addfinalizer(
+        partial(signal.signal, signal.SIGINT, signal.signal(signal.SIGINT, signal.SIG_IGN))
+    )
     report = minimize_trace(
         subject, load_result(found), tmp_path / "a.jsonl", Budget(seconds=9000)
     ).report
