@@ -116,11 +116,10 @@ def minimize_operations(problem: Problem, run: ShorterRun) -> ShorterRun:
         return problem.best
     known.operations = OperationsResult(0, obstacle=STOPPED)
     obstacle = _minimize(problem) if is_scripted(problem) or is_reordered(problem) else RARE_RACE
+    if obstacle == RARE_RACE and not is_scripted(problem):
+        obstacle = OUT_OF_ORDER
     if obstacle:
-        is_out_of_order = obstacle == RARE_RACE and not is_scripted(problem)
-        known.operations = OperationsResult(
-            0, obstacle=OUT_OF_ORDER if is_out_of_order else obstacle
-        )
+        known.operations = OperationsResult(0, obstacle=obstacle)
     known.listed = problem.best
     return problem.best
 
@@ -455,8 +454,7 @@ class _Reducer:
         """Return the groups of the operations at issue. A smaller run may have lost another value."""
         tested = self._trials.find(steps)
         violation = tested.trial.violation if tested else None
-        evidence = violation.detail.evidence if violation else None
-        values = evidence.values if evidence else ()
+        values = violation.detail.evidence.values if violation and violation.detail.evidence else ()
         writes = (
             step
             for step in steps.operations

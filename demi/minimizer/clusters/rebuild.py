@@ -93,7 +93,8 @@ def rebuild_episodes(problem: Problem, run: ShorterRun) -> Asking:
         return problem.best
     settings = make_candidate_settings(problem)
     # Deviations from the default order do not carry over to another run, so this one may pass.
-    observed = CandidateRun([*exactly(injections), Recover(_seconds_to_fail(problem))], settings)
+    ending = Recover(problem.known.seconds_to_fail + WATCH_SECONDS)
+    observed = CandidateRun([*exactly(injections), ending], settings)
     if (summary := problem.best.course) is None:
         problem.experiment(observed)
         summary = observed.summarize()
@@ -109,10 +110,6 @@ def rebuild_episodes(problem: Problem, run: ShorterRun) -> Asking:
     if is_final and not confirm_best(problem):
         return (yield from rebuild_episodes(problem, problem.best))
     return problem.best
-
-
-def _seconds_to_fail(problem: Problem) -> float:
-    return problem.known.seconds_to_fail + WATCH_SECONDS
 
 
 def _repeat_by_role(injections: Iterable[Injection], previous: Injection) -> list[Order]:

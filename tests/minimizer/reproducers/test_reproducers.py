@@ -161,7 +161,7 @@ def test_a_wrong_operation_is_an_error_with_its_line(tmp_path, step, error):
 
 
 def test_a_failure_before_every_server_has_taken_a_write_is_listed(tmp_path):
-    """n2 refuses all writes, and answers with the data of n1, but lacks the latest of more than three values."""
+    """n2 refuses all writes. It answers with the values of n1, but drops the last of more than three."""
     cluster = SmallCluster(tmp_path)
     shutil.copy(Path(__file__).with_name("journal_server.py"), tmp_path / "store.py")
     (tmp_path / "defect").write_text("none")
