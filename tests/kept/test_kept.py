@@ -42,7 +42,7 @@ DIVERGED = 4
 INCONCLUSIVE = 5
 OLDER_RULES = "demi's rules have changed"
 INTERFACES = [file for folder in RELEASES if (file := folder / "interface.json").is_file()]
-"""The manual of 0.10.0 is the first that is promised. Until that is recorded, 0.9.0 stands in for it."""
+"""The manual of 0.10.0 is the first that is promised."""
 ACCEPTED = {
     *(f"demi.Target: has no argument {name}" for name in ("machine", "earlier", "has_raw_http2")),
     *(f"demi.Target.{name} is gone" for name in ("machine", "earlier", "has_raw_http2")),
