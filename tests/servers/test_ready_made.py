@@ -24,6 +24,7 @@ call(b"SET n 0")
 print("set up", flush=True)
 """
 RETRIES = """
+socket.setdefaulttimeout(2)
 for _ in range(3):
     while True:
         try:
