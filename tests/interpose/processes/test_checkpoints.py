@@ -28,6 +28,7 @@ from demi.fuzzer.record import record_run
 from demi.interpose.processes.checkpoints import branching
 from demi.interpose.processes.checkpoints.branching import MEMORY_VARIABLE, BranchingWorld
 from demi.interpose.processes.checkpoints.errors import CheckpointError
+from demi.interpose.processes.checkpoints.injection import Injector
 from demi.interpose.processes.checkpoints.objects import ObjectSnapshot
 from demi.interpose.processes.programs.program import Server
 from demi.interpose.processes.world import ProcessWorld
@@ -312,6 +313,24 @@ def test_a_repeated_step_may_find_other_locations_but_have_no_other_effects(
         monkeypatch.setattr(ProcessWorld, "take", take_with_other_log)
         with pytest.raises(DivergenceError, match="does not repeat"):
             run(world, ["write"], ["show"])
+
+
+def test_a_ctrl_c_just_after_a_thread_is_restored_ends_its_process(monkeypatch):
+    script = "import _thread, time; _thread.start_new_thread(time.sleep, (99,)); input(); input()"
+    clone, made = Injector.clone, []
+
+    def interrupt_after_second_clone(self, *arguments):
+        made.append(clone(self, *arguments))
+        if len(made) == 2:  # The first is the process, and the second its other thread.
+            raise KeyboardInterrupt
+        return made[-1]
+
+    with closing(world_of("-c", script)) as world:
+        run(world, [], ["show"])
+        monkeypatch.setattr(Injector, "clone", interrupt_after_second_clone)
+        with pytest.raises(KeyboardInterrupt):
+            run(world, [], ["write"])
+        assert not psutil.pid_exists(made[1].tid)
 
 
 def test_only_the_latest_starts_keep_their_checkpoints() -> None:

@@ -22,7 +22,7 @@ from demi.interpose.processes.images.root import ImageRoot
 from demi.interpose.processes.images.users import Identity
 from demi.interpose.processes.tracer.c_library import libc
 from demi.interpose.processes.tracer.processor import abi
-from demi.interpose.processes.tracer.ptrace import Tracee, limit, reap
+from demi.interpose.processes.tracer.ptrace import Tracee, limit, reap_threads
 from demi.interpose.processes.tracer.seccomp import FIRST_FD, MORE_FILES, MOST_FILES
 from demi.linux.calls import NUMBERS
 from demi.linux.constants import O_NONBLOCK, SI_QUEUE
@@ -341,9 +341,9 @@ class Process:
 
     def collect(self) -> None:
         """Reap all threads of an exiting process, its leader last, and close its descriptors."""
-        for tid in sorted(self.threads, key=lambda tid: tid == self.pid):
-            self.threads[tid].forget()
-            reap(tid)
+        for thread in self.threads.values():
+            thread.forget()
+        reap_threads(self.pid, self.threads)
         self.threads.clear()
         for descriptor in (self.memory, self._name):
             if descriptor >= 0:

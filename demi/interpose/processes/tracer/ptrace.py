@@ -12,8 +12,8 @@ import errno
 import mmap
 import os
 import signal
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Collection, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from functools import cache
 from typing import Any
 
@@ -328,6 +328,20 @@ def reap(tid: int) -> None:
             orphans.expect(tid)
             return
         libc().ptrace(PTRACE_CONT, tid, None, None)
+
+
+def reap_threads(pid: int, tids: Collection[int]) -> None:
+    """Wait until some threads of a killed process are gone, and all others if its leader is among them.
+
+    The leader can only be reaped last. The kernel is asked for the others, since a Ctrl-C may have come
+    between the creation of a thread and demi's record of it.
+    """
+    others = set(tids)
+    if pid in tids:
+        with suppress(FileNotFoundError, ProcessLookupError):
+            others.update(map(int, os.listdir(f"/proc/{pid}/task")))
+    for tid in sorted(others, key=lambda tid: tid == pid):
+        reap(tid)
 
 
 _SAME = -1
