@@ -159,7 +159,8 @@ def test_commits(demi: Demi) -> None:
         git(demi.folder, "commit", "-q", "-m", str(number))
         shas.append(git(demi.folder, "rev-parse", "--short", "HEAD"))
     demi.write("rules.py", "a change that is not committed\n")
-    done = demi("bisect", trace, "--target", "toy.py", "--commits", "--json")
+    build = "--build", "mkdir built"  # It fails where the build of another commit is left.
+    done = demi("bisect", trace, "--target", "toy.py", "--commits", *build, "--json")
     summary = done.last("summary")
     assert done.code == 0, done.text
     assert (summary["verdict"], summary["version"]) == ("appeared", shas[4])

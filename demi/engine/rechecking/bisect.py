@@ -316,6 +316,8 @@ def check_out_commits(shas: Sequence[str], build: str, target: str) -> Iterator[
         def provide(index: int) -> Checkout | str:
             """Check out and build the commit at `index`; return (folder, environment) or an error text."""
             _git(tree, "checkout", "--quiet", "--force", "--detach", shas[index])
+            # What the build of another commit has left would be tested as a part of this one.
+            _git(tree, "clean", "--quiet", "--force", "-d", "-x")
             if file.is_file() and file.is_relative_to(top):
                 copy = tree / file.relative_to(top)
                 if not copy.exists():
