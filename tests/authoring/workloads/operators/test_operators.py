@@ -131,11 +131,13 @@ def test_it_is_not_found_without_its_feature(runs, defect):
 @pytest.mark.parametrize("runs", short_and_long(3, 8))
 def test_its_corrected_twin_passes(runs, defect):
     servers, feature, usual, _ = DEFECTS[defect]
-    runs += 2 if "admin" in feature else 0  # Its first attempts may all meet a fault.
+    runs += 2 if "admin" in feature else 0  # Its first attempts may all meet a fault,
+    runs += 2 if "scenario" in feature else 0  # and those of the scenario always do.
     hunt = demi.fuzz(store(servers, **usual | feature), seed=1, runs=runs, minimize=False)
     assert not [found.violation for found in hunt.violations]
     assert hunt.activity.inconclusive is None
-    assert sorted(hunt.activity.count_effects(FAULT)) == (usual | feature)["faults"]
+    faults = hunt.activity.count_effects(FAULT).keys() - {"disk_point"}  # This is a relay's crash.
+    assert sorted(faults) == (usual | feature)["faults"]
     assert hunt.activity.count_effects(ACTION).keys() >= feature.get("admin", {}).keys()
 
 
