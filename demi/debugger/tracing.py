@@ -1,7 +1,7 @@
 """Install a trace function in all simulated threads, during steps but not between them.
 
 A simulated thread is a greenlet whose frames may be older than the tracer, so they are given the trace
-function whenever it resumes. From Python 3.12 on, code reports its lines only if a trace function was set
+function whenever it resumes. Code reports its lines only if a trace function was set
 when it was entered. An empty one is therefore active from the start of the run.
 """
 

@@ -452,7 +452,7 @@ def read_object(line: bytes, where: str) -> dict[str, Any]:
     """Parse one line as a JSON object, and check the types of its known keys."""
     try:
         data = _decode(line)
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+    except (msgspec.DecodeError, RecursionError) as error:
         if problem := find_wrong_encoding(line):
             raise TraceError(problem[1], where=where, remedy=SAVE_AS_UTF_8) from error
         raise TraceError(f"not JSON: {error}", where=where, remedy=_CORRUPT_REMEDY) from error

@@ -354,16 +354,12 @@ def main():
 @pytest.mark.parametrize(
     ("container", "read", "write"),
     [
-        ("weakref.WeakSet([int, str])", "list(shared)", "shared.add(set)"),
-        ("weakref.WeakValueDictionary(a=int, b=str)", "list(shared.values())", "shared['c'] = set"),
         ("{1: 1, 2: 2}", "copy.deepcopy(shared)", "shared[3] = 3"),
     ],
 )
 def test_a_container_changes_while_the_standard_library_iterates(container, read, write, tmp_path):
-    if "weakref" in container and sys.version_info >= (3, 14):
-        pytest.skip("weak containers iterate over a copy from Python 3.14 on")
     source = f"""
-import copy, weakref
+import copy
 shared = {container}
 def read():
     {read}

@@ -40,8 +40,8 @@ _SCRIPT = '''#!/usr/bin/env python3
 import sys
 from pathlib import Path
 
-if sys.version_info < (3, 11):
-    sys.stderr.write("error: this needs Python 3.11 or newer\\n")
+if sys.version_info < (3, 15):
+    sys.stderr.write("error: this needs Python 3.15 or newer\\n")
     sys.exit(2)
 sys.dont_write_bytecode = True
 FOLDER = Path(__file__).resolve().parent
@@ -80,7 +80,7 @@ the order of events that the failure needs.
 
 ## What it needs
 
-Linux 5.12, Python 3.11 with the libraries that the operations in `nodes/client/` import, iproute2,
+Linux 5.12, Python 3.15 with the libraries that the operations in `nodes/client/` import, iproute2,
 util-linux 2.35, unprivileged user namespaces, and these programs:
 
 {programs}

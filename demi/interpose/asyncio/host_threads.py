@@ -30,6 +30,7 @@ from demi.core.events import Event
 from demi.interpose.asyncio.host import HOST, Host, HostClock
 from demi.interpose.asyncio.timers import LoopTimer, Timers
 from demi.interpose.network.model import timer_slot
+from demi.interpose.python.greenlets import prepare_for_tracing
 
 OVERTAKEN = "overtaken"
 """The last part of the name of the event that resumes a thread which was preempted after a call."""
@@ -148,23 +149,18 @@ class ThreadId(NamedTuple):
 
 
 _LoopState = tuple[Any, Any]
-_swap_current_task = (
-    vars(asyncio.tasks)["_swap_current_task"] if sys.version_info >= (3, 14) else None
-)
+_swap_current_task = vars(asyncio.tasks)["_swap_current_task"]
 
 
 def _swap_loop_state(new: _LoopState) -> _LoopState:
     """Install a running loop and its current task, and return the previous ones.
 
-    asyncio stores the loop for each real thread, which all greenlets share. From Python 3.14 on, it
-    stores the current task there too.
+    asyncio stores both for each real thread, which all greenlets share.
     """
     loop = asyncio._get_running_loop()
-    task = None
-    if _swap_current_task is not None and loop is not None:
-        task = _swap_current_task(loop, None)
+    task = None if loop is None else _swap_current_task(loop, None)
     asyncio._set_running_loop(new[0])
-    if _swap_current_task is not None and new[0] is not None:
+    if new[0] is not None:
         _swap_current_task(*new)
     return loop, task
 
@@ -254,6 +250,7 @@ class HostThreads:
     """The threads of all hosts in one run. databases: the run's `RunDatabases`."""
 
     def __init__(self, databases: Any = None) -> None:
+        prepare_for_tracing()
         self.databases = databases
         self.stops: dict[int, list[int]] = {}
         """For each host, the numbers of further calls after which a thread is preempted."""

@@ -1,6 +1,6 @@
 """Compile modules with preemption points at the places where CPython can switch threads.
 
-Since Python 3.10, the interpreter switches threads only when a Python function begins, when a call into
+The interpreter switches threads only when a Python function begins, when a call into
 C returns, and when a loop repeats. So `if left: left -= 1` stays atomic, as it is under the GIL.
 `host_threads.py` decides whether a thread actually stops.
 """

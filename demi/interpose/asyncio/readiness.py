@@ -8,9 +8,9 @@ again in the next turn. The methods with an underscore are those that asyncio's 
 from __future__ import annotations
 
 import asyncio
-import contextvars
 from collections import deque
 from collections.abc import Callable
+from contextvars import Context, copy_context
 from operator import call
 from typing import Any
 
@@ -34,7 +34,7 @@ class Ready(msgspec.Struct, eq=False):
     """
 
     call: tuple[Any, ...]
-    context: contextvars.Context
+    context: Context
 
     def cancel(self) -> None:
         """Cancel the callback, so that the loop skips it."""
@@ -69,25 +69,25 @@ class SocketReadiness:
             raise refusal(f"loop.{method}() supports only sockets of this host", INSTEAD)
         return found
 
-    def _add_reader(self, fd: object, *callback: object) -> Ready:
+    def _add_reader(self, fd: object, *callback: object, context: Context | None = None) -> Ready:
         """Register a callback for when a simulated socket is readable."""
-        return self.reads(self._watched(fd, "add_reader"), callback)
+        return self.reads(self._watched(fd, "add_reader"), callback, context)
 
-    def reads(self, sock: Any, callback: tuple[object, ...]) -> Ready:
+    def reads(self, sock: Any, callback: tuple[object, ...], context: Context | None) -> Ready:
         """Register the callback for when a socket is readable."""
         if sock.reader is not None:
             sock.reader.cancel()
-        sock.reader = handle = Ready(callback, contextvars.copy_context())
+        sock.reader = handle = Ready(callback, context or copy_context())
         if sock.bits & READABLE:
             self.ready.append(Ready((self._reads, sock, handle), handle.context))
         return handle
 
-    def _add_writer(self, fd: Any, *callback: object) -> Ready:
+    def _add_writer(self, fd: Any, *callback: object, context: Context | None = None) -> Ready:
         """Register a callback for when a simulated socket is writable."""
         sock = self._watched(fd, "add_writer")
         if sock.writer is not None:
             sock.writer.cancel()
-        sock.writer = handle = Ready(callback, contextvars.copy_context())
+        sock.writer = handle = Ready(callback, context or copy_context())
         if sock.bits & WRITABLE:
             self.ready.append(Ready((self._writes, sock, handle), handle.context))
         return handle

@@ -96,7 +96,7 @@ class HostRLock(BaseRLock):
 
 
 class _LockFactoryType(type):
-    """Makes a factory look like the class `threading.Lock`, which it is from Python 3.13 on."""
+    """Makes a factory look like the class `threading.Lock`."""
 
     real: Any
     simulated: type

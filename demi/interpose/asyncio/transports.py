@@ -1,13 +1,13 @@
 """Run asyncio's own transports over simulated sockets, with fast paths for the common cases.
 
 Flow control, half-closed connections and error handling are asyncio's code. Only two operations take
-a shortcut: writing when there is room, and reading when nothing is buffered. The private names of
-asyncio that are used here are the same from Python 3.11 to 3.14.
+a shortcut: writing when there is room, and reading when nothing is buffered.
 """
 
 from __future__ import annotations
 
 import asyncio
+from contextvars import Context
 from typing import TYPE_CHECKING, Any
 
 from demi.core.errors import DemiError
@@ -37,17 +37,17 @@ class StreamTransport(_Stream):  # type: ignore[misc, valid-type]
         waiter: object,
         extra: object,
         server: object,
+        context: Context,
     ) -> None:
         """Initialize asyncio's transport on a simulated socket, keeping a direct reference to its
         endpoint for the fast paths.
         """
-        # The hot paths avoid `super()`, which is slow before Python 3.12.
         self.end: Any = sock.end
-        _Stream.__init__(self, loop, sock, protocol, waiter, extra, server)
+        super().__init__(loop, sock, protocol, waiter, extra, server, context)
 
     def set_protocol(self, protocol: object) -> None:
         """Replace the transport's protocol, and update the fast path for received data."""
-        _Stream.set_protocol(self, protocol)
+        super().set_protocol(protocol)
         self.buffered = isinstance(protocol, asyncio.BufferedProtocol)
         if self.end.reader is not None:
             self._update_fast_path()
@@ -55,7 +55,7 @@ class StreamTransport(_Stream):  # type: ignore[misc, valid-type]
     def _add_reader(self, fd: int, *call: object) -> None:
         """Start reading from the socket, unless the transport is closing or paused."""
         if not (self._closing or self._paused):
-            self._loop.reads(self.end, call)
+            self._loop.reads(self.end, call, self._context)
             self._update_fast_path()
 
     def close(self) -> None:
@@ -69,7 +69,7 @@ class StreamTransport(_Stream):  # type: ignore[misc, valid-type]
         if end.reader is not None:
             end.reader.cancel()
             end.reader = end.plain = None
-        self._loop.call_soon(self._call_connection_lost, None)
+        self._call_soon(self._call_connection_lost, None)
 
     def _update_fast_path(self) -> None:
         """Let received bytes go straight to the protocol, if it is reading and has no buffer of its own."""
@@ -107,7 +107,7 @@ class StreamTransport(_Stream):  # type: ignore[misc, valid-type]
 
     def _call_connection_lost(self, error: object) -> None:
         """Tell the protocol that the connection is lost, and break a reference cycle."""
-        _Stream._call_connection_lost(self, error)
+        super()._call_connection_lost(error)
         self._read_ready_cb = None  # break a reference cycle
 
     def abort(self) -> None:
@@ -118,8 +118,6 @@ class StreamTransport(_Stream):  # type: ignore[misc, valid-type]
 
 class DatagramTransport(_selector_events._SelectorDatagramTransport):  # type: ignore[misc]
     """The transport of a UDP socket. `end` is its simulated socket."""
-
-    _paused = False  # Early releases of Python 3.11, such as Debian 12's, do not set it.
 
     def __init__(self, loop: object, sock: SimulatedSocket, *args: object) -> None:
         self.end: Any = sock.end
@@ -133,7 +131,7 @@ class DatagramTransport(_selector_events._SelectorDatagramTransport):  # type: i
     def _add_reader(self, fd: int, *call: object) -> None:
         """Start reading from the socket, unless the transport is closing or paused."""
         if not (self._closing or self._paused):
-            self._loop.reads(self.end, call)
+            self._loop.reads(self.end, call, self._context)
             self._update_fast_path()
 
     def _update_fast_path(self) -> None:

@@ -130,7 +130,7 @@ def read_value(data: bytes) -> object:
     try:
         try:
             return _as_json(msgspec.msgpack.decode(data))
-        except UnicodeDecodeError:
+        except msgspec.DecodeError:
             return _as_json(msgspec.msgpack.decode(b"".join(_mark_binary_strings(data))))
     except (ValueError, TypeError, RecursionError, OverflowError, FramingError):
         return value_of(data)

@@ -217,7 +217,7 @@ _UNPATCHED_PACKAGES = (
     "zipimport",
 )
 _OS_MODULES = ("posix", "genericpath", "_io", "_socket", "_random", "_thread")
-_PATCHED_CLASSES_IN = ("glob",)  # from Python 3.13 on, it keeps functions of `os` in classes
+_PATCHED_CLASSES_IN = ("glob",)  # It keeps functions of `os` in classes.
 
 
 class PatchTable:
@@ -255,35 +255,18 @@ def remove(*tables: PatchTable) -> None:
     _rebind([(module, name, replacement, real) for module, name, real, replacement in old])
 
 
-_FINDERS: dict[tuple[int, ...], Callable[[dict[str, object]], bool]] = {}
-"""For each set of ids, a cached test of whether a namespace holds one of those objects."""
-
-
-def _finder(wanted: tuple[int, ...]) -> Callable[[dict[str, object]], bool]:
-    """Return a cached function that tells whether a namespace holds an object with one of these ids."""
-    from demi.interpose.python.dict_cache import (
-        cache_by_version,  # imported late to keep start-up fast
-    )
-
-    known = frozenset(wanted)
-    return _FINDERS.setdefault(
-        wanted,
-        cache_by_version(lambda namespace: not known.isdisjoint(map(id, namespace.values()))),
-    )
-
-
 def _rebind(rows: list[tuple[object, str, object, object]]) -> None:
     """Apply (module, name, old, new) rows, also in every module that has imported an old value."""
     if not rows:
         return
     swap = {id(old): new for _, _, old, new in rows}
-    has_one = _finder(tuple(swap))  # which is false for nearly all modules
+    olds = frozenset(swap)  # Nearly no module has one of them.
     for module, name, _, new in rows:
         setattr(module, name, new)
     for name, module in sys.modules.copy().items():
         namespace = getattr(module, "__dict__", None)
         if not isinstance(namespace, dict) or (
-            name not in _PATCHED_CLASSES_IN and not has_one(namespace)
+            name not in _PATCHED_CLASSES_IN and olds.isdisjoint(map(id, namespace.values()))
         ):
             continue
         if name.split(".")[0] in _UNPATCHED_PACKAGES or name in _OS_MODULES:

@@ -141,8 +141,8 @@ def watch() -> None:
         _installed.append(None)
         gc.callbacks.append(_track_collection)
         sys.addaudithook(_hook)
-        for name, real in _STARTERS.items():  # not audited on every release
-            vars(threading)[name] = _starter(real)
+        start = vars(threading)["_start_joinable_thread"]
+        vars(threading)["_start_joinable_thread"] = _starter(start)
         hold_connectors()
         spawner = importlib.import_module("_posixsubprocess")
         vars(spawner)["fork_exec"] = _spawner(spawner.fork_exec)
@@ -215,13 +215,6 @@ def _finder(real: Callable[[str], str | None]) -> Callable[[str], str | None]:
             return contextvars.Context().run(real, name)
 
     return find_library
-
-
-_STARTERS = {
-    name: vars(threading)[name]
-    for name in ("_start_new_thread", "_start_joinable_thread")  # before 3.13, and from there on
-    if name in vars(threading)
-}
 
 
 def _starter(real: Callable[..., object]) -> Callable[..., object]:
@@ -393,7 +386,7 @@ def _hook(event: str, args: tuple[Any, ...]) -> None:
     elif event == "sqlite3.connect" and str(args[0]) not in (":memory:", ""):
         remedy = 'SQLite needs a real disk; let the run open ":memory:"'
         guard.refuse("file", f"sqlite3.connect({args[0]!r})", remedy)
-    elif event == "time.sleep":  # audited from 3.13 on
+    elif event == "time.sleep":
         guard.refuse("clock", "time.sleep()")
     elif event == "mmap.__new__" and _in_memory(args[0]):
         guard.refuse(

@@ -24,6 +24,7 @@ from demi.core.errors import ContractError, DemiError
 from demi.core.real_time import SLOWDOWN
 from demi.interpose.network.model import Armed
 from demi.interpose.python.call_sites import call_site
+from demi.interpose.python.greenlets import prepare_for_tracing
 from demi.interpose.python.sandbox import collecting
 from demi.interpose.threads.host import (
     CURRENT,
@@ -121,6 +122,7 @@ class Kernel:
 
     def __init__(self, names: Sequence[str], *, shared: bool = True) -> None:
         """Create one host for each name; with `shared`, they all read the same clock."""
+        prepare_for_tracing()
         self.hosts = [ThreadHost(i, name, 0 if shared else i) for i, name in enumerate(names)]
         self._shared = shared
         self.by_address: dict[str, ThreadHost] = {}

@@ -23,7 +23,6 @@ from pathlib import Path
 from typing import Any
 
 from demi.interpose.python.call_sites import is_under
-from demi.interpose.python.dict_cache import cache_by_version
 from demi.interpose.python.output import route_streams
 from demi.interpose.python.patching import StubModule
 from demi.interpose.python.process_setup import SilentFinalizers, should_collect_garbage, sweep
@@ -33,7 +32,6 @@ from demi.interpose.threads.import_races import is_racing_import, package_of
 from demi.interpose.threads.kernel import Kernel
 from demi.interpose.threads.output import CapturedOutput
 from demi.interpose.threads.program_state import Finalizers
-from demi.interpose.threads.stdlib.hidden_locks import hold_cached_properties
 
 # Of C, above nothing that is intercepted: the Python form is used.
 ABSENT = ("_queue", "_uuid", "_asyncio")
@@ -90,7 +88,6 @@ def _build_class(*args: Any, **kwargs: Any) -> Any:
     made = _REAL[2](*args, **kwargs)
     if CURRENT.inside is not None:
         CURRENT.inside.modules.finalizers.wrap_class(made)
-        hold_cached_properties(made)
     return made
 
 
@@ -413,7 +410,6 @@ def _used_by(modules: Iterable[Any]) -> set[str]:
     return set().union(*(_uses(vars(module)) for module in modules))
 
 
-@cache_by_version
 def _uses(space: Mapping[str, Any]) -> frozenset[str]:
     """Return the top-level packages that the values in a module's namespace come from."""
     names = [
@@ -436,7 +432,6 @@ def _connects(module: Any) -> bool:
     return _has_sockets(getattr(module, "__dict__", {}))
 
 
-@cache_by_version
 def _has_sockets(space: Mapping[str, Any]) -> bool:
     """Return whether a namespace holds a networking module such as `socket` or `asyncio`."""
     return any(  # `isinstance` would wake lazy proxies, such as Django's settings
@@ -451,7 +446,6 @@ def _will_connect(package: Any, loaded: Iterable[Any]) -> bool:
     return later and any(map(_imports_network, getattr(package, "__path__", ())))
 
 
-@cache_by_version
 def _loads_later(space: Mapping[str, Any]) -> bool:
     """Return whether a namespace holds `importlib.import_module`, which suggests lazy imports."""
     return any(value is _REAL[1] or value is _import_module for value in space.values())

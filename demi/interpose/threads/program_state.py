@@ -32,7 +32,6 @@ from operator import attrgetter, is_, ne
 from types import FunctionType
 from typing import Any
 
-from demi.interpose.python.dict_cache import has_dict_versions, version_of
 from demi.interpose.python.locks import Local, storage_of
 from demi.interpose.python.sandbox import collecting
 from demi.interpose.threads.host import CURRENT
@@ -65,7 +64,6 @@ _HOLDERS: dict[type, tuple[str, ...]] = {
 """Objects that have no state themselves, with the attributes by which they refer to others."""
 _EMPTY = object()  # the value of a slot or cell that has none
 _LRU_CACHE = type(functools.cache(len))
-_version: Any = attrgetter("value")
 _DICTS = (dict, OrderedDict, defaultdict)
 _HIDDEN = {
     "__builtins__",
@@ -336,34 +334,17 @@ class _Container:
 
 
 class _Quiet:
-    """Detects cheaply which saved dicts and classes may have changed, among those that no run has
-    modified so far.
+    """Detects at once whether any has changed of the dicts and classes that no run has modified so far."""
 
-    Up to Python 3.11, a dict's version number (PEP 509) shows that it is unchanged without looking at
-    its contents.
-    """
-
-    __slots__ = ("_cells", "_counted", "_others", "_seen", "_shown", "all")
+    __slots__ = ("_shown", "all")
 
     def __init__(self, kept: Sequence[_Dict | _Class]) -> None:
-        """Record the current version of each saved dict or class, or its contents if it has no version
-        number.
-        """
         self.all = kept
-        self._counted = [saved for saved in kept if has_dict_versions(saved.found)]
-        self._cells = [version_of(saved.found) for saved in self._counted]
-        self._seen = list(map(_version, self._cells))
-        self._others = [saved for saved in kept if not has_dict_versions(saved.found)]
-        self._shown = _Shown([view for other in self._others for view in other.live])
+        self._shown = _Shown([view for saved in kept for view in saved.live])
 
-    def suspects(self) -> list[_Dict | _Class]:
-        """Return the containers that may have changed since the last call."""
-        found: list[_Dict | _Class] = []
-        now = list(map(_version, self._cells))
-        if now != self._seen:
-            found = list(itertools.compress(self._counted, map(ne, self._seen, now)))
-            self._seen = now
-        return found if self._shown.same() else [*found, *self._others]
+    def suspects(self) -> Sequence[_Dict | _Class]:
+        """Return the containers that may have changed."""
+        return () if self._shown.same() else self.all
 
 
 class _Shown:

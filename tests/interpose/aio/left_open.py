@@ -7,7 +7,7 @@ KEPT = []
 
 
 def connect(seconds=0.0, **options):
-    return sqlite3.connect("left.db", seconds, **options)
+    return sqlite3.connect("left.db", timeout=seconds, **options)
 
 
 def prepare():

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextvars
 import random
 import socket
 from collections.abc import Awaitable, Callable
@@ -108,7 +109,35 @@ async def closed_servers_wait() -> Any:
     done.append("the client closes")
     writer.close()
     await asyncio.sleep(NAP)
-    return done  # Python 3.12.1 was the first that waits
+    return done
+
+
+async def callbacks_share_a_context() -> Any:
+    variable, seen = contextvars.ContextVar("variable", default="unset"), []
+
+    class Protocol(asyncio.Protocol):
+        def connection_made(self, transport):
+            seen.append(variable.get())
+            variable.set("made")
+
+        def data_received(self, data):
+            seen.append(variable.get())
+            variable.set("received")
+
+        def connection_lost(self, error):
+            seen.append(variable.get())
+
+    variable.set("created")
+    loop = asyncio.get_running_loop()
+    server = await loop.create_server(Protocol, "127.0.0.1", 0, start_serving=False)
+    variable.set("started")
+    await server.start_serving()
+    _, writer = await asyncio.open_connection(*server.sockets[0].getsockname())
+    writer.write(b"x")
+    await asyncio.sleep(NAP)
+    writer.close()
+    await asyncio.sleep(NAP)
+    return seen
 
 
 async def writes_after_the_end() -> Any:
@@ -239,6 +268,7 @@ async def connected_datagrams() -> Any:
         (serving_is_cancelled, (False, "[Errno 111] Connect call failed ('127.0.0.1', PORT)")),
         (aborted, b"half"),
         (closed_servers_wait, None),
+        (callbacks_share_a_context, ["created", "made", "received"]),
         (writes_after_the_end, "Cannot call write() after write_eof()"),
         (peer_is_gone, (2, "ConnectionResetError")),
         (closes_with_unread_bytes, None),

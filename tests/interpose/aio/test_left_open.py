@@ -18,12 +18,10 @@ from demi.webapp.inprocess.discovery import run_until_quiescent
 
 LOCKED = "database is locked"
 FREE = ["ann", "bob", "dan", "eve"]
-# Only in Python 3.11 does a cursor keep a statement that has failed, and with it the connection's lock.
-AFTER_A_FAILED_STATEMENT = LOCKED if sys.version_info < (3, 12) else FREE
 CASES = {
     "closed_after_an_error_that_is_kept": FREE,
-    "closed_before_the_cursor_of_a_traceback": AFTER_A_FAILED_STATEMENT,
-    "closed_before_the_cursor_of_an_error": AFTER_A_FAILED_STATEMENT,
+    "closed_before_the_cursor_of_a_traceback": FREE,
+    "closed_before_the_cursor_of_an_error": FREE,
     "closed_in_the_handler": FREE,
     "not_closed": FREE,
     "not_closed_and_failed": FREE,

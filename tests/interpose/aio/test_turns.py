@@ -348,9 +348,7 @@ def test_a_client_knows_no_more_than_an_interrupted_server_shows() -> None:
         writer.write(b"x\n")
         told.append(await reader.readline())
 
-    # Later releases of Python 3.11 add a callback to the handler's task, which takes one more turn.
-    connection_made = asyncio.StreamReaderProtocol.connection_made
-    busy_turns = (2, 3) if "add_done_callback" in connection_made.__code__.co_names else (2,)
+    busy_turns = 2, 3  # asyncio adds a callback to the handler's task, which takes the second.
     world = AsyncioWorld({"server": Service(server, tuple), "client": Service(client)})
     try:
         for turns in range(1, 6):

@@ -196,7 +196,7 @@ def main():
     assert outputs(target_of(tmp_path, source), 1) == [["x", "x"]]
 
 
-def test_a_cached_property_is_computed_as_often_as_in_this_version_of_python(tmp_path):
+def test_a_cached_property_is_computed_by_each_thread_that_finds_it_missing(tmp_path):
     source = """
 class Lazy:
     @functools.cached_property
@@ -207,8 +207,7 @@ def main():
     lazy = Lazy()
     together(*[lambda: lazy.value] * 2)
 """
-    count = 1 if sys.version_info < (3, 12) else 2
-    assert outputs(target_of(tmp_path, source), 2) == [["computed"] * count] * 2
+    assert outputs(target_of(tmp_path, source), 2) == [["computed"] * 2] * 2
 
 
 @pytest.mark.parametrize(

@@ -62,13 +62,6 @@ class HiddenLock:
                     kernel().notify(self._waiting)
 
 
-def hold_cached_properties(made: object) -> None:
-    """Replace the locks of a new class's `cached_property` attributes, which they have up to Python 3.11."""
-    for value in vars(made).values() if isinstance(made, type) else ():
-        if type(value) is functools.cached_property and hasattr(value, "lock"):
-            vars(value)["lock"] = HiddenLock()
-
-
 def _with_lock(kind: type, methods: str) -> type:
     """Return a subclass of a buffered stream in which these methods exclude each other."""
 

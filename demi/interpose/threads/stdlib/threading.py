@@ -1,8 +1,7 @@
 """Replace `_thread`, on top of which a node's own copy of `threading` runs unchanged.
 
-All that `threading` needs from the interpreter is a lock, a way to start a thread and a thread's
-identity. Up to Python 3.12 it joins a thread by a lock that the thread holds, and from 3.13 on by a
-handle.
+All that `threading` needs from the interpreter is a lock, a way to start a thread, a handle to join it
+by, and a thread's identity.
 """
 
 from __future__ import annotations
@@ -39,16 +38,8 @@ def start_new_thread(func: object, args: object, kwargs: object = None) -> int:
     return kernel().spawn(here(), func, args, kwargs).ident
 
 
-def _set_sentinel() -> Lock:
-    """Implement `_thread._set_sentinel`: return a lock that is released when the thread ends."""
-    lock = Lock(is_internal=True)
-    if CURRENT.task is not None:
-        CURRENT.task.sentinel = lock
-    return lock
-
-
 class Handle:
-    """Replace `_thread._ThreadHandle`, by which `threading` joins its threads from Python 3.13 on."""
+    """Replace `_thread._ThreadHandle`, by which `threading` joins its threads."""
 
     def __init__(self, ident: int = 0) -> None:
         self.ident = ident
@@ -119,7 +110,6 @@ def thread_module() -> StubModule:
         "RLock": RLock,
         "get_ident": get_ident,
         "get_native_id": get_ident,
-        "_set_sentinel": _set_sentinel,
         "_excepthook": _excepthook,
         "_ExceptHookArgs": lambda args: SimpleNamespace(
             exc_type=args[0], exc_value=args[1], exc_traceback=args[2], thread=args[3]
@@ -138,16 +128,9 @@ def thread_module() -> StubModule:
         "_shutdown": lambda: None,
         "_get_main_thread_ident": lambda: here().main_ident,
         "_local": Local,
+        "set_name": lambda name: None,  # The name is for tools of the system.
     }
-    if hasattr(_thread, "set_name"):  # from Python 3.14 on: for tools of the system
-        offers["set_name"] = lambda name: None
     return StubModule("_thread", offers, _thread)
-
-
-def _set_tstate_lock(self: Any) -> None:
-    """Create and acquire the lock that `join` waits on, without making the interpreter wait at exit."""
-    self._tstate_lock = _set_sentinel()
-    self._tstate_lock.acquire()
 
 
 def hold_threading(module: Any) -> None:
@@ -166,8 +149,6 @@ def hold_threading(module: Any) -> None:
 
     module.Thread.run = run
     _hash_by_age(module.Thread)  # a pool keeps its threads in a set, and joins them in that order
-    if hasattr(module, "_shutdown_locks"):  # up to Python 3.12
-        module.Thread._set_tstate_lock = _set_tstate_lock
 
 
 def hold_futures(module: Any) -> None:

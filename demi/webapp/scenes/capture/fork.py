@@ -109,9 +109,8 @@ def _stop_tracing() -> None:
     """Switch off a tool such as coverage.py, which would slow the workers down and write its files."""
     sys.settrace(None)
     threading.settrace(None)
-    monitoring = getattr(sys, "monitoring", None)  # from Python 3.12 on
-    if monitoring and monitoring.get_tool(monitoring.COVERAGE_ID):
-        monitoring.set_events(monitoring.COVERAGE_ID, 0)
+    if sys.monitoring.get_tool(sys.monitoring.COVERAGE_ID):
+        sys.monitoring.set_events(sys.monitoring.COVERAGE_ID, 0)
 
 
 def _stop(pid: int) -> None:
