@@ -174,7 +174,7 @@ _running: list[pytest.Item] = []
 
 
 @pytest.hookimpl(hookwrapper=True)
-def pytest_runtest_call(item: pytest.Item) -> Generator[None, object, None]:
+def pytest_runtest_call(item: pytest.Item) -> Generator[None, object]:
     """Remember which test is running."""
     _running.append(item)
     try:
@@ -303,7 +303,7 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
 @pytest.hookimpl(hookwrapper=True)
 def pytest_runtest_makereport(
     item: pytest.Item, call: pytest.CallInfo[None]
-) -> Generator[None, Any, None]:
+) -> Generator[None, Any]:
     """Add the trace's picture, and the example that Hypothesis generated, to a failure's report."""
     outcome = yield
     picture = getattr(item, _PICTURE, "")

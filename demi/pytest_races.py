@@ -48,7 +48,7 @@ class RacePlugin:
         node.workerinput[PLUGIN_NAME] = self._session.spool_folder()
 
     @pytest.hookimpl(hookwrapper=True, tryfirst=True)
-    def pytest_cmdline_main(self, config: pytest.Config) -> Generator[None, object, None]:
+    def pytest_cmdline_main(self, config: pytest.Config) -> Generator[None, object]:
         """Keep a replay in this process, whatever the project's own command asks of pytest-xdist."""
         if self._session.is_replay and hasattr(config.option, "numprocesses"):
             config.option.numprocesses = 0
@@ -57,7 +57,7 @@ class RacePlugin:
         yield
 
     @pytest.hookimpl(hookwrapper=True)
-    def pytest_collection(self) -> Generator[None, Any, None]:
+    def pytest_collection(self) -> Generator[None, Any]:
         """Report the names of tests that do not exist."""
         outcome = yield
         if outcome.excinfo and isinstance(error := outcome.excinfo[1], pytest.UsageError):
@@ -88,13 +88,13 @@ class RacePlugin:
             pytest.exit(str(error), pytest.ExitCode.INTERNAL_ERROR)
 
     @pytest.hookimpl(hookwrapper=True, trylast=True)
-    def pytest_runtest_call(self, item: pytest.Item) -> Generator[None, object, None]:
+    def pytest_runtest_call(self, item: pytest.Item) -> Generator[None, object]:
         """Start recording the requests of a test."""
         self.recorder.begin_test(self._name_of(item), str(item.path))
         yield
 
     @pytest.hookimpl(hookwrapper=True)
-    def pytest_runtest_makereport(self, call: pytest.CallInfo[None]) -> Generator[None, Any, None]:
+    def pytest_runtest_makereport(self, call: pytest.CallInfo[None]) -> Generator[None, Any]:
         """Race the requests of a test once its call phase has a result, and attach what that has found."""
         outcome = yield
         if call.when == "call" and outcome.excinfo is None:

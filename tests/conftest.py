@@ -70,7 +70,7 @@ def pytest_addoption(pluginmanager: pytest.PytestPluginManager) -> None:
 
 
 @pytest.hookimpl(wrapper=True)  # before the plugin `needs` reads the markers
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> Generator[None, None, None]:
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> Generator[None]:
     """Every test of the process runtime needs to trace processes. Mark those of the confinement, too."""
     folder = Path(__file__).parent / "interpose" / "processes"
     for item in items:
@@ -123,7 +123,7 @@ def pytest_runtest_setup() -> Generator[None, Any, Any]:
 
 
 @pytest.fixture(autouse=True)
-def worker_stays_free() -> Generator[None, None, None]:
+def worker_stays_free() -> Generator[None]:
     """Fail the test that declares its worker to be a command's own process.
 
     The next target would confine that worker for good, and the tests after it would fail or hang.

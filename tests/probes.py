@@ -78,7 +78,7 @@ def install(root, path):
         if not hasattr(builtins, MARKS):
             try:
                 map_marks(path)
-            except (OSError, ValueError):  # This process was started inside a confined run.
+            except OSError, ValueError:  # This process was started inside a confined run.
                 setattr(builtins, MARKS, bytearray(SIZE))
         return load_code(loader, root)
 

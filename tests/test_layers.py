@@ -266,7 +266,7 @@ def summarize_files() -> dict[Path, Summary]:
     """Check every source file. It is parsed again only if it, these rules or Python have changed."""
     try:
         stored = json.loads(CACHE.read_text("utf-8"))
-    except (OSError, ValueError):
+    except OSError, ValueError:
         stored = {}
     rules = sys.version + Path(__file__).read_text("utf-8")
     by_file, by_digest = {}, {}

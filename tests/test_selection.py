@@ -45,7 +45,7 @@ def project(tmp_path):
     listed = sorted(EXPENSIVE | OTHERS - {"tests/test_a.py::test_new"})
     costs = [SLICE_SECONDS / 2 if test in EXPENSIVE else 0 for test in listed]
     costs[listed.index("tests/test_a.py::test_guard")] = SLICE_SECONDS
-    (tmp_path / TABLE).write_text("".join(map("{} {}\n".format, costs, listed)))
+    (tmp_path / TABLE).write_text("".join(map("{} {}\n".format, costs, listed, strict=False)))
     return tmp_path
 
 

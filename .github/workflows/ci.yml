@@ -27,14 +27,14 @@ jobs:
           fetch-depth: 0 # The number of commits selects the slice.
       - uses: actions/setup-python@v5
         with:
-          python-version: "3.11.7" # Only this release replays all of tests/kept strictly.
+          python-version-file: .python-version
       - name: Allow the user namespaces that confine a run
         run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
       - run: .ci/run
 
   stage:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
-    name: ${{ matrix.stage }} ${{ matrix.shard }} on ${{ matrix.python }} ${{ matrix.runner }}
+    name: ${{ matrix.stage }} ${{ matrix.shard }} ${{ matrix.runner }}
     runs-on: ${{ matrix.runner || 'ubuntu-24.04' }}
     timeout-minutes: ${{ matrix.stage == 'soak' && 240 || 45 }}
     continue-on-error: ${{ matrix.stage == 'soak' }}
@@ -43,24 +43,23 @@ jobs:
       matrix:
         # The jobs run as an ordinary user, so the stage `unprivileged` would only repeat tests.
         include:
-          - { stage: check, python: "3.11" }
-          - { stage: kept, python: "3.11.7" }
-          - { stage: test, python: "3.14", runner: ubuntu-latest }
-          - { stage: test, python: "3.13", runner: ubuntu-24.04-arm }
-          - { stage: everything, python: "3.11.7", shard: 1/8 }
-          - { stage: everything, python: "3.11.7", shard: 2/8 }
-          - { stage: everything, python: "3.11.7", shard: 3/8 }
-          - { stage: everything, python: "3.11.7", shard: 4/8 }
-          - { stage: everything, python: "3.11.7", shard: 5/8 }
-          - { stage: everything, python: "3.11.7", shard: 6/8 }
-          - { stage: everything, python: "3.11.7", shard: 7/8 }
-          - { stage: everything, python: "3.11.7", shard: 8/8 }
-          - { stage: soak, python: "3.11" }
+          - { stage: check }
+          - { stage: kept }
+          - { stage: test, runner: ubuntu-24.04-arm }
+          - { stage: everything, shard: 1/8 }
+          - { stage: everything, shard: 2/8 }
+          - { stage: everything, shard: 3/8 }
+          - { stage: everything, shard: 4/8 }
+          - { stage: everything, shard: 5/8 }
+          - { stage: everything, shard: 6/8 }
+          - { stage: everything, shard: 7/8 }
+          - { stage: everything, shard: 8/8 }
+          - { stage: soak }
     steps:
       - uses: actions/checkout@v4
       - uses: actions/setup-python@v5
         with:
-          python-version: ${{ matrix.python }}
+          python-version-file: .python-version
       - name: Allow the user namespaces that confine a run
         run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
       - run: .ci/run ${{ matrix.stage }} ${{ matrix.shard }}

@@ -96,7 +96,7 @@ def _contains(file: Path, *markers: bytes) -> bool:
     try:
         with file.open("rb") as opened, mmap.mmap(opened.fileno(), 0, prot=mmap.PROT_READ) as data:
             return any(data.find(marker) >= 0 for marker in markers)
-    except (OSError, ValueError):  # It is unreadable or empty.
+    except OSError, ValueError:  # It is unreadable or empty.
         return False
 
 
@@ -110,7 +110,7 @@ def declared_assertions(files: Iterable[Path]) -> Iterator[str]:
             continue
         try:
             tree = ast.parse(file.read_bytes())
-        except (SyntaxError, ValueError):
+        except SyntaxError, ValueError:
             continue
         for call in (node for node in ast.walk(tree) if isinstance(node, ast.Call)):
             position = _MESSAGE_POSITIONS.get(ast.unparse(call.func).rpartition(".")[2])

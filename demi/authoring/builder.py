@@ -8,7 +8,7 @@ from contextlib import suppress
 from dataclasses import replace
 from functools import cached_property, partial
 from math import inf
-from typing import Any, Protocol, TypeVar, overload
+from typing import Any, Protocol, overload
 
 from demi.authoring.faults import (
     check_fault_name,
@@ -60,7 +60,6 @@ from demi.faults.recognize import resolve_name, with_distinct_name
 from demi.history.workloads.ledger import Ledger
 from demi.interpose.service_model import MODELED, ModelCovers, ServiceModel, without_models
 
-F = TypeVar("F", bound=Callable[..., Any])
 Drawn = Callable[[Draw], Sequence[External]]
 Premise = Callable[[View], bool]
 
@@ -152,12 +151,14 @@ class TargetBuilder:
     # ---- what the outside does
 
     @overload
-    def input(self, function: F, /) -> F:
+    def input[F: Callable[..., Any]](self, function: F, /) -> F:
         """Declare an input for any node, when used as a bare decorator."""
         ...
 
     @overload
-    def input(self, *nodes: str, weight: float = 1.0, **arguments: Any) -> Callable[[F], F]:
+    def input[F: Callable[..., Any]](
+        self, *nodes: str, weight: float = 1.0, **arguments: Any
+    ) -> Callable[[F], F]:
         """Return a decorator that declares an input for the given nodes."""
         ...
 
@@ -180,7 +181,7 @@ class TargetBuilder:
         to, share = self._resolve_node_names(nodes), 0 if is_set_up else weight_of(weight)
         domains = {name: domain_of(name, given) for name, given in arguments.items()}
 
-        def declare(function: F) -> F:
+        def declare[F: Callable[..., Any]](function: F) -> F:
             """Register the function as an input, and return it unchanged."""
             offered = [*self._settings, *self._adapter.extras]
             made = declare_input(function, to, domains, offered, self._inputs)
@@ -194,12 +195,12 @@ class TargetBuilder:
         return declare
 
     @overload
-    def external(self, function: F, /) -> F:
+    def external[F: Callable[..., Any]](self, function: F, /) -> F:
         """Declare a generator of external events, when used as a bare decorator."""
         ...
 
     @overload
-    def external(self, /, *, weight: float = 1.0) -> Callable[[F], F]:
+    def external[F: Callable[..., Any]](self, /, *, weight: float = 1.0) -> Callable[[F], F]:
         """Return a decorator that declares a generator of external events with this weight."""
         ...
 
@@ -210,7 +211,7 @@ class TargetBuilder:
         """
         share = weight_of(weight)
 
-        def declare(function: F) -> F:
+        def declare[F: Callable[..., Any]](function: F) -> F:
             """Register the function as a generator of external events, and return it unchanged."""
             bind(function, (), "the function of external events", 1)
             label = name_of(function)
@@ -224,7 +225,7 @@ class TargetBuilder:
 
         return declare if function is None else declare(function)
 
-    def scenario(self, function: F, /, *, name: str = "") -> F:
+    def scenario[F: Callable[..., Any]](self, function: F, /, *, name: str = "") -> F:
         """Declare a generator that yields faults, repairs, actions and waits in the order of an incident.
 
         It takes a `demi.ScenarioRun`. Scenarios get half of the runs of a search, and `--scenario NAME` gives
@@ -300,10 +301,12 @@ class TargetBuilder:
         self._choices.append(Choice(name, weight, make, is_input=is_input))
 
     @overload
-    def ready(self, function: F, /) -> F: ...
+    def ready[F: Callable[..., Any]](self, function: F, /) -> F: ...
 
     @overload
-    def ready(self, /, *, within: float = START_SECONDS) -> Callable[[F], F]: ...
+    def ready[F: Callable[..., Any]](
+        self, /, *, within: float = START_SECONDS
+    ) -> Callable[[F], F]: ...
 
     def ready(self, function: Any = None, /, *, within: float = START_SECONDS) -> Any:
         """Let every run wait for the decorated function of the view, before any input or fault.
@@ -320,7 +323,7 @@ class TargetBuilder:
             )
         _obligation_factory(None, within, 0)  # for its check of the limit
 
-        def declare(function: F) -> F:
+        def declare[F: Callable[..., Any]](function: F) -> F:
             bind(function, (), "the function under ready,", 1)
             title = name_of(function)
             judge = Property(title, "the system becomes ready", function, place_of(function))
@@ -333,12 +336,12 @@ class TargetBuilder:
     # ---- what must hold
 
     @overload
-    def invariant(self, function: F, /) -> F:
+    def invariant[F: Callable[..., Any]](self, function: F, /) -> F:
         """Declare an invariant, when used as a bare decorator."""
         ...
 
     @overload
-    def invariant(
+    def invariant[F: Callable[..., Any]](
         self, /, *, name: str = "", local: bool = False, premise: Premise | None = None
     ) -> Callable[[F], F]:
         """Return a decorator that declares an invariant with these options."""
@@ -372,12 +375,14 @@ class TargetBuilder:
         )
 
     @overload
-    def transition(self, function: F, /) -> F:
+    def transition[F: Callable[..., Any]](self, function: F, /) -> F:
         """Declare a transition property, when used as a bare decorator."""
         ...
 
     @overload
-    def transition(self, /, *, name: str = "", restarts: bool = False) -> Callable[[F], F]:
+    def transition[F: Callable[..., Any]](
+        self, /, *, name: str = "", restarts: bool = False
+    ) -> Callable[[F], F]:
         """Return a decorator that declares a transition property with these options."""
         ...
 
@@ -390,12 +395,12 @@ class TargetBuilder:
         return self._declare_property(function, name, 2, lambda judge: Transition(judge, restarts))
 
     @overload
-    def quiescence(self, function: F, /) -> F:
+    def quiescence[F: Callable[..., Any]](self, function: F, /) -> F:
         """Declare a quiescence property, when used as a bare decorator."""
         ...
 
     @overload
-    def quiescence(self, /, *, name: str = "") -> Callable[[F], F]:
+    def quiescence[F: Callable[..., Any]](self, /, *, name: str = "") -> Callable[[F], F]:
         """Return a decorator that declares a quiescence property with this name."""
         ...
 
@@ -408,12 +413,12 @@ class TargetBuilder:
         return self._declare_property(function, name, 1, Quiescence)
 
     @overload
-    def eventually(self, function: F, /) -> F:
+    def eventually[F: Callable[..., Any]](self, function: F, /) -> F:
         """Declare a liveness property, when used as a bare decorator."""
         ...
 
     @overload
-    def eventually(
+    def eventually[F: Callable[..., Any]](
         self, /, *, name: str = "", within: float = 0, events: int = 0
     ) -> Callable[[F], F]:
         """Return a decorator that declares a liveness property with these limits."""
@@ -436,7 +441,7 @@ class TargetBuilder:
         """
         return self._declare_property(function, name, 1, _obligation_factory(None, within, events))
 
-    def leads_to(
+    def leads_to[F: Callable[..., Any]](
         self, premise: Premise, *, name: str = "", within: float = 0, events: int = 0
     ) -> Callable[[F], F]:
         """Declare that whenever `premise` is true of the view, the decorated function eventually returns
@@ -459,12 +464,12 @@ class TargetBuilder:
         return decorate
 
     @overload
-    def history(self, function: F, /) -> F:
+    def history[F: Callable[..., Any]](self, function: F, /) -> F:
         """Declare a history property, when used as a bare decorator."""
         ...
 
     @overload
-    def history(self, /, *, name: str = "") -> Callable[[F], F]:
+    def history[F: Callable[..., Any]](self, /, *, name: str = "") -> Callable[[F], F]:
         """Return a decorator that declares a history property with this name."""
         ...
 
@@ -479,12 +484,12 @@ class TargetBuilder:
         )
 
     @overload
-    def calls(self, function: F, /) -> F:
+    def calls[F: Callable[..., Any]](self, function: F, /) -> F:
         """Declare a property of calls, when used as a bare decorator."""
         ...
 
     @overload
-    def calls(self, /, *, name: str = "") -> Callable[[F], F]:
+    def calls[F: Callable[..., Any]](self, /, *, name: str = "") -> Callable[[F], F]:
         """Return a decorator that declares a property of calls with this name."""
         ...
 
@@ -519,7 +524,7 @@ class TargetBuilder:
     ) -> Any:
         """Register `function` as a property of the given kind, or return a decorator that does so."""
 
-        def declare(function: F) -> F:
+        def declare[F: Callable[..., Any]](function: F) -> F:
             """Register the function as a property, and return it unchanged."""
             call = bind(function, self._settings, "the invariant", positions)
             title = name or name_of(function)
@@ -574,12 +579,12 @@ class TargetBuilder:
     # ---- what invariants see
 
     @overload
-    def observe(self, function: F, /) -> F:
+    def observe[F: Callable[..., Any]](self, function: F, /) -> F:
         """Declare the observer of all nodes, when used as a bare decorator."""
         ...
 
     @overload
-    def observe(self, *nodes: str) -> Callable[[F], F]:
+    def observe[F: Callable[..., Any]](self, *nodes: str) -> Callable[[F], F]:
         """Return a decorator that declares the observer of these nodes."""
         ...
 
@@ -593,7 +598,7 @@ class TargetBuilder:
             return self.observe()(nodes[0])
         among = self._resolve_node_names(nodes)
 
-        def declare(function: F) -> F:
+        def declare[F: Callable[..., Any]](function: F) -> F:
             """Register the function as the nodes' observer, and return it unchanged."""
             self._adapter.observe(among, function)
             return function
@@ -602,7 +607,7 @@ class TargetBuilder:
 
     # ---- induction
 
-    def states(self, function: F) -> F:
+    def states[F: Callable[..., Any]](self, function: F) -> F:
         """Declare a generator of the states from which `demi induct` starts.
 
         Each state is a pair: the fields of each node by name, and a list of (sender, receiver, message)
@@ -612,7 +617,7 @@ class TargetBuilder:
         self._states = lambda config: _states(function, bound(given=config))
         return function
 
-    def conjecture(self, function: F) -> F:
+    def conjecture[F: Callable[..., Any]](self, function: F) -> F:
         """Declare a function of (view, messages) as an extra invariant for `demi induct` only.
 
         `messages` are those in flight, as (sender, receiver, message). The function returns None or a

@@ -11,7 +11,7 @@ import inspect
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from types import MappingProxyType
-from typing import Any, TypeVar
+from typing import Any
 
 from demi.core.errors import TargetError, UsageError, line_of, nearest, user_line
 from demi.core.events import External, Kind
@@ -85,7 +85,7 @@ def _parameters(function: Callable[..., object]) -> Mapping[str, inspect.Paramet
     """Return a function's parameters, or none if its signature cannot be inspected."""
     try:
         return inspect.signature(function).parameters
-    except (TypeError, ValueError):  # a class or function of an extension module that does not say
+    except TypeError, ValueError:  # a class or function of an extension module that does not say
         return {}
 
 
@@ -100,7 +100,6 @@ def place_of(function: Callable[..., object]) -> str:
     return line_of(code.co_filename, code.co_firstlineno) if code is not None else user_line()
 
 
-T = TypeVar("T")
 Below = Callable[[int], int]
 
 
@@ -137,7 +136,7 @@ class Draw:
             )
         return low + (self._below(high - low + 1) if low < high else 0)
 
-    def choice(self, options: Sequence[T]) -> T:
+    def choice[T](self, options: Sequence[T]) -> T:
         """Draw one of the options. Raises TargetError if they are empty or unordered, like a set."""
         if not isinstance(options, Sequence) or not options:
             raise TargetError(

@@ -15,13 +15,11 @@ import inspect
 from collections.abc import Callable, Hashable, Iterable, Sequence
 from dataclasses import dataclass
 from random import Random
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from demi.core.errors import TargetError
 from demi.interpose.payload import to_json
 
-C = TypeVar("C")
-M = TypeVar("M")
 ORDERS = 8  # other orders that are tried; the first is the farthest from that of the run
 REPEATS_MAX = 20  # messages that are fed twice, the last ones
 Order = tuple[int, ...]
@@ -29,7 +27,7 @@ Order = tuple[int, ...]
 
 
 @dataclass(frozen=True, slots=True)
-class Difference(Generic[M]):
+class Difference[M]:
     """Two message sequences that give different results.
 
     Attributes:
@@ -52,7 +50,7 @@ class Difference(Generic[M]):
         return f"{a!r} before {b!r} gives {self.shown[0]!r}, behind it {self.shown[1]!r}"
 
 
-def _state_after(
+def _state_after[M, C](
     messages: Iterable[M],
     make: Callable[[], C],
     feed: Callable[[C, M], object],
@@ -84,7 +82,7 @@ def _finish(coroutine: Any) -> None:
     )
 
 
-def order_dependence(
+def order_dependence[M, C](
     messages: Sequence[M],
     *,
     make: Callable[[], C],
@@ -123,7 +121,7 @@ def order_dependence(
     )
 
 
-def repeat_dependence(
+def repeat_dependence[M, C](
     messages: Sequence[M],
     *,
     make: Callable[[], C],

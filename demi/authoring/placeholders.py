@@ -78,7 +78,7 @@ def _find_python_fields(file: str, text: object) -> set[str]:
         return set()
     try:
         tree = ast.parse(text.encode())
-    except (SyntaxError, ValueError):
+    except SyntaxError, ValueError:
         return set()
     fields = set()
     for node in ast.walk(tree):

@@ -14,12 +14,9 @@ import pickle
 import posix
 import struct
 from collections.abc import Callable
-from typing import Any, Concatenate, Generic, ParamSpec, Protocol, TypeVar
+from typing import Any, Concatenate, Protocol
 
 from demi.linux.constants import O_PATH
-
-Parameters = ParamSpec("Parameters")
-Result = TypeVar("Result")
 
 _NOTICE = struct.Struct("iiiQ")
 """The process, its descriptors for the message and for the wake-up, and the number of its request."""
@@ -128,7 +125,7 @@ def has_supervisor() -> bool:
     return bool(_connected)
 
 
-def call_outside(
+def call_outside[**Parameters, Result](
     function: Callable[Parameters, Result], *args: Parameters.args, **kwargs: Parameters.kwargs
 ) -> Result:
     """Call a module-level function outside the confinement: in the supervisor, if there is one."""
@@ -145,19 +142,18 @@ class _Closeable(Protocol):
         """Release the object's resources."""
 
 
-Resource = TypeVar("Resource", bound=_Closeable)
 _resources: dict[int, Any] = {}
 _handles = itertools.count()
 
 
-class OutsideObject(Generic[Resource]):
+class OutsideObject[Resource: _Closeable]:
     """An object that the supervisor holds for a confined process, and closes when that has ended."""
 
     def __init__(self, make: Callable[..., Resource], *args: object) -> None:
         """Have the unconfined supervisor create the object as `make(*args)`, and keep a handle to it."""
         self._handle = call_outside(_make_resource, make, args)
 
-    def apply(
+    def apply[**Parameters, Result](
         self,
         function: Callable[Concatenate[Resource, Parameters], Result],
         *args: Parameters.args,

@@ -57,7 +57,7 @@ def can_connect(library: str) -> bool:
             mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as image,
         ):
             return _imports(image, b"connect\0")
-    except (OSError, ValueError, IndexError, struct.error):
+    except OSError, ValueError, IndexError, struct.error:
         return False
 
 

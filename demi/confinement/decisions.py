@@ -140,7 +140,7 @@ class Referee:
             if Trait.SIGNALS in CALLS[call.name].traits:
                 return self._decide_signal(call)
             return self._decide_network(call)
-        except (OSError, ValueError, OverflowError, struct.error):
+        except OSError, ValueError, OverflowError, struct.error:
             return Decision(errno.EACCES, BlockedConnection() if call.name == "connect" else None)
 
     def _note_server(self, call: Call) -> Decision:

@@ -26,15 +26,12 @@ import warnings
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field, fields
-from typing import Any, NoReturn, ParamSpec, TypeVar
+from typing import Any, NoReturn
 
 from demi.confinement import channel
 from demi.confinement.blocked import BlockedConnection, add_listener
 from demi.confinement.policy import Enforcement, Policy
 from demi.core.errors import DemiError, ExitCode, TargetError
-
-Parameters = ParamSpec("Parameters")
-Result = TypeVar("Result")
 
 
 @dataclass(frozen=True, slots=True)
@@ -237,7 +234,7 @@ def _confine_application(escapes: Iterable[str]) -> tuple[bool, Restart | None]:
     return is_new, None
 
 
-def run_application(
+def run_application[Result](
     load: Callable[[], Result | Restart],
     restart: Callable[[Restart], Result],
     *,
@@ -407,7 +404,7 @@ _callbacks: dict[int, Callable[..., object]] = {}
 
 
 @contextmanager
-def called_in_caller(
+def called_in_caller[**Parameters, Result](
     function: Callable[Parameters, Result],
 ) -> Iterator[Callable[Parameters, Result]]:
     """Yield a function that runs a caller's callback in the caller's process, also from a later child."""
@@ -434,7 +431,9 @@ def _run_callback(key: int, args: Sequence[object], kwargs: dict[str, object]) -
     return _callbacks[key](*args, **kwargs)
 
 
-def confinable(function: Callable[Parameters, Result]) -> Callable[Parameters, Result]:
+def confinable[**Parameters, Result](
+    function: Callable[Parameters, Result],
+) -> Callable[Parameters, Result]:
     """Decorate a function so that, if a call turns out to need a sandbox, a confined child process
     finishes the call and sends its outcome back.
 
@@ -469,7 +468,7 @@ def confinable(function: Callable[Parameters, Result]) -> Callable[Parameters, R
     return scoped
 
 
-def call_separately(function: Callable[..., Result], *args: object) -> Result:
+def call_separately[Result](function: Callable[..., Result], *args: object) -> Result:
     """Call `function(*args)` as its own `confinable` call and return its result. If it forks a confined
     child, the enclosing call still continues in this process.
     """

@@ -109,7 +109,7 @@ def _start_watcher(folder: Path) -> int:
         # In a process group of its own, it survives a signal to the whole job.
         shell = os.posix_spawn(command[0], command, environment, file_actions=actions, setpgroup=0)
         os.waitpid(shell, 0)
-    except (FileNotFoundError, ChildProcessError):
+    except FileNotFoundError, ChildProcessError:
         pass  # Without a shell the folder is still removed at a normal exit.
     finally:
         os.close(reader)

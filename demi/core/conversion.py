@@ -7,15 +7,13 @@ to the same class in this moment crashes the interpreter, so conversions take tu
 from __future__ import annotations
 
 from _thread import allocate_lock
-from typing import TypeVar
 
 import msgspec
 
-Value = TypeVar("Value")
 _turn = allocate_lock()
 
 
-def convert(data: object, kind: type[Value]) -> Value:
+def convert[Value](data: object, kind: type[Value]) -> Value:
     """Return decoded JSON as a value of a type. Raises msgspec.ValidationError."""
     with _turn:
         return msgspec.convert(data, kind)

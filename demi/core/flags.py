@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import wraps
-from typing import ParamSpec, TypeVar
 
 from demi.core.errors import TargetError, user_line
 
@@ -12,8 +11,6 @@ TRUTH_WORDS = {
     **dict.fromkeys(("true", "yes", "y", "on", "1"), True),
     **dict.fromkeys(("false", "no", "n", "off", "0"), False),
 }
-_Arguments = ParamSpec("_Arguments")
-_Result = TypeVar("_Result")
 
 
 def parse_flag(name: str, value: object) -> bool:
@@ -26,13 +23,15 @@ def parse_flag(name: str, value: object) -> bool:
     return meaning
 
 
-def parses_flags(function: Callable[_Arguments, _Result]) -> Callable[_Arguments, _Result]:
+def parses_flags[**Arguments, Result](
+    function: Callable[Arguments, Result],
+) -> Callable[Arguments, Result]:
     """Let a public function take a word for each keyword argument that is annotated as `bool`."""
     annotations = function.__annotations__.items()
     flags = [name for name, kind in annotations if kind in ("bool", "bool | None")]
 
     @wraps(function)
-    def call(*arguments: _Arguments.args, **options: _Arguments.kwargs) -> _Result:
+    def call(*arguments: Arguments.args, **options: Arguments.kwargs) -> Result:
         for name in flags:
             if isinstance(options.get(name), str):
                 options[name] = parse_flag(name, options[name])

@@ -30,7 +30,7 @@ def _read_status(pid: int) -> _Status | None:
         with open(f"/proc/{pid}/stat", "rb") as file:
             fields = file.read().rpartition(b")")[2].split()
         return _Status(fields[0] == b"Z", fields[19])
-    except (OSError, IndexError):
+    except OSError, IndexError:
         return None
 
 

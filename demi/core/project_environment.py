@@ -116,7 +116,7 @@ def _requirement() -> str:
 
     try:
         origin = json.loads(distribution(DISTRIBUTION).read_text("direct_url.json") or "{}")
-    except (PackageNotFoundError, ValueError):
+    except PackageNotFoundError, ValueError:
         return DISTRIBUTION
     url = str(origin.get("url", DISTRIBUTION))
     if "vcs_info" in origin:

@@ -10,7 +10,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterable, Mapping
 from functools import lru_cache
-from typing import Any, TypeVar
+from typing import Any
 
 from demi.core.secrets import (
     MASK,
@@ -28,7 +28,6 @@ from demi.core.typed_secrets import add_typed
 STAND_IN = "REDACTED_"
 _BEFORE_WORD = r"""((?i:token|secret|passw(?:or)?d|_key|_pass)\\*["']? ?[=:] ?\\*["']?)"""
 
-Value = TypeVar("Value")
 Replacement = str | Callable[[re.Match[str]], str]
 
 
@@ -46,7 +45,7 @@ class Redactor:
             text = pattern.sub(replacement, text)
         return text
 
-    def data(self, data: Value) -> Value:
+    def data[Value](self, data: Value) -> Value:
         """Return JSON data with all its texts changed, also its keys."""
         redacted: Value = self._redact(data) if self._rules else data
         return redacted

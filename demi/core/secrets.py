@@ -13,7 +13,7 @@ import os
 import re
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from functools import lru_cache
-from typing import Any, TypeVar
+from typing import Any
 from urllib.parse import quote, quote_plus
 
 MASK = "***"
@@ -81,7 +81,6 @@ _SECRET_ASSIGNMENT = re.compile(rf"""((?:{_SECRET_SUFFIX})=)[^\s"'$({{\\]{{4,}}(
 MARKERS = re.compile(r"token|secret|passw|api[_-]?key|signature|auth|cookie|://[^\s/@]*@", re.I)
 """Matches every text in which a secret can be recognized by its position, and many others."""
 
-Value = TypeVar("Value")
 
 _is_enabled = True
 _remembered: dict[str, None] = {}
@@ -102,7 +101,7 @@ def is_masking() -> bool:
     return _is_enabled
 
 
-def mask_setting(name: str, value: Value) -> Value | str:
+def mask_setting[Value](name: str, value: Value) -> Value | str:
     """Return a setting's value with its secrets masked: the passwords for `login`, and the header values
     for `header`. Other settings are returned unchanged.
     """
@@ -379,7 +378,7 @@ class Masker:
                 return kept[:start] + MASK + text[len(kept) :]
         return text
 
-    def data(self, data: Value) -> Value:
+    def data[Value](self, data: Value) -> Value:
         """Return JSON data with its secret values masked. Keys stay as they are."""
         masked: Value = self._mask(data, "") if _is_enabled else data
         return masked

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Hashable, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, field
-from typing import Any, NamedTuple, Protocol, TypeGuard, TypeVar, cast, runtime_checkable
+from typing import Any, NamedTuple, Protocol, TypeGuard, cast, runtime_checkable
 
 import msgspec
 
@@ -587,12 +587,11 @@ class SupportsDeferredRecording(Protocol):
 
 # ---- reading the optional protocols
 
-_Part = TypeVar("_Part")
 _SUPPORTED: dict[tuple[type, object], bool] = {}
 _NO_DIAGNOSTICS = RunDiagnostics()
 
 
-def supports(world: World, protocol: Callable[..., _Part]) -> TypeGuard[_Part]:
+def supports[Part](world: World, protocol: Callable[..., Part]) -> TypeGuard[Part]:
     """Return whether a world implements an optional protocol.
 
     The answer is cached by class, since `isinstance` with a protocol takes longer than a step.

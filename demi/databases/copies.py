@@ -6,7 +6,7 @@ import re
 import secrets
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from typing import NoReturn, Self, TypeVar
+from typing import NoReturn, Self
 
 from demi.databases.catalog import Catalog
 from demi.databases.drivers import QueryError
@@ -21,7 +21,6 @@ from demi.databases.model import (
 )
 from demi.databases.statements import ANY_TABLE, Statement, parse_sql
 
-Item = TypeVar("Item")
 COPY_PREFIX = "demi_scene_"
 COPY_NAME = COPY_PREFIX + "[0-9a-f]{16}"
 """Matches the name of a copy on a server, which is also that of its account."""
@@ -187,7 +186,7 @@ def make_login() -> Login:
     return Login(COPY_PREFIX + secrets.token_hex(8), f"aZ9_{secrets.token_hex(16)}")
 
 
-def create_all(items: Sequence[Item], create: Callable[[Item], object]) -> dict[Item, str]:
+def create_all[Item](items: Sequence[Item], create: Callable[[Item], object]) -> dict[Item, str]:
     """Create objects that depend on each other in any order. Return the error of each that fails."""
     while True:
         failed = {}

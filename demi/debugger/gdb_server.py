@@ -201,7 +201,7 @@ class GdbServer:
             )
             try:
                 return f"{address_of(self._threads[number], offset, link):x}"
-            except (KeyError, OSError, ValueError):
+            except KeyError, OSError, ValueError:
                 return _ERROR
         if packet.startswith("qRcmd,"):
             words = bytes.fromhex(packet.partition(",")[2]).decode("utf-8", "replace").split()
@@ -241,7 +241,7 @@ class GdbServer:
             if word == "m":
                 return self._program.read(process, address, size).hex() or _ERROR
             self._program.write(process, address, bytes.fromhex(data))
-        except (OSError, OverflowError):
+        except OSError, OverflowError:
             return _ERROR
         self._answers.note_memory_changed()
         return _OK

@@ -81,7 +81,7 @@ def _folders(package: str) -> list[str]:
     """Return the folders of a package, each with a trailing separator, or the file of a module."""
     try:
         spec = find_spec(package.partition(".")[0])  # a part of one would import the rest
-    except (ImportError, ValueError):
+    except ImportError, ValueError:
         return []
     places = [] if spec is None else spec.submodule_search_locations or [spec.origin or ""]
     return [os.path.realpath(place) + (os.sep if os.path.isdir(place) else "") for place in places]
@@ -107,7 +107,7 @@ def require_code(file: str, line: int, place: str, with_top_level: bool = False)
     """Raise UsageError unless a line is in a function or, `with_top_level`, anywhere in the code."""
     try:
         code = compile(Path(file).read_bytes(), file, "exec", dont_inherit=True)
-    except (SyntaxError, ValueError):  # The program may use a newer Python than demi does.
+    except SyntaxError, ValueError:  # The program may use a newer Python than demi does.
         return
     lines = set(_lines_in_functions(code))
     if with_top_level:

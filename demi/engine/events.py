@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TYPE_CHECKING
 
 from demi.core.errors import DemiError
 from demi.core.invariant import Violation, list_names_of_read, worst_first
@@ -221,12 +221,12 @@ class AdvisoryReported:
     """Its traces, or None if it was not recorded."""
 
 
-HuntEvent: TypeAlias = (
+type HuntEvent = (
     "Notice | HuntStarted | SearchStarted | HuntProgress | SearchStopped | OldFailuresRetried"
     " | MinimizeProgress | FindingNotSaved | FindingReported | KnownFindingSkipped"
     " | AdvisoryReported | ViolationSeen | ConfirmProgress | FirstStory | StoryConfirmed"
 )
-Listener: TypeAlias = Callable[[HuntEvent], None]
+type Listener = Callable[[HuntEvent], None]
 
 
 def ignore_event(event: HuntEvent) -> None:

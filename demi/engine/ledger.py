@@ -10,7 +10,7 @@ import os
 import time
 from collections.abc import Callable
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, NamedTuple
 
 from demi.core.errors import DemiError
 from demi.core.identity import Identity, identify
@@ -29,8 +29,6 @@ if TYPE_CHECKING:
 
 GIT_TIMEOUT_SECONDS = 5.0 * SLOWDOWN
 
-Result = TypeVar("Result")
-
 
 def current_commit() -> str:
     """Return the checked-out commit, with `-dirty` if files differ from it, or "" outside Git."""
@@ -41,7 +39,7 @@ def current_commit() -> str:
         done = subprocess.run(
             command, capture_output=True, text=True, timeout=GIT_TIMEOUT_SECONDS, check=False
         )
-    except (OSError, subprocess.SubprocessError):
+    except OSError, subprocess.SubprocessError:
         return ""
     return done.stdout.strip() if done.returncode == 0 else ""
 
@@ -187,7 +185,7 @@ class Ledger:
 
         return Kept(saved, self.use_store(record))
 
-    def use_store(self, action: Callable[[Store], Result]) -> Result | None:
+    def use_store[Result](self, action: Callable[[Store], Result]) -> Result | None:
         """Run an action on the database. If it fails, warn and stop using the database."""
         if self.folder is None:
             return None

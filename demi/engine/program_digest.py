@@ -110,6 +110,6 @@ class ProgramWatch:
             if not stat.S_ISREG(status.st_mode):
                 return _ABSENT
             checksum = zlib.crc32(Path(path).read_bytes())
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return _ABSENT
         return _EDITED if status.st_ctime_ns > self._began else checksum

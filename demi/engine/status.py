@@ -109,7 +109,7 @@ def list_running_searches(folder: Path) -> Iterator[LiveCampaign]:
     for file in sorted((folder / FOLDER).glob("*.json")):
         try:
             campaign = convert(msgspec.json.decode(file.read_bytes()), LiveCampaign)
-        except (OSError, msgspec.MsgspecError):
+        except OSError, msgspec.MsgspecError:
             continue  # it has just ended, or is no file of ours
         if psutil.pid_exists(campaign.pid):
             yield campaign

@@ -58,7 +58,7 @@ def find_suspects(target: Target) -> list[str]:
     for path in _source_files(target):
         try:
             tree = ast.parse(path.read_bytes(), str(path))
-        except (OSError, SyntaxError, ValueError):
+        except OSError, SyntaxError, ValueError:
             continue
         shown = os.path.relpath(path)
         lines = sorted({*_nondeterministic_lines(tree), *_shared_state_changes(tree)})

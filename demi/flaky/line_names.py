@@ -72,7 +72,7 @@ def local_names(
     try:
         with tokenize.open(path) as file:
             table = symtable.symtable(file.read(), path, "exec")
-    except (OSError, SyntaxError, ValueError):
+    except OSError, SyntaxError, ValueError:
         return frozenset()
     names = {symbol.get_name() for symbol in table.get_symbols() if symbol.is_imported()}
     parts = function.split(".")

@@ -52,7 +52,7 @@ def find_sleeps(
             tried = run(failure.schedule._replace(holds=holds, since=0.0))
             # A sleep in the source would also take effect at the visits that no hold reaches.
             if _is_same(tried.outcome, failure.outcome) and len(tried.taken) < MAX_REPEATS:
-                return [*dict.fromkeys(map(_sleep_for, failure.taken, holds, chosen))]
+                return [*dict.fromkeys(map(_sleep_for, failure.taken, holds, chosen, strict=False))]
     return []
 
 

@@ -10,7 +10,6 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from itertools import zip_longest
-from typing import TypeVar
 
 from demi.core.connection_effects import Effect
 from demi.interpose.random_stream import Stream
@@ -35,7 +34,6 @@ _IMPOSSIBLE = {
     Phase.IDLE: (Effect.PIECES, Effect.LATE, Effect.TRUNCATE),
 }
 _LASTING = Effect.LATE, Effect.SILENCE, Effect.OUTAGE
-_Item = TypeVar("_Item")
 
 
 @dataclass(slots=True)
@@ -48,7 +46,7 @@ class FaultCount:
     tried: set[Combination] = field(default_factory=set)
 
 
-def in_turns(columns: Iterable[Iterable[_Item]]) -> Iterator[_Item]:
+def in_turns[Item](columns: Iterable[Iterable[Item]]) -> Iterator[Item]:
     """Yield the first item of each column, then the second of each, and so on."""
     return (item for row in zip_longest(*columns) for item in row if item is not None)
 

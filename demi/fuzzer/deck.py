@@ -10,20 +10,17 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 from functools import lru_cache
 from random import Random
-from typing import TypeVar
-
-_Item = TypeVar("_Item")
 
 
-def deal(
+def deal[Item](
     name: str,
-    weights: Mapping[_Item, int],
+    weights: Mapping[Item, int],
     index: int,
     *,
     opens: bool = False,
     row: int = 1,
-    regular: Collection[_Item] = (),
-) -> tuple[_Item, int]:
+    regular: Collection[Item] = (),
+) -> tuple[Item, int]:
     """Return the card at an index of a deck, and how often that card was dealt before.
 
     Decks with different names are independent. The count can be the index into a further deck. With
@@ -60,7 +57,7 @@ def _shuffle(
     return order
 
 
-def pick_in_turn(items: Sequence[_Item], turn: int) -> _Item:
+def pick_in_turn[Item](items: Sequence[Item], turn: int) -> Item:
     """Return the item whose turn it is, where each has one turn in every pass."""
     passes, index = divmod(turn, len(items))
     unit = Random(passes).random

@@ -18,15 +18,12 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from heapq import heapify, heappop, heappush
-from typing import Generic, TypeVar
 
 from demi.history.operations import Operation, brief
 from demi.history.transactions import Anomaly, Edge, boundaries_in_order
 
-E = TypeVar("E")
 
-
-class Graph(Generic[E]):
+class Graph[E]:
     """A directed multigraph on the nodes 0 to size - 1. Parallel edges keep their insertion order."""
 
     def __init__(self, size: int) -> None:

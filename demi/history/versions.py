@@ -106,8 +106,8 @@ class Versions:
     def _value_of(self, write: Operation) -> Hashable:
         if write.f != "cas":
             return self._normalize(write.argument)
-        new: Hashable
-        _, new = write.argument
+        pair: tuple[Hashable, Hashable] = write.argument
+        _, new = pair
         return new
 
     def _find_write(self, value: Hashable, now: int) -> _Version:

@@ -102,7 +102,7 @@ def _is_file(path: Path) -> bool:
     """Return whether a path is a file; an invalid path is not."""
     try:
         return path.is_file()
-    except (OSError, ValueError):  # a name that is too long
+    except OSError, ValueError:  # a name that is too long
         return False
 
 

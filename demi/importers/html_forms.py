@@ -147,7 +147,7 @@ class Page(HTMLParser):
         self._open: Control | None = None
         try:
             self.feed(text)
-        except (AssertionError, ValueError):  # malformed markup; what came before it is kept
+        except AssertionError, ValueError:  # malformed markup; what came before it is kept
             self._form = None
         if not self.csrf_token and (match := _CSRF_IN_SCRIPT.search(text)):
             self.csrf_token = match[1]

@@ -57,7 +57,7 @@ def word_at(value: Any, place: WordPlace) -> str | None:
     for step in path:
         try:
             value = value[step]
-        except (KeyError, IndexError, TypeError):
+        except KeyError, IndexError, TypeError:
             return None
     found = [] if value is None or isinstance(value, bool) else words(str(value))
     return found[index] if index < len(found) else None

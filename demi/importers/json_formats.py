@@ -30,7 +30,7 @@ def read_json(text: str, notes: Notes) -> list[object]:
     """
     try:
         return [msgspec.json.decode(text)]
-    except (msgspec.DecodeError, RecursionError):
+    except msgspec.DecodeError, RecursionError:
         pass
     lines = [(number, line) for number, line in lines_of(text) if line.strip()]
     found = []
@@ -69,7 +69,7 @@ def _cut_off(text: str, notes: Notes) -> object:
         end, closing = best
         try:
             value = msgspec.json.decode(text[:end] + closing)
-        except (msgspec.DecodeError, RecursionError):
+        except msgspec.DecodeError, RecursionError:
             pass
         else:
             line = text.count("\n", 0, end) + 1
@@ -241,7 +241,7 @@ def _message(facts: Mapping[str, Any]) -> Any:
     """Return the message of an exported step: the full JSON of a call, or else its displayed payload."""
     try:
         return json.loads(facts["demi.message"])
-    except (KeyError, TypeError, ValueError):
+    except KeyError, TypeError, ValueError:
         return facts.get("demi.payload")
 
 

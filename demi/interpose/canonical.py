@@ -260,7 +260,7 @@ class Canon:
         if len(parts) != len(before):
             last.texts = [""] * len(parts)
             before = (_NOTHING,) * len(parts)
-        elif not last.fluid and last.whole and all(map(is_, parts, before)):
+        elif not last.fluid and last.whole and all(map(is_, parts, before, strict=False)):
             return last
         last.parts = parts
         try:

@@ -26,7 +26,7 @@ import json
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from functools import lru_cache
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -37,7 +37,6 @@ from demi.interpose.payload import to_json
 
 CONFIGURATIONS_MAX = 2_000  # in which a model may be at once; beyond, nothing more is claimed
 Handler = Callable[[Any, Call], Any]
-F = TypeVar("F", bound=Handler)
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,7 +100,7 @@ class ServiceModel:
         self.start = start
         self._handlers: list[tuple[str, Handler]] = []
 
-    def answers(self, which: str) -> Callable[[F], F]:
+    def answers[F: Handler](self, which: str) -> Callable[[F], F]:
         """Return a decorator that registers a handler for requests such as `POST /charge` or `GET
         /items/*`.
 
@@ -331,7 +330,9 @@ def _matches_with_wildcards(allowed: object, real: object) -> bool:
             _matches_with_wildcards(allowed[k], real[k]) for k in real
         )
     if isinstance(allowed, list) and isinstance(real, list):
-        return len(allowed) == len(real) and all(map(_matches_with_wildcards, allowed, real))
+        return len(allowed) == len(real) and all(
+            map(_matches_with_wildcards, allowed, real, strict=False)
+        )
     return bool(allowed == real)
 
 

@@ -41,5 +41,5 @@ def read_sections(image: bytes | mmap) -> list[Section]:
         return [
             Section(*struct.unpack_from("<IIQQQQI", image, first + size * n)) for n in range(count)
         ]
-    except (struct.error, OverflowError):
+    except struct.error, OverflowError:
         return []

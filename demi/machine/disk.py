@@ -189,7 +189,7 @@ class Disk:
             return False
         try:
             _real_stat(path)
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return False
         return True
 

@@ -207,7 +207,7 @@ def _is_short(value: object) -> bool:
     """Return whether a value's JSON form is short enough to show."""
     try:
         return len(msgspec.json.encode(value)) <= VALUE_LENGTH_MAX
-    except (TypeError, ValueError):  # not JSON: an observed value of the target's own kind
+    except TypeError, ValueError:  # not JSON: an observed value of the target's own kind
         return False
 
 

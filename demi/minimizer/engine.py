@@ -18,7 +18,7 @@ from __future__ import annotations
 import itertools
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from demi.minimizer.model import Candidate, End, ShorterRun
 from demi.minimizer.problem import Problem
@@ -27,9 +27,6 @@ from demi.scheduler.lenient import Lenient
 
 if TYPE_CHECKING:
     from demi.minimizer.replayers import Replayers
-
-Atom = TypeVar("Atom")
-Result = TypeVar("Result")
 
 
 class Plans(NamedTuple):
@@ -59,7 +56,7 @@ class FailedPlan(NamedTuple):
     run: ShorterRun
 
 
-Questioning = Generator[Plans, FailedPlan | None, Result]
+type Questioning[Result] = Generator[Plans, FailedPlan | None, Result]
 Asking = Questioning[ShorterRun]
 """A running pass: a generator of candidate plans that returns its best run."""
 Pass = Callable[[Problem, ShorterRun], ShorterRun | Asking]
@@ -147,7 +144,7 @@ class Engine:
         """Run one pass to its end, and return its best run. Raises BudgetSpent."""
         return self.result(work(self.problem, run))
 
-    def result(self, asking: Result | Questioning[Result]) -> Result:
+    def result[Result](self, asking: Result | Questioning[Result]) -> Result:
         """Test the candidates of a generator until it returns, and return its result. Raises
         BudgetSpent.
         """
@@ -208,13 +205,13 @@ class Engine:
 
 # ---- parts of a list
 
-Parts = Generator[list[list[Atom]], int | None, list[Atom]]
+type Parts[Atom] = Generator[list[list[Atom]], int | None, list[Atom]]
 """A generator that yields candidate sublists, is sent the index of the first that fails, and
 returns the smallest that did.
 """
 
 
-def propose_halves(atoms: Sequence[Atom]) -> Parts[Atom]:
+def propose_halves[Atom](atoms: Sequence[Atom]) -> Parts[Atom]:
     """Propose sublists as ddmin does (Zeller and Hildebrandt, TSE 2002). The result is 1-minimal.
 
     Large parts and complements come before small ones, and each success restarts with what is left.
@@ -239,7 +236,7 @@ def propose_halves(atoms: Sequence[Atom]) -> Parts[Atom]:
     return kept
 
 
-def propose_single_removals(atoms: Sequence[Atom]) -> Parts[Atom]:
+def propose_single_removals[Atom](atoms: Sequence[Atom]) -> Parts[Atom]:
     """Remove single elements until none can go. This beats halving when most of a short list is needed."""
     kept = list(atoms)
     index = 0
@@ -252,7 +249,7 @@ def propose_single_removals(atoms: Sequence[Atom]) -> Parts[Atom]:
     return kept
 
 
-def smallest(parts: Parts[Atom], fails: Callable[[Sequence[Atom]], bool]) -> list[Atom]:
+def smallest[Atom](parts: Parts[Atom], fails: Callable[[Sequence[Atom]], bool]) -> list[Atom]:
     """Test the sublists that a proposer yields with a predicate, and return the smallest failing one."""
     answer: int | None = None
     while True:
@@ -263,12 +260,12 @@ def smallest(parts: Parts[Atom], fails: Callable[[Sequence[Atom]], bool]) -> lis
         answer = next((index for index, part in enumerate(tried) if fails(part)), None)
 
 
-def ddmin(atoms: Sequence[Atom], fails: Callable[[Sequence[Atom]], bool]) -> list[Atom]:
+def ddmin[Atom](atoms: Sequence[Atom], fails: Callable[[Sequence[Atom]], bool]) -> list[Atom]:
     """Return a 1-minimal sublist for which `fails` holds, assuming that it holds for the whole list."""
     return smallest(propose_halves(atoms), fails)
 
 
-def fewest(
+def fewest[Atom](
     run: ShorterRun,
     parts: Parts[Atom],
     plan_of: Callable[[Sequence[Atom]], object],

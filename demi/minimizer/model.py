@@ -11,7 +11,7 @@ import time
 from collections import deque
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field, replace
-from typing import Any, NamedTuple, Protocol, TypeVar
+from typing import Any, NamedTuple, Protocol
 
 from demi.core.errors import ContractError, DemiError, TargetError, raised_by_user
 from demi.core.events import REST, Event, External
@@ -182,17 +182,14 @@ class KnownRun:
     certificate: tuple[Any, ...] = ()
 
 
-Problem_contra = TypeVar("Problem_contra", contravariant=True)
-
-
-class OracleLevel(Protocol[Problem_contra]):
+class OracleLevel[Problem](Protocol):
     """A more expensive test of a candidate, tried when lenient replay finds no violation."""
 
     @property
     def name(self) -> str:
         """The name by which options and reports refer to this level."""
 
-    def ask(self, problem: Problem_contra, plan: Candidate) -> ShorterRun | None:
+    def ask(self, problem: Problem, plan: Candidate) -> ShorterRun | None:
         """Return a failing run of the plan, or None. Raises BudgetSpent."""
 
 

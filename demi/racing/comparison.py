@@ -452,5 +452,5 @@ def _read_timestamp(text: str) -> float | None:
     try:
         time = datetime.fromisoformat(text) if text[0].isdecimal() else parsedate_to_datetime(text)
         return time.replace(tzinfo=time.tzinfo or UTC).timestamp()
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return None

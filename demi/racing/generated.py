@@ -142,7 +142,7 @@ def decode_json(value: object) -> object:
     if value[:1] in ("{", "["):
         try:
             return json.loads(value)
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             return value
     payload = signed_payload(value)
     return (signed_text(value) or value) if payload is None else payload

@@ -40,6 +40,6 @@ def signed_payload(text: str) -> object:
         if match[1].startswith("."):  # Both libraries mark a compressed payload like this.
             data = zlib.decompressobj().decompress(data, PAYLOAD_BYTES_MAX)
         payload = json.loads(data)
-    except (ValueError, RecursionError, zlib.error):
+    except ValueError, RecursionError, zlib.error:
         return None
     return payload if isinstance(payload, dict | list) else None

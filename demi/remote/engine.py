@@ -21,7 +21,7 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import CancelledError
 from functools import partial
 from pathlib import Path
-from typing import Any, Generic, Self, TypeVar
+from typing import Any, Self
 from urllib.parse import urlsplit
 
 from distributed import (
@@ -51,8 +51,6 @@ from demi.scheduler.workers import (
     may_have_children,
 )
 
-Task = TypeVar("Task")
-Answer = TypeVar("Answer")
 Begin = Callable[[Path], Callable[[], Callable[[Any], Any]]]
 """Imports the target from the directory of the sent files. Its result is called in each forked
 process, and returns the function that performs a task."""
@@ -106,7 +104,7 @@ async def _check_scheduler(address: str) -> None:
         )
 
 
-class Cluster(Generic[Task, Answer]):
+class Cluster[Task, Answer]:
     """A `TaskEngine` whose tasks run on a Dask cluster.
 
     It raises the errors of its tasks, UsageError if the cluster has no worker, and EngineGone if

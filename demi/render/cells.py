@@ -194,13 +194,13 @@ PREFIX_MAX = 4  # cells in which the beginning of a name says more without a sig
 
 def short_names(names: Sequence[str], rooms: Sequence[int], more: str) -> list[str]:
     """Return lane titles that fit their widths, if necessary without the names' common prefix."""
-    if all(map(_fits, names, rooms)):
+    if all(map(_fits, names, rooms, strict=False)):
         return list(names)
     common = 0
     while len(names) > 1 and len({name[: common + 1] for name in names}) == 1:
         common += 1
     rest = [name[common:] or name for name in names]
-    if all(map(_fits, rest, rooms)):
+    if all(map(_fits, rest, rooms, strict=False)):
         return rest
     titles = [
         clip(name, room, more if room > PREFIX_MAX else "") or name[:1]

@@ -4,19 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import wraps
-from typing import TypeVar
 
 from demi.trace.model import Trace
 
-_Result = TypeVar("_Result")
 
-
-def remember_latest(compute: Callable[[Trace], _Result]) -> Callable[[Trace], _Result]:
+def remember_latest[Result](compute: Callable[[Trace], Result]) -> Callable[[Trace], Result]:
     """Compare traces by identity, since hashing one would cost as much as most functions of it."""
-    latest: list[tuple[Trace, _Result]] = []
+    latest: list[tuple[Trace, Result]] = []
 
     @wraps(compute)
-    def recall(trace: Trace) -> _Result:
+    def recall(trace: Trace) -> Result:
         for known, result in latest:
             if known is trace:
                 return result

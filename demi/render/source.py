@@ -97,7 +97,7 @@ def find_file(frame: SourceLine) -> Path | None:
             path, real_root = (root / name).resolve(), root.resolve()
             if not path.is_relative_to(real_root) or not path.is_file():
                 continue
-        except (OSError, ValueError, RuntimeError):  # such as a null byte or a loop of links
+        except OSError, ValueError, RuntimeError:  # such as a null byte or a loop of links
             continue
         is_hidden = any(part.startswith(".") for part in path.relative_to(real_root).parts)
         if path.suffix in LANGUAGES and not is_hidden:

@@ -16,7 +16,7 @@ from array import array
 from collections import OrderedDict
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Any, Protocol
 
 import msgspec
 
@@ -231,7 +231,7 @@ class Fold:
         """Hash a message's content. One that cannot be encoded gets a value that matches no other."""
         try:
             return hash(msgspec.json.encode(message))
-        except (msgspec.MsgspecError, ValueError, TypeError, RecursionError):
+        except msgspec.MsgspecError, ValueError, TypeError, RecursionError:
             return -self.steps  # not JSON: a trace made by hand; it equals no other
 
 
@@ -346,9 +346,6 @@ PENDING_MAX = 500_000  # messages and timers under way that are remembered; the 
 CLOCK_CELLS_MAX = 16_000_000  # 64 MB; steps * nodes
 
 
-Source = TypeVar("Source", bound="RecordedSteps")
-
-
 class RecordedSteps(Protocol):
     """The events of a run: a file that may still grow, or a trace in memory."""
 
@@ -375,7 +372,7 @@ class InMemorySteps:
         return self._entries[index]
 
 
-class Story(Generic[Source]):
+class Story[Source: "RecordedSteps"]:
     """An index over a run's steps that answers queries about state, causes and effects.
 
     Steps are counted from 1.
@@ -470,7 +467,7 @@ class Story(Generic[Source]):
         clock = [0] * width
         for cause in causes:
             other = self._clocks[(cause - 1) * width : cause * width]
-            clock = list(map(max, clock, other)) if other else clock
+            clock = list(map(max, clock, other, strict=False)) if other else clock
         if home >= 0:
             clock[home] = self._count[home]
         self._clocks.extend(clock)

@@ -308,7 +308,7 @@ def _imported_modules(file: Path) -> Iterator[str]:
         with warnings.catch_warnings():
             warnings.simplefilter("ignore")  # such as invalid escapes in the user's strings
             pending: list[ast.AST] = [ast.parse(file.read_bytes())]
-    except (OSError, SyntaxError, ValueError):  # the file is missing or is not Python
+    except OSError, SyntaxError, ValueError:  # the file is missing or is not Python
         return
     while pending:
         node = pending.pop()

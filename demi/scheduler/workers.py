@@ -19,14 +19,12 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from multiprocessing.connection import Connection, wait
 from multiprocessing.process import BaseProcess
-from typing import Any, Generic, Protocol, Self, TypeVar
+from typing import Any, Protocol, Self
 
 from demi.core.errors import DemiError
 from demi.core.orphans import orphans
 from demi.interpose.python.process_setup import begin_worker
 
-Task = TypeVar("Task")
-Answer = TypeVar("Answer")
 MAX_ATTEMPTS = 3  # after this many deaths on one task, the task is to blame
 TASK_SECONDS = 1.0  # much longer than a handover (1 ms), yet responsive to Ctrl-C
 
@@ -78,7 +76,7 @@ class RemoteError(Exception):
         return (RemoteError, (self.name, self.text, self.tb))
 
 
-class TaskEngine(Protocol[Task, Answer]):
+class TaskEngine[Task, Answer](Protocol):
     """Executes the tasks of a search. Leaving its context stops all work that is still running."""
 
     def __enter__(self) -> Self:
@@ -107,7 +105,7 @@ class TaskEngine(Protocol[Task, Answer]):
 
 
 @dataclass(slots=True)
-class _Worker(Generic[Task]):
+class _Worker[Task]:
     """A worker process. `task` is its current task with the attempt number, or None if it is idle."""
 
     process: BaseProcess
@@ -115,7 +113,7 @@ class _Worker(Generic[Task]):
     task: tuple[Task, int] | None = None
 
 
-class Workers(Generic[Task, Answer]):
+class Workers[Task, Answer]:
     """A `TaskEngine` with processes on this machine.
 
     Each worker calls `begin` once, which returns the function that performs a task. `method` is the
@@ -180,7 +178,7 @@ class Workers(Generic[Task, Answer]):
         """Read a worker's result and return it with its task; raise the error if the task failed."""
         try:
             error, answer = worker.pipe.recv()
-        except (EOFError, OSError):
+        except EOFError, OSError:
             return self._replace_dead_worker(worker)
         if isinstance(answer, _Interim):
             self.interim.append(answer.value)

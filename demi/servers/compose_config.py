@@ -389,7 +389,7 @@ class _Reader:
             }
         try:
             return _long_form(name, value, folder)
-        except (AttributeError, KeyError, TypeError):
+        except AttributeError, KeyError, TypeError:
             raise own.wrong(
                 f"{name} cannot be {value!r}"[:200], "check it with `docker compose config`", name
             ) from None

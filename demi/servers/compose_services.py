@@ -78,7 +78,8 @@ def service_fields(config: Config, name: str) -> dict[str, Any]:
             for alias, address in _extra_hosts_of(other)
             if address in _fixed_addresses(service)
         ]
-    needed = {linked: {} for linked, _ in _links_of(service)} | (fields.get("depends_on") or {})
+    needed: dict[str, Any] = {linked: {} for linked, _ in _links_of(service)}
+    needed |= fields.get("depends_on") or {}
     return {
         "hostname": str(fields.get("hostname") or ""),
         "aliases": [*dict.fromkeys(map(str, filter(None, aliases)))],

@@ -61,7 +61,7 @@ def read_scenario(
         raise TargetError("a scenario is a list of steps", where=place, remedy=remedy)
     places = [*step_places, *[place] * len(steps)][: len(steps)]
     places = [f"{own}, step {number}" for number, own in enumerate(places, 1)]
-    verbs = [*map(_find_verb, steps, places)]
+    verbs = [*map(_find_verb, steps, places, strict=False)]
     for verb, step, step_place in zip(verbs, steps, places, strict=True):
         try:
             _check_nodes(verb, step, nodes)

@@ -21,7 +21,7 @@ def load_code(traces: Path, number: int) -> FindingCode | None:
     try:
         data = gzip.decompress((folder_of(traces, number) / _FILE).read_bytes())
         return msgspec.json.decode(data, type=FindingCode)
-    except (OSError, EOFError, zlib.error, msgspec.DecodeError):
+    except OSError, EOFError, zlib.error, msgspec.DecodeError:
         return None
 
 

@@ -31,7 +31,7 @@ def list_tables(store: Store) -> Iterator[SearchTable]:
         yield SearchTable(search, target, msgspec.json.decode(rows, type=list[GuaranteeRow]))
     try:
         latest = msgspec.json.decode((store.folder / LATEST_TABLES).read_bytes(), type=Tables)
-    except (OSError, msgspec.DecodeError):
+    except OSError, msgspec.DecodeError:
         return
     yield from (SearchTable(0, target, rows) for target, rows in latest.items())
 

@@ -64,7 +64,7 @@ class Causality:
             clock = start
             for cause in causes:
                 other = self._clocks[cause]
-                clock = other if clock is start else tuple(map(max, clock, other))
+                clock = other if clock is start else tuple(map(max, clock, other, strict=False))
             home = self._column[self.homes[i]]
             self._clocks.append((*clock[:home], clock[home] + 1, *clock[home + 1 :]))
             creators[entry.id] = i

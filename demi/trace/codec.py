@@ -385,7 +385,7 @@ def _is_complete_json(line: bytes) -> bool:
     """Return whether a last line without a newline is complete JSON, as some editors leave it."""
     try:
         msgspec.json.decode(line)
-    except (msgspec.DecodeError, ValueError, RecursionError):
+    except msgspec.DecodeError, ValueError, RecursionError:
         return False
     return True
 

@@ -260,7 +260,7 @@ def format_both(expected: object, seen: object) -> tuple[str, str]:
         ", ".join(map(str, value)) if isinstance(value, tuple) else repr(value)
         for value in (expected, seen)
     ]
-    equal = sum(takewhile(bool, map(eq, *texts)))
+    equal = sum(takewhile(bool, map(eq, *texts, strict=False)))
     if equal > SHOWN_CHARACTERS - CONTEXT_CHARACTERS:
         texts = [f"...{text[equal - CONTEXT_CHARACTERS :]}" for text in texts]
     first, second = (text[:SHOWN_CHARACTERS] or "nothing" for text in texts)

@@ -109,7 +109,7 @@ def _read_locations(extra: Mapping[str, object]) -> list[Location]:
         return []
     try:
         return convert(extra[LOCATIONS], list[Location])[:LOCATIONS_MAX]
-    except (msgspec.ValidationError, UnicodeError):
+    except msgspec.ValidationError, UnicodeError:
         return []
 
 
@@ -251,7 +251,7 @@ class SourceFiles:
         try:
             project = Path.cwd().resolve()
             path = (project / frame.file).resolve()
-        except (OSError, ValueError, RuntimeError):  # such as a null byte or a loop of links
+        except OSError, ValueError, RuntimeError:  # such as a null byte or a loop of links
             return MISSING
         text = self._text(path, frame.line) if path.is_relative_to(project) else None
         if text is None:
@@ -269,7 +269,7 @@ class SourceFiles:
             return ""
         try:
             path = (Path.cwd() / name).resolve()
-        except (OSError, ValueError, RuntimeError):
+        except OSError, ValueError, RuntimeError:
             return ""
         return (
             self._text(path, frame.line) or "" if path.is_relative_to(Path.cwd().resolve()) else ""
@@ -344,5 +344,5 @@ def read_lines(path: Path) -> list[str] | None:
             return None
         with tokenize.open(path) as file:  # it follows the file's own declaration of its encoding
             return file.readlines()
-    except (OSError, SyntaxError, ValueError):
+    except OSError, SyntaxError, ValueError:
         return None

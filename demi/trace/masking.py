@@ -95,5 +95,5 @@ def _mentions_secret(data: object) -> bool:
     """Return whether data may contain a secret, by a quick search for sensitive header and field names."""
     try:
         return _MAY_HOLD_SECRET.search(msgspec.json.encode(data).lower()) is not None
-    except (TypeError, ValueError, RecursionError):  # such as a lone surrogate: look closely
+    except TypeError, ValueError, RecursionError:  # such as a lone surrogate: look closely
         return True

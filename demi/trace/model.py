@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import dataclass, field, fields, replace
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -28,8 +28,6 @@ from demi.core.text_files import SAVE_AS_UTF_8, find_wrong_encoding
 from demi.trace.clusters.stored_cues import cue_from_json
 
 VERSION = 1
-
-Stored = TypeVar("Stored")
 
 
 @dataclass(frozen=True, slots=True)
@@ -358,13 +356,13 @@ class Trace:
         return sum(1 for entry in self.entries if entry.is_external and entry.name.label != REST)
 
 
-def stored_in_footer(footer: Footer | None, key: str, kind: type[Stored]) -> Stored | None:
+def stored_in_footer[Stored](footer: Footer | None, key: str, kind: type[Stored]) -> Stored | None:
     """Return the value of a footer's key, or None if it is missing or has another shape."""
     if footer is None or key not in footer.extra:
         return None
     try:
         return convert(footer.extra[key], kind)
-    except (msgspec.ValidationError, UnicodeError):  # A later version has written it.
+    except msgspec.ValidationError, UnicodeError:  # A later version has written it.
         return None
 
 
@@ -650,7 +648,7 @@ def _read_violation(raw: dict[str, Any], steps: int, where: str) -> Violation:
         )
     try:
         return violation_from_json(raw)
-    except (TypeError, ValueError, OverflowError):
+    except TypeError, ValueError, OverflowError:
         raise TraceError(
             "the violation has an invalid 'rows', 'read', 'severity' or 'rank'",
             where=where,

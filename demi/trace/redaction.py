@@ -39,7 +39,7 @@ def _find_suspects(secrets: Secrets, trace: Trace) -> list[str]:
         return secrets.find_in(
             msgspec.json.encode((trace.header, trace.entries, repr(trace.footer)))
         )
-    except (TypeError, ValueError, RecursionError):  # such as a lone surrogate
+    except TypeError, ValueError, RecursionError:  # such as a lone surrogate
         return secrets.find_in(ascii(trace).encode())
 
 

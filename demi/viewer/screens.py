@@ -198,7 +198,7 @@ def _content(value: object, cells: int, plain: bool) -> list[str]:
     """Format a value as indented JSON, with long lines split and control characters escaped."""
     try:
         text = msgspec.json.format(msgspec.json.encode(value), indent=2).decode()
-    except (msgspec.MsgspecError, ValueError, TypeError, RecursionError):
+    except msgspec.MsgspecError, ValueError, TypeError, RecursionError:
         text = repr(value)
     cut = text[:CONTENT_MAX]
     lines = []

@@ -118,7 +118,7 @@ def searchable_text(entry: Entry) -> str:
         if entry.extra:
             parts += message_name(entry), *map(content_of, (entry, *list_undelivered(entry)))
         said = msgspec.json.encode(parts).decode()
-    except (msgspec.MsgspecError, ValueError, TypeError, RecursionError):
+    except msgspec.MsgspecError, ValueError, TypeError, RecursionError:
         said = ""
     return "\n".join([entry.id, said, *entry.log]).lower()
 

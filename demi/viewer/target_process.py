@@ -232,7 +232,7 @@ def serve(
     try:
         while True:
             theirs.send(answer(stage, theirs.recv()))
-    except (EOFError, OSError):
+    except EOFError, OSError:
         return
 
 
@@ -356,7 +356,7 @@ class TargetProcess:
         """Send a question to the process, noting if it has ended."""
         try:
             self._pipe.send(question)
-        except (OSError, ValueError):
+        except OSError, ValueError:
             self._end()
 
     def what_if(self, path: Path, step: int, event: str, args: object) -> None:
@@ -374,7 +374,7 @@ class TargetProcess:
             while not self._ended and self._pipe.poll():
                 self._take(self._pipe.recv())
                 changed = True
-        except (EOFError, OSError):
+        except EOFError, OSError:
             self._end()
             changed = True
         return changed

@@ -16,7 +16,7 @@ import threading
 import time
 from collections.abc import Callable, Mapping
 from functools import lru_cache
-from typing import Any, ClassVar, TypeVar
+from typing import Any, ClassVar
 
 from rich.segment import Segment, Segments
 from rich.style import Style
@@ -39,7 +39,6 @@ from demi.viewer.lanes import Highlight, Picture
 from demi.viewer.layout import PANES
 from demi.viewer.model import ViewerModel
 
-Result = TypeVar("Result")
 VARIABLES = {
     "deliver": "text-primary",
     "timer": "text-warning",
@@ -115,7 +114,7 @@ def plain_strip(row: Row, cells: int, base: Style, palette: Palette) -> Strip:
     return palette.strip(Highlight(row), cells, base)
 
 
-class ThemedApp(App[Result]):
+class ThemedApp[Result](App[Result]):
     """A Textual application that provides a `Palette` for its current theme."""
 
     _palette_of: tuple[str, Palette] | None = None

@@ -8,7 +8,7 @@ Append-Only and liveness are not checked.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, NamedTuple, Protocol, TypeVar
+from typing import Any, NamedTuple, Protocol
 
 from demi.core.invariant import Detail, Invariant, View
 
@@ -118,10 +118,7 @@ class LogMatching:
         return _permute(memory, where)
 
 
-_Item = TypeVar("_Item")
-
-
-def _permute(memory: tuple[_Item, ...], where: Sequence[int]) -> tuple[_Item, ...]:
+def _permute[Item](memory: tuple[Item, ...], where: Sequence[int]) -> tuple[Item, ...]:
     """Reorder a per-node tuple, so that the item of node i is at `where[i]`."""
     moved = list(memory)
     for node, item in enumerate(memory):

@@ -54,7 +54,7 @@ def confined(function, **policy):
 def fails(action, *arguments) -> bool:
     try:
         action(*arguments)
-    except (OSError, sqlite3.Error):
+    except OSError, sqlite3.Error:
         return True
     return False
 

@@ -225,7 +225,7 @@ async def asks(host: Any) -> None:
                 writer.write(b"ask")
                 await reader.read(9)
                 writer.close()
-        except (OSError, TimeoutError):
+        except OSError, TimeoutError:
             pass
 
     async def served(reader: Any, writer: Any) -> None:

@@ -93,7 +93,7 @@ def services(folder: Path) -> AsyncioWorld:
                 )
         except aiohttp.ClientPayloadError:
             seen = "cut short"
-        except (OSError, aiohttp.ClientError):
+        except OSError, aiohttp.ClientError:
             seen = "error"
         host.state[1] = (seen,)
 

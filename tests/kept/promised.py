@@ -37,7 +37,7 @@ def call_of(function: Any) -> Call | None:
     """How it is called; None for what says nothing of that."""
     try:
         parameters = inspect.signature(function).parameters.values()
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return None
     found: Call = []
     for one in parameters:

@@ -93,7 +93,9 @@ def test_each_trace_opens_whole(release: Path, tmp_path: Path) -> None:
     for file in (file for file in TRACES if release in file.parents):
         stored = read_lines(gzip.decompress(file.read_bytes()))
         saved = read_lines(demi.load(file, anything).save(tmp_path / "saved.jsonl").read_bytes())
-        assert len(saved) == len(stored) and all(map(is_kept, stored, saved)), file.name
+        assert len(saved) == len(stored) and all(map(is_kept, stored, saved, strict=False)), (
+            file.name
+        )
 
 
 @pytest.mark.parametrize("file", TRACES, ids=lambda file: file.name.removesuffix(".jsonl.gz"))

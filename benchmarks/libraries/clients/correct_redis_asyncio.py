@@ -10,7 +10,7 @@ async def echo(client, word):
         try:
             assert await client.echo(word) == word
             return
-        except (RedisError, OSError):
+        except RedisError, OSError:
             await asyncio.sleep(1)
 
 

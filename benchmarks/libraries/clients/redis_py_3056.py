@@ -14,7 +14,7 @@ async def main():
             try:
                 await redis.set("n", 1)
                 break
-            except (RedisError, OSError):
+            except RedisError, OSError:
                 await asyncio.sleep(1)
 
 

@@ -15,7 +15,6 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Sequence
-from typing import TypeVar
 
 from baselines.ddmin import InternalTrial, Trial
 from baselines.oracle import by_content
@@ -24,12 +23,11 @@ from demi.minimizer.passes.inputs import atoms
 from demi.minimizer.pipelines.default import Pipeline
 from demi.minimizer.problem import Problem
 
-Atom = TypeVar("Atom")
 P_START = 0.1  # that an atom is needed, before anything is known
 GROWTH = 1 / (1 - 1 / math.e)
 
 
-def cdd(atoms: Sequence[Atom], fails: Callable[[Sequence[Atom]], bool]) -> list[Atom]:
+def cdd[Atom](atoms: Sequence[Atom], fails: Callable[[Sequence[Atom]], bool]) -> list[Atom]:
     """The smallest list found for which `fails` holds; `fails(atoms)` is taken to hold."""
     kept, p, last = list(atoms), P_START, 0
     while kept:

@@ -151,7 +151,7 @@ def _decode(text: str, default: object) -> Any:
     """A trace can have lines that are cut off or masked, and so are no longer JSON."""
     try:
         return json.loads(text) if text else None
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return default
 
 

@@ -45,7 +45,7 @@ def _trust_rust_scripts() -> list[str]:
     """Let gdb load the scripts of the user's toolchain that print Rust's containers, as `rust-gdb` does."""
     try:
         root = subprocess.check_output(["rustc", "--print=sysroot"], cwd="/", text=True).strip()
-    except (OSError, subprocess.CalledProcessError):
+    except OSError, subprocess.CalledProcessError:
         return []
     folder = f"{root}/lib/rustlib/etc"
     return [

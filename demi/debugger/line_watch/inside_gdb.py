@@ -128,7 +128,7 @@ class Evaluator:
             except (Invalid, SideEffect) as error:
                 results.append((str(error), error.problem))
                 continue
-            except (NoValue, Undecided, self._gdb.error):
+            except NoValue, Undecided, self._gdb.error:
                 pass
             results.append(("", ""))
         return results

@@ -113,7 +113,7 @@ class PointExploration:
 
     # ---- searching
 
-    def run(self, start_pool: Callable[[Subject], Pool]) -> Generator[None, None, None]:
+    def run(self, start_pool: Callable[[Subject], Pool]) -> Generator[None]:
         """Search until all trials are made or a limit is reached. It yields several times a second."""
         deadline = time.monotonic() + (self._procedure.seconds or inf)
         while unfinished := [one for one in self.variants if not one.search.is_finished]:

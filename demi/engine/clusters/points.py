@@ -174,7 +174,7 @@ class PointSearch:
 
     def list_records(self) -> list[Exercise]:
         """Return what the survey and the trials so far have tested."""
-        records = map(record_of, self.results, map(self.task_of, self.trials))
+        records = map(record_of, self.results, map(self.task_of, self.trials), strict=False)
         return [self.survey.record, *records] if self.survey else []
 
     def count_flaws(self) -> Counter[str]:

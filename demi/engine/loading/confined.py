@@ -13,18 +13,17 @@ import pickle
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, fields
 from pathlib import Path
-from typing import Any, ParamSpec, TypeVar
+from typing import Any
 
 from demi.confinement.scope import REDUCERS, called_in_caller, confinable, is_shared
 from demi.core.target import Target
 from demi.engine.loading.loader import LoadedTarget, load_target
 from demi.engine.loading.settings import read_configuration
 
-Parameters = ParamSpec("Parameters")
-Result = TypeVar("Result")
 
-
-def confined_call(function: Callable[Parameters, Result]) -> Callable[Parameters, Result]:
+def confined_call[**Parameters, Result](
+    function: Callable[Parameters, Result],
+) -> Callable[Parameters, Result]:
     """Decorate an API function so that it can continue in a confined child process.
 
     Its `progress` callback still runs in the caller's process.
@@ -97,7 +96,7 @@ def _portable(value: object, stand_in: _LazyTargetFunction) -> object:
     """Return `value` if it is picklable data, and otherwise a proxy that reloads it."""
     try:
         pickle.dumps(value)
-    except (pickle.PicklingError, AttributeError, TypeError):
+    except pickle.PicklingError, AttributeError, TypeError:
         return stand_in
     # A function of the target's own file would be pickled by a name that the caller has not imported.
     return stand_in if callable(value) else value

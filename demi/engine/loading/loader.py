@@ -290,7 +290,6 @@ def _choose_application(module: TargetModule, names: list[str]) -> list[str]:
 
 def target_names(incomplete: str) -> list[str]:
     """Return the known names that start with a text, for the shell's completion."""
-    from demi.engine.loading.loader import known_targets
     from demi.engine.loading.settings import read_configuration
 
     try:

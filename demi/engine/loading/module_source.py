@@ -83,7 +83,7 @@ class ModuleSource:
         self._file = file
         try:
             self._tree = ast.parse(file.read_bytes() if file else b"")
-        except (OSError, SyntaxError, ValueError, RecursionError):
+        except OSError, SyntaxError, ValueError, RecursionError:
             self._tree = ast.parse("")
         self._imports = dict(self._list_imports())
 

@@ -248,7 +248,7 @@ def parse_sets(target: Target, assignments: Sequence[str]) -> dict[str, object]:
         if isinstance(target.defaults.get(key), list):
             try:
                 chosen[key] = json.loads(value)
-            except (ValueError, RecursionError):
+            except ValueError, RecursionError:
                 raise UsageError(
                     f"--set {key} needs a JSON list, not {value!r}",
                     remedy=f"for example {key}='[1, 2]'",

@@ -229,7 +229,7 @@ def recheck_finding(
             ):
                 on_replay(_interpret_passing_replay(message, None, demand))
         code = process.wait(_STOP_SECONDS)
-    except (TimeoutError, subprocess.TimeoutExpired):
+    except TimeoutError, subprocess.TimeoutExpired:
         return Reproduction(
             UNCLEAR, f"the check made no progress for {seconds + HANG_SECONDS:.0f} s"
         )

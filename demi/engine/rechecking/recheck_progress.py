@@ -10,7 +10,6 @@ import zlib
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from pathlib import Path
-from typing import TypeVar
 
 import msgspec
 
@@ -21,8 +20,6 @@ from demi.engine.rechecking.recheck_request import RecheckRequest
 from demi.scheduler.execute import Subject
 from demi.trace.codec import digest
 from demi.trace.model import Trace
-
-Result = TypeVar("Result")
 
 _FORMAT = 3
 _DAMAGED = "their file is damaged"
@@ -86,7 +83,7 @@ class SavedProgress:
             self._results = msgspec.msgpack.decode(saved.results, type=dict[str, bytes])
         except FileNotFoundError:
             pass
-        except (OSError, ValueError, msgspec.DecodeError):
+        except OSError, ValueError, msgspec.DecodeError:
             return _DAMAGED
         return ""
 
@@ -95,7 +92,7 @@ class SavedProgress:
         """Whether a time limit applies. Each check adds a run, or repeating a short one would never end."""
         return self._path is None or self._has_new_result
 
-    def get(self, name: str, kind: type[Result]) -> Result | None:
+    def get[Result](self, name: str, kind: type[Result]) -> Result | None:
         if name not in self._results:
             return None
         try:
@@ -110,7 +107,9 @@ class SavedProgress:
             self._results[name] = msgspec.msgpack.encode(result)
             self._write()
 
-    def recall(self, name: str, kind: type[Result], compute: Callable[[], Result]) -> Result:
+    def recall[Result](
+        self, name: str, kind: type[Result], compute: Callable[[], Result]
+    ) -> Result:
         """Return a saved result, or else compute and save it."""
         if (result := self.get(name, kind)) is None:
             result = compute()

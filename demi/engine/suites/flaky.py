@@ -351,7 +351,7 @@ class SuiteSearch:
 
     def _search_each(
         self, tests: Sequence[str], on_run: Callable[[int], object], runs: int, share: float = 1.0
-    ) -> Generator[Result, None, None]:
+    ) -> Generator[Result]:
         """Yield the results of tests in order. Each gets `share` times its part of the time that is left."""
         workers = min(worker_count(self.settings), len(tests))
 

@@ -104,7 +104,7 @@ def order_backlog(links: Iterable[tuple[str, str]]) -> External:
 def read_backlog_order(external: External) -> list[tuple[str, ...]] | None:
     try:
         return [*map(tuple, json.loads(_read_order(external, BACKLOG)))]
-    except (ValueError, TypeError, RecursionError):
+    except ValueError, TypeError, RecursionError:
         return None
 
 
@@ -143,7 +143,7 @@ def describe_delayed(kind: Message) -> str:
 def read_delayed(external: External) -> tuple[Message, ...] | None:
     try:
         return tuple(Message(*map(str, one)) for one in json.loads(_read_order(external, DELAY)))
-    except (ValueError, TypeError, RecursionError):
+    except ValueError, TypeError, RecursionError:
         return None
 
 
@@ -158,7 +158,7 @@ def read_listed(external: External) -> ListedOperation | None:
     try:
         client, name, arguments = json.loads(_read_order(external, DO))
         return ListedOperation(str(client), str(name), tuple(arguments))
-    except (ValueError, TypeError, RecursionError):
+    except ValueError, TypeError, RecursionError:
         return None
 
 

@@ -137,11 +137,11 @@ def _guarding(files: _PrivateFiles) -> Iterator[EscapeGuard]:
             setattr(module, name, original)
 
 
-_begun: dict[Generator[object, None, None], _PrivateFiles] = {}
+_begun: dict[Generator[object], _PrivateFiles] = {}
 """The garbage collector would run the `finally` of an abandoned scenario without a guard."""
 
 
-def advance_guarded(steps: Generator[object, None, None], world: object) -> object:
+def advance_guarded(steps: Generator[object], world: object) -> object:
     """Return the next step. Raise EscapeError if it reaches outside, even if the scenario catches that."""
     if steps not in _begun:
         _close_abandoned()

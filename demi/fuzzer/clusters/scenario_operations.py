@@ -77,7 +77,7 @@ class ScenarioOperations:
         try:
             arguments = tuple(json.loads(json.dumps(arguments)))
             named = dict(zip(kinds[name], arguments, strict=True))
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             raise TargetError(f"{name} cannot take {arguments!r}"[:200], remedy=usage) from None
         if not (clients.has_dependent_operations or clients.effects.find(name) == REMOVES):
             self._use_values(named)

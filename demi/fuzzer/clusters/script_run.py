@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from math import inf
-from typing import TypeVar
 
 from demi.core.clusters.checks import limit_of
 from demi.core.events import External
@@ -49,8 +48,6 @@ INPUT_GAP_SECONDS = 0.2, 2.0
 NEAR_STEPS = 2, 32
 """How many steps a server takes from an action to the fault after it, or from its repair to the action.
 Receiving a request takes two."""
-
-_Item = TypeVar("_Item")
 
 
 def _is_isolation(fault: LongFault) -> bool:

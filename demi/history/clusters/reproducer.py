@@ -11,7 +11,7 @@ from bisect import bisect_left
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import accumulate, pairwise
-from typing import Any, TypeVar
+from typing import Any
 
 from demi.core.clusters.client_lines import (
     FIRST_GIVEN_VALUE,
@@ -125,9 +125,6 @@ class WaitStep(Step):
         return cls(seconds, position, f"cue {position}", cue.actor, event, cue.patience, cue)
 
 
-_Step = TypeVar("_Step", bound=Step)
-
-
 def measure_gap(earlier: Step, later: Step) -> float:
     """Return the seconds from the end of one step to the beginning of the next."""
     lasted = earlier.lasted if isinstance(earlier, InjectionStep) else 0.0
@@ -201,7 +198,7 @@ class Reproducer:
         )
         return replace(self, steps=tuple(steps))
 
-    def changing(self, sort: type[_Step], change: Callable[[_Step], Step]) -> Reproducer:
+    def changing[Sort: Step](self, sort: type[Sort], change: Callable[[Sort], Step]) -> Reproducer:
         """Apply a change to each step of one sort."""
         steps = (change(step) if isinstance(step, sort) else step for step in self.steps)
         return replace(self, steps=tuple(steps))

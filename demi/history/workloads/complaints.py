@@ -40,7 +40,7 @@ def _list_phrases(source_file: str) -> tuple[str, ...]:
     """Return the texts of a file between their placeholders. A single word may be a key or a value."""
     try:
         tree = ast.parse(Path(source_file).read_bytes())
-    except (OSError, SyntaxError, ValueError):
+    except OSError, SyntaxError, ValueError:
         return ()
     constants = (node.value for node in ast.walk(tree) if isinstance(node, ast.Constant))
     texts = (text for text in constants if isinstance(text, str) and " " in text)

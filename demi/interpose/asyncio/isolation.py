@@ -109,8 +109,9 @@ class Finder:
             loader = self._kind(name, found.loader.path)
             known = self._loaders[name] = (loader, found.submodule_search_locations)
         loader, inside = known
+        typed: Any = loader  # The type stubs still demand `load_module`, which loaders have lost.
         return spec_from_file_location(
-            name, loader.path, loader=loader, submodule_search_locations=inside
+            name, loader.path, loader=typed, submodule_search_locations=inside
         )
 
 

@@ -238,7 +238,7 @@ def _has_same_items(first: Any, other: Any) -> bool:
     """Return whether two immutable tuples consist of the same objects."""
     kind = type(first)
     alike = kind is type(other) and issubclass(kind, tuple) and len(first) == len(other)
-    return alike and all(map(is_, first, other))
+    return alike and all(map(is_, first, other, strict=False))
 
 
 def content(packet: WirePacket) -> str:

@@ -41,7 +41,7 @@ def kind_of(app: object) -> str:
         return ""
     try:
         names = list(inspect.signature(app).parameters)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return ""
     if names[:3] == ["scope", "receive", "send"]:
         return ASGI
@@ -73,7 +73,7 @@ async def serve(host: Host, app: Any) -> None:
         while True:
             try:
                 head = await reader.readuntil(b"\r\n\r\n")
-            except (asyncio.IncompleteReadError, ConnectionError):
+            except asyncio.IncompleteReadError, ConnectionError:
                 writer.close()
                 return
             first, *lines = head.decode("latin1").split("\r\n")[:-2]

@@ -158,7 +158,7 @@ def _start(thread: Any) -> None:
         current.object, thread._ident = thread, current.ident
         try:
             thread.run()
-        except (GreenletExit, SystemExit):
+        except GreenletExit, SystemExit:
             pass
         except Exception as error:
             host.note(f"exception in thread {name}: {type(error).__name__}: {error}")

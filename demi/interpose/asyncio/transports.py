@@ -80,7 +80,7 @@ class StreamTransport(_Stream):  # type: ignore[misc, valid-type]
         """Pass received bytes to the protocol, as `_read_ready` does."""
         try:
             self._protocol.data_received(data)
-        except (SystemExit, KeyboardInterrupt):
+        except SystemExit, KeyboardInterrupt:
             raise
         except BaseException as error:
             self._fatal_error(error, "Fatal error: protocol.data_received() call failed.")

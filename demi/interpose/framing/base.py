@@ -341,7 +341,7 @@ def json_or_text(data: bytes) -> Any:
     """Decode bytes as JSON if possible, or else as text, or else in hexadecimal."""
     try:
         return json.loads(data)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         try:
             return data.decode()
         except UnicodeDecodeError:

@@ -251,7 +251,7 @@ def _one_message(
     """
     try:
         found = _parse_first_message(data, response, to_head, ScanPosition())
-    except (FramingError, ValueError):  # `feed` says so
+    except FramingError, ValueError:  # `feed` says so
         return None
     if found is None or found[2] != len(data) or found[1] == UPGRADES:
         return None

@@ -132,7 +132,7 @@ def read_value(data: bytes) -> object:
             return _as_json(msgspec.msgpack.decode(data))
         except msgspec.DecodeError:
             return _as_json(msgspec.msgpack.decode(b"".join(_mark_binary_strings(data))))
-    except (ValueError, TypeError, RecursionError, OverflowError, FramingError):
+    except ValueError, TypeError, RecursionError, OverflowError, FramingError:
         return value_of(data)
 
 

@@ -410,8 +410,7 @@ class Ports:
             return False
         if end.gone and packet.op == DATA:
             self.net.step.wide = True  # whether its writer still listens decides what comes of it
-        heard = end.receive(packet)
-        return heard
+        return bool(end.receive(packet))
 
     def on_datagram(self, host: Any, packet: WirePacket) -> bool:
         """Deliver a datagram to a node that is up; return False if no socket received it."""

@@ -53,15 +53,6 @@ _PROBE_FUNCTION = "demi_probe"
 _real_connect = sqlite3.connect
 _RealConnection = sqlite3.Connection
 _RealCursor = sqlite3.Cursor
-_CONNECT_OPTIONS = (
-    "timeout",
-    "detect_types",
-    "isolation_level",
-    "check_same_thread",
-    "factory",
-    "cached_statements",
-    "uri",
-)
 
 
 _host_finders: list[Callable[[], DatabaseHost | None]] = []
@@ -209,18 +200,18 @@ class SqliteConnection(sqlite3.Connection):
     """SQLite's limit on attached databases. It is in force only during a redirected statement."""
 
     @_without_frames
-    def __init__(self, database: Any, *args: Any, **options: Any) -> None:
+    def __init__(self, database: Any, **options: Any) -> None:
         """Open the run's copy of the database inside a host, and the real one otherwise."""
         host = _running_host()
         if host is None:
-            super().__init__(database, *args, **options)
+            super().__init__(database, **options)
             return
-        options = dict(zip(_CONNECT_OPTIONS, args, strict=False)) | options
         name = os.fsdecode(database)
         uri = host.databases.redirect(host, name)
+        # SQLite's own busy handler would sleep in real time, so its timeout is 0.
+        passed: dict[str, Any] = options | {"timeout": 0.0, "uri": True}
         with real_disk():
-            # SQLite's own busy handler would sleep in real time, so its timeout is 0.
-            super().__init__(uri, **options | {"timeout": 0.0, "uri": True})
+            super().__init__(uri, **passed)
         # ATTACH and VACUUM INTO fail from here on, unless `_run_redirected` has rewritten them.
         self._attach_limit = self.setlimit(sqlite3.SQLITE_LIMIT_ATTACHED, 0)
         with contextlib.suppress(sqlite3.DatabaseError):  # the file may be locked, or no database
@@ -321,11 +312,10 @@ def _combine(factory: Any, replacement: type) -> type:
 
 
 @_without_frames
-def _connect(database: Any, *args: Any, **options: Any) -> Any:
+def _connect(database: Any, **options: Any) -> Any:
     """Replace `sqlite3.connect`."""
     if _running_host() is None:
-        return _real_connect(database, *args, **options)
-    options = dict(zip(_CONNECT_OPTIONS, args, strict=False)) | options
+        return _real_connect(database, **options)
     factory = _scheduled_class(options.pop("factory", SqliteConnection), SqliteConnection)
     return factory(database, **options)
 

@@ -17,7 +17,7 @@ import tempfile
 import weakref
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import closing
-from typing import Any, NamedTuple, Protocol, TypeVar
+from typing import Any, NamedTuple, Protocol
 from urllib.parse import parse_qsl, quote, unquote
 
 from demi.core.errors import DemiError, EnvironmentFailure, TargetError
@@ -36,8 +36,6 @@ MAX_DATABASE_BYTES = 64 << 20
 """Copying a larger database would take longer than the run itself."""
 SNAPSHOT_ATTEMPTS = 5
 _FILE_SUFFIXES = ("", "-wal", "-journal")
-
-_Value = TypeVar("_Value")
 
 
 class Statement(NamedTuple):
@@ -365,13 +363,13 @@ class RunDatabases:
         """Return the declared foreign keys of a host's tables: table -> column -> referenced table."""
         return self._read_all(host, lambda connection, _: read_foreign_keys(connection))
 
-    def _read_all(
+    def _read_all[Value](
         self,
         host: int,
-        read: Callable[[sqlite3.Connection, InitialDatabase | None], Iterator[tuple[str, _Value]]],
-    ) -> dict[str, _Value]:
+        read: Callable[[sqlite3.Connection, InitialDatabase | None], Iterator[tuple[str, Value]]],
+    ) -> dict[str, Value]:
         """Merge what `read` yields for each database. A repeated name gets the file as a prefix."""
-        found: dict[str, _Value] = {}
+        found: dict[str, Value] = {}
         with real_disk():
             for (index, path), copy in sorted(self._copies.items()):
                 if index == host and copy.opened and os.path.exists(copy.path):

@@ -228,7 +228,7 @@ class Kernel:
         try:
             task.func(*task.args, **task.kwargs)
             self._drop_locals(task)
-        except (SystemExit, greenlet.GreenletExit):
+        except SystemExit, greenlet.GreenletExit:
             pass
         except BaseException as error:
             self.failed(task.host, error)

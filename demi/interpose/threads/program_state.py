@@ -28,7 +28,7 @@ import types
 from collections import OrderedDict, defaultdict, deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from enum import Enum, EnumMeta
-from operator import attrgetter, is_, ne
+from operator import is_
 from types import FunctionType
 from typing import Any
 
@@ -259,7 +259,7 @@ def _value_of(holder: object, name: str) -> object:
     """Return the value of a cell or `_Slot`, or `_EMPTY` if it has none."""
     try:
         return getattr(holder, name)
-    except (AttributeError, ValueError):
+    except AttributeError, ValueError:
         return _EMPTY
 
 
@@ -323,7 +323,7 @@ class _Container:
         thing = self._thing
         saved = self.saved
         now = self._contents()
-        if len(now) == len(saved) and all(map(is_, now, saved)):
+        if len(now) == len(saved) and all(map(is_, now, saved, strict=False)):
             return
         base.clear(thing)
         if issubclass(base, dict):

@@ -20,7 +20,7 @@ from collections.abc import Sequence
 from functools import cache
 from importlib.machinery import ModuleSpec
 from types import CodeType, ModuleType
-from typing import TypeVar, cast
+from typing import cast
 
 from demi.interpose.python.call_sites import is_under
 from demi.interpose.python.shared_names import FunctionScope, accessed_names, module_variables
@@ -29,7 +29,6 @@ from demi.interpose.threads.places import STATEMENT_HOOK, Place, place_name
 from demi.interpose.threads.time_slices import end_slice
 
 _STORE_HOOK = "__demi_store__"
-_Spec = TypeVar("_Spec", bound=ModuleSpec | None)
 
 _places: list[Place] = []
 """The places of all compiled modules. Compiled code refers to them by index."""
@@ -295,7 +294,7 @@ def _is_selected(module: str, switches: Sequence[str]) -> bool:
     return is_under(f"{module}.__init__", switches)
 
 
-def instrument(spec: _Spec) -> _Spec:
+def instrument[Spec: ModuleSpec | None](spec: Spec) -> Spec:
     """Make a module load with a preemption hook before each statement, if the running node has asked for
     that in `Program.switches`. Return the spec.
     """

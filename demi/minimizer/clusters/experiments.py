@@ -11,7 +11,7 @@ from collections.abc import Generator, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from math import inf
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from demi.core.invariant import HANG, Violation
 from demi.core.locations import LineQuery
@@ -38,8 +38,7 @@ class Experiment(NamedTuple):
 
 Verdict = bool | None
 """Whether an experiment has failed like the best run, or None if it has neither done so nor passed."""
-Result = TypeVar("Result")
-ExperimentSeries = Generator[Experiment, Verdict, Result]
+type ExperimentSeries[Result] = Generator[Experiment, Verdict, Result]
 
 
 class Experimenter:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import replace
-from typing import TypeVar
 
 from demi.core.events import REST
 from demi.faults.clusters.plan import Injection
@@ -14,14 +13,13 @@ from demi.scheduler.strategies.deviate import Chosen
 
 Group = tuple[Injection, ...]
 """Events that are removed together: a fault and its repair, or one event alone."""
-_Event = TypeVar("_Event", Chosen, Injection)
 
 
-def groups_of(events: Sequence[_Event]) -> list[tuple[_Event, ...]]:
+def groups_of[Event: (Chosen, Injection)](events: Sequence[Event]) -> list[tuple[Event, ...]]:
     """Partition events into their atomic groups, such as a fault and its repair, ordered by each group's
     first event.
     """
-    groups: dict[str, list[_Event]] = {}
+    groups: dict[str, list[Event]] = {}
     for event in events:
         group = event.external.group if event.external is not None else ""
         groups.setdefault(group or event.name, []).append(event)

@@ -333,7 +333,7 @@ class _Reducer:
         try:
             with suppress(OutOfSteps):
                 self._shrink(Shrinker(trials.try_in_turn))
-        except (BudgetSpent, KeyboardInterrupt):
+        except BudgetSpent, KeyboardInterrupt:
             if trials.accepted and self._has_time_to_adopt():
                 with self._problem.without_budget():
                     self._adopt_if_sound()

@@ -266,7 +266,7 @@ def _search_from_anchors(
         if better is not run:
             problem.bound = None
         return better
-    except (BudgetSpent, KeyboardInterrupt):
+    except BudgetSpent, KeyboardInterrupt:
         _shorter_run(problem, run, engine)
         raise
 

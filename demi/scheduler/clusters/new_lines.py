@@ -119,7 +119,7 @@ def find_ran_code(subject: Subject, trace: Trace, has_source: Callable[[str], bo
             replay_under(
                 subject, trace, observer, min(end, _find_end_of_reaction(trace, fault_step))
             )
-    except (DemiError, _LacksSource):
+    except DemiError, _LacksSource:
         return RanCode()
     lines, first_lines = observer.before_fault
     victims = trace.entries[fault_step].name.nodes if faults else ()

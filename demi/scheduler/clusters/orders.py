@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable, Generator, Iterable, Sequence
 from dataclasses import dataclass
 from math import inf
-from typing import TypeVar
 
 from demi.core.clusters.cues import After, Cue, Trigger
 from demi.core.events import External, Item
@@ -138,8 +137,7 @@ Order = (
     | FollowSteps
     | Branch
 )
-_Result = TypeVar("_Result")
-Orders = Generator[Order, bool, _Result]
+type Orders[Result] = Generator[Order, bool, Result]
 """A generator that reacts to its run. It is sent whether each order has succeeded."""
 
 

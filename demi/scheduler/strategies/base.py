@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from random import Random
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from demi.core.events import Event, Kind
 from demi.core.target import EPISODES, Profile, find
@@ -31,7 +31,6 @@ STRATEGIES = {
 """Maps each strategy's name to its factory, which takes the profile and the bug depth for PCT and deviate."""
 
 TIMER = int(Kind.TIMER)
-_Item = TypeVar("_Item")
 
 PURPOSES_MAX = 8  # streams per seed: schedule 0, programs 1, the rest spare
 
@@ -73,14 +72,14 @@ class Draws:
         """Return a number from 0 to `bound - 1`."""
         return int(self.unit() * bound)
 
-    def choice(self, items: Sequence[_Item]) -> _Item:
+    def choice[Item](self, items: Sequence[Item]) -> Item:
         """Return one of the items, each with the same probability."""
         return items[int(self.unit() * len(items))]
 
-    def shuffled(self, items: Iterable[_Item]) -> list[_Item]:
+    def shuffled[Item](self, items: Iterable[Item]) -> list[Item]:
         return sorted(items, key=lambda _: self.unit())
 
-    def weighted_choice(self, weighted: Collection[tuple[_Item, float]]) -> _Item:
+    def weighted_choice[Item](self, weighted: Collection[tuple[Item, float]]) -> Item:
         """Return the item of one of some pairs, with a probability in proportion to its weight."""
         left = self.unit() * sum(weight for _, weight in weighted)
         for item, weight in weighted:

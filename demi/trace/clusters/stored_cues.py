@@ -53,7 +53,7 @@ def cue_from_json(data: object) -> Cue | None:
     """Return a stored cue, or None for one that this release cannot use. Its trigger is then guessed."""
     try:
         stored = msgspec.convert(data, _StoredCue)
-    except (msgspec.ValidationError, UnicodeError):
+    except msgspec.ValidationError, UnicodeError:
         return None
     delay = After(*stored.delay)
     has_times = all(0 <= one < MAX_SECONDS for one in (stored.pause, stored.waited, delay.seconds))

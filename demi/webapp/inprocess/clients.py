@@ -156,7 +156,7 @@ async def _send(
         try:
             writer.write(message)
             response = await _read_response(reader)
-        except (asyncio.IncompleteReadError, ConnectionError):
+        except asyncio.IncompleteReadError, ConnectionError:
             if not is_reused:
                 raise
             idle.clear()  # the application has closed its idle connections

@@ -10,7 +10,7 @@ from demi.history.serial import Order, Scenario, ServiceRun, program_key
 from demi.interpose.random_stream import Stream, stream_seed
 from demi.webapp.backend import Observation
 from demi.webapp.inprocess.backend import InProcessBackend
-from demi.webapp.inprocess.forks import Result, Template
+from demi.webapp.inprocess.forks import Template
 from demi.webapp.slow_start import reporting_start
 
 CACHED_RUNS_MAX = 64
@@ -75,7 +75,7 @@ class ForkedBackend(InProcessBackend):
         """Observe a scenario in a fork of the started application."""
         return self.template().call(partial(super().observe, scenario))
 
-    def run_concurrently(self, function: Callable[[], Result]) -> Result:
+    def run_concurrently[Result](self, function: Callable[[], Result]) -> Result:
         """Call a function in a fork, from which it can request sequential runs."""
         return self.template().call(function, self._answer)
 

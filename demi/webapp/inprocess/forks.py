@@ -18,7 +18,7 @@ from dataclasses import fields, replace
 from multiprocessing import Pipe
 from multiprocessing.connection import Connection
 from pathlib import Path
-from typing import Any, NoReturn, TypeVar
+from typing import Any, NoReturn
 
 from demi.core.errors import DemiError, TargetError
 from demi.core.events import Event
@@ -35,7 +35,6 @@ from demi.trace.redaction import redact_trace
 from demi.webapp.inprocess.discovery import run_until_quiescent
 from demi.webapp.inprocess.startup import raise_unless_serving
 
-Result = TypeVar("Result")
 START_SEED = 0
 _CHUNK_BYTES = 1 << 20
 _RETURNED = "returned"
@@ -76,7 +75,7 @@ class Template:
         """Reserve the database files for this worker process. False means that another one has them."""
         return self._files.lock()
 
-    def call(
+    def call[Result](
         self, function: Callable[[], Result], answer: Callable[[Any], object] | None = None
     ) -> Result:
         """Return the result of a function that runs in a fork. `answer` serves the fork's `ask_parent`."""
@@ -92,7 +91,7 @@ class Template:
             while (message := ours.recv())[0] == _ASKS:
                 assert answer is not None  # only forks that were given one ask
                 ours.send(answer(message[1]))
-        except (EOFError, OSError):
+        except EOFError, OSError:
             message = (
                 _RAISED,
                 TargetError("the application ended its process in the middle of a run"),

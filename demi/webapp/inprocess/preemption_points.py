@@ -67,5 +67,5 @@ def _conflicting_lines(path: str) -> frozenset[int]:
     """Return the lines of a source file before which a preemption could expose a race."""
     try:
         return lines_before_conflicts(ast.parse(Path(path).read_bytes()))
-    except (OSError, SyntaxError, ValueError):  # The order is only a preference.
+    except OSError, SyntaxError, ValueError:  # The order is only a preference.
         return frozenset()

@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from demi.core.errors import TargetError, nearest, user_line
 from demi.core.invariant import Detail, Invariant, Memory, View
@@ -21,7 +21,6 @@ from demi.webapp.multiprocess.deployment import SERVICE, deployment_target
 from demi.webapp.multiprocess.recorded import ORDERS, RecordedSerialCheck, looks_into, state_results
 
 Tables = Mapping[str, Sequence[Mapping[str, Any]]]
-Rule = TypeVar("Rule", bound=Callable[..., Any])
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,7 +108,7 @@ class DeploymentBuilder:
             )
         self._checks_serial |= bool(invariants)
 
-    def invariant(self, function: Rule, /) -> Rule:
+    def invariant[Rule: Callable[..., Any]](self, function: Rule, /) -> Rule:
         """Require that the decorated function returns None once all requests and jobs have ended.
 
         It gets a view whose `tables` maps names to rows, and returns a text if these are wrong.

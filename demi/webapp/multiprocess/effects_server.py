@@ -24,14 +24,13 @@ from collections.abc import Callable, Iterator
 from contextlib import closing, suppress
 from copy import deepcopy
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from demi.databases.sqlite_files import connect, read_rows, restore, save, table_names
 from demi.webapp.outside.peers import HttpPeer, SmtpPeer
 from demi.webapp.outside.sqlite_statements import StatementPeer
 from demi.webapp.outside.stub import Call, Stub, StubRule
 
-Result = TypeVar("Result")
 Peer = HttpPeer | SmtpPeer | StatementPeer
 DONE = "demi: done"
 HTTP_PORT, SMTP_PORT, STATEMENT_PORT = 48080, 48025, 48032
@@ -98,7 +97,7 @@ class EffectStore:
             shown |= {f"{path.stem}.{name}": rows for name, rows in tables.items()}
         return shown
 
-    def _for_each_file(
+    def _for_each_file[Result](
         self, action: Callable[[Path, sqlite3.Connection], Result]
     ) -> dict[Path, Result]:
         """Apply an action to the SQLite files, and note those for which it fails."""

@@ -26,7 +26,7 @@ class StartCheckpoint:
             return True
         try:
             checkpoint = ClusterCheckpoint(world.unwrap())
-        except (CheckpointError, OSError):
+        except CheckpointError, OSError:
             return True
         if checkpoint.size > memory_limit():
             return True
@@ -34,7 +34,7 @@ class StartCheckpoint:
         try:
             with world.batch():
                 checkpoint.freeze(None)
-        except (CheckpointError, OSError):
+        except CheckpointError, OSError:
             self.close()
         return self.restore()
 
@@ -45,7 +45,7 @@ class StartCheckpoint:
         try:
             with batched_steps(self._session.world):
                 self._session.back(self._mark, self._checkpoint.restore)
-        except (CheckpointError, OSError):
+        except CheckpointError, OSError:
             self.close()
         return self._checkpoint is not None
 

@@ -43,7 +43,7 @@ def rewrite_fields(request: Request, rewrite: Rewrite) -> Request:
             data = json.loads(text)
             changed = _rewrite_json(data, "", rewrite)
             text = text if changed == data else json.dumps(changed)
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             text = _rewrite_form(text, rewrite) if "urlencoded" in kind else text
     body = text.encode("utf-8", "surrogateescape")
     return replace(request, query=_rewrite_form(request.query, rewrite), body=body)

@@ -559,7 +559,7 @@ class Channel:
             self.descriptors = [number for *_, data in rights for number in array.array("i", data)]
             length = int.from_bytes(head + self._read(_LENGTH_BYTES - len(head)))
             return _DECODER.decode(self._read(length))
-        except (EOFError, ConnectionError):
+        except EOFError, ConnectionError:
             return None
 
     def _read(self, size: int) -> bytearray:

@@ -218,7 +218,7 @@ class _SecondClient:
         ]
         old, new = (urlsplit(url).path.split("/") for url in (first.location, response.location))
         if len(old) == len(new):
-            found += map(_Id, map(_stem, old), old[1:], new[1:])
+            found += map(_Id, map(_stem, old), old[1:], new[1:], strict=False)
         self._ids[:0] = [entry for entry in found if entry.old != entry.new]
 
     def adapt(self, request: Request) -> Request:
@@ -238,7 +238,7 @@ class _SecondClient:
         forced = request.forced_user
         return replace(
             rewrite_fields(request, self._in_field),
-            path="/".join(map(self._in_path, ["", *parts], parts)),
+            path="/".join(map(self._in_path, ["", *parts], parts, strict=False)),
             headers=headers,
             environ={name: self.names.get(value, value) for name, value in request.environ.items()},
             forced_user=(forced[0], self.user_key) if forced and self.user_key else forced,

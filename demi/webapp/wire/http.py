@@ -181,7 +181,7 @@ def _read_reply(server: socket.socket, request: Request) -> Reply:
         body = b"".join(iter(lambda: response.read1(1 << 16), b""))
     except TooLongError:
         return Reply(status, bytes(reader.data), rest=server)
-    except (OSError, ValueError, http.client.HTTPException):
+    except OSError, ValueError, http.client.HTTPException:
         return Reply(0, bytes(reader.data))
     data = _decode_json(response.headers, body)
     status = status_of(request.protocol, status, data)

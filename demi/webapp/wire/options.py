@@ -105,7 +105,7 @@ class CommandOptions(msgspec.Struct, frozen=True):
                 stored = msgspec.json.decode((root / STORED_COMMANDS / f"{key}.json").read_bytes())
                 kept = msgspec.convert(gather_secrets().originals.data(stored), cls)
                 return replace(kept, folder=str(root / kept.folder))
-        except (OSError, msgspec.DecodeError):
+        except OSError, msgspec.DecodeError:
             pass
         raise TargetError(
             "the command of this race has not been run in this folder, and demi takes none from a trace",

@@ -218,7 +218,7 @@ class CommandRun:
 
     def scenes(
         self, selection: Selection, on_tick: Callable[[], None] = lambda: None
-    ) -> Generator[ServerScene, None, None]:
+    ) -> Generator[ServerScene]:
         """Run the command, and yield the scenes of its requests. A request's client waits until the next
         scene is asked for.
         """

@@ -72,7 +72,9 @@ def switches(config: Config) -> Callable[[], MakeSwitch]:
 
 def domains(config: Config) -> list[list[str]]:
     """Parse which switches each controller reaches, as in `s1,s2 s3`. [] means that each reaches all."""
-    found = [[] if word == NOBODY else word.split(",") for word in config["domains"].split()]
+    found: list[list[str]] = [
+        [] if word == NOBODY else word.split(",") for word in config["domains"].split()
+    ]
     known = find_topology(config["topology"]).switches
     for name in [name for domain in found for name in domain]:
         if name not in known:

@@ -67,7 +67,7 @@ class Handler(socketserver.StreamRequestHandler):
         if self.connection.getsockname()[0] != PRIMARY:
             try:
                 return ask(PRIMARY, *request)
-            except (OSError, ValueError):
+            except OSError, ValueError:
                 if DEFECT != "splits":
                     raise
         with LOCK:

@@ -99,7 +99,7 @@ async def answers(host: Host) -> None:
             while await reader.readuntil(b"\r\n\r\n"):
                 host.state += 1
                 writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
-        except (asyncio.IncompleteReadError, ConnectionError):
+        except asyncio.IncompleteReadError, ConnectionError:
             writer.close()
 
     await asyncio.start_server(handle, "0.0.0.0", 80)

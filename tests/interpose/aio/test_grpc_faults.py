@@ -75,7 +75,7 @@ async def pay(host: Any, args: Any) -> None:
         try:
             host.state += ((await method(b"\n\3ann")).decode(),)
             break
-        except (GRPCError, StreamTerminatedError, OSError):
+        except GRPCError, StreamTerminatedError, OSError:
             host.state += ("error",)
     channel.close()
 

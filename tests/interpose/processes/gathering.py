@@ -17,7 +17,7 @@ def say(text):
 
 def writev(parts):
     addresses = [ctypes.cast(part, ctypes.c_void_p).value for part in parts]
-    vector = b"".join(map(struct.Struct("QQ").pack, addresses, map(len, parts)))
+    vector = b"".join(map(struct.Struct("QQ").pack, addresses, map(len, parts), strict=False))
     return ctypes.CDLL(None).syscall(20, peer.fileno(), vector, len(parts))
 
 

@@ -38,5 +38,5 @@ while True:
                 continue
             verb, *rest = peer.recv(100).decode().strip("\0").split()
             peer.sendall(" ".join(["ok", *respond(verb, *rest), "\n"]).encode())
-        except (OSError, ValueError):
+        except OSError, ValueError:
             peers = [other for other in peers if other is not peer]

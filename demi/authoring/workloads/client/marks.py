@@ -3,20 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TypeVar
 
 KEEPS_LIBRARY = "demi_reconnects"
-Connect = TypeVar("Connect", bound=Callable[..., object])
 
 
-def reconnects(connect: Connect) -> Connect:
+def reconnects[Connect: Callable[..., object]](connect: Connect) -> Connect:
     """Mark a `connect` whose result recovers by itself, so that a client keeps it across errors.
 
     If that object then keeps failing while a new one is served, the finding names the client.
     """
     try:
         setattr(connect, KEEPS_LIBRARY, True)
-    except (AttributeError, TypeError):
+    except AttributeError, TypeError:
         raise TypeError(
             f"demi.reconnects cannot mark {connect!r}; give it a function that takes host"
         ) from None

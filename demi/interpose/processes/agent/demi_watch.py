@@ -12,7 +12,7 @@ from _thread import get_ident
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Mapping
     from types import CodeType, FrameType
     from typing import Any
 
@@ -98,7 +98,7 @@ class Expression:
         self.variables, self.attributes = variables, attributes
 
     def evaluate(
-        self, own: dict[str, Any], scope: Scope, show: Callable[[object], str] = repr
+        self, own: Mapping[str, Any], scope: Scope, show: Callable[[object], str] = repr
     ) -> tuple[str, str]:
         """Return the value with these local variables, and the `Problem` if there is none."""
         variables: dict[str, Any] = {}

@@ -8,7 +8,7 @@ A check that reads anything else, such as the time, runs after every step.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Hashable, Sequence
-from typing import Any, NamedTuple, Protocol, TypeVar
+from typing import Any, NamedTuple, Protocol
 
 from demi.core.calls import CallTree
 from demi.core.events import FIRST_EXTERNAL, Event
@@ -20,7 +20,6 @@ from demi.interpose.processes.nodes.state import ProcessView
 
 OFF = fast_paths.is_off(fast_paths.CHECKS)
 _UNSETTLED = object()
-_Answer = TypeVar("_Answer")
 
 
 class Observation(NamedTuple):
@@ -95,9 +94,9 @@ class BranchingView(View):
                 settled[id(invariant)] = memory[position]
         return None
 
-    def recall(self, key: Hashable, compute: Callable[[View], _Answer]) -> _Answer:
+    def recall[Answer](self, key: Hashable, compute: Callable[[View], Answer]) -> Answer:
         if key in self._answers:
-            known: _Answer = self._answers[key]
+            known: Answer = self._answers[key]
             return known
         state_reads = self._state_reads
         other_reads = self._other_reads

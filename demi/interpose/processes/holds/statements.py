@@ -32,7 +32,7 @@ def _parse(path: str) -> ast.Module | None:
     try:
         with open(path, "rb") as file, warnings.catch_warnings(action="ignore"):
             return ast.parse(file.read())
-    except (OSError, SyntaxError, ValueError, RecursionError):  # It may be for a newer Python.
+    except OSError, SyntaxError, ValueError, RecursionError:  # It may be for a newer Python.
         return None
 
 

@@ -92,7 +92,7 @@ def _find_loader(file: int) -> tuple[int, str]:
             if kind == _PT_INTERP:
                 name = os.pread(file, min(length, _PATH_BYTES), offset)
                 return place, os.fsdecode(name.partition(b"\0")[0])
-    except (ValueError, OverflowError, struct.error):
+    except ValueError, OverflowError, struct.error:
         raise OSError(errno.ENOEXEC, os.strerror(errno.ENOEXEC)) from None
     return 0, ""
 

@@ -30,7 +30,7 @@ def read_tasks(process: Process) -> dict[int, tuple[CodePoint, ...]]:
     try:
         reader = _CoroutineReader.find(process, mapped(process.pid))
         return reader.tasks() if isinstance(reader, _CoroutineReader) else {}
-    except (OSError, ValueError, OverflowError, struct.error):  # It is starting or ending.
+    except OSError, ValueError, OverflowError, struct.error:  # It is starting or ending.
         return {}
 
 
@@ -91,5 +91,5 @@ class _CoroutineReader(PythonInterpreter):
             # Since 3.15, an index lies above what is awaited.
             awaited = self._pointer(top - (8 if self._minor < 15 else 16))
             return point, (awaited & ~_TAG_BITS) + self._header
-        except (OSError, ValueError, OverflowError):  # Other objects refer to the type, too.
+        except OSError, ValueError, OverflowError:  # Other objects refer to the type, too.
             return None

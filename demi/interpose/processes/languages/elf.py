@@ -192,6 +192,6 @@ def elf_of(pid: int, mapping: Mapping) -> ElfFile | None:
             del _files[next(iter(_files))]
         try:
             _files[key] = ElfFile(mapped_file(pid, mapping))
-        except (OSError, ValueError, struct.error):
+        except OSError, ValueError, struct.error:
             _files[key] = None
     return _files[key]

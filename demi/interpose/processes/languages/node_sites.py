@@ -70,7 +70,7 @@ def read_words_run(folder: Path) -> list[tuple[CodePoint, int]]:
             for path, name, words in rows
             for line, offset in words
         ]
-    except (OSError, ValueError, TypeError):
+    except OSError, ValueError, TypeError:
         return []
 
 
@@ -140,5 +140,5 @@ def _parse(read: Callable[[int, int], bytes]) -> NodeSites | None:
             words[_HEADER_WORDS + column * _MAX_SITES :][: len(stacks)] for column in range(3)
         )
         return NodeSites(stacks, pending, expired, handled, stacks[words[_LAST_WRITE]])
-    except (OSError, ValueError, TypeError, IndexError, struct.error):
+    except OSError, ValueError, TypeError, IndexError, struct.error:
         return None

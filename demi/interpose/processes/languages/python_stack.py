@@ -125,7 +125,7 @@ class PythonInterpreter:
         try:
             layout = self._layout()  # Python's id of a thread lies at its thread pointer.
             return [*self._frames(layout, thread.tracee.thread_pointer)] if layout else []
-        except (OSError, ValueError, OverflowError, struct.error):  # It is starting or ending.
+        except OSError, ValueError, OverflowError, struct.error:  # It is starting or ending.
             return []
 
     def _pointer(self, address: int) -> int:

@@ -62,7 +62,7 @@ def runtime_of(process: Process) -> Runtime | None:
         mappings = mapped(process.pid)
         candidates: Iterator[Runtime | None] = (kind.find(process, mappings) for kind in RUNTIMES)
         found: Runtime | None = next(filter(None, candidates), None)
-    except (OSError, struct.error):  # The process is gone, or its program is damaged.
+    except OSError, struct.error:  # The process is gone, or its program is damaged.
         return None
     process.runtime = found
     process.has_known_runtime = True

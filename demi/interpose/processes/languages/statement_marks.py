@@ -40,7 +40,7 @@ def list_statements(elf: ElfFile) -> list[int]:
                 offset_format = "Q"
             found.update(_run_program(data[start : start + size], offset_format))
             start += size
-    except (IndexError, struct.error, ZeroDivisionError):
+    except IndexError, struct.error, ZeroDivisionError:
         return []
     return sorted(found)
 

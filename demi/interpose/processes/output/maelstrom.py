@@ -55,7 +55,7 @@ def read_line(line: str) -> Addressed | None:
         said = json.loads(line)
         to, body = said["dest"], said["body"]
         label = body.get("type", "message")
-    except (AttributeError, ValueError, KeyError, TypeError):
+    except AttributeError, ValueError, KeyError, TypeError:
         return None
     return Addressed(str(to), str(label), FramedMessage(f"{line}\n".encode(), json_or_text))
 

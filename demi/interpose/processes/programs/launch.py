@@ -481,7 +481,7 @@ def _probe_tracing() -> tuple[str, str]:
     """Try to launch a small program under tracing; return (problem, remedy) or two empty strings."""
     try:
         pid, _ = launch(Command(("/proc/self/exe", "--version"), "/"), lambda pid: pid)
-    except (TargetError, OSError):
+    except TargetError, OSError:
         return (
             "this system does not let a process be traced under a seccomp filter",
             "a container needs the capability SYS_PTRACE and a profile that allows ptrace and seccomp",

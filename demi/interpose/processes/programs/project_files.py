@@ -153,7 +153,7 @@ def _imported_modules(path: Path) -> list[str]:
     """Return the top-level names of the modules that a file imports; none if it is not Python."""
     try:
         tree = ast.parse(path.read_bytes()) if path.suffix == ".py" else ast.Module([], [])
-    except (SyntaxError, ValueError):
+    except SyntaxError, ValueError:
         return []  # The program will report the error itself.
     found = dict[str, None]()
     for node in ast.walk(tree):

@@ -34,6 +34,6 @@ def read_client_link(thread: Thread, call: int) -> int | None:
         else:
             return -errno.ENOENT
         thread.process.write(address, data := target.encode()[: max(number(capacity), 0)])
-    except (OSError, OverflowError):  # The call gets its usual error.
+    except OSError, OverflowError:  # The call gets its usual error.
         return None
     return len(data)

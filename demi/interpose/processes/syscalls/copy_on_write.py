@@ -136,7 +136,7 @@ def _through_process_folders(thread: Thread, name: str, arguments: Sequence[int]
             if text and not text.startswith("/"):
                 folder = AT_FDCWD if path.folder is None else number(arguments[path.folder])
                 whole = f"{with_virtual_id(process, path_of_descriptor(process, folder))}/{text}"
-        except (OSError, OverflowError):  # The call gets its usual error.
+        except OSError, OverflowError:  # The call gets its usual error.
             continue
         if whole.startswith("/") and (plain := spell_plainly(process, whole, follow=path.follows)):
             found[path.argument] = plain if name in TRANSLATES_IDS else with_real_ids(thread, plain)

@@ -126,7 +126,7 @@ def answer_status(
     try:
         path_address = 0 if path_argument is None else thread.tracee.argument(path_argument)
         path = process.text(path_address) if path_address else ""
-    except (OSError, OverflowError):  # The kernel refuses the address.
+    except OSError, OverflowError:  # The kernel refuses the address.
         path = ""
     result = (
         thread.tracee.perform() if path_argument is None else _perform(thread, path_argument, path)

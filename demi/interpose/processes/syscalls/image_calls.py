@@ -80,7 +80,7 @@ def read_text(process: Process, address: int) -> str:
     """Read an argument of a call, or raise the kernel's error for a bad address."""
     try:
         return process.text(address) if address else ""
-    except (OSError, OverflowError):
+    except OSError, OverflowError:
         raise OSError(errno.EFAULT, os.strerror(errno.EFAULT)) from None
 
 

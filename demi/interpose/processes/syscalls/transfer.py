@@ -293,7 +293,7 @@ def _send_to(
             node.sent(thread, pollable)
         thread.moved += done
         if done == len(rest) or not thread.may_wait(opened) or flags & MSG_DONTWAIT:
-            return thread.moved
+            return int(thread.moved)
         rest = rest[done:]
     if done == -errno.EAGAIN and thread.may_wait(opened) and not flags & MSG_DONTWAIT:
         return _waits(thread, opened, "write")

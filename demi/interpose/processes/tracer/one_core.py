@@ -16,7 +16,7 @@ def _read_scheduling() -> tuple[int, int]:
     try:
         ran, waited, *_ = Path("/proc/thread-self/schedstat").read_bytes().split()
         return int(ran), int(waited)
-    except (OSError, ValueError):  # Not every kernel counts them.
+    except OSError, ValueError:  # Not every kernel counts them.
         return 0, 0
 
 

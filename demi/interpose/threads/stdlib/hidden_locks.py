@@ -7,7 +7,6 @@ they only make a thread wait while another one is suspended inside.
 
 from __future__ import annotations
 
-import functools
 import io
 import types
 from collections.abc import Callable

@@ -141,7 +141,7 @@ def hold_threading(module: Any) -> None:
         """Run the thread's function, and report an uncaught exception as a failure of its node."""
         try:
             plain(self)
-        except (SystemExit, greenlet.GreenletExit):
+        except SystemExit, greenlet.GreenletExit:
             raise
         except BaseException as error:
             kernel().failed(here(), error)

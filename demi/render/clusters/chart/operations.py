@@ -138,7 +138,7 @@ def _ranges_read(operation: Call, write: Call, value: int) -> list[range] | None
             text = next(
                 str(found) for kind, key, found in operation.result if kind == "r" and key in keys
             )
-        except (ValueError, TypeError, StopIteration):
+        except ValueError, TypeError, StopIteration:
             return None
     return parse_ranges(text)
 

@@ -72,7 +72,7 @@ def changed_functions(old: bytes, new: bytes) -> set[int] | None:
     try:
         old_frame, old_bodies = _take_bodies(old)
         new_frame, new_bodies = _take_bodies(new)
-    except (SyntaxError, ValueError):
+    except SyntaxError, ValueError:
         return None
     if old_frame != new_frame:
         return None

@@ -94,5 +94,5 @@ def _answer(result: object) -> Answer:
     """Convert a function's result to a status and a JSON body, which is None if it cannot be serialized."""
     try:
         return Answer(RETURNED, json.loads(json.dumps(result)))
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return Answer(RETURNED)

@@ -8,7 +8,7 @@ import sys
 import threading
 from collections.abc import Callable
 from types import FrameType
-from typing import NoReturn, TypeVar
+from typing import NoReturn
 
 from msgspec.structs import replace
 
@@ -33,8 +33,6 @@ from demi.webapp.scenes.messages import (
     StartWorker,
     WorkerFailure,
 )
-
-Result = TypeVar("Result")
 
 
 class Gate:
@@ -137,7 +135,7 @@ class Gate:
             os._exit(0)
         return permission.loses_response
 
-    def execute_sqlite(
+    def execute_sqlite[Result](
         self,
         address: Address,
         sql: str,

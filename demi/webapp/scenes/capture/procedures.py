@@ -72,7 +72,7 @@ def _calls_in(request: Request) -> list[Mapping[str, Any]]:
     if isinstance(fields, dict) and isinstance(fields.get("operations"), str):  # It uploads files.
         try:
             fields = json.loads(fields["operations"])
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             return []
     calls = fields if isinstance(fields, list) else [fields]
     return calls if all(isinstance(call, dict) for call in calls) else []

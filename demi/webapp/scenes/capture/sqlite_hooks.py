@@ -20,7 +20,6 @@ from demi.webapp.scenes.capture.tracking import TRACKER, Source
 
 MAX_DATABASE_BYTES = 200_000_000
 _connect = sqlite3.connect
-_CONNECT_PARAMETERS = ("timeout", "detect_types", "isolation_level", "check_same_thread", "factory")
 _FIXED_PRAGMA = re.compile(
     r"\s*PRAGMA\s+(?:\w+\.)?(busy_timeout|journal_mode|locking_mode|synchronous)", re.I
 )
@@ -39,12 +38,11 @@ _connections: weakref.WeakSet[Any] = weakref.WeakSet()
 
 def install() -> None:
     """Make all later connections of the `sqlite3` module observable."""
-    sqlite3.connect = sqlite3.dbapi2.connect = connect
+    vars(sqlite3)["connect"] = vars(sqlite3.dbapi2)["connect"] = connect
 
 
-def connect(database: Any, *arguments: Any, **options: Any) -> Any:
+def connect(database: Any, **options: Any) -> Any:
     """Replace `sqlite3.connect`. In a worker, connect to the copy."""
-    options |= dict(zip(_CONNECT_PARAMETERS, arguments, strict=False))
     factory = options.pop("factory", sqlite3.Connection)
     address = _address_of(os.fsdecode(database))
     if not isinstance(factory, type) or (TRACKER.is_paused and TRACKER.gate is None):
@@ -58,9 +56,8 @@ def connect(database: Any, *arguments: Any, **options: Any) -> Any:
         database = path
         options = options | {"timeout": 0, "uri": False}
     # A snapshot is taken from any thread, so the check of the thread is made here instead.
-    connection = _connect(
-        database, factory=_observed_connection(factory), **options | {"check_same_thread": False}
-    )
+    passed: dict[str, Any] = options | {"check_same_thread": False}
+    connection = _connect(database, factory=_observed_connection(factory), **passed)
     connection._demi = _ConnectionState(address, connection, options | {"factory": factory})
     if TRACKER.gate is not None:
         sqlite3.Connection.execute(connection, "PRAGMA synchronous = OFF")

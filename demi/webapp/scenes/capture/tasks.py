@@ -84,7 +84,7 @@ def needs_arguments(function: Callable[..., object], given: int = 0) -> bool:
     """Return whether a function needs more arguments than the `given` ones that its queue supplies."""
     try:
         inspect.signature(function).bind(*[None] * given)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return True
     return False
 

@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 from unittest.mock import Mock
-
-Handler = TypeVar("Handler")
 
 
 class ControllerBase:
@@ -28,6 +26,6 @@ class WSGIApplication:
         """Accept a class of request handlers."""
 
 
-def route(*arguments: object, **options: object) -> Callable[[Handler], Handler]:
+def route[Handler](*arguments: object, **options: object) -> Callable[[Handler], Handler]:
     """Return a decorator that leaves a request handler as it is."""
     return lambda handler: handler

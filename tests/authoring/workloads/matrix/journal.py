@@ -102,7 +102,7 @@ def main(primary, folder, defect):
                 else:
                     result = ask(primary, *request)
                 client.sendall(repr(result).encode())
-            except (OSError, SyntaxError):
+            except OSError, SyntaxError:
                 pass
 
 

@@ -67,7 +67,7 @@ def admit(host):
 def expel(addresses):
     try:
         ask(addresses["n2"], "exit")
-    except (SyntaxError, ConnectionRefusedError):
+    except SyntaxError, ConnectionRefusedError:
         return
 
 
@@ -139,7 +139,7 @@ class Store:
             for peer in self.peers:
                 try:
                     entries = ask(peer, "journal", self.name, timeout=0.5)
-                except (OSError, SyntaxError):
+                except OSError, SyntaxError:
                     continue
                 is_blank = self.defect == "copies only at first" and not self.loaded
                 self.write(*entries[-4 * is_blank :] if self.is_late else entries)
@@ -159,7 +159,7 @@ class Store:
                     client.settimeout(0.5)
                     name, *arguments = eval(client.recv(9999))
                     client.sendall(repr(getattr(self, name)(*arguments)).encode())
-                except (OSError, SyntaxError):
+                except OSError, SyntaxError:
                     pass
 
 

@@ -108,6 +108,6 @@ def pay(library):
                 with httpx.Client(transport=app.config["TRANSPORT"]) as client:
                     client.post("https://pay.invalid/charges", headers=headers)
             return {}
-        except (httpx.TimeoutException, stripe.APIConnectionError):
+        except httpx.TimeoutException, stripe.APIConnectionError:
             continue
     return {}, 502
