@@ -146,15 +146,6 @@ def networks_replayed_under(hash_seed: int, bugs: list[str]) -> str:
     return done.stdout
 
 
-def recorded_on_this_os_ken(bug: str) -> None:
-    metadata = pytest.importorskip("importlib.metadata")
-    pytest.importorskip("os_ken", reason="os-ken is an extra")
-    recorded = load(TRACES / "sdn" / f"{bug}.min.jsonl").header.target_version
-    installed = "os-ken " + metadata.version("os-ken")
-    if recorded != installed:
-        pytest.skip(f"recorded on {recorded}, installed is {installed}")
-
-
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "bug", [pytest.param(one, marks=[pytest.mark.slow] * (one not in QUICK)) for one in SDN_TRACES]
@@ -162,7 +153,7 @@ def recorded_on_this_os_ken(bug: str) -> None:
 def test_a_network_replays(bug: str) -> None:
     from demi.targets.sdn import TARGET
 
-    recorded_on_this_os_ken(bug)
+    pytest.importorskip("os_ken", reason="os-ken is an extra")
     original = load(TRACES / "sdn" / f"{bug}.jsonl.gz")
     minimal = load(TRACES / "sdn" / f"{bug}.min.jsonl")
     for trace in (original, minimal):  # the smaller one often has a smaller network
@@ -185,7 +176,7 @@ def test_each_worked_case_has_its_trace() -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("hash_seed", [3, pytest.param(0, marks=pytest.mark.soak)])
 def test_networks_replay_under_other_hash_seeds(hash_seed: int) -> None:
-    recorded_on_this_os_ken("R1")
+    pytest.importorskip("os_ken", reason="os-ken is an extra")
     # The child fails at a divergence from the recording, which was made under yet another hash seed.
     replayed = networks_replayed_under(hash_seed, SDN_TRACES).splitlines()
     for line, bug in zip(replayed, SDN_TRACES, strict=True):

@@ -53,7 +53,7 @@ TargetOption = Annotated[
 
 Sets = Annotated[
     list[str] | None,
-    typer.Option("--set", help="Change a setting of the target: KEY=VALUE; repeatable."),
+    typer.Option("--set", help="Change a setting of the target; repeatable.", metavar="KEY=VALUE"),
 ]
 
 Times = Annotated[

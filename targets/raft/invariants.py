@@ -8,7 +8,7 @@ Append-Only and liveness are not checked.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, NamedTuple, Protocol
+from typing import Any, NamedTuple, Protocol, TypeVar
 
 from demi.core.invariant import Detail, Invariant, View
 
@@ -118,7 +118,10 @@ class LogMatching:
         return _permute(memory, where)
 
 
-def _permute[Item](memory: tuple[Item, ...], where: Sequence[int]) -> tuple[Item, ...]:
+_Item = TypeVar("_Item")
+
+
+def _permute(memory: tuple[_Item, ...], where: Sequence[int]) -> tuple[_Item, ...]:
     """Reorder a per-node tuple, so that the item of node i is at `where[i]`."""
     moved = list(memory)
     for node, item in enumerate(memory):

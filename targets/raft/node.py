@@ -12,7 +12,7 @@ only entries that it is known to share with the leader.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, ClassVar
+from typing import Any, ClassVar, TypeVar
 
 from demi.interpose.actors.node import Context
 from demi.targets.raft.invariants import CANDIDATE, FOLLOWER, INIT, LEADER
@@ -32,6 +32,7 @@ from demi.targets.raft.messages import (
 from demi.targets.raft.replica import ELECTION, HEARTBEAT, HEARTBEAT_SECONDS, Replica
 
 Handler = Callable[[Any, Context, str, Any], None]
+_Raft = TypeVar("_Raft", bound="RaftNode")
 
 ROWS = {
     INIT: {ChangeConfiguration: "configured", AppendEntries: "ask_configuration"},
@@ -56,7 +57,7 @@ ROWS = {
 """The handler of each message type in each role. Messages without one are ignored."""
 
 
-def with_rows[Raft: "RaftNode"](cls: type[Raft]) -> type[Raft]:
+def with_rows(cls: type[_Raft]) -> type[_Raft]:
     """A class decorator that resolves the handler names in `ROWS` to the class's methods."""
     cls.rows = {
         role: {kind: getattr(cls, name) for kind, name in row.items()} for role, row in ROWS.items()

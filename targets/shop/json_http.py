@@ -46,7 +46,7 @@ class Client:
         try:
             async with self._session.request(method, url, json=body) as answer:
                 return answer.status, await answer.json() if answer.status == 200 else None
-        except aiohttp.ClientError, TimeoutError:
+        except (aiohttp.ClientError, TimeoutError):
             return 0, None
 
     def surely(self, place: str, body: object) -> None:

@@ -43,7 +43,7 @@ class Session:
                 self._answers = self._socket.makefile("rb")
                 self.login(level)
                 return
-            except OSError, Refused:  # it is not ready yet
+            except (OSError, Refused):  # it is not ready yet
                 time.sleep(0.5)
 
     def login(self, level: str) -> None:

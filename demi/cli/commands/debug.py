@@ -60,7 +60,8 @@ def debug(
     do: Annotated[
         list[str] | None,
         typer.Option(
-            help="Run this debugger command; repeatable. The debugger exits after the last one."
+            help="Run this debugger command; repeatable. The debugger exits after the last one.",
+            metavar="COMMAND",
         ),
     ] = None,
     lenient: Annotated[

@@ -36,7 +36,10 @@ def shell(
     ] = "",
     do: Annotated[
         list[str] | None,
-        typer.Option(help="Run this in the shell; repeatable. The shell exits after the last."),
+        typer.Option(
+            help="Run this in the shell; repeatable. The shell exits after the last.",
+            metavar="COMMAND",
+        ),
     ] = None,
     ask: Annotated[
         str,

@@ -20,12 +20,16 @@ class _CostSampler:
     def __init__(self) -> None:
         self._virtual_seconds = inf
         self._own_seconds = 0.0
+        self._nodes = 0
+        """The id of the list of nodes. A reference would keep their world alive."""
         self._served = defaultdict[str, float](float)
 
     def sample(self, virtual_seconds: float, served: str, nodes: Iterable[ProcessNode]) -> None:
         """Charge demi's time since the last sample to the node that it serves, and name the costliest."""
         own_seconds = time.process_time()
-        if virtual_seconds < self._virtual_seconds:  # Another run has begun.
+        is_new_run = virtual_seconds < self._virtual_seconds or id(nodes) != self._nodes
+        self._nodes = id(nodes)
+        if is_new_run:
             self._served.clear()
         else:
             self._served[served] += max(0.0, own_seconds - self._own_seconds)

@@ -37,7 +37,7 @@ def call(method: str, service: str, path: str) -> str | None:
         connection.request(method, path)
         answer = connection.getresponse()
         return answer.read().decode() if answer.status == 200 else None
-    except OSError, HTTPException:
+    except (OSError, HTTPException):
         return None
     finally:
         connection.close()

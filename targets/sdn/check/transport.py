@@ -12,7 +12,7 @@ from functools import lru_cache
 from itertools import chain, islice, product
 from math import prod
 from operator import contains
-from typing import NamedTuple
+from typing import Generic, NamedTuple, TypeVar
 
 from demi.targets.sdn.network.table import Shape
 from demi.targets.sdn.network.wiring import Host
@@ -102,25 +102,28 @@ class Rewrite(NamedTuple):
     value: int
 
 
-class _AddressIndex[Item]:
+_Item = TypeVar("_Item")
+
+
+class _AddressIndex(Generic[_Item]):
     """Things about entries, by the addresses that those entries match."""
 
     def __init__(self) -> None:
-        self._shapes: dict[Shape, dict[tuple[int, ...], set[Item]]] = {}
+        self._shapes: dict[Shape, dict[tuple[int, ...], set[_Item]]] = {}
 
-    def add(self, match: Match, item: Item) -> None:
+    def add(self, match: Match, item: _Item) -> None:
         ends = [term for term in match if term[0] in _ADDRESSES]
         alike = self._shapes.setdefault(tuple((field, mask) for field, _, mask in ends), {})
         alike.setdefault(tuple(value for _, value, _ in ends), set()).add(item)
 
-    def find(self, addresses: Mapping[int, Collection[int]]) -> set[Item]:
+    def find(self, addresses: Mapping[int, Collection[int]]) -> set[_Item]:
         """Return the items of the entries that match a packet which has one of each field's `addresses`."""
-        found: set[Item] = set()
+        found: set[_Item] = set()
         for shape, alike in self._shapes.items():
             choices = [{value & mask for value in addresses[field]} for field, mask in shape]
             keys: Iterable[tuple[int, ...]] = product(*choices)
             if prod(map(len, choices)) > len(alike):
-                keys = [key for key in alike if all(map(contains, choices, key, strict=False))]
+                keys = [key for key in alike if all(map(contains, choices, key))]
             for key in keys:
                 found.update(alike.get(key, ()))
         return found

@@ -7,6 +7,7 @@ can therefore make another one act, whose output then waits for its own next `cl
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from typing import TypeVar
 
 from demi.interpose.processes.checkpoints.branching import BranchingWorld
 from demi.targets.sdn.controllers.call_sites import CallSites
@@ -20,6 +21,7 @@ from demi.targets.sdn.controllers.machines import (
     Report,
 )
 
+_Item = TypeVar("_Item")
 _ROUNDING_NS = 1
 """The network counts seconds in floats, which may fall this short of a deadline."""
 
@@ -249,7 +251,7 @@ class ProcessController:
         return {}
 
 
-def _take_all[Item](items: list[Item]) -> list[Item]:
+def _take_all(items: list[_Item]) -> list[_Item]:
     taken = [*items]
     items.clear()
     return taken

@@ -52,7 +52,7 @@ def _extension_label(data: bytes) -> str:
     """Return the label of an experimenter message: the first key of its JSON."""
     try:
         return str(next(iter(decode_extension(data))))
-    except Malformed, StopIteration, TypeError:
+    except (Malformed, StopIteration, TypeError):
         return "experimenter"
 
 

@@ -96,7 +96,7 @@ def test_an_exception_of_a_handler_surfaces_with_its_place(tmp_path: Path) -> No
     controller.quiesce()
     controller.feed(1, packet_in())
     controller.quiesce()
-    (trouble,) = controller.errors()  # os-ken's native hub swallows it, and the application is deaf
+    (trouble,) = controller.errors()  # os-ken itself would only log it.
     assert trouble.kind == "exception"
     assert trouble.text == "AttributeError: 'OFPPacketIn' object has no attribute 'nothing'"
     assert trouble.where.startswith("Barrier.packet:")

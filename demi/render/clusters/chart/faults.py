@@ -178,7 +178,8 @@ class Input(NamedTuple):
 def list_inputs(trace: Trace) -> list[Input]:
     """Return the external events of a run that are no faults, repairs or actions.
 
-    Fills that follow each other up to a compaction count as one, at the step of the last.
+    Fills that follow each other up to a compaction count as one, at the step of the last. Setting a fault
+    point does not part them, since nothing happens until it strikes.
     """
     inputs: list[Input] = []
     writes = 0
@@ -192,7 +193,7 @@ def list_inputs(trace: Trace) -> list[Input]:
             writes += count_filled(entry.log)
             inputs.append(Input(step, entry.name.node, label, _describe_fill(entry, writes)))
             writes = 0 if list_compactors(entry.log) else writes
-        elif label != QUIET or not writes:
+        elif not writes or not (label == QUIET or kind_of_entry(entry) is kinds.DISK_POINT):
             writes = 0
             if kind_of_entry(entry) is None:
                 inputs.append(Input(step, entry.name.node, label, _describe_input(entry)))

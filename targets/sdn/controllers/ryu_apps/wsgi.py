@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any
+from typing import Any, TypeVar
 from unittest.mock import Mock
+
+Handler = TypeVar("Handler")
 
 
 class ControllerBase:
@@ -26,6 +28,6 @@ class WSGIApplication:
         """Accept a class of request handlers."""
 
 
-def route[Handler](*arguments: object, **options: object) -> Callable[[Handler], Handler]:
+def route(*arguments: object, **options: object) -> Callable[[Handler], Handler]:
     """Return a decorator that leaves a request handler as it is."""
     return lambda handler: handler
