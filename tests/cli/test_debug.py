@@ -226,11 +226,7 @@ def test_a_coroutine_returns_to_whoever_awaits_it(demi, tmp_path, lines, said):
                 ],
             ),
             (typed("import os; os.abort()"), 2, ["has exited with code -6"]),
-            (
-                ["--set", "locks=right"],
-                4,
-                ["; use --lenient to see whether the violation still occurs"],
-            ),
+            (["--set", "locks=right"], 5, ["demi again tells whether the bug is fixed"]),
         ],
     ),
 )
