@@ -77,7 +77,9 @@ def test_no_command_and_no_format_shows_a_secret() -> None:
     found = run_text(*FUZZ)
     assert found.code == 1 and "***" in found.text and not leaked(found.text)
     (trace,) = Path("traces").glob("*.min.jsonl")
-    assert leaked(trace.read_text("utf-8")) == list(SECRETS)
+    # The typed password has a stand-in. The key is too short for that, and the others are literals.
+    recorded = ["5ecret", "c0ffee", "k3y"]
+    assert leaked(trace.read_text("utf-8")) == recorded
     commands = [
         *(("export", "--to", name) for name in FORMATS),
         *[("report",), ("report", "--brief"), ("view", "--plain"), ("diff", 1, trace)],
@@ -88,7 +90,7 @@ def test_no_command_and_no_format_shows_a_secret() -> None:
         for done in (run_text(*command), run_json(*command)):
             assert done.code in (0, 1) and done.text, (command, done.text)
             assert not leaked(done.text), command
-    assert leaked(run_json("view", "--show-secrets").text) == list(SECRETS)
+    assert leaked(run_json("view", "--show-secrets").text) == recorded
 
 
 def test_the_viewer_and_a_failing_test_show_no_secret(project_folder: Path) -> None:
