@@ -171,7 +171,9 @@ def _own_documents(app: Any) -> Iterator[Mapping[str, object]]:
 def _hidden_routes(routes: Iterable[Any]) -> Iterator[object]:
     """Yield copies of the FastAPI routes that are left out of the application's OpenAPI document."""
     for route in routes:
-        if hasattr(route, "dependant") and getattr(route, "include_in_schema", True) is False:
+        is_hidden = hasattr(route, "dependant") and not getattr(route, "include_in_schema", True)
+        # FastAPI serves its documentation by hidden routes of its own.
+        if is_hidden and getattr(route.endpoint, "__module__", "") != "fastapi.applications":
             shown = copy.copy(route)
             shown.include_in_schema = True
             yield shown
