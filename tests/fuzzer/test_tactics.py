@@ -414,10 +414,12 @@ def slow_job(timeout, **options):
     async def app(host):
         host.state = state = SimpleNamespace(timed_out=False)
         database = sqlite3.connect(":memory:", check_same_thread=False)
+        rows = []
+        job = asyncio.to_thread(lambda: rows.extend(database.execute("SELECT 1")))
         try:
-            await asyncio.wait_for(asyncio.to_thread(database.execute, "SELECT 1"), timeout)
+            await asyncio.wait_for(job, timeout)
         except TimeoutError:
-            state.timed_out = True
+            state.timed_out = not rows  # Otherwise the loop was late, and not the thread.
 
     target = demi.services("slow_job", {"app": app}, threads=True, **options)
 
