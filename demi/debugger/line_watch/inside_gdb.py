@@ -45,6 +45,7 @@ class Evaluator:
         self._language = language
         self._scope = Scope(None, "", 0)
         self._trees: dict[tuple[str, int], Node] = {}
+        self._moved: dict[tuple[int, int], bool] = {}
         self._followed: dict[int, tuple[Any, str]] = {}
         """For each located address, a pointer to its value, or else to the owner of a named bit field."""
         install_printers(gdb, language)
@@ -119,6 +120,8 @@ class Evaluator:
         # Only a frame tells whether the line belongs to an inlined function or to its caller.
         if function is None or not function.superblock.is_static:
             return []
+        if self._has_moved_to_caller(address, line):
+            return []
         self._scope = Scope(block, _find_path(self._gdb.find_pc_line(address)), line)
         self.execute([f"list *{address}"])  # This selects the macros.
         results = []
@@ -128,7 +131,7 @@ class Evaluator:
             except (Invalid, SideEffect) as error:
                 results.append((str(error), error.problem))
                 continue
-            except NoValue, Undecided, self._gdb.error:
+            except (NoValue, Undecided, self._gdb.error):
                 pass
             results.append(("", ""))
         return results
@@ -213,7 +216,36 @@ class Evaluator:
             frame = frame.older()
         frame = frame if frame.find_sal().line == line else newest
         frame.select()
-        self._scope = Scope(frame.block(), _find_path(frame.find_sal()), line, frame)
+        block = self._find_ended_block(frame.pc(), line)
+        block = frame.block() if block is None else block
+        self._scope = Scope(block, _find_path(frame.find_sal()), line, frame)
+
+    def _find_ended_block(self, address: int, line: int) -> Any:
+        """Return the block of an inlined function that has the line but ends at its address, or None.
+
+        GCC may begin a line at an instruction that it has moved there from the caller. The caller's block
+        would give the line's names another meaning.
+        """
+        key = address, line
+        if key not in self._moved:
+            self._moved[key] = self._has_moved_to_caller(address, line)
+        return self._gdb.block_for_pc(address - 1) if self._moved[key] else None
+
+    def _has_moved_to_caller(self, address: int, line: int) -> bool:
+        before = self._function_at(address - 1)
+        source = self._gdb.find_pc_line(address).symtab
+        if before is None or source is None or before.superblock.is_static:
+            return False
+        # Of the lines that begin at one address, the last has the instruction.
+        lines = {entry.pc: entry.line for entry in source.linetable()}
+        blocks = (self._function_at(start) for start, own in lines.items() if own == line)
+        owners = {block.function.name for block in blocks if block is not None}
+        block = self._gdb.block_for_pc(address)
+        while block is not None:
+            if block.function is not None and block.function.name in owners:
+                return False
+            block = block.superblock
+        return before.function.name in owners
 
     @property
     def _evaluation(self) -> Evaluation:

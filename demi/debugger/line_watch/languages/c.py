@@ -161,7 +161,7 @@ class CEvaluation(Evaluation):
         try:
             types_only = CEvaluation(self._gdb, self._scope._replace(frame=None))
             unchosen = types_only.evaluate(other)
-        except NoValue, Undecided:
+        except (NoValue, Undecided):
             types_only = self
             unchosen = self.evaluate(other)
         types = [getattr(side, "type", None) for side in (result, unchosen)]
@@ -195,7 +195,7 @@ class CEvaluation(Evaluation):
             raise Invalid('C compares strings by their addresses; write $_streq(name, "text")')
         if any(self._is(operand, "PTR") for operand in operands):
             return self._compute_with_pointer(symbol, *operands)
-        left, right = map(self._promote, node.operands, operands, strict=False)
+        left, right = map(self._promote, node.operands, operands)
         if symbol in ("<<", ">>"):
             assert left.type is not None
             if right.value >= left.type.bits:

@@ -306,7 +306,7 @@ def read_quoted(literal: str) -> bytes:
         raise Invalid(f"demi does not know an escape in {literal}")
     try:
         return bytes(ast.literal_eval(f"b{literal[-1]}{escaped}{literal[-1]}"))
-    except SyntaxError, ValueError:
+    except (SyntaxError, ValueError):
         raise Invalid(f"{literal} is malformed") from None
 
 

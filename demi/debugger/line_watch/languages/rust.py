@@ -83,9 +83,7 @@ class RustEvaluation(InferringEvaluation):
 
     def _evaluate_binary(self, node: Node, context: NumberType | None) -> Any:
         if node.text in COMPARISONS:
-            operands = map(
-                self._complete_variant, node.operands, reversed(node.operands), strict=False
-            )
+            operands = map(self._complete_variant, node.operands, reversed(node.operands))
             node = node._replace(operands=tuple(operands))
             sides = [self.evaluate(operand) for operand in node.operands]
             # Rust compares references by their values and raw pointers by their addresses. gdb may have
