@@ -11,6 +11,7 @@ import re
 import shutil
 import signal
 import socket
+import struct
 import subprocess
 import tempfile
 from collections.abc import Callable, Sequence
@@ -34,6 +35,7 @@ from demi.debugger.program_visit import (
 from demi.debugger.visits import Visit, require_program_node, title
 from demi.interpose.processes.kernel.node import ProcessNode
 from demi.interpose.processes.kernel.process import Thread, mapped
+from demi.interpose.processes.languages.elf import ElfFile
 from demi.interpose.processes.languages.go_stack import GoRuntime, line_table
 from demi.interpose.processes.languages.native_stack import list_modules
 from demi.interpose.processes.languages.python_stack import PythonInterpreter
@@ -122,6 +124,26 @@ def _trust_go_script() -> list[str]:
         return []
     script = Path(go).resolve().parents[1] / "src" / "runtime" / "runtime-gdb.py"
     return [f"add-auto-load-safe-path {script.resolve()}"]
+
+
+def cpp_settings(program: str) -> list[str]:
+    """Give gdb the printers of the user's C++ toolchain, if a program or library uses libstdc++."""
+    try:
+        if b"libstdc++.so" not in ElfFile(program).section(".dynstr"):
+            return []
+        library, version = (
+            subprocess.check_output(["c++", option], cwd="/", text=True).strip()
+            for option in ("-print-file-name=libstdc++.so", "-dumpversion")
+        )
+    except OSError, ValueError, struct.error, subprocess.CalledProcessError:
+        return []
+    if not os.path.isabs(library):  # The compiler repeats the name of a file that it lacks.
+        return []
+    for prefix in Path(os.path.normpath(library)).parents:
+        for package in prefix.glob(f"share/gcc-{version}*/python/libstdcxx"):
+            script = Path(__file__).with_name("cpp_printers.py")
+            return [f"source {script}", f"python provide_cpp_printers({str(package.parent)!r})"]
+    return []
 
 
 def library_settings(world: ProcessWorld, node: ProcessNode, empty_folder: str) -> list[str]:
@@ -262,9 +284,9 @@ class GdbVisit:
     def _start(self) -> PacketSocket:
         """Start gdb on the program, and return its connection."""
         path = os.path.join(self._folder, "gdb")
-        program = self.visit.program.path
+        program = self._world.found_outside(self.visit.program.path, self._node)
         settings = library_settings(self._world, self.visit.program.node, self._folder)
-        words = gdb_command(settings, is_batch=self._is_batch)
+        words = gdb_command([*settings, *cpp_settings(program)], is_batch=self._is_batch)
         words += ["-ex", f"target remote {path}"]
         words += self._list_commands()
         with socket.socket(socket.AF_UNIX) as listener:
@@ -272,7 +294,7 @@ class GdbVisit:
             listener.listen(1)
             listener.settimeout(_WAIT)
             self._process = subprocess.Popen(
-                [*words, self._world.found_outside(program, self._node)],
+                [*words, program],
                 env=gdb_environment(),
                 stdin=subprocess.DEVNULL if self._is_batch else None,
                 stdout=self._output,

@@ -17,7 +17,13 @@ from demi.core.errors import UsageError
 from demi.debugger.breakpoints import TracedProgram
 from demi.debugger.gdb_packets import PacketSocket
 from demi.debugger.gdb_server import ReadOnlyServer
-from demi.debugger.native import gdb_command, gdb_environment, library_settings, require_gdb
+from demi.debugger.native import (
+    cpp_settings,
+    gdb_command,
+    gdb_environment,
+    library_settings,
+    require_gdb,
+)
 from demi.debugger.program_visit import StopEvent, VisitOver
 from demi.interpose.processes.world import ProcessWorld
 
@@ -72,7 +78,7 @@ class GdbEvaluator:
         self._server = ReadOnlyServer()
         self._libraries: object = None
         script = Path(__file__).with_name("inside_gdb.py")
-        settings = [*_SETTINGS, _PROVIDE_PACKAGE]
+        settings = [*_SETTINGS, _PROVIDE_PACKAGE, *cpp_settings(path)]
         if language == "rust":
             settings += _trust_rust_scripts()
         variables = {"DEMI_GDB_SOCKET": str(theirs.fileno()), "DEMI_GDB_LANGUAGE": language}
