@@ -144,6 +144,9 @@ class StepDebugger(pdb.Pdb):
         )
         self.typed = TypedLines(typed, self.stdout)
         self.stdin: Any = self.typed
+        # On a terminal, pdb would use its own editor, which ignores the prompt, the `typed` commands and
+        # the history that readline carries from one visit to the next.
+        self.pyrepl_input = None
         self.use_rawinput = typed is None and os.isatty(0)
         self.prompt = PROMPT if self.use_rawinput else ""
         self._files = files
