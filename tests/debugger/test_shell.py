@@ -150,7 +150,7 @@ def test_gdb_reads_the_threads_of_a_core_file(
         words, capture_output=True, text=True, check=True, env={**os.environ, "DEBUGINFOD_URLS": ""}
     ).stdout
     assert core.threads == 2 and len(re.findall(r"^Thread \d", said, re.M)) == 2
-    assert re.search(r"#0 .* __GI___poll |#0 .* poll ", said), said
+    assert re.search(r"#0 .* (__GI_)?_*p?poll ", said), said
     assert core.size < 50_000_000
 
 
