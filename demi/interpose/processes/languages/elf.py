@@ -110,6 +110,10 @@ class ElfFile:
         """Return the link-time address of a section, or 0."""
         return next((section.address for section in self._find_sections(name)), 0)
 
+    def section_offset(self, name: str) -> int:
+        """Return where a section begins in the file, or 0."""
+        return next((section.offset for section in self._find_sections(name)), 0)
+
     def section_size(self, name: str) -> int:
         """Return the bytes that a section takes in memory, or 0."""
         return next((section.size for section in self._find_sections(name)), 0)

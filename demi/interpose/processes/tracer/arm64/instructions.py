@@ -36,6 +36,8 @@ def decode(code: bytes) -> Sequence[int]:
 
 
 SYSCALL = encode(_SVC)
+CLEAR_RESULT = encode(0xF900001F)  # str xzr, [x0]
+"""Replaces a direct call, and stores zero in the word to which its first argument points."""
 BREAKPOINT = encode(_BRK | 0xDE1 << 5)  # Its number tells it from the traps that compilers emit.
 
 

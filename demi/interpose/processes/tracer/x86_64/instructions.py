@@ -13,6 +13,8 @@ SYSCALL_SIZE = len(SYSCALL)
 CALL_SIZE = JUMP_SIZE = 5
 """The size of a direct `call` or `jmp`, which has a displacement of 32 bits."""
 MAX_CALL_SIZE = 7
+CLEAR_RESULT = b"\x31\xc0\x48\x89\x07"  # xor %eax, %eax; mov %rax, (%rdi)
+"""Replaces a direct call, and stores zero in the word to which its first argument points."""
 COMPUTED_JUMP_BYTES = 5
 """So many bytes show whether an instruction is a computed jump."""
 
