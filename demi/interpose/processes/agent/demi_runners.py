@@ -113,7 +113,10 @@ def for_tests() -> None:
 
             demi_unittest.run_chosen(suite)
             runner.TextTestRunner.run = run
-            return runner.TextTestResult(self.stream, False, 0)
+            result = runner.TextTestResult(self.stream, False, 0)
+            # From Python 3.12 on, unittest exits with 5 if it has run nothing, which would end a wrapper.
+            result.testsRun = suite.countTestCases()
+            return result
 
         runner.TextTestRunner.run = run
 
