@@ -442,6 +442,14 @@ def test_one_error_for_another_file_of_the_first_start_has_a_cause_of_its_own():
             "_ZN46_$LT$store..Log$u20$as$u20$core..ops..Drop$GT$4drop17h0123456789abcdefE",
             "<store::Log as core::ops::Drop>::drop",
         ),
+        ("_RNCNvCs7hT3_5stores_7version0B3_", "store::version::{closure}"),
+        ("_RNvCs7hT3_5storeu9gre_6ka8i", "store::größe"),
+        (
+            "_RNvXCs7hT3_5storeINtB2_3LogAhj4_ENtNtCs1_4core3ops4Drop4drop",
+            "<store::Log as core::ops::Drop>::drop",
+        ),
+        ("_RNvMNtCs1_4core3ptrPu7is_nullCs7hT3_5store", "core::ptr::<impl *const ()>::is_null"),
+        ("_RNvCs7hT3_5store9cut", "_RNvCs7hT3_5store9cut"),
         ("_ZN5store3Log6appendEPKc", "store::Log::append"),
     ],
 )

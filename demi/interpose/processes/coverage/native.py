@@ -28,7 +28,7 @@ MAX_LINE_TABLE_BYTES = 4 << 20
 """Decoding a larger table would take longer than the experiments."""
 _RUNTIME = re.compile(
     r"_(start|init|fini)$|_[ZR]|_+(libc|rust|cxa|gnu_cxx|Unwind)|je_"
-    r"|(_\$LT\$)?(\$RF\$|(std|core|alloc|hashbrown|tokio|mio|boost)(::|\.\.))"
+    r"|(_\$LT\$|<)?(\$RF\$|(std|core|alloc|hashbrown|tokio|mio|boost)(::|\.\.))"
 )
 """The functions of the languages' own libraries, and those whose names cannot be read."""
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import re
 from collections.abc import Iterator, Sequence
 from functools import lru_cache
 from itertools import islice, takewhile
@@ -24,8 +23,6 @@ from demi.interpose.processes.languages.stacks import is_standard_library, runti
 MAX_FRAMES = 12
 _C_LIBRARIES = "libc.", "libpthread.", "ld-musl"
 _INTERPRETERS = "python", "libpython"
-_RUST_PART = re.compile(r"(?:Cs|[MX]s|B|s)[0-9A-Za-z]*?_|(?P<length>[1-9]\d*)_?")
-"""In Rust's mangling v0: a disambiguator or a back reference, or else the length of the next name."""
 _RUST_ESCAPES = {
     **{"_$LT$": "<", "$LT$": "<", "$GT$": ">", "$RF$": "&"},
     **{"$LP$": "(", "$RP$": ")", "$C$": ",", "$u20$": " ", "..": "::"},
@@ -112,18 +109,12 @@ def _name_frames(frames: Sequence[NativeFrame], with_lines: bool) -> Iterator[st
 
 
 def name_caller(symbol: str) -> str:
-    """Demangle a symbol. Unlike `demangle`, whose names traces store, this covers the methods of Rust."""
+    """Demangle a symbol. Unlike `demangle`, whose names traces store, this decodes Rust's older escapes."""
     name = demangle(symbol)
-    if not name.startswith("_R"):
+    if symbol.startswith("_Z"):
         for escape, text in _RUST_ESCAPES.items():
             name = name.replace(escape, text)
-        return name
-    names = []
-    position = 0
-    while found := _RUST_PART.search(symbol, position):
-        position = found.end() + int(found["length"] or 0)
-        names += [symbol[found.end() : position]] if found["length"] else []
-    return "::".join(names) or symbol
+    return name
 
 
 @lru_cache(32)
