@@ -32,7 +32,10 @@ def files_of(*programs):
     """Return installed programs and their libraries, by their paths in an image."""
     paths = {f"bin/{Path(name).name}": shutil.which(name) for name in programs}
     needed = subprocess.run(["ldd", *paths.values()], capture_output=True, text=True, check=False)
-    paths |= {path[1:]: path for path in re.findall(r"(/\S+) \(0x", needed.stdout)}
+    for path in re.findall(r"(/\S+) \(0x", needed.stdout):
+        # An image has no ld.so.cache, so its loader finds libraries only in the usual folders.
+        is_usual = path.startswith(("/lib", "/usr/lib"))
+        paths[path[1:] if is_usual else f"lib/{Path(path).name}"] = path
     return {name: Path(path).read_bytes() for name, path in paths.items()}
 
 
