@@ -119,15 +119,15 @@ COLUMNS = {
     ),
     "cluster": Column(
         "cluster",
-        "fuzz my_cluster.py --seed 1 -j 1",
-        "fuzz ./my_cluster.py --seed 1 -j 1 --no-minimize",
+        "fuzz my_cluster.py --seed 2 -j 1",
+        "fuzz ./my_cluster.py --seed 2 -j 1 --no-minimize",
         "my_cluster_program.py",
         ('sys.argv[-1] in ("resend", "resend=true")', "True"),
         retime=(
             "        try:\n",
             "        time.sleep(0.3)\n        print(len(batch), flush=True)\n        try:\n",
         ),
-        line="is_confirmed = False",
+        line="create_connection",
         needs=("ptrace",),
     ),
     "point-kill": _store("explore store.py:kill", "while (rename"),

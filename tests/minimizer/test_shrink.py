@@ -7,8 +7,10 @@ import pytest
 from demi.core.clusters.cues import AtStep, Cue, StepKind
 from demi.core.events import FILL, External, Kind
 from demi.faults import kinds
+from demi.faults.clusters.load import ListedOperation
 from demi.history.clusters.reproducer import (
     InjectionStep,
+    OperationStep,
     Reproducer,
     Step,
     WaitStep,
@@ -19,6 +21,7 @@ from demi.minimizer.clusters.edits import (
     erase_copies,
     list_all,
     list_windows,
+    spell_out_fills,
 )
 from demi.minimizer.clusters.shrink import Edit, Shrinker, count_writes, list_fills, roll
 from tests.render.test_chart import run as make_trace
@@ -88,6 +91,26 @@ def test_an_edit_that_changes_nothing_is_not_tried():
         pytest.fail("its failure is known, so the loop would never end")
 
     Shrinker(try_in_turn).shrink(make_list(make_pauses(2)), lambda run: [Edit("same", run)])
+
+
+@pytest.mark.parametrize(("writes", "values"), [(1, [2]), (2, [2, 3]), (3, [])])
+def test_a_tiny_fill_is_replaced_by_as_many_writes_to_its_server(writes, values):
+    fill = External(
+        Kind.INJECT, ("client",), FILL, {"server": "n1", "writes": writes}, group="fill"
+    )
+    run = make_list([fill, *make_pauses(1)])
+    run = replace(run, steps=(replace(run.steps[0], writes=writes), run.steps[1]))
+    offered = ("n2", "add"), ("n1", "read"), ("n1", "add"), ("n1", "add")
+    operations = (
+        OperationStep(0, 1, f"call {value}", "", ListedOperation(client, name, (value,)), None)
+        for value, (client, name) in enumerate(offered)
+    )
+    spelled = spell_out_fills(run, replace(run, steps=tuple(operations)))
+    assert [step.operation.arguments[0] for step in spelled.operations] == values
+    assert bool(list_fills(spelled.steps)) == (not values)
+    assert [step.seconds for step in spelled.steps] == sorted(
+        step.seconds for step in spelled.steps
+    )
 
 
 def test_a_fill_shrinks_to_the_writes_that_the_failure_needs():

@@ -11,7 +11,7 @@ from dataclasses import replace
 from functools import cache
 from itertools import pairwise, product
 
-from demi.core.clusters.client_lines import is_for_requests, is_read_only
+from demi.core.clusters.client_lines import is_for_requests, is_read_only, server_of
 from demi.faults.clusters.load import make_fill
 from demi.faults.kinds import CRASH
 from demi.faults.recognize import is_fault, kind_of
@@ -49,6 +49,9 @@ FILL_SHARES = 0.0, 0.5, 0.75, 0.875
 """These shares of a fill's writes are tried, so the result has at most a seventh too many."""
 SPARE_FILL_WRITES = 64
 """A fill that replaces several stops at the compaction, which lacks their reads and so may come later."""
+MAX_SPELLED_WRITES = 3
+SPELLED_WRITE_SECONDS = 0.2
+"""A fill with so few writes is tried as single ones, each with time to reach the other servers."""
 
 
 def list_in_place(run: Reproducer, cited: Collection[str]) -> Edits:
@@ -152,6 +155,39 @@ def _replace_fills(run: Reproducer, fills: Sequence[InjectionStep], writes: int)
     for fill in fills[:-1]:
         rest = rest.shifted(fill.position, -fill.lasted)
     return rest
+
+
+def spell_out_fills(run: Reproducer, source: Reproducer) -> Reproducer:
+    """Put unused writes of the source in the place of each tiny fill.
+
+    A fill is one event, so the story could name neither its values nor the code that the servers run for it.
+    """
+    used = {step.group for step in run.steps}
+    spare = [
+        step
+        for step in source.operations
+        if step.group not in used and not is_read_only(step.operation.name)
+    ]
+    for group in dict.fromkeys(fill.group for fill in list_fills(run.steps)):
+        fill, *further = (fill for fill in list_fills(run.steps) if fill.group == group)
+        server = fill.external.args["server"]
+        own = [step for step in spare if server_of(step.operation.client) == server]
+        if further or not 0 < fill.writes <= min(MAX_SPELLED_WRITES, len(own)):
+            continue
+        spare = [step for step in spare if step not in own[: fill.writes]]
+        writes = (
+            replace(
+                step,
+                seconds=fill.seconds + number * SPELLED_WRITE_SECONDS,
+                position=fill.position,
+                leader=fill.leader,
+            )
+            for number, step in enumerate(own[: fill.writes])
+        )
+        run = run.shifted(fill.position + 1, fill.writes * SPELLED_WRITE_SECONDS)
+        at = run.steps.index(fill)
+        run = replace(run, steps=(*run.steps[:at], *writes, *run.steps[at + 1 :]))
+    return run
 
 
 def _list_waits(run: Reproducer) -> Edits:

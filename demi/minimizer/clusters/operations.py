@@ -472,6 +472,9 @@ class _Reducer:
             trials.fails(*(roll(self._best.without(groups), number) for number in range(PROBES)))
         self._end_with_damage()
         self._simplify_order()
+        spelled = edits.spell_out_fills(self._best, self._source)
+        if not self._keeps_rounds and spelled != self._best:
+            trials.fails(spelled)
         # An owner of a lock, for example, cannot stand in for another.
         if not self._keeps_rounds and (fewer := _with_fewer_clients(self._best)) != self._best:
             trials.fails(fewer)
