@@ -174,11 +174,11 @@ class PythonInterpreter:
             code = self._pointer(frame + layout.code) & ~_TAG_BITS
             # Calls from C leave frames without code.
             if code and self._pointer(code + self._header + _TYPE) == self._code_type:
-                yield CodePoint(
-                    self._string(layout, self._pointer(code + layout.file)),
-                    self._line(layout, frame, code),
-                    self._string(layout, self._pointer(code + layout.name)),
-                )
+                file = self._string(layout, self._pointer(code + layout.file))
+                name = self._string(layout, self._pointer(code + layout.name))
+                # The interpreter adds such a frame to a constructor once it has optimized the call.
+                if (file, name) != ("__init__", "__init__"):
+                    yield CodePoint(file, self._line(layout, frame, code), name)
             frame = self._pointer(frame + layout.previous)
 
     def _string(self, layout: Layout, address: int) -> str:
