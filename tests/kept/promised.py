@@ -82,9 +82,10 @@ def names() -> dict[str, Any]:
     found = {}
     for name, thing in public_objects():
         of = dict(members(thing)) if isinstance(thing, type) else {}
-        if isinstance(thing, type) and issubclass(thing, Enum):
+        if is_enum := isinstance(thing, type) and issubclass(thing, Enum):
             of |= {one.name: None for one in thing}
-        found[name] = {"call": call_of(thing), "members": of}
+        # The signature of an enumeration is Python's, and changes with it.
+        found[name] = {"call": None if is_enum else call_of(thing), "members": of}
     return found
 
 
