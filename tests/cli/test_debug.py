@@ -122,8 +122,8 @@ def answers(out):
             ),
             pytest.param(
                 ORDERS,
-                ["--lenient", *typed("p key", "n", "n", "n", "back", "node redis")],  # any Python
-                ["order()", "'k2'", "order()", "order()", "order()", "order()", "read_command()"],
+                typed("p key", "n", "n", "n", "back", "node redis"),
+                ["order()", "'k1'", "order()", "order()", "order()", "order()", "read_command()"],
                 id="a service",
                 marks=pytest.mark.slow,  # FastAPI and SQLAlchemy are imported for it
             ),
