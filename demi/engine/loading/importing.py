@@ -29,7 +29,9 @@ if TYPE_CHECKING:
     from importlib.metadata import EntryPoint
 
 ENTRY_POINT_GROUP = "demi.targets"
-_WRONG_ENCODING = re.compile(r"source code.* null bytes|\(unicode error\) 'utf-8' codec")
+_WRONG_ENCODING = re.compile(
+    r"Non-UTF-8 code|source code.* null bytes|\(unicode error\) 'utf-8' codec"
+)
 """What Python's compiler says of a file in UTF-16, and of one in an encoding that it does not declare."""
 
 
