@@ -211,7 +211,9 @@ def test_nothing_remains_after_a_signal(shop, number, code):
         ) as process:
             assert "waiting\n" in iter(process.stderr.readline, "")
             children = psutil.Process(process.pid).children(recursive=True)
-            assert {"postgres", "node"} <= {child.name() for child in children}
+            # Node.js calls its first thread, and with it the process, `node-MainThread`.
+            names = {child.name().removesuffix("-MainThread") for child in children}
+            assert {"postgres", "node"} <= names
             for child in children:  # as `pkill demi` does
                 if number == signal.SIGINT and child.cmdline() == command:
                     child.terminate()
