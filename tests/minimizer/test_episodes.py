@@ -53,7 +53,7 @@ def silent():
 def storm():
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("DEMI_TACTICS", "episodes")
-        return find("second_term")
+        return find("second_term", seed=2)
 
 
 def minimize_again(found, tmp_path, **options):

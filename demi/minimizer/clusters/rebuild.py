@@ -237,7 +237,7 @@ class _Rebuilder:
         yield from self._try_single_faults()
         if self._is_small():
             return
-        if len(self._episodes) > 1 and (self._round or not self._is_plain()):
+        if self._round or not self._is_plain():
             yield from self._try_plain_pairs()
         done = 0
         while done < len(self._episodes):
