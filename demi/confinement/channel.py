@@ -33,8 +33,8 @@ class Channel:
         self.reader, self.writer = os.pipe()
         self._handles: set[int] = set()
 
-    def call(self, function: Callable[..., object], *args: object, **kwargs: object) -> object:
-        """In a confined process, have the supervisor call a function. All values are pickled."""
+    def call(self, function: bytes, *args: object, **kwargs: object) -> object:
+        """In a confined process, have the supervisor call a pickled function. The values are pickled here."""
         # During a run, the functions of `os` are those of a simulated machine; `posix` is real.
         serial = next(_requests)
         message = self._create_file(f"demi-request-{serial}")
@@ -89,7 +89,7 @@ def _answer(request: bytes) -> bytes:
     """Call the pickled function of a request, and return the pickled (error, result)."""
     try:
         function, args, kwargs = pickle.loads(request)
-        return pickle.dumps((None, function(*args, **kwargs)))
+        return pickle.dumps((None, pickle.loads(function)(*args, **kwargs)))
     except (Exception, KeyboardInterrupt) as error:  # A callback may raise it to end a search.
         try:
             pickle.loads(answer := pickle.dumps((error, None)))
@@ -131,8 +131,13 @@ def call_outside[**Parameters, Result](
     """Call a module-level function outside the confinement: in the supervisor, if there is one."""
     if not _connected:
         return function(*args, **kwargs)
-    result: Result = _connected[0].call(function, *args, **kwargs)  # type: ignore[assignment]
+    result: Result = call_pickled(pickle.dumps(function), *args, **kwargs)
     return result
+
+
+def call_pickled(function: bytes, *args: object, **kwargs: object) -> Any:
+    """In a confined process, have the supervisor call a function that has been pickled already."""
+    return _connected[0].call(function, *args, **kwargs)
 
 
 class _Closeable(Protocol):

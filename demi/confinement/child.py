@@ -13,6 +13,7 @@ from __future__ import annotations
 import contextlib
 import fcntl
 import os
+import pickle
 import signal
 import socket
 import sys
@@ -263,10 +264,12 @@ _REAL_SET_DATA = SourceFileLoader.set_data
 
 def _cache_bytecode_outside() -> None:
     """Have the supervisor write `__pycache__`; compiling a framework anew for each command takes seconds."""
+    # `pickle` looks for a function in `sys.modules`, which has other modules while a node imports.
+    write = pickle.dumps(_write_bytecode)
 
     def set_data(loader: SourceFileLoader, path: str, data: bytes, *, _mode: int = 0o666) -> None:
         """Have the supervisor write a bytecode file, in place of `SourceFileLoader.set_data`."""
-        channel.call_outside(_write_bytecode, path, bytes(data), _mode)
+        channel.call_pickled(write, path, bytes(data), _mode)
 
     SourceFileLoader.set_data = set_data  # type: ignore[method-assign,assignment]
 
