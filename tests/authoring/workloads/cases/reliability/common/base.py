@@ -29,7 +29,7 @@ def serve(after=lambda: None, **handlers):
                 client.settimeout(1)
                 word, *rest = client.recv(1000).decode().split()
                 client.sendall(" ".join(["ok", *(handlers[word](*rest) or ())]).encode() + b"\n")
-            except OSError, ValueError, KeyError:
+            except (OSError, ValueError, KeyError):
                 pass
         after()
 
