@@ -180,10 +180,9 @@ def test_all_views_begin_at_the_lead():
 
 @pytest.mark.needs("gdb")
 @pytest.mark.parametrize("language", ["python", "c", "go"])
-def test_the_result_is_announced_early_and_the_debugger_stops_at_the_lead(language):
+def test_the_debugger_stops_at_the_lead(language):
     build(language)
-    output = run_demi("fuzz", "lease.py", "--seed", "1", "-j", "1", "--runs", "4", "--json")
-    assert output.index("now examining the events") < output.index('"deciding"')
+    run_demi("fuzz", "lease.py", "--seed", "1", "-j", "1", "--runs", "4")
     line = find_cause(find()).deciding.line
     expected = {
         "python": f"-> {line.text}",

@@ -2,6 +2,8 @@
 
 import re
 import shutil
+import subprocess
+import sys
 from dataclasses import replace
 from pathlib import Path
 
@@ -61,6 +63,18 @@ def minimize_again(found, tmp_path, **options):
     trace, target = _load_trace_and_target(tmp_path / "run.jsonl", f"{TARGETS}:silent_step")
     with Subject(target, configure_recorded(target, trace.header.config)) as subject:
         return minimize(subject, trace, **options)
+
+
+@pytest.mark.slow
+@on_processes
+def test_the_smaller_run_is_announced_before_its_events_are_examined(storm, tmp_path):
+    save(storm.run.trace, tmp_path / "run.jsonl")
+    words = "minimize", "run.jsonl", "--target", f"{TARGETS}:second_term", "-j", "1", "--json"
+    command = [sys.executable, "-m", "demi", *words]
+    output = subprocess.run(
+        command, cwd=tmp_path, capture_output=True, text=True, check=False
+    ).stdout
+    assert output.index("now examining the events") < output.index('"summary"')
 
 
 @pytest.mark.slow
