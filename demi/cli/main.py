@@ -186,7 +186,9 @@ def find_user_frame(text: str) -> UserFrame | None:
             continue
         real = os.path.realpath(path)
         package = re.search(r"site-packages[/\\](\w+)", real)
-        if is_user_file(real) and not (package and package[1] in _OWN_DEPENDENCIES):
+        # Python and demi know their own folders by the paths that they were started with, links included.
+        is_users = is_user_file(path) and is_user_file(real)
+        if is_users and not (package and package[1] in _OWN_DEPENDENCIES):
             return UserFrame(real, int(line), function, innermost)
         innermost = innermost and not real.startswith(_DEMI_FOLDER)
     return None
