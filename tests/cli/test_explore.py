@@ -68,6 +68,8 @@ def test_every_target_here_can_be_explored(tmp_path: Path, target: str) -> None:
         lacking := re.search(r"error +(no program '\S+'|\S+ is not installed)", done.stderr)
     ) is not None:
         pytest.skip(lacking[1])
+    if done.returncode == 5 and "has no invariant" in done.stdout:
+        done = demi(tmp_path, *words, "--invariant", "crash")
     assert done.returncode in (0, 1), done.stderr
     said = summary(done)
     verdicts = ("violated",) if done.returncode else ("exhausted", "not found within the budget")

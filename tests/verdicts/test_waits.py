@@ -175,7 +175,8 @@ def test_a_search_goes_on_without_an_assumption_that_ends_every_run(tmp_path):
         ("--nightly --max-time 1h", "durable.py"),
     ],
 )
-def test_so_does_a_search_that_no_violation_pauses(tmp_path, option, program):
+def test_so_does_a_search_that_no_violation_pauses(tmp_path, monkeypatch, option, program):
+    monkeypatch.setenv("DEMI_TACTICS", "episodes")  # A relay sends no signal.
     options = "faults={'send_signal': 5000, 'crash': 1}, steps=100, recovery=6"
     rest = "from demi.engine.searching import assumptions\nassumptions.RUNS_WITH_ASSUMPTIONS = 2"
     project = SmallProject(tmp_path, f'{{"n1": "python3 -S {program}"}}', options, rest)
