@@ -169,6 +169,10 @@ class _Reader:
         else:
             self._read_type()
 
+    def _skip_field(self) -> None:
+        self._read_name()
+        self._skip_constant()
+
     def _skip_constant(self) -> None:
         match self._take():
             case "p":
@@ -180,7 +184,7 @@ class _Reader:
             case "V":
                 self.read_path()
                 if self._accept("S"):
-                    self._skip_list(lambda: (self._read_name(), self._skip_constant()))
+                    self._skip_list(self._skip_field)
                 elif self._take() == "T":
                     self._skip_list(self._skip_constant)
             case _:  # A back reference and a value of a basic type both end with an underscore.
