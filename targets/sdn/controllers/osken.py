@@ -89,6 +89,10 @@ def _kill(thread: Any) -> None:
         kernel().kill(task)
 
 
+class _TaskExit(BaseException):
+    """Ends a thread. No handler of an application raises it."""
+
+
 def _timeout_class(threading: Any) -> type[BaseException]:
     """Return eventlet's `Timeout` for a program with this `threading`. The native one interrupts nothing."""
 
@@ -134,8 +138,8 @@ def _patch_hub(modules: Mapping[str, Any], *, kill: bool, is_ryu: bool, goes_on:
     if is_ryu:
         hub.Event = modules["threading"].Event  # The native one ignores the timeout of a wait.
         hub.Timeout = _timeout_class(modules["threading"])
-    if not goes_on:
-        hub.TaskExit = Exception  # An application's loop lets only this through, and logs the rest.
+    # An application's loop lets only this exception through, and logs the others.
+    hub.TaskExit = _TaskExit if goes_on else Exception
 
 
 def in_process(
