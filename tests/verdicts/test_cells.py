@@ -13,7 +13,9 @@ pytestmark = [pytest.mark.slow, pytest.mark.needs("ptrace")]
 
 
 def check(project, answer):
-    expected = FOUND if defect_of(project.cell) else PASSES
+    # A store that acknowledges writes for which it has no room is not blamed, but must not pass either.
+    without_defect = "inconclusive" if "two_rows" in project.cell else PASSES
+    expected = FOUND if defect_of(project.cell) else without_defect
     assert project.grade(answer) == expected, f"{project.cell}: {describe(answer)}"
 
 
