@@ -7,14 +7,22 @@ from itertools import islice
 import pytest
 
 from tests.starter import run_python
-from tests.verdicts.matrix import FOUND, PASSES, Project, defect_of, describe, draw_cells
+from tests.verdicts.matrix import (
+    FOUND,
+    INCONCLUSIVE,
+    PASSES,
+    Project,
+    defect_of,
+    describe,
+    draw_cells,
+)
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("ptrace")]
 
 
 def check(project, answer):
     # A store that acknowledges writes for which it has no room is not blamed, but must not pass either.
-    without_defect = "inconclusive" if "two_rows" in project.cell else PASSES
+    without_defect = INCONCLUSIVE if "two_rows" in project.cell else PASSES
     expected = FOUND if defect_of(project.cell) else without_defect
     assert project.grade(answer) == expected, f"{project.cell}: {describe(answer)}"
 
@@ -141,7 +149,8 @@ def test_a_passing_summary_fits_a_screen_and_begins_with_its_verdict(tmp_path):
     Project(tmp_path, "set restart endpoints background")
     line = "-m demi -q fuzz target.py --scenario trigger --seed 1 -n 2 -j 1"
     done = run_python(line.split(), tmp_path)
-    rows = done.stdout.splitlines()
+    # A long reason goes on in an indented line.
+    rows = [row for row in done.stdout.splitlines() if not row.startswith(" " * 20)]
     table = [row for row in rows if "  held in 2 runs" in row or "  not tested: " in row]
     assert done.returncode == 0 and rows[1 : 1 + len(table)] == table
     assert rows[0].startswith("result    not found in 2 runs") and len(rows) - len(table) <= 6
