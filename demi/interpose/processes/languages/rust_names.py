@@ -87,7 +87,9 @@ class _Reader:
             case "C":
                 path = self._read_name()
             case "N":
-                space, parent, name = self._take(), self.read_path(), self._read_name()
+                space = self._take()
+                parent = self.read_path()
+                name = self._read_name()
                 name = _GENERATED.get(space, name)
                 path = f"{parent}::{name}" if name else parent
             case "M" | "X":
@@ -109,7 +111,8 @@ class _Reader:
     def _read_impl(self, *, has_trait: bool) -> str:
         """Name an `impl` block by its type, or by its module if that type is another crate's."""
         self._skip_number("s")
-        module, subject = self.read_path(), self._read_type()
+        module = self.read_path()
+        subject = self._read_type()
         trait = self.read_path() if has_trait else ""
         if subject.startswith(module.partition("::")[0] + "::"):
             return f"<{subject} as {trait}>" if trait else subject
