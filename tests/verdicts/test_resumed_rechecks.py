@@ -35,7 +35,8 @@ def fixed(tmp_path_factory):
     options = "faults=['crash'], recovery=6, steps=100"
     project = SmallProject(tmp_path_factory.mktemp("fixed"), servers, options)
     assert project.demi("fuzz target.py -j 1 --no-coverage --seed 0").code == 1
-    project.edit("durable.py", 'load("log")[:-1]', 'load("log")')
+    # A start that rewrote the whole log would still lose it in a kill.
+    project.edit("durable.py", 'load("log")[:-1], "w"', "[]")
     return project.folder
 
 

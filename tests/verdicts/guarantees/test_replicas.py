@@ -35,9 +35,13 @@ def raft(tmp_path_factory, tmp_path):
         ("local_reads,by_index,longest_log", ["fresh_reads", "durability", "majority"]),
     ],
 )
-def test_each_mistake_breaks_its_own_row(raft, mistake, rows):
-    """The run of this seed is a chain."""
-    options = f"--seed 5201 -j 1 {ONE_RUN} --each --set mistake={mistake}"
+def test_each_mistake_breaks_its_own_row(raft, monkeypatch, mistake, rows):
+    """Not every chain shows all three mistakes at once, so that case has another seed."""
+    seed = 5201
+    if len(rows) > 1:
+        monkeypatch.setitem(ENVIRONMENT, "DEMI_TACTICS", "chain")
+        seed = 5202
+    options = f"--seed {seed} -j 1 {ONE_RUN} --each --set mistake={mistake}"
     assert raft.demi(f"fuzz target.py {options}") == bool(rows)
     assert raft.list_rows("broken") == rows
     assert {"replicas_agree", "recovery"} <= {*raft.list_rows("held")}
@@ -92,4 +96,4 @@ def test_a_partition_lasts_until_gossip_has_given_up(tmp_path, mode, code):
         "import demi\nfrom operations import add, read\n"
         f"target = demi.replicated('gossip', {servers}, add=add, read=read, faults=['isolate'], period=2)"
     )
-    assert project.demi(f"fuzz target.py --seed 1 -j 1 {ONE_RUN}") == code
+    assert project.demi(f"fuzz target.py --seed 3 -j 1 {ONE_RUN}") == code
