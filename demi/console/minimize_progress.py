@@ -7,12 +7,10 @@ from demi.engine.events import MinimizeProgress
 
 _REDUCING = {
     "list": "removing steps",
-    "episodes": "removing faults",
     "faults": "removing faults",
     "inputs": "removing inputs",
     "operations": "removing operations",
     "interruptions": "removing interruptions",
-    "late-messages": "removing delays",
     "deviations": "simplifying the order",
     "turns": "simplifying the order",
     "halve": "shortening waits",
@@ -21,7 +19,6 @@ _REDUCING = {
 """Plain words for stages of the minimizer. Any other stage, such as a plugin's, is shown by its name."""
 _EXAMINING = {
     "settings": "testing which settings matter",
-    "confirm": "repeating the smaller run",
     "verify": "repeating the smaller run",
     "steps": "testing which events matter",
     "variations": "trying other timings of the faults",

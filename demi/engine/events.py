@@ -12,8 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from demi.core.errors import DemiError
-from demi.core.invariant import Violation, list_names_of_read, worst_first
-from demi.fuzzer.clusters.wrong_reads import is_named
+from demi.core.invariant import Violation, worst_first
 
 if TYPE_CHECKING:
     from demi.engine.prepare import HuntJob, PreparedHunt
@@ -100,12 +99,6 @@ class MinimizedViolation:
         if minimized is None or worst_first(minimized)[0] > worst_first(original)[0]:
             return original
         grade = minimized.detail
-        if minimized.fingerprint in list_names_of_read(original.fingerprint) and is_named(
-            minimized
-        ):
-            # A minimized wrong read has been followed anew, and may have got another name.
-            renamed = replace(original.detail, key=grade.key, advice=grade.advice)
-            original = replace(original, detail=renamed)
         detail = replace(original.detail, severity=grade.severity, condition=grade.condition)
         return replace(original, detail=detail)
 

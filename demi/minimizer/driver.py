@@ -17,8 +17,7 @@ from demi.core.target import EPISODES
 from demi.core.world import World, supports
 from demi.history.clusters.reproducer import OPERATIONS
 from demi.minimizer.certificate import RemovalResult, add_certificate, build_explanation
-from demi.minimizer.clusters.best_run import confirm_best, is_scripted, profile_of
-from demi.minimizer.clusters.same_cause import shows_any
+from demi.minimizer.clusters.best_run import is_scripted, profile_of
 from demi.minimizer.clusters.selection import select_sequence
 from demi.minimizer.clusters.steps import StepResults, StepTester
 from demi.minimizer.engine import Engine, Pass
@@ -122,6 +121,7 @@ def minimize(
     records_others: bool = True,
     tests_all_steps: bool = True,
     other_bugs: Sequence[RunCode] = (),
+    is_same_failure: Callable[[ShorterRun], bool] | None = None,
     on_story: Callable[[Report], None] | None = None,
     on_first_story: Keep | None = None,
 ) -> Report:
@@ -138,6 +138,7 @@ def minimize(
         records_others: Return the other violations that candidates have shown, which costs a run each.
         tests_all_steps: Test the steps between a cluster's faults, by freezing its nodes.
         other_bugs: The lines of bugs with the same symptom, into which the run must not be reduced.
+        is_same_failure: Tests what the violation of a smaller run cannot show by itself.
         on_story: Receives a cluster's result as soon as its events are final, before the search for leads.
         on_first_story: Receives the first short and confirmed run of a cluster, after `keep` has got it.
 
@@ -157,7 +158,8 @@ def minimize(
     problem = Problem(subject, trace, first, budget, progress, chosen.oracle)
     problem.prove = prove
     problem.levels = levels
-    problem.is_other_bug = partial(shows_any, problem, other_bugs)
+    problem.other_bugs = other_bugs
+    problem.is_same_failure = is_same_failure
     recorder = RecordedRun(problem, trace, keep)
     problem.keep = recorder.record_improvement if keep is not None else None
     if on_first_story is not None:
@@ -197,7 +199,6 @@ def minimize(
             exhausted = True
             whys = problem.known.certificate
         problem.limit_spending(1.0)
-        confirm_best(problem)
         if is_scripted(problem):
             plain, certified = recorder.keep_certified(whys, findings)
             if progress:
@@ -235,7 +236,6 @@ def _finish(
     is_interrupted: bool,
 ) -> tuple[Trace, int]:
     """Return the trace of the best run, and how often it has been replayed strictly."""
-    confirm_best(problem)
     # After Ctrl-C the user waits for these replays.
     is_once_enough = is_interrupted or len(problem.best.plan) > NO_LUCK_EVENTS
     original = problem.original

@@ -46,7 +46,7 @@ class ShorterRun:
         chosen: The positions of the requested events, if all others happen in the default order (see
             `scheduler/strategies/deviate.py`). None if every event was requested.
         moments: The requested events at those positions.
-        course: The `RunSummary` of a cluster's run (see `episodes/candidate.py`).
+        course: The `RunSummary` of a cluster's run (see `clusters/candidate.py`).
         waited_seconds: Unless it is 0, the run was ended once its hang had lasted so long. Its violation is
             then only expected, and the run is no result until it is confirmed.
     """
@@ -156,7 +156,6 @@ class KnownRun:
         far_events: The length of the run at the last long search.
         seconds_to_fail: The virtual time from the original's last input or fault to its violation.
         is_replaced: The best run has faults that the original did not have.
-        is_replacing: The candidates that are being tried have such faults.
         removals: The scripted runs of the last certificate, each of which lacks one input or fault.
         operations: What became of the operations of a workload.
         listed: The run of which lists of steps have last been tried.
@@ -174,7 +173,6 @@ class KnownRun:
     far_events: int = 0
     seconds_to_fail: float = 0.0
     is_replaced: bool = False
-    is_replacing: bool = False
     removals: list[Any] = field(default_factory=list)
     fails_under_plain: bool = False
     operations: OperationsResult | None = None

@@ -237,6 +237,7 @@ def minimize_repeated(
     budget: Budget | None = None,
     progress: Progress | None = None,
     keep: Keep | None = None,
+    is_same_failure: Callable[[ShorterRun], bool] | None = None,
 ) -> tuple[Report, Rate]:
     """Minimize a trace of a nondeterministic target; return the report and how often the result fails.
 
@@ -253,6 +254,7 @@ def minimize_repeated(
     pipeline = find_pipeline(subject.target.pipeline_of(subject.config))
     problem = Repeated(subject, trace, first, budget or Budget(), progress, pipeline.oracle)
     problem.repeats = repeats
+    problem.is_same_failure = is_same_failure
     if keep is not None:
         problem.keep = lambda run: _hand_over(problem, trace, keep)
     stages: list[Stage] = []

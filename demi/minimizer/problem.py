@@ -10,14 +10,17 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
+from dataclasses import replace
 from math import inf
 from typing import Protocol
 
+from demi.core.clusters.run_code import RunCode
 from demi.core.invariant import Violation, list_names_of_loss, same_bug, worst_first
 from demi.core.world import SupportsConditions, World, supports
 from demi.history.clusters.reproducer import operations_result_of
 from demi.history.workloads.replicas import count_states
 from demi.minimizer.clusters.candidate import CandidateRun
+from demi.minimizer.clusters.same_cause import shows_any
 from demi.minimizer.model import (
     Bound,
     Budget,
@@ -44,7 +47,6 @@ from demi.scheduler.lenient import Lenient
 from demi.scheduler.outcome import Observers
 from demi.scheduler.prefix_cache import Prefixes
 from demi.scheduler.record import changes
-from demi.scheduler.run_code import REACTION_SECONDS
 from demi.trace.model import Trace
 
 REFUSALS_MAX = 20  # candidates in a row that the target could not run, before the best is run again
@@ -90,9 +92,7 @@ class Problem:
         accepted: How many candidates each oracle level has accepted.
         keep: A function that receives every better run.
         tell_first_story: Is called if the best run of a cluster is short, long before it is final.
-        is_other_bug: Says whether a smaller run with the original's violation has another cause.
-        short_wait_seconds: A cluster's candidate ends once the original's hang has lasted so long. That
-            leaves enough of it for the comparison of causes.
+        other_bugs: See `driver.minimize`, also for `is_same_failure`.
         has_slow_recovery: A candidate that was ended early has passed its full check.
         seconds_limit: The value of `elapsed` at which the budget ends.
         known: Results that passes leave for later passes.
@@ -118,12 +118,10 @@ class Problem:
         self.fingerprint = first.violation.fingerprint
         self.first = self.best = first
         self._best_without_growth = subject, first, False
-        self._confirmed = first, False
         self._may_grow = True
         self.known = KnownRun()
         self.seconds_limit = budget.seconds or inf
         self.earlier_operations = operations_result_of(trace)
-        self.short_wait_seconds = REACTION_SECONDS
         self.has_slow_recovery = False
         self.notes: dict[str, object] = {}
         self.races: Sequence[DecidingRace] = ()
@@ -141,7 +139,8 @@ class Problem:
         self._oracle = oracle or lenient
         self.keep: Keep | None = None
         self.tell_first_story: Callable[[], None] | None = None
-        self.is_other_bug: Callable[[ShorterRun], bool] = lambda run: False
+        self.other_bugs: Sequence[RunCode] = ()
+        self.is_same_failure: Callable[[ShorterRun], bool] | None = None
         self.levels: Sequence[OracleLevel[Problem]] = ()
         self.accepted: dict[str, int] = {}
         self.elsewhere: ReplayPool | None = None
@@ -246,19 +245,24 @@ class Problem:
         """Execute one run under a strategy that follows a plan. Raises BudgetSpent."""
         self._spending.replay()
         trial = self._replay(strategy)
-        if trial.run is not None and trial.run.size < self.best.size:
-            self.better(trial.run)
-        if self._progress:
-            self._progress(self.stage, len(self.best.plan), self.replays)
+        if (run := trial.run) is not None and run.size < self.best.size:
+            if self.is_other_bug(run):
+                trial = replace(trial, run=None)
+            else:
+                self.better(run)
+        self._report_progress()
         return trial
 
     def evaluate(self, strategy: Lenient) -> Trial:
-        """Do what `attempt` does, but leave it to the caller to adopt the run."""
+        """Do what `attempt` does, but leave it to the caller to check the run's cause and to adopt it."""
         self._spending.replay()
         trial = self._replay(strategy)
+        self._report_progress()
+        return trial
+
+    def _report_progress(self) -> None:
         if self._progress:
             self._progress(self.stage, len(self.best.plan), self.replays)
-        return trial
 
     def expect(self, strategies: Sequence[CandidateRun]) -> None:
         """Announce the next experiments, so that workers can begin them."""
@@ -277,8 +281,7 @@ class Problem:
         else:
             vars(strategy).update(answer.fields)
             violation = None if answer.run is None else answer.run.violation
-        if self._progress:
-            self._progress(self.stage, len(self.best.plan), self.replays)
+        self._report_progress()
         return violation
 
     def _follow_script(self, strategy: CandidateRun) -> Violation | None:
@@ -305,6 +308,12 @@ class Problem:
         names = self.fingerprint, *list_names_of_loss(self.fingerprint)
         return violation.fingerprint in names and is_whole and not is_milder
 
+    def is_other_bug(self, run: ShorterRun) -> bool:
+        """Return whether a run with the original's violation has another cause. That may take more runs."""
+        if self.is_same_failure is not None and not self.is_same_failure(run):
+            return True
+        return shows_any(self.subject, self.seed, self.other_bugs, run)
+
     def limit_spending(self, share: float) -> None:
         """Let only this share of the whole budget be used, until the next call."""
         self._spending.usable_share = share
@@ -322,21 +331,12 @@ class Problem:
     def better(self, run: ShorterRun) -> None:
         """Adopt a failing run as the best one so far."""
         self.best, self.reached = run, self.replays
-        self.known.is_replaced |= self.known.is_replacing
+        self.known.certificate = ()
         self._answers.forget_ends()
-        if run.waited_seconds:
-            return
-        self._confirmed = run, self.known.is_replaced
         if not self.has_grown and self.subject.world is self.home.world:
             self._best_without_growth = self.subject, run, self.known.is_replaced
         if self.keep is not None:
             self.keep(run)
-
-    def return_to_confirmed(self) -> None:
-        """Give up the runs that were ended early, and wait in full from now on."""
-        self.best, self.known.is_replaced = self._confirmed
-        self.short_wait_seconds = inf
-        self.has_slow_recovery = True
 
     def moved(self, run: ShorterRun) -> None:
         """Adopt a failing run of a smaller system as the best one, and drop the old system's caches."""
@@ -408,8 +408,6 @@ class Problem:
             run = None
         # A restore without its backup loses data too, but that is another failure.
         if run is not None and not run.failed_actions <= self.first.failed_actions:
-            run = None
-        if run is not None and run.size < self.best.size and self.is_other_bug(run):
             run = None
         return Trial(
             run,

@@ -13,7 +13,7 @@ from demi.fuzzer.clusters.episode_draws import EpisodeDraws
 from demi.fuzzer.clusters.plain_scripts import Material, ScriptedFault, order_smallest
 from demi.fuzzer.plan import generate
 from demi.interpose.processes.faults.apply import FUNCTIONS
-from demi.minimizer.clusters.groups import pair_faults
+from demi.minimizer.clusters.groups import groups_of
 from demi.render.client_story import describe_fault
 from demi.render.timeline import story_of
 from demi.scheduler.strategies.base import Draws
@@ -60,7 +60,7 @@ def test_it_is_drawn_with_its_repair(evict):
     fault, repair = generate(target.profile({}), ["n1"], 0).externals()
     assert (fault.id, fault.args) == ("ext:fault.evict(n1)#1", {"reason": "memory"})
     assert repair.id == "ext:restart(n1)#1" and repair.group == fault.group != ""
-    assert len(pair_faults([Chosen(one.id, one, (0, 0)) for one in (fault, repair)])) == 1
+    assert len(groups_of([Chosen(one.id, one, (0, 0)) for one in (fault, repair)])) == 1
 
 
 def test_it_is_only_for_the_runtimes_of_its_row(evict):

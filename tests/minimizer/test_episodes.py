@@ -17,12 +17,10 @@ from demi.core.target import configure_recorded
 from demi.engine.api import _load_trace_and_target
 from demi.export.registry import FORMATS
 from demi.export.steps import Source
-from demi.faults.clusters.plan import Injection
 from demi.minimizer import driver, replayers
 from demi.minimizer.clusters import steps
 from demi.minimizer.clusters.candidate import ExecutedStep, repeat_to_end
 from demi.minimizer.clusters.facts import Facts
-from demi.minimizer.clusters.groups import join_repeats
 from demi.minimizer.clusters.selection import MAX_ROWS, select_sequence
 from demi.minimizer.driver import minimize
 from demi.render import lanes
@@ -257,13 +255,6 @@ def test_a_loop_is_shown_whole_if_there_is_room(tested, shown):
 )
 def test_a_row_leaves_out_the_date_of_its_line(line, text):
     assert without_prefix(line) == text
-
-
-def test_repeats_of_a_fault_are_joined_into_one():
-    faults = demi.crash("a"), demi.restart("a"), demi.crash("a"), demi.restart("a")
-    numbered = [replace(one, nth=at // 2 + 1, group=f"g{at // 2}") for at, one in enumerate(faults)]
-    joined = join_repeats([Injection(one, After(at)) for at, one in enumerate(numbered)])
-    assert [(act.moment[0], act.external.group) for act in joined] == [(0, "g0"), (3, "g0")]
 
 
 @pytest.mark.slow

@@ -1,6 +1,5 @@
 """Minimizing does not turn one bug into another with its symptom, and a known bug masks no other."""
 
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -10,13 +9,10 @@ from demi.core.target import configure
 from demi.engine.clusters.triage import separate_from_known
 from demi.engine.loading.loader import load_target
 from demi.engine.loading.settings import read_configuration
-from demi.fuzzer.clusters.trials import read_failing_run
 from demi.fuzzer.plan import make_plan
 from demi.fuzzer.record import record_run
-from demi.minimizer.clusters.same_cause import should_return_to
+from demi.minimizer.clusters.same_cause import is_another_cause
 from demi.minimizer.driver import first_run, minimize
-from demi.minimizer.model import Budget
-from demi.minimizer.problem import Problem
 from demi.scheduler.execute import Subject, with_config
 from demi.scheduler.run_code import watch_trace
 
@@ -38,18 +34,11 @@ def record(subject, scenario):
         return record_run(own, plan, 0, confirms=False, locate=False)
 
 
-def read_run(subject, trace):
-    faults = read_failing_run(subject, trace, subject.config).plan.injections
-    return replace(first_run(subject, trace), moments=tuple(faults))
-
-
-@pytest.mark.parametrize(("smaller", "returns"), [("full_block", True), ("after_pause", False)])
-def test_a_result_with_other_code_gives_way_to_the_original_faults(subject, smaller, returns):
+@pytest.mark.parametrize(("smaller", "is_other"), [("full_block", True), ("after_pause", False)])
+def test_a_result_that_runs_other_code_has_another_cause(subject, smaller, is_other):
     original = record(subject, "after_pause")
-    in_place = read_run(subject, original)
-    problem = Problem(subject, original, in_place, Budget())
-    problem.better(read_run(subject, record(subject, smaller)))
-    assert should_return_to(problem, in_place) is returns
+    runs = first_run(subject, original), first_run(subject, record(subject, smaller))
+    assert is_another_cause(subject, original.header.seed, *runs) is is_other
 
 
 def test_a_run_with_two_bugs_is_reduced_to_the_one_that_is_not_known(subject):

@@ -6,6 +6,7 @@ from contextlib import suppress
 
 from demi.core.errors import DemiError
 from demi.core.invariant import Severity, same_bug
+from demi.engine.clusters.wrong_reads import name_like
 from demi.faults.arguments import is_assumed
 from demi.faults.clusters.points import find_point
 from demi.fuzzer.clusters.trials import Variation, read_failing_run, record_trial, run_trial
@@ -28,5 +29,5 @@ def retry_with_crashes(subject: Subject, trace: Trace) -> Trace | None:
         is_certain = seen is not None and seen.severity is Severity.FAILURE
         if seen is not None and is_certain and same_bug(known.fingerprint, seen.fingerprint):
             retried = record_trial(own, variation)
-            return retried if retried.violation == seen else None
+            return name_like(own, trace, retried) if retried.violation == seen else None
     return None

@@ -174,6 +174,7 @@ def separate_from_known(
     That is `trace` itself if it lacks them. If it has new lines as well, it may fail through two bugs, and
     minimizing would keep the one that needs fewer faults. So it is repeated with other faults and delays.
     """
+    from demi.engine.clusters.wrong_reads import name_like
     from demi.fuzzer.clusters.trials import record_trial, run_trial
     from demi.scheduler.run_code import watch_trace
 
@@ -200,7 +201,7 @@ def separate_from_known(
             varied = record_trial(subject, variation)
             own = watch_trace(subject, varied) if varied.violation else None
             if own and lines.covers(own) and is_separate(own) and has_new_lines(own, known):
-                return varied
+                return name_like(subject, trace, varied)
     return None
 
 

@@ -10,8 +10,10 @@ from collections.abc import Callable
 from dataclasses import replace
 
 from demi.engine.clusters.cluster_recheck import is_same_failure
+from demi.engine.clusters.wrong_reads import name_like
 from demi.faults.clusters.points import find_point
 from demi.fuzzer.clusters.trials import Variation, read_failing_run, record_trial, run_trial
+from demi.fuzzer.clusters.wrong_reads import is_stale_read
 from demi.scheduler.execute import Subject, with_config
 from demi.trace.model import Trace
 
@@ -35,8 +37,11 @@ def reset_varied_settings(subject: Subject, trace: Trace, keep_going: Callable[[
                     return simplest
                 variation = Variation(candidate, number)
                 seen = run_trial(own, variation).violation
-                if seen is not None and is_same_failure(trace.violation, seen):
+                if seen is None or not is_same_failure(trace.violation, seen):
+                    continue
+                simpler = name_like(own, trace, record_trial(own, variation))
+                if is_stale_read(simpler) or not is_stale_read(trace):
                     source = candidate
-                    simplest = record_trial(own, variation)
+                    simplest = simpler
                     break
     return simplest

@@ -17,7 +17,7 @@ from demi.core.clusters.guarantees import TITLES, Guarantee, GuaranteeRow, Guara
 from demi.core.errors import DemiError
 from demi.core.exercise import NO_CHAINS, Inconclusive
 from demi.core.formatting import plural
-from demi.core.invariant import AVAILABLE, FAILOVER, STALE_READ, Severity
+from demi.core.invariant import AVAILABLE, FAILOVER, Severity
 from demi.engine.events import FindingMatch
 from demi.faults import kinds
 from demi.faults.declared import list_events
@@ -72,9 +72,6 @@ def tabulate_guarantees(
 def _list_findings(finished: HuntFinished) -> Iterator[tuple[Trace, FindingMatch | None]]:
     for finding in *finished.findings, *finished.advisories:
         yield finding.trace, finding.match
-        # The smaller run may be too short to show that its wrong read was only stale.
-        if (seen := finding.original.violation) and seen.detail.key.endswith(STALE_READ):
-            yield finding.original, finding.match
     known = {match.finding.id: match for match in (*finished.known, *finished.unsorted)}
     for match in known.values():
         with suppress(DemiError):  # Its runs still break their rows.

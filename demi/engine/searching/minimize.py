@@ -13,7 +13,7 @@ import re
 import signal
 import threading
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace
 from math import inf
@@ -37,15 +37,14 @@ from demi.engine.events import (
     ignore_event,
 )
 from demi.engine.loading.loader import LoadedTarget
-from demi.fuzzer.clusters.wrong_reads import is_named
+from demi.fuzzer.clusters.wrong_reads import is_stale_read, with_name_of
 from demi.trace.codec import load, save, sibling_path, stem
 
 if TYPE_CHECKING:
     from demi.core.clusters.run_code import RunCode
     from demi.engine.clusters.calibration import Calibrator
-    from demi.engine.clusters.wrong_reads import WrongReadNames
     from demi.minimizer.driver import Report
-    from demi.minimizer.model import Budget, OracleLevel
+    from demi.minimizer.model import Budget, OracleLevel, ShorterRun
     from demi.minimizer.oracles import Around, Rate
     from demi.minimizer.problem import Problem
     from demi.scheduler.execute import Subject
@@ -309,20 +308,20 @@ def minimize_trace(
         if trace is not original:
             subject = subject.switch_to(trace.header.config)
 
-    names = _open_names(subject, original)
+    is_same_failure = _open_failure_check(subject, original)
 
-    def link(result: Trace, *, may_run: bool = True) -> Trace:
+    def link(result: Trace) -> Trace:
         """Name the given trace as the original, since the run with default settings is not saved."""
-        result = names.name(result, may_run=may_run) if names else result
+        result = with_name_of(original, result)
         return result if trace is original else link_to_original(result, original)
 
     def keep(result: Trace) -> None:
         if file is not None:
-            file.save_improvement(link(result, may_run=False))
+            file.save_improvement(link(result))
 
     def tell_first_story(story: Trace) -> None:
         assert file is not None
-        listener(FirstStory(link(story, may_run=False), file.path))
+        listener(FirstStory(link(story), file.path))
 
     def tell_story(story: Report) -> None:
         listener(StoryConfirmed(link(story.trace)))
@@ -349,7 +348,13 @@ def minimize_trace(
 
         if repeats or (file and not subject.world.capabilities.exact):
             report, rate = minimize_repeated(
-                subject, trace, repeats or REPEATS, budget=budget, progress=progress, keep=keep
+                subject,
+                trace,
+                repeats or REPEATS,
+                budget=budget,
+                progress=progress,
+                keep=keep,
+                is_same_failure=is_same_failure,
             )
         else:
             report = minimize(
@@ -365,6 +370,7 @@ def minimize_trace(
                 records_others=records_others,
                 tests_all_steps=tests_all_steps,
                 other_bugs=other_bugs,
+                is_same_failure=is_same_failure,
                 on_story=tell_story if calibrator else None,
                 on_first_story=tell_first_story if file else None,
             )
@@ -376,18 +382,18 @@ def minimize_trace(
         if subject.world.capabilities.exact and not report.interrupted:
             report = replace(report, trace=link(report.trace))
             report = _complete(subject, trace, report, calibrator, listener)
-            # That may have chosen another run.
-            report = replace(report, trace=link(report.trace, may_run=not report.interrupted))
-    report = replace(report, trace=link(with_deciding_step(report.trace), may_run=False))
+    report = replace(report, trace=link(with_deciding_step(report.trace)))
     return Minimization(report, _write_result(file, report, listener), rate)
 
 
-def _open_names(subject: Subject, original: Trace) -> WrongReadNames | None:
-    if original.violation is None or not is_named(original.violation):
+def _open_failure_check(subject: Subject, original: Trace) -> Callable[[ShorterRun], bool] | None:
+    """Return what a smaller run has to show beyond its violation, to keep the name of the original."""
+    if not is_stale_read(original):
         return None
-    from demi.engine.clusters.wrong_reads import WrongReadNames
+    from demi.engine.clusters.wrong_reads import is_only_stale
 
-    return WrongReadNames(subject, original)
+    seed = original.header.seed
+    return lambda run: is_only_stale(subject, seed, [want.choice for want in run.plan])
 
 
 def _open_calibrator(subject: Subject, end: float, resources: ExitStack) -> Calibrator | None:

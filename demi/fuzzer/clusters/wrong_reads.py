@@ -27,6 +27,12 @@ def is_named(violation: Violation) -> bool:
     return violation.detail.key.endswith(_ENDINGS)
 
 
+def is_stale_read(trace: Trace) -> bool:
+    """Return whether a trace ends in a register's wrong read whose newer value has come back."""
+    violation = trace.violation
+    return violation is not None and violation.detail.key.endswith(f"/{STALE_READ}")
+
+
 def without_name(violation: Violation) -> Violation:
     """Return a violation as a replay shows it."""
     detail = violation.detail
@@ -40,3 +46,11 @@ def without_name(violation: Violation) -> Violation:
 def with_violation(trace: Trace, violation: Violation) -> Trace:
     assert trace.footer is not None
     return replace(trace, footer=replace(trace.footer, violation=violation))
+
+
+def with_name_of(original: Trace, smaller: Trace) -> Trace:
+    """Return a minimized trace with the name that a search has given to the wrong read of its original."""
+    named, seen = original.violation, smaller.violation
+    if named is None or seen is None or not is_named(named):
+        return smaller
+    return with_violation(smaller, name_wrong_read(seen, named.detail.key.rpartition("/")[2]))

@@ -148,6 +148,7 @@ class Reproducer:
         rereads: Whether the confirmation begins with reads alone, which have to show the loss.
         late: The kinds of messages that arrive only after all others.
         draws: The number that selects the programs' random numbers from the start on, or 0 for the seed's.
+        has_only_faults: Whether it has only inputs, faults and waits. Any steady clients then go on working.
     """
 
     start: Step
@@ -159,6 +160,7 @@ class Reproducer:
     rereads: bool = False
     late: tuple[Message, ...] = ()
     draws: int = 0
+    has_only_faults: bool = False
 
     @property
     def operations(self) -> list[OperationStep]:
@@ -305,10 +307,7 @@ def read_steady_run(trace: Trace, ready: int, confirmation_seconds: float | None
     """Return the steps of a run with steady clients, which was ready after so many steps."""
     reader = _Reader(trace)
     start = reader.find_start(ready)
-    end = len(trace)
-    if confirmation_seconds is not None:
-        shown = bisect_left(reader.times, reader.times[-1] - confirmation_seconds)
-        end = max(start, shown, reader.find_last_disturbance())
+    end = reader.find_end(start, confirmation_seconds)
     rounds = {
         call: first.began
         for call, first in reader.find_rounds().items()
@@ -316,6 +315,15 @@ def read_steady_run(trace: Trace, ready: int, confirmation_seconds: float | None
     }
     end = max([end, *(call.first_step for call in rounds)])
     return reader.read(start, end, rounds, confirmation_seconds is not None)
+
+
+def read_faults(
+    trace: Trace, start: int, stop: int, confirmation_seconds: float | None
+) -> Reproducer:
+    """Return the inputs and faults between two steps of a run, as a list that leaves its clients alone."""
+    reader = _Reader(replace(trace, entries=trace.entries[:stop]), has_only_faults=True)
+    end = max(reader.find_end(start, confirmation_seconds), *reader.injections, 0)
+    return reader.read(start, end, {}, confirmation_seconds is not None)
 
 
 def portable_reproducer_of(trace: Trace) -> Reproducer | None:
@@ -373,8 +381,9 @@ def may_depend_on_results(operations: Sequence[OperationStep]) -> bool:
 
 
 class _Reader:
-    def __init__(self, trace: Trace) -> None:
+    def __init__(self, trace: Trace, *, has_only_faults: bool = False) -> None:
         self._entries = trace.entries
+        self._has_only_faults = has_only_faults
         self._open_fill = ""
         nodes = trace.header.nodes
         self.times = [0.0, *accumulate((entry.time or 0.0 for entry in trace), max)]
@@ -404,7 +413,14 @@ class _Reader:
                 return position
         return max(ready, latest)
 
-    def find_last_disturbance(self) -> int:
+    def find_end(self, start: int, confirmation_seconds: float | None) -> int:
+        """Return the step at which the failure first shows, if its verdict has taken so long."""
+        if confirmation_seconds is None:
+            return len(self._entries)
+        shown = bisect_left(self.times, self.times[-1] - confirmation_seconds)
+        return max(start, shown, self._find_last_disturbance())
+
+    def _find_last_disturbance(self) -> int:
         """Return the last injection, apart from requests that only go on asking long after all others."""
         own = (at for at, one in self.injections.items() if one.external.label not in LOAD_INPUTS)
         limit = self.times[max(own, default=-1)] + LONG_WAIT_SECONDS
@@ -436,7 +452,9 @@ class _Reader:
             for call, number in rounds.items()
         ]
         for position, injection in self.injections.items():
-            if position > start and injection.external.label not in LOAD_INPUTS:
+            # Listed operations take the place of the inputs that have steered the steady clients.
+            is_kept = self._has_only_faults or injection.external.label not in LOAD_INPUTS
+            if position > start and is_kept:
                 previous = max([start, *(one.position for one in steps if one.position < position)])
                 kind = kind_of(injection.external)
                 if kind is not None and kind is not kinds.DISK_POINT:
@@ -448,7 +466,8 @@ class _Reader:
         )
         last = Step(self.times[end], end + 1, "", "")
         first = Step(*self._place(start, ""))
-        return Reproducer(first, tuple(ordered), last, has_confirmation, late=self._late)
+        found = Reproducer(first, tuple(ordered), last, has_confirmation, late=self._late)
+        return replace(found, has_only_faults=self._has_only_faults)
 
     def _list_cues(self, start: int, end: int) -> Iterator[WaitStep]:
         """Yield one wait for the faults and operations that have come together."""

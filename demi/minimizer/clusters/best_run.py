@@ -1,24 +1,21 @@
-"""Say what sort of run the best one of a cluster is, and confirm it if it was ended early."""
+"""Say what sort of run the best one of a cluster is, and what its candidates have in common."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from dataclasses import replace
 
-from demi.core.clusters.cues import After, AtStep
 from demi.core.events import External, Kind, parse_id
 from demi.core.invariant import FAILOVER
 from demi.core.target import EPISODES, Profile
 from demi.faults.clusters.load import follows_list
-from demi.faults.clusters.plan import Injection
 from demi.faults.recognize import is_disturbance, is_interrupt
-from demi.minimizer.clusters.candidate import CandidateRun, CandidateSettings, injections_of
+from demi.minimizer.clusters.candidate import CandidateSettings, injections_of
 from demi.minimizer.clusters.edits import MAX_PARTS
 from demi.minimizer.clusters.groups import count_faults
 from demi.minimizer.model import ShorterRun
 from demi.minimizer.problem import Problem
-from demi.scheduler.clusters.orders import Recover, Until, exactly
 from demi.scheduler.clusters.roles import describe_cluster
+from demi.scheduler.run_code import REACTION_SECONDS
 
 EXTRA_STEPS = 3000
 """A candidate may take so many steps more than twice the original."""
@@ -40,7 +37,7 @@ def choose_hang_seconds(problem: Problem) -> float:
     is_lasting = clients and problem.best.violation.detail.key.startswith(clients.final_keys)
     if is_lasting and not problem.has_slow_recovery:
         return DAMAGE_SECONDS
-    return problem.short_wait_seconds
+    return REACTION_SECONDS  # That leaves enough of the hang for the comparison of causes.
 
 
 def make_candidate_settings(problem: Problem) -> CandidateSettings:
@@ -85,11 +82,6 @@ def is_reordered(problem: Problem) -> bool:
     return kinds == {Kind.DELIVER} and not is_preempted
 
 
-def follows_steps(injections: Sequence[Injection]) -> bool:
-    """Return whether some injections are those of a chain."""
-    return any(one.cue and isinstance(one.cue.after, AtStep) for one in injections)
-
-
 def is_listed(run: ShorterRun) -> bool:
     """Return whether the clients of a run perform a list of operations."""
     return follows_list(one.external for one in injections_of(run.moments))
@@ -97,21 +89,3 @@ def is_listed(run: ShorterRun) -> bool:
 
 def _is_preemption(external: External) -> bool:
     return is_interrupt(external) and not is_disturbance(external)
-
-
-def confirm_best(problem: Problem) -> bool:
-    """Let a best run that was ended early go on to its verdict, and return whether it still fails.
-
-    Otherwise the last confirmed run becomes the best again, and no later candidate is ended early.
-    """
-    if not problem.best.waited_seconds:
-        return True
-    injections = injections_of(problem.best.moments)
-    orders = [*exactly(injections), Until(After(problem.best.course.plan.end)), Recover(0.0)]
-    with problem.without_budget():
-        run = problem.evaluate(CandidateRun(orders, make_candidate_settings(problem))).run
-    if run is None:
-        problem.return_to_confirmed()
-    else:
-        problem.better(run)
-    return run is not None

@@ -36,6 +36,8 @@ from demi.scheduler.strategies.deviate import Chosen
 
 WATCH_SECONDS = 3.0
 """A candidate passes no sooner than so long after its last event."""
+GAP_SECONDS = 2.0
+"""The least time between two episodes, and between the last one and the target's postfix."""
 
 
 class ExecutedStep(NamedTuple):

@@ -56,7 +56,13 @@ SPELLED_WRITE_SECONDS = 0.2
 
 def list_in_place(run: Reproducer, cited: Collection[str]) -> Edits:
     """Yield the edits that only take steps away, and leave the others at their times."""
-    yield from _list_removals(run, cited)
+    operations = [step.group for step in _list_first_steps(run.operations)]
+    yield from list_removals(run, "operations", operations, cited)
+    # Few failures need no fault at all, but many need only the cited operations.
+    yield Edit("only cited", leave_out(run, [group for group in operations if group not in cited]))
+    yield from _list_refusals(run, cited)
+    injections = [step.group for step in _list_first_steps(run.injections)]
+    yield from list_removals(run, "injections", injections, cited)
     yield from _list_narrowings(run)
     yield from _list_smaller_fills(run)
     # Up to its end, such a list meets the same elections as the one that has failed.
@@ -89,24 +95,34 @@ def _list_first_steps(steps: Sequence[Step]) -> list[Step]:
 # ---- removals
 
 
-def _list_removals(run: Reproducer, cited: Collection[str]) -> Edits:
-    """Leave out parts of the operations or of the faults, down to single ones."""
-    sorts: list[Sequence[Step]] = [run.operations, run.injections]
-    for sort, steps in enumerate(sorts):
-        groups = [step.group for step in _list_first_steps(steps)]
-        if len(groups) <= MAX_PARTS:
-            for group in reversed(groups):
-                doubt = 2 * (group in cited)
-                yield Edit(group, leave_out(run, [group]), is_proof=True, doubt=doubt)
-        others = [group for group in groups if group not in cited]
-        parts = 1
-        # Of few, each is tried alone anyway.
-        while parts <= MAX_PARTS and 2 * parts <= len(others) + (parts == 1):
-            for part in reversed(range(parts)):
-                gone = others[part * len(others) // parts : (part + 1) * len(others) // parts]
-                if parts > 1 or sort == 0:  # Few failures need no fault at all.
-                    yield Edit((sort, parts, part), leave_out(run, gone))
-            parts *= 2
+def list_faults(run: Reproducer) -> list[str]:
+    """Return the groups of a list that begin a fault."""
+    return [*dict.fromkeys(step.group for step in run.injections if is_fault(step.external))]
+
+
+def list_removals(
+    run: Reproducer, sort: str, groups: Sequence[str], cited: Collection[str]
+) -> Edits:
+    """Leave out halves of the groups of one sort, then quarters and so on, down to single ones."""
+    if len(groups) <= MAX_PARTS:
+        for group in reversed(groups):
+            yield Edit(group, leave_out(run, [group]), is_proof=True, doubt=2 * (group in cited))
+    others = [group for group in groups if group not in cited]
+    parts = 2
+    # Of few, each is tried alone anyway.
+    while parts <= MAX_PARTS and 2 * parts <= len(others):
+        for part in reversed(range(parts)):
+            gone = others[part * len(others) // parts : (part + 1) * len(others) // parts]
+            yield Edit((sort, parts, part), leave_out(run, gone))
+        parts *= 2
+
+
+def _list_refusals(run: Reproducer, cited: Collection[str]) -> Edits:
+    """Leave out the refused attempts of a round, as for a lock, since they tie it to that of the holder."""
+    refused = [step for step in run.operations if step.call.result is False]
+    for group in dict.fromkeys(step.group for step in refused if step.group not in cited):
+        steps = tuple(step for step in run.steps if step.group != group or step not in refused)
+        yield Edit(("refused", group), replace(run, steps=steps))
 
 
 def _list_narrowings(run: Reproducer) -> Edits:

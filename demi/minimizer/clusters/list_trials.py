@@ -5,7 +5,8 @@ A candidate ends as soon as it shows the known damage, so its failure is only ex
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 from math import inf
 from typing import NamedTuple
@@ -20,14 +21,23 @@ from demi.faults.clusters.load import make_client_order
 from demi.faults.recognize import is_fault, is_repair
 from demi.history.clusters.reproducer import Reproducer
 from demi.minimizer.clusters.best_run import choose_hang_seconds, profile_of
-from demi.minimizer.clusters.candidate import CandidateRun, CandidateSettings, injections_of
+from demi.minimizer.clusters.candidate import (
+    WATCH_SECONDS,
+    CandidateRun,
+    CandidateSettings,
+    injections_of,
+)
 from demi.minimizer.clusters.shrink import list_fills
+from demi.minimizer.clusters.source import Source
 from demi.minimizer.model import ShorterRun, Trial
 from demi.minimizer.problem import Problem
 from demi.scheduler.clusters.orders import Branch, FollowSteps, Order, Recover, Renew
+from demi.scheduler.run_code import REACTION_SECONDS
 
 LAST_SECONDS = 1.0
 """A candidate passes no sooner than so long after the moment at which its list has failed."""
+LIMIT_OF_STEPS = 12
+"""The candidates of one search take at most so many times the steps that one of them may. It is a guess."""
 
 
 class Tested(NamedTuple):
@@ -35,8 +45,8 @@ class Tested(NamedTuple):
     strategy: CandidateRun
 
 
-class OutOfSteps(Exception):
-    """The candidates have reached `ListTrials.step_limit`."""
+class _OutOfSteps(Exception):
+    """Ends the block of `ListTrials.limiting_steps`."""
 
 
 def _ends_with_new_clients(run: ShorterRun) -> bool:
@@ -51,31 +61,24 @@ class ListTrials:
     """Runs no list twice.
 
     Args:
-        prefix: The orders that bring the cluster to the start of every list.
-        source: The list that was read from the failing run.
+        source: The list that was read from the failing run, with the events around it.
 
     Attributes:
         accepted: The lists that have failed, the latest last.
         hang_seconds: For how long the known damage must last in a candidate.
         steps: How many all candidates have taken after their common start.
+        has_met_other_bug: Whether a list has had the symptom, but for another cause.
     """
 
-    def __init__(
-        self,
-        problem: Problem,
-        settings: CandidateSettings,
-        prefix: Sequence[Order],
-        source: Reproducer,
-    ) -> None:
+    def __init__(self, problem: Problem, settings: CandidateSettings, source: Source) -> None:
         clients = profile_of(problem).steady_clients
         self._problem = problem
-        self._prefix = prefix
         self._source = source
         self._keeps_rounds = clients is not None and clients.has_dependent_operations
         invariant = problem.best.violation.invariant
         keys = clients.final_keys if clients else ()
         # Only a chain has a use for a near miss. Any other list waits, since the loss may still spread.
-        keys += (MISSING_ON_A_SERVER,) if source.follows_steps else ()
+        keys += (MISSING_ON_A_SERVER,) if source.steps.follows_steps else ()
         losses = [f"{invariant}/{key}/{HANG}" for key in keys]
         self._settings = replace(
             settings, known_hangs=(problem.fingerprint, *losses), hold_seconds=0.0
@@ -85,7 +88,18 @@ class ListTrials:
         self.accepted: list[Reproducer] = []
         self.hang_seconds = choose_hang_seconds(problem)
         self.steps = 0
-        self.step_limit = inf
+        self._step_limit = inf
+        self.has_met_other_bug = False
+
+    @contextmanager
+    def limiting_steps(self) -> Iterator[None]:
+        """Leave the block once its candidates have had their share of steps."""
+        self._step_limit = self.steps + LIMIT_OF_STEPS * self._settings.steps
+        try:
+            with suppress(_OutOfSteps):
+                yield
+        finally:
+            self._step_limit = inf
 
     def find(self, steps: Reproducer) -> Tested | None:
         return self._tested.get(repr(steps))
@@ -97,7 +111,7 @@ class ListTrials:
     def try_in_turn(
         self, candidates: Sequence[Reproducer], *, is_lenient: bool = False
     ) -> int | None:
-        """Run candidates until one fails, and return its index. Raises OutOfSteps.
+        """Run candidates until one fails, and return its index.
 
         With `is_lenient`, a near miss is returned too when it is first run, but it is not accepted.
         """
@@ -110,9 +124,9 @@ class ListTrials:
         self._problem.expect([*strategies.values()])
         for index, key in enumerate(keys):
             if is_new := key not in self._tested:
-                if self.steps > self.step_limit:
-                    raise OutOfSteps
-                self._run(key, strategies[key])
+                if self.steps > self._step_limit:
+                    raise _OutOfSteps
+                self._run(candidates[index], strategies[key])
             if self._tested[key].trial.run is not None:
                 self.accepted.append(candidates[index])
                 return index
@@ -145,7 +159,7 @@ class ListTrials:
         tested = self.find(steps)
         if tested is None or (tested.trial.run is not None and tested.trial.run.waited_seconds):
             self._problem.expect(())
-            self._run(repr(steps), self._make_strategy(steps, inf))
+            self._run(steps, self._make_strategy(steps, inf))
         return self.recall(steps).trial.run
 
     def wait_in_full(self) -> None:
@@ -154,36 +168,42 @@ class ListTrials:
         self._tested = {key: tested for key, tested in self._tested.items() if not tested.trial.run}
 
     def _make_strategy(self, steps: Reproducer, hang_seconds: float) -> CandidateRun:
+        beginning, rest = self._source.split(steps)
         # A run with the full wait is recorded next, and must not be executed again for that.
         unshared = [Branch(is_last=True)] if hang_seconds < inf else []
-        follow = FollowSteps(steps, self._keeps_rounds)
+        follow = FollowSteps(rest, self._keeps_rounds)
         # Only a fill is worth the cost of remembering the steps around it.
-        middle: list[Order] = (
-            [follow, *unshared] if list_fills(steps.steps) else [*unshared, follow]
-        )
+        middle: list[Order] = [follow, *unshared] if list_fills(rest.steps) else [*unshared, follow]
         # The ending would else read all data twice, with the kept clients and with new ones.
-        if self._has_new_clients and steps.has_confirmation:
+        if self._has_new_clients and steps.has_confirmation and not steps.has_only_faults:
             middle.append(Renew())
-        ending = Recover(LAST_SECONDS, inf if steps.has_confirmation else 0.0)
+        if steps.has_only_faults:  # Nothing makes the servers show their damage at a known moment.
+            ending = Recover(WATCH_SECONDS)
+        else:
+            ending = Recover(LAST_SECONDS, inf if steps.has_confirmation else 0.0)
         # Another hang may delay the known one, but a list can have that time as a wait.
-        other_seconds = hang_seconds + self._problem.short_wait_seconds
+        other_seconds = hang_seconds + REACTION_SECONDS
         settings = replace(
             self._settings, hang_seconds=hang_seconds, any_hang_seconds=other_seconds
         )
-        return CandidateRun([*self._prefix, *middle, ending], settings)
+        return CandidateRun([*beginning, *middle, *self._source.postfix, ending], settings)
 
-    def _run(self, key: str, strategy: CandidateRun) -> None:
+    def _run(self, steps: Reproducer, strategy: CandidateRun) -> None:
         trial = self._problem.evaluate(strategy)
-        self.steps += len(strategy.log) - self._source.start.position
+        self.steps += len(strategy.log) - self._source.steps.start.position
         # The confirmation writes too, and its operations must not stand in for listed ones.
         is_unread = strategy.steps_taken.has_read_no_loss
-        if trial.run and (is_unread or self._is_of_probes(trial.run.violation)):
+        if trial.run and (is_unread or _is_of_probes(trial.run.violation, steps)):
             trial = replace(trial, run=None)
-        self._tested[key] = Tested(trial, strategy.copy_results())
+        elif trial.run and self._problem.is_other_bug(trial.run):
+            self.has_met_other_bug = True
+            trial = replace(trial, run=None)
+        self._tested[repr(steps)] = Tested(trial, strategy.copy_results())
 
-    def _is_of_probes(self, violation: Violation) -> bool:
-        values = violation.detail.evidence.values if violation.detail.evidence else ()
-        listed = [*list_scalars([step.operation.arguments for step in self._source.operations])]
-        return bool(values) and all(
-            value >= FIRST_LATER_VALUE and value not in listed for value in values
-        )
+
+def _is_of_probes(violation: Violation, steps: Reproducer) -> bool:
+    """Return whether only values that the confirmation has written are at issue."""
+    values = violation.detail.evidence.values if violation.detail.evidence else ()
+    listed = [*list_scalars([step.operation.arguments for step in steps.operations])]
+    is_later = (value >= FIRST_LATER_VALUE and value not in listed for value in values)
+    return bool(values) and not steps.has_only_faults and all(is_later)

@@ -25,6 +25,8 @@ GROUPS_PER_RUN = 3
 """An edit is given up at the price of one run of the present list for every so many of its steps."""
 BATCH = 8
 """So many tries are announced together, so that further workers can begin them."""
+PROBES = 3
+"""Outside the loop, a list or script counts as passing only after so many rolls. It is a guess."""
 START_COST = 20
 IDLE_SECOND_COST = 2
 """The unit of cost is one operation. Both numbers are those of small Raft stores."""

@@ -28,6 +28,7 @@ from demi.minimizer.clusters.best_run import (
     profile_of,
 )
 from demi.minimizer.clusters.candidate import (
+    GAP_SECONDS,
     WATCH_SECONDS,
     CandidateRun,
     ExecutedStep,
@@ -53,9 +54,7 @@ from demi.minimizer.clusters.handlers import (
 from demi.minimizer.clusters.harmless_faults import plan_harmless_faults
 from demi.minimizer.clusters.leads import Lead, rank_leads
 from demi.minimizer.clusters.observation import WatchedRecording
-from demi.minimizer.clusters.rebuild import PROBES
-from demi.minimizer.clusters.script_trials import GAP_SECONDS
-from demi.minimizer.clusters.shrink import OFFSET_SECONDS
+from demi.minimizer.clusters.shrink import OFFSET_SECONDS, PROBES
 from demi.minimizer.problem import Problem
 from demi.scheduler.clusters.orders import (
     AssignRoles,

@@ -9,7 +9,7 @@ Deviations, for systems that need most of their events. A cluster that boots, el
 heartbeats breaks if one message is left out, but almost all messages arrive in the default order
 (`strategies/deviate.py`). The events that deviate from that order are removed, then inputs, by ddmin;
 the rest keep their times. If many deviate, inputs and faults have a turn before them, too.
-Then interruptions are removed and waits shortened. A run in episodes is rebuilt instead (`episodes/`).
+Then interruptions are removed and waits shortened. A cluster's run shrinks as a list (`clusters/`).
 Finally each chosen event is removed alone for the certificate, and the footer's `chosen` key lists them.
 This follows delay-bounded scheduling (Emmi, Qadeer and Rakamaric, POPL 2011).
 
@@ -44,14 +44,7 @@ from demi.minimizer.clusters.candidate import (
     repeat_without,
 )
 from demi.minimizer.clusters.groups import groups_of
-from demi.minimizer.clusters.operations import (
-    confirm_or_repeat,
-    list_first,
-    minimize_operations,
-    minimize_reordered,
-    retry_operations,
-)
-from demi.minimizer.clusters.rebuild import rebuild_episodes
+from demi.minimizer.clusters.list_pass import minimize_steps, retry_operations
 from demi.minimizer.engine import (
     Asking,
     Pass,
@@ -474,15 +467,19 @@ def certify_chosen(problem: Problem) -> Questioning[Whys]:
     if is_scripted(problem) and is_too_long_to_test(problem.best):
         return ()
     size = problem.best.size
-    while (whys := (yield from _attempt(problem))) is None:
-        pass
+    whys: Whys | int = 0
+    while isinstance(whys, int):
+        whys = yield from _attempt(problem, whys)
     if problem.best.size < size:
         retry_operations(problem)
     return problem.known.certificate if is_listed(problem.best) else whys
 
 
-def _attempt(problem: Problem) -> Questioning[Whys | None]:
-    """Return the certificate of the best run, or None as soon as a smaller run also fails."""
+def _attempt(problem: Problem, first: int) -> Questioning[Whys | int]:
+    """Return the certificate of the best run, or else the number of a group without which it still fails.
+
+    The groups before `first` come last, since they were needed a moment ago.
+    """
     best = problem.best
     events = problem.best.moments
     follow = _scheduled(problem)
@@ -499,27 +496,31 @@ def _attempt(problem: Problem) -> Questioning[Whys | None]:
     if whole.trial.run is None or len(positions) != len(events):
         return ()
     groups = groups_of([one for one in events if not (one.external and one.external.label == REST)])
+    numbered = [*enumerate(groups)]
+    in_turn = [*numbered[first:], *numbered[:first]]
     ends: dict[int, End] = {}
     summary = whole.trial.run.course
-    if (
-        direct and summary.plan.episodes
-    ):  # A cluster never stops, but a script ends once it has recovered.
+    # A cluster never stops, but a script ends once it has recovered.
+    if direct and summary.plan.episodes:
         removals = problem.known.removals = []
 
         def direct_and_keep(script: Sequence[Order]) -> CandidateRun:
             removals.append(strategy := direct(script))
             return strategy
 
-        scripts = (repeat_without(injections, injections_of(group), summary) for group in groups)
-        plans = Plans(enumerate(scripts), follow=direct_and_keep)
+        scripts = (
+            (number, repeat_without(injections, injections_of(group), summary))
+            for number, group in in_turn
+        )
+        plans = Plans(scripts, follow=direct_and_keep)
     else:
-        rests = ([one for one in events if one not in group] for group in groups)
-        plans = Plans(enumerate(rests), follow=follow)
+        rests = ((number, [one for one in events if one not in group]) for number, group in in_turn)
+        plans = Plans(rests, follow=follow)
     size = problem.best.size
-    if (yield plans._replace(fits=lambda plan, run: problem.best.size < size, ends=ends)):
-        return None
+    if found := (yield plans._replace(fits=lambda plan, run: problem.best.size < size, ends=ends)):
+        return int(found.key)
     whys: list[RemovalResult | None] = [None] * len(best.plan)
-    for number, group in enumerate(groups):
+    for number, group in numbered:
         kept = [at for at, one in zip(positions, events, strict=True) if one not in group]
         why = summarize_removal(ends[number].trial, kept, False, whole.states, ends[number].states)
         for at in set(positions) - set(kept):
@@ -543,7 +544,7 @@ def _scheduled(problem: Problem) -> Callable[[Sequence[Chosen]], Scheduled]:
 
 
 def _unless_scripted(work: Pass) -> Pass:
-    """Wrap a pass so that it leaves out the runs that `rebuild_episodes` has dealt with."""
+    """Wrap a pass so that it leaves out the runs that `minimize_steps` has dealt with."""
     return lambda problem, run: run if is_scripted(problem) else work(problem, run)
 
 
@@ -551,17 +552,14 @@ DEVIATIONS = Pipeline(
     "minimizes the inputs and the deviations from the default order; for clusters of processes",
     once={
         "deviations": read_deviations,
-        "list": list_first,
-        "episodes": rebuild_episodes,
-        "late-messages": minimize_reordered,
+        "list": minimize_steps,
         "faults": _unless_scripted(remove_faults_first),
         "turns": remove_deviations,
         "halve": _unless_scripted(halve_waits),
         "inputs": _unless_scripted(remove_inputs),
         "interruptions": _unless_scripted(remove_interruptions),
         "waits": _unless_scripted(shorten_waits),
-        "operations": minimize_operations,
-        "confirm": confirm_or_repeat,
+        "operations": minimize_steps,
     },
     certificate=certify_chosen,
 )
@@ -591,7 +589,7 @@ EITHER = Pipeline(
         **{
             name: _if_plain(work, False)
             for name, work in DEVIATIONS.once.items()
-            if name not in ("list", "late-messages", "faults", "operations", "confirm")
+            if name not in ("faults", "operations")
         },
         "system": _if_plain(leave_out, True),
         "simpler": _if_plain(simplify, True),

@@ -106,7 +106,7 @@ class StepRunner:
         self._tracker = executor.recorder.tracker
         self.taken = StepsTaken()
         self._roles = RoleMap(cluster, executor.session.world.names)
-        self._has_clients = cluster.clients is not None
+        self._has_clients = cluster.clients is not None and not reproducer.has_only_faults
         self._has_roles_from_steps = False
         self._shift = executor.seconds - reproducer.start.seconds
         self._clients = GivenCalls(executor.session, cluster.effects)
@@ -124,6 +124,10 @@ class StepRunner:
     def follow(self, *, keeps_rounds: bool) -> Orders[None]:
         """Yield the orders up to the confirmation."""
         reproducer = self._reproducer
+        # A repair whose fault has preceded the list belongs to that fault's servers, whoever leads later.
+        firsts = {step.group: step.external for step in reversed(reproducer.injections)}
+        for repair in filter(is_repair, firsts.values()):
+            self._roles.rename(repair)
         self._swap(reproducer.start.leader, self._tracker.leader_name)
         yield from self._inject(switch_load(LISTED))
         if reproducer.draws:

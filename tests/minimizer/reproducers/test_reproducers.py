@@ -8,6 +8,7 @@ import pytest
 from small_cluster import SmallCluster
 
 from demi.history.clusters.reproducer import operations_result_of, reproducer_of
+from demi.minimizer.clusters.source import FIXED_INPUTS
 from demi.render.clusters.chart.model import chart_of
 from demi.render.clusters.chart.story import format_story, tell_story
 from demi.render.headline import describe_needs
@@ -124,6 +125,21 @@ def test_damage_that_heals_after_the_short_wait_is_no_result(tmp_path):
     assert reproducer_of(trace) is not None
 
 
+def test_a_run_that_cannot_be_listed_still_loses_its_needless_faults(tmp_path):
+    """The postfix makes the fifth restart, so the run needs four of its own, and no pause."""
+    cluster = SmallCluster(tmp_path)
+    shutil.copy(Path(__file__).with_name("journal_server.py"), tmp_path / "store.py")
+    (tmp_path / "defect").write_text("lost from the fifth restart on")
+    steps = [*PAUSE[::2], "run.seconds(1)", RESTART, "run.seconds(1)"] * 4
+    source = TARGET.format(f"recovery=4, postfix={RESTART},")
+    (tmp_path / "target.py").write_text(source + "".join(f"    yield {step}\n" for step in steps))
+    assert cluster.demi("fuzz target.py --scenario incident -n 1 --seed 1 -j 1 --no-coverage") == 1
+    trace = load_result(cluster)
+    assert describe_needs(trace).startswith("five crashes")
+    assert operations_result_of(trace).obstacle == FIXED_INPUTS
+    assert cluster.demi("replay 1") == 1
+
+
 def test_a_spent_budget_leaves_a_confirmed_result(tmp_path):
     steps = WORK, RESTART, WORK, RESTART
     cluster = search(tmp_path, "journals only at first", *steps, options="--no-minimize")
@@ -140,8 +156,8 @@ def test_each_workload_keeps_few_operations(tmp_path, workload):
     answer = project.demi("fuzz target.py --scenario trigger --seed 1 -j 1 -n 4 --no-coverage")
     trace = load(tmp_path / answer.lines["violation"]["minimized"]["saved"])
     assert operations_result_of(trace).is_minimal, describe_needs(trace)
-    # The rounds of a lock stay whole, and one of them has to reconnect its client.
-    most = 6 if workload == "lock" else 4
+    # Two rounds of the lock stay whole, and the crash makes one of them five operations long.
+    most = 7 if workload == "lock" else 4
     assert len(reproducer_of(trace).operations) <= most < len(read_operations(trace))
     assert any("DEFECT" in line for entry in trace for line in entry.log)
 

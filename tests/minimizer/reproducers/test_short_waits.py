@@ -20,7 +20,7 @@ from demi.fuzzer.clusters import trials
 from demi.fuzzer.clusters.control import weigh_chosen_runs
 from demi.history.clusters.reproducer import operations_result_of
 from demi.minimizer import driver
-from demi.minimizer.clusters import operations
+from demi.minimizer.clusters import list_pass, reducer
 from demi.minimizer.clusters.candidate import CandidateRun, CandidateSettings
 from demi.minimizer.model import Budget
 from demi.scheduler.clusters.orders import Inject, Proceed, Recover
@@ -113,11 +113,11 @@ def test_the_minimizer_keeps_time_for_its_last_runs(subject, found, monkeypatch)
 
 
 def test_a_list_is_not_adopted_without_the_time_to_check_it(subject, found, monkeypatch):
-    monkeypatch.setattr(operations, "estimate_cold_seconds", lambda _: 5000.0)
+    monkeypatch.setattr(reducer, "estimate_cold_seconds", lambda _: 5000.0)
     trace = load_result(found)
     report = driver.minimize(subject, trace, budget=Budget(seconds=9000), tests_all_steps=False)
     assert report.exhausted
-    assert operations_result_of(report.trace).obstacle == operations.STOPPED
+    assert operations_result_of(report.trace).obstacle == list_pass.STOPPED
     assert report.trace.violation.fingerprint == trace.violation.fingerprint
 
 

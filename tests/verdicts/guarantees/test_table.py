@@ -11,6 +11,7 @@ import pytest
 from small_cluster import ENVIRONMENT
 
 from demi.core.invariant import same_bug
+from demi.trace.clusters.calls import read_history
 from demi.trace.codec import load
 from tests.verdicts.guarantees.projects import Registers
 
@@ -39,6 +40,27 @@ def test_a_stale_read_keeps_its_name_when_it_is_minimized(tmp_path):
     assert violation.fingerprint == STALE and "stale_reads=True" in violation.detail.advice
     assert same_bug(FORMER, STALE)
     assert project.demi(f"replay {path}") == 1
+
+
+def test_a_stale_read_is_not_minimized_into_a_lost_write(tmp_path):
+    """With few writes, the same restart and read would lose the value for good."""
+    project = Registers(tmp_path, "stale_or_loses", seconds=20)
+    assert project.restart() == 1
+    (path,) = tmp_path.glob("traces/*.min.jsonl")
+    trace = load(path)
+    assert trace.violation.fingerprint == STALE
+    writes = [call for call in read_history(trace) if call.name == "write"]
+    assert 12 <= len(writes) <= 13
+
+
+def test_a_stale_read_that_ctrl_c_leaves_half_minimized_is_one_finding(tmp_path):
+    project = Registers(tmp_path, "stale", seconds=20)
+    assert project.restart("--no-minimize") == 1
+    project.demi("minimize 1 -j 1 --max-replays 4")
+    (path,) = tmp_path.glob("traces/*.min.jsonl")
+    assert load(path).violation.fingerprint == STALE
+    assert project.restart("--no-minimize") == 1
+    assert project.last("violation")["finding"]["id"] == 1
 
 
 def test_a_lost_write_is_not_called_a_stale_read(tmp_path):

@@ -10,6 +10,12 @@ has_restarted = os.path.exists("log")
 started = time.monotonic()
 if ON & {"loses", "loses_three"}:
     store("log", load("log")[: -1 if "loses" in ON else -3], "w")
+# With a long log, a restart is only followed by stale reads. With a short one it loses a record.
+if "stale_or_loses" in ON and has_restarted:
+    if len(load("log")) < 12:
+        store("log", load("log")[:-1], "w")
+    else:
+        ON.add("stale")
 store("log", [])
 
 

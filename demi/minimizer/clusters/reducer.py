@@ -1,32 +1,24 @@
-"""Read a cluster's run as a list of faults, operations and waits, have `shrink.py` reduce it, and check that.
+"""Have `shrink.py` reduce one list of faults, operations and waits, and check the result.
 
-The steady clients stop when the cluster is ready, and perform only listed operations from then on. Only a
-result that has passed the full check becomes the best run. It must be the same failure, and all of it:
-neither the idling of the clients nor the writes of the confirmation may have caused it.
+Only a result that has passed the full check becomes the best run. It must be the same failure, and all of
+it: neither the idling of the clients nor the writes of the confirmation may have caused it.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Sequence
-from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from itertools import pairwise
 from math import inf
 
 from demi.core.branching import estimate_cold_seconds
-from demi.core.clusters.checks import limit_of
-from demi.core.clusters.client_lines import OK, SECOND, is_read_only, server_of
+from demi.core.clusters.client_lines import SECOND, is_read_only, server_of
 from demi.core.clusters.cues import After
 from demi.core.clusters.evidence import MISSING, REVIVED
 from demi.core.clusters.operations import list_scalars
 from demi.core.events import BURST, QUIET
-from demi.core.invariant import FAILOVER, HANG
-from demi.core.target import EPISODES
 from demi.faults.clusters.plan import Injection
-from demi.faults.clusters.points import list_kills
-from demi.faults.recognize import is_fault
 from demi.history.clusters.reproducer import (
     InjectionStep,
     OperationsResult,
@@ -35,18 +27,12 @@ from demi.history.clusters.reproducer import (
     Step,
     may_depend_on_results,
     measure_gap,
-    read_steady_run,
-    reproducer_of,
 )
 from demi.minimizer.certificate import RemovalResult, summarize_removal
 from demi.minimizer.clusters import edits
 from demi.minimizer.clusters.best_run import (
-    confirm_best,
     is_listed,
     is_reordered,
-    is_scripted,
-    is_too_long_to_test,
-    make_candidate_settings,
     profile_of,
 )
 from demi.minimizer.clusters.candidate import (
@@ -54,7 +40,6 @@ from demi.minimizer.clusters.candidate import (
     CandidateRun,
     CandidateSettings,
     injections_of,
-    repeat_to_end,
 )
 from demi.minimizer.clusters.first_guesses import (
     guess_late_kinds,
@@ -62,23 +47,18 @@ from demi.minimizer.clusters.first_guesses import (
     list_guesses,
     repeat_wrong_read,
 )
-from demi.minimizer.clusters.groups import count_faults
-from demi.minimizer.clusters.list_trials import ListTrials, OutOfSteps, Tested
-from demi.minimizer.clusters.rebuild import PROBES, SMALL_GROUPS, rebuild_episodes
+from demi.minimizer.clusters.list_trials import ListTrials, Tested
+from demi.minimizer.clusters.replacements import has_replacement, list_replacements
 from demi.minimizer.clusters.same_cause import MAX_READABLE_FAULTS, is_another_cause
-from demi.minimizer.clusters.shrink import Edit, Edits, Shrinker, count_groups, roll
-from demi.minimizer.engine import Asking
+from demi.minimizer.clusters.shrink import PROBES, Edit, Edits, Shrinker, count_groups, roll
+from demi.minimizer.clusters.source import RARE_RACE, Source, record_run
 from demi.minimizer.model import BudgetSpent, ShorterRun
 from demi.minimizer.problem import Problem
-from demi.scheduler.clusters.orders import Branch, Order, Recover, Until, exactly
+from demi.scheduler.clusters.orders import Recover, Until, exactly
 from demi.scheduler.clusters.variations import as_plain_crash
-from demi.scheduler.execute import record
-from demi.trace.clusters.calls import read_history
-from demi.trace.model import Trace
+from demi.scheduler.strategies.long_faults import find_long_faults
 
 MAX_WAIT_CUTS = 12
-LIMIT_OF_STEPS = 12
-"""All candidates together take at most so many times the steps that one of them may. It is a guess."""
 ADOPTION_RUNS = 3
 """The runs that check a reduced list: without faults, with reading clients, and with the full wait."""
 SHORT_STORY_FAULTS = 6
@@ -89,134 +69,12 @@ SLOW_STEPS = 10_000
 QUICK_GROUPS = 4
 """With no more steps, the final story follows so soon that a first one would only delay it."""
 
-OUT_OF_ORDER = "it needs a particular order of messages, timers or threads"
-IN_THE_START = "it begins before the cluster is ready"
-FIXED_INPUTS = "the target prescribes inputs after its start"
-RARE_RACE = "a list of them did not fail, so it seems to need an exact timing"
-OTHER_BUG = "with fewer, the servers ran the code of a known finding"
+OTHER_BUG = "with fewer, the run showed another bug that has this symptom"
 IDLING = "idle clients alone cause this symptom, as when they renew no lease"
-STOPPED = "the minimizer was stopped"
-
-
-def minimize_operations(problem: Problem, run: ShorterRun) -> ShorterRun:
-    """Make the shortest failing list the best run, and leave `problem.known.operations`. Raises BudgetSpent.
-
-    Another pass may have reduced the run since a list of it last passed. Otherwise, or if it is still
-    very long, nothing is tried twice.
-    """
-    known = problem.known
-    if known.listed is problem.best or (known.operations and not known.operations.obstacle):
-        return problem.best
-    if known.listed is not None and is_too_long_to_test(problem.best):
-        return problem.best
-    if profile_of(problem).steady_clients is None:
-        if is_scripted(problem) and count_faults(problem.best) > SMALL_GROUPS:
-            _minimize(problem)
-            known.listed = problem.best
-        return problem.best
-    known.operations = OperationsResult(0, obstacle=STOPPED)
-    obstacle = _minimize(problem) if is_scripted(problem) or is_reordered(problem) else RARE_RACE
-    if obstacle == RARE_RACE and not is_scripted(problem):
-        obstacle = OUT_OF_ORDER
-    if obstacle:
-        known.operations = OperationsResult(0, obstacle=obstacle)
-    known.listed = problem.best
-    return problem.best
-
-
-def list_first(problem: Problem, run: ShorterRun) -> ShorterRun:
-    """Try lists before any other pass, unless the run has messages out of turn that may be needless."""
-    return minimize_operations(problem, run) if is_scripted(problem) else run
-
-
-def minimize_reordered(problem: Problem, run: ShorterRun) -> ShorterRun:
-    """Try a list with a few late messages at once, since removing deviations one by one is slow."""
-    return minimize_operations(problem, run) if is_reordered(problem) else run
-
-
-def retry_operations(problem: Problem) -> None:
-    """List the operations of a run that has lost faults since no list of them has failed."""
-    if problem.known.operations and problem.known.operations.obstacle == RARE_RACE:
-        minimize_operations(problem, problem.best)
-
-
-def confirm_or_repeat(problem: Problem, run: ShorterRun) -> Asking:
-    """Give the best run its full check. If it passes that, reduce the last confirmed one with full waits."""
-    if not confirm_best(problem):
-        minimize_operations(problem, (yield from rebuild_episodes(problem, problem.best)))
-    return problem.best
-
-
-def _minimize(problem: Problem) -> str:
-    """Return the obstacle, if there is one."""
-    best = problem.best
-    settings = make_candidate_settings(problem)
-    injections = injections_of(best.moments)
-    is_original = best.plan is problem.first.plan and len(best.plan) == len(problem.original)
-    has_times = is_original and any(entry.time for entry in problem.original)
-    trace = problem.original if has_times else _record(problem, best)
-    chosen = zip(best.chosen or (), best.moments, strict=True)
-    placed = [*zip((at for at, choice in chosen if choice.external), injections, strict=True)]
-    own = [at for at, injection in placed if injection.name not in settings.cluster.fixed]
-    first = min(own, default=len(trace) - 1)
-    steady = CandidateRun(repeat_to_end(injections), replace(settings, steps=first + 1))
-    problem.experiment(steady)
-    if listed := reproducer_of(trace):
-        source = listed
-        start = listed.start.position - 1
-    else:
-        shared = trace.header.shared_start
-        started = steady.starting_steps
-        if started > first:  # The start lasts long if some servers refuse all writes.
-            writes = (call for call in read_history(trace) if not is_read_only(call.name))
-            started = min((call.step for call in writes if call.status == OK), default=started)
-        if started > first:
-            return IN_THE_START
-        fixed = [at + 1 for at, injection in placed if injection.name in settings.cluster.fixed]
-        if max(fixed, default=0) > first:
-            return FIXED_INPUTS
-        ready = max(started, min(first, shared.steps) if shared else 0, *fixed)
-        source = read_steady_run(trace, ready, _count_confirmation_seconds(problem))
-        source = _as_standstill(problem, source)
-        start = source.start.position
-    # Such a point has changed nothing.
-    source = source.without([name for name, pair in list_kills(trace.entries).items() if not pair])
-    if start >= len(steady.log):
-        return RARE_RACE
-    moment = steady.log[start].moment
-    earlier = (injection for injection in injections if injection.moment < moment)
-    prefix = [*exactly(earlier), Until(moment), Branch()]
-    return _Reducer(problem, settings, prefix, trace, source).reduce()
-
-
-def _record(problem: Problem, run: ShorterRun) -> Trace:
-    choices = [want.choice for want in run.plan]
-    return record(problem.subject, choices, problem.seed, strategy=EPISODES, locate=False)
-
-
-def _count_confirmation_seconds(problem: Problem) -> float | None:
-    """Return for how long the best run has only waited for its verdict, or None if that came at once."""
-    violation = problem.best.violation
-    if violation.invariant == FAILOVER:
-        return inf  # All that follows the last fault only shows the standstill.
-    if not violation.detail.key.endswith(HANG):
-        return None
-    return problem.best.waited_seconds or limit_of(problem.subject.invariants, violation.invariant)
-
-
-def _as_standstill(problem: Problem, source: Reproducer) -> Reproducer:
-    """If only reads were seen to stand still, let no write follow the list, since that might end it."""
-    violation = problem.best.violation
-    clients = profile_of(problem).steady_clients
-    wrong = violation.detail.evidence.wrong if violation.detail.evidence else None
-    is_assumed = violation.invariant == FAILOVER and clients and clients.failover_seconds is None
-    if is_assumed and wrong and is_read_only(wrong.name):
-        return replace(source, keeps_reading=True, has_confirmation=False)
-    return source
 
 
 def _count_listed_faults(steps: Reproducer) -> int:
-    return len({step.group for step in steps.injections if is_fault(step.external)})
+    return len(edits.list_faults(steps))
 
 
 def _group_by_round(step: OperationStep) -> OperationStep:
@@ -250,39 +108,34 @@ def _with_fewer_clients(steps: Reproducer) -> Reproducer:
     return steps.changing(OperationStep, rename)
 
 
-class _Reducer:
-    def __init__(
-        self,
-        problem: Problem,
-        settings: CandidateSettings,
-        prefix: Sequence[Order],
-        trace: Trace,
-        source: Reproducer,
-    ) -> None:
-        clients = profile_of(problem).steady_clients
+class Reducer:
+    """Reduces the best run of a problem, which `source` has as a list."""
+
+    def __init__(self, problem: Problem, settings: CandidateSettings, source: Source) -> None:
+        clients = None if source.steps.has_only_faults else profile_of(problem).steady_clients
         self._problem = problem
         self._settings = settings
-        self._trace = trace
+        self._trace = source.trace
         self._steady = problem.best
         self._has_clients = clients is not None
         self._can_fill = clients is not None and clients.can_fill
         self._servers = clients.endpoints if clients else ()
         self._was_reordered = is_reordered(problem)
         self._keeps_rounds = clients is not None and clients.has_dependent_operations
+        self._source = source.steps
         if self._keeps_rounds:
-            source = source.changing(OperationStep, _group_by_round)
-        self._source = source
-        self._cited = list_cited(trace, problem.best.violation, source)
+            self._source = self._source.changing(OperationStep, _group_by_round)
+        self._cited = list_cited(source.trace, problem.best.violation, self._source)
         self._result = OperationsResult(
-            len(source.operations),
+            len(self._source.operations),
             keeps_rounds=self._keeps_rounds,
             is_from_burst=any(want.label == BURST for want in problem.best.plan),
         )
         if is_listed(problem.best) and problem.earlier_operations is not None:
             self._result = replace(problem.earlier_operations, is_minimal=False)
-        self._trials = ListTrials(problem, settings, prefix, source)
-        self._in_place: Reproducer | None = None
-        """The smallest failing list whose steps have kept their times."""
+        self._trials = ListTrials(problem, settings, source)
+        self._refuted: list[Reproducer] = []
+        """The lists that had failed when the best one of them did not pass its full check."""
         self._has_moved_end = False
         self._has_idled = False
         self._has_checked_short = False
@@ -301,10 +154,7 @@ class _Reducer:
         trials = self._trials
         if was_listed := is_listed(self._steady) and not self._was_reordered:
             self._problem.known.operations = self._result
-        while True:
-            self._search()
-            if not trials.accepted:
-                break
+        while self._search():
             if not self._has_time_to_adopt():
                 raise BudgetSpent
             with self._problem.without_budget():
@@ -313,8 +163,13 @@ class _Reducer:
                     continue
                 if self._fails_by_idling():
                     return IDLING
-                if trials.confirm(self._best):
-                    return "" if self._adopt_best() or was_listed else OTHER_BUG
+                run = trials.confirm(self._best)
+            if run is not None:
+                adopted = self._adopt_unless_slid(run)
+                # Listed operations belong to the faults between which they came.
+                if adopted.has_only_faults:
+                    self._replace_faults(adopted)
+                return ""
             if trials.hang_seconds == inf:
                 break
             # The damage has healed after the short wait, which therefore proves nothing here.
@@ -322,31 +177,32 @@ class _Reducer:
             trials.wait_in_full()
         if was_listed:
             return ""
+        if trials.has_met_other_bug:
+            return OTHER_BUG
         return IDLING if self._has_idled else RARE_RACE
 
-    def _search(self) -> None:
-        """Find a list that fails, and reduce it. If that is stopped, adopt the best list if it is sound."""
+    def _search(self) -> bool:
+        """Reduce a list that fails, and return whether there is one. If that is stopped, keep the best."""
         trials = self._trials
+        self._refuted = [*trials.accepted]
         trials.accepted.clear()
-        trials.step_limit = trials.steps + LIMIT_OF_STEPS * self._settings.steps
-        self._in_place = None
         try:
-            with suppress(OutOfSteps):
+            with trials.limiting_steps():
                 self._shrink(Shrinker(trials.try_in_turn))
         except BudgetSpent, KeyboardInterrupt:
             if trials.accepted and self._has_time_to_adopt():
                 with self._problem.without_budget():
                     self._adopt_if_sound()
             raise
-        finally:
-            trials.step_limit = inf
+        return bool(trials.accepted)
 
     def _adopt_if_sound(self) -> bool:
         """Give the best list the full check before the search has ended, and return whether it passes."""
         if self._find_stricter_source() or self._fails_by_idling():
             return False
-        run = self._trials.confirm(self._best)
-        return run is not None and self._adopt(self._best, run)
+        if (run := self._trials.confirm(self._best)) is not None:
+            self._adopt(self._best, run)
+        return run is not None
 
     def _tell_if_short(self, steps: Reproducer) -> None:
         """Have the first short list of a long run told at once, if it passes the full check."""
@@ -369,22 +225,18 @@ class _Reducer:
         return edits.list_all(steps, self._list_cited(steps))
 
     def _shrink(self, shrinker: Shrinker) -> None:
-        if self._source.follows_steps:
+        if self._source.follows_steps and self._has_clients:
             self._find_part_of_chain()
         else:
             shrinker.find_failing(self._source, self._list_guesses())
         if not self._trials.accepted:
             return
         self._simplify_order()
-        first = self._best
         count = 0
         while count < len(self._trials.accepted):
             shrinker.shrink(self._best, self._list_edits)
             count = len(self._trials.accepted)
             self._tidy()
-        # Each move of a chain depends on those before it, so one can seldom be removed in place.
-        if not self._source.follows_steps:
-            self._shrink_in_place(first)
 
     def _find_part_of_chain(self) -> None:
         """Find a window of a chain that fails.
@@ -406,31 +258,12 @@ class _Reducer:
             while not trials.accepted and (steps := next(longer, None)):
                 trials.fails(steps)
 
-    def _shrink_in_place(self, first: Reproducer) -> None:
-        """Find the list with which `_choose_by_cause` compares the best one.
-
-        There is nothing to compare if the best list's faults also fail at their original times.
-        """
-        trials = self._trials
-        count = len(trials.accepted)
-        most = min(_count_listed_faults(first), MAX_READABLE_FAULTS)
-        gone = {step.group for step in first.injections} - {step.group for step in self._best.steps}
-
-        def list_edits(steps: Reproducer) -> Edits:
-            return edits.list_in_place(steps, self._list_cited(steps))
-
-        try:
-            has_fewer = 0 < _count_listed_faults(self._best) < most
-            if has_fewer and not trials.fails(edits.leave_out(first, gone)):
-                trials.accepted.append(first)
-                Shrinker(trials.try_in_turn).shrink(first, list_edits, may_roll=False)
-                self._in_place = self._best
-        finally:
-            del trials.accepted[count:]
-
     def _list_guesses(self) -> Edits:
         source = self._source
-        if is_listed(self._steady) and not self._was_reordered:
+        for number, steps in enumerate(self._refuted):
+            stricter = replace(steps, keeps_reading=source.keeps_reading, rereads=source.rereads)
+            yield Edit(("refuted", number), stricter)
+        if source.has_only_faults or (is_listed(self._steady) and not self._was_reordered):
             yield Edit("all", source)
             return
         is_order_varied = self._result.is_from_burst or self._was_reordered
@@ -495,10 +328,12 @@ class _Reducer:
     def _simplify_order(self) -> None:
         """Let only those messages be late that have to be, in the place of a random order of all."""
         trials = self._trials
+        if not self._has_clients:  # The client is given the orders that delay messages.
+            return
         if (best := self._best).overtaking is not None:
             run = trials.recall(best).trial.run
             assert run is not None
-            trace = _record(self._problem, run)
+            trace = record_run(self._problem, run)
             guesses = guess_late_kinds(trace, self._source.start.position, len(trace))
             trials.fails(*(replace(best, overtaking=None, late=kinds) for kinds in [(), *guesses]))
         for kind in self._best.late:
@@ -572,7 +407,7 @@ class _Reducer:
         return is_unread and self._trials.confirm(best) is not None
 
     def _fails_without_faults(self) -> bool:
-        groups = [step.group for step in self._source.injections if is_fault(step.external)]
+        groups = edits.list_faults(self._source)
         if has_failed := self._trials.fails(self._as_reduced(self._best.without(groups))):
             self._trials.accepted.pop()
         return has_failed
@@ -586,7 +421,7 @@ class _Reducer:
 
         Their operations may renew a lease, for example, and its expiry is then another failure.
         """
-        groups = [step.group for step in self._source.injections if is_fault(step.external)]
+        groups = edits.list_faults(self._source)
         # A list that still has a fault has been seen to pass without it.
         is_faultless = self._has_clients and groups and not _count_listed_faults(self._best)
         if not is_faultless or is_listed(self._steady):
@@ -596,27 +431,72 @@ class _Reducer:
         orders = [*exactly(others), Until(After(self._source.end.seconds)), Recover(WATCH_SECONDS)]
         return self._problem.evaluate(CandidateRun(orders, self._settings)).run is None
 
-    def _adopt_best(self) -> bool:
-        """Adopt the best list, or else the last one that has all faults at their times."""
-        trials = self._trials
-        faults = self._source.injections
-        unchanged = [steps for steps in trials.accepted if steps.injections == faults]
-        for steps in self._choose_by_cause(), *unchanged[-1:]:
-            if (run := trials.confirm(steps)) and self._adopt(steps, run):
-                return True
-        return False
+    def _adopt_unless_slid(self, run: ShorterRun) -> Reproducer:
+        """Adopt and return the best list, unless it has lost faults by moving them and runs other code.
 
-    def _choose_by_cause(self) -> Reproducer:
-        """Return the best list, unless it has lost faults by moving them, and now executes other code."""
+        The comparison takes many runs. If those are stopped, the best list stays the result.
+        """
         best = self._best
-        in_place = self._in_place
-        most = _count_listed_faults(in_place) if in_place else 0
-        if in_place is None or not 0 < _count_listed_faults(best) < most <= MAX_READABLE_FAULTS:
-            return best
-        before = self._trials.confirm(in_place)
-        after = self._trials.confirm(best)
-        has_slid = before and after and is_another_cause(self._problem, before, after)
-        return in_place if has_slid else best
+        self._adopt(best, run)
+        in_place = self._shrink_in_place()
+        larger = in_place and self._trials.confirm(in_place)
+        if in_place and larger and self._is_another_cause(larger, run):
+            self._adopt(in_place, larger)
+            return in_place
+        return best
+
+    def _shrink_in_place(self) -> Reproducer | None:
+        """Return the smallest failing list whose steps have kept their times, if it may beat the best one."""
+        trials = self._trials
+        first = trials.accepted[0]
+        least = _count_listed_faults(self._best)
+        # Each move of a chain depends on those before it, so one can seldom be removed in place.
+        # A failure that needs no fault hides all others anyway.
+        has_gained = 0 < least < min(_count_listed_faults(first), MAX_READABLE_FAULTS)
+        if self._source.follows_steps or not has_gained:
+            return None
+        kept = {step.group for step in self._best.steps}
+
+        def list_edits(steps: Reproducer) -> Edits:
+            faults = _count_listed_faults(steps)
+            if faults <= least:  # As few faults also fail at their original times.
+                return
+            others = [group for group in edits.list_faults(steps) if group not in kept]
+            yield Edit(("others", *others), edits.leave_out(steps, others), doubt=-1)
+            # Only a list that may beat the best one is worth the runs that take its other steps away.
+            if faults > MAX_READABLE_FAULTS:
+                yield from edits.list_removals(steps, "faults", edits.list_faults(steps), kept)
+            else:
+                yield from edits.list_in_place(steps, self._list_cited(steps))
+
+        trials.accepted.append(first)
+        with trials.limiting_steps():
+            Shrinker(trials.try_in_turn).shrink(first, list_edits, may_roll=False)
+        is_rival = least < _count_listed_faults(self._best) <= MAX_READABLE_FAULTS
+        return self._best if is_rival else None
+
+    def _replace_faults(self, adopted: Reproducer) -> None:
+        """Go on with long faults in the place of the run's own, unless those are few and run other code."""
+        problem = self._problem
+        trials = self._trials
+        declared = find_long_faults(profile_of(problem).choices, problem.subject.world.names)
+
+        def list_edits(steps: Reproducer) -> Edits:
+            yield from list_replacements(steps, declared, self._settings.least_fault_seconds)
+            if steps is not adopted:
+                yield from edits.list_all(steps, ())
+
+        trials.accepted.append(adopted)
+        with trials.limiting_steps():
+            Shrinker(trials.try_in_turn).shrink(adopted, list_edits)
+        if self._best is adopted or (run := trials.confirm(self._best)) is None:
+            return
+        is_readable = _count_listed_faults(adopted) <= MAX_READABLE_FAULTS
+        if not (is_readable and self._is_another_cause(problem.best, run)):
+            self._adopt(self._best, run)
+
+    def _is_another_cause(self, larger: ShorterRun, smaller: ShorterRun) -> bool:
+        return is_another_cause(self._problem.subject, self._problem.seed, larger, smaller)
 
     def _find_removal(self, steps: Reproducer, group: str) -> Tested | None:
         """Return the run that has shown a group to be needed, if there was one."""
@@ -625,16 +505,17 @@ class _Reducer:
             return None
         return tested if tested.trial.violation or tested.strategy.has_recovered else None
 
-    def _adopt(self, reproducer: Reproducer, run: ShorterRun) -> bool:
-        problem = self._problem
+    def _adopt(self, reproducer: Reproducer, run: ShorterRun) -> None:
         known = self._problem.known
-        if problem.is_other_bug(run):
-            return False
+        is_first = self._problem.best is self._steady
+        if reproducer.has_only_faults and is_first and run.size >= self._steady.size:
+            return  # The run that it was read from needs no further recording.
         positions = self._trials.recall(reproducer).strategy.steps_taken.positions
         whys: list[RemovalResult | None] = [None] * len(run.plan)
         removals: dict[str, CandidateRun] = {}
         is_minimal = True
-        for index, position in positions.items():
+        # A run without listed operations gets its certificate from the pipeline.
+        for index, position in positions.items() if self._has_clients else ():
             step = reproducer.steps[index]
             tested = self._find_removal(reproducer, step.group)
             if isinstance(step, OperationStep):
@@ -651,6 +532,6 @@ class _Reducer:
                 self._result, is_minimal=is_minimal, is_independent=is_independent
             )
         known.removals = [*removals.values()]
-        known.certificate = tuple(whys)
-        problem.better(run)
-        return True
+        known.is_replaced |= has_replacement(reproducer)
+        self._problem.better(run)
+        known.certificate = tuple(whys) if self._has_clients else ()
