@@ -18,7 +18,7 @@ YOUNG_SECONDS = 30.0
 
 @dataclass(frozen=True, slots=True)
 class Failover:
-    """The invariant of the promise `failover`. Its memory says whether the others were seen to serve.
+    """The invariant of the promise `failover`. Its memory says whether a run has put it to the test.
 
     Attributes:
         seconds: The promised time, or None if the search only assumes that there is a failover.
@@ -78,7 +78,9 @@ class Failover:
             return memory, None
         late = ledger.find_late_failover(victim, self.seconds, self.recovery)
         if late is None:
-            return memory or ledger.has_failed_over(victim), None
+            # A fault that ends before the promised time could not have broken the promise.
+            is_tested = self.seconds is None or ledger.fault_seconds > self.seconds
+            return memory or (is_tested and ledger.has_failed_over(victim)), None
         if self.seconds is None:
             return memory, replace(late, condition=HAS_FAILOVER)
         age = view.run_facts().now() - ledger.fault_seconds

@@ -58,6 +58,19 @@ def test_a_standstill_is_only_possible_without_a_promise(raft, monkeypatch):
     assert raft.demi("replay 1") != 2 and "failover=SECONDS" in raft.text
 
 
+@pytest.mark.needs("go")
+@pytest.mark.parametrize(("seconds", "state"), [(5, "not tested"), (25, "held")])
+def test_a_promised_failover_holds_only_after_a_fault_that_outlasts_it(raft, seconds, state):
+    """The target promises 20 seconds, and the others serve within the first five."""
+    with (raft.folder / "target.py").open("a") as target:
+        target.write(
+            "@target.scenario\ndef away(run):\n    yield demi.pause('n1')\n"
+            f"    yield run.seconds({seconds})\n    yield run.repairs()\n"
+        )
+    assert raft.fuzz(f"{ONE_RUN} --scenario away --set mistake=none") == 0
+    assert raft.table()["majority"]["state"] == state
+
+
 def test_a_primary_that_nobody_replaces_is_not_blamed(tmp_path):
     project = Project(tmp_path)
     project.write_target(faults=["isolate"])
