@@ -63,6 +63,8 @@ def list_in_place(run: Reproducer, cited: Collection[str]) -> Edits:
     yield from _list_refusals(run, cited)
     injections = [step.group for step in _list_first_steps(run.injections)]
     yield from list_removals(run, "injections", injections, cited)
+    # Without a fill, all later compactions move, so the faults between the fills also go by themselves.
+    yield from list_removals(run, "faults", list_faults(run), cited)
     yield from _list_narrowings(run)
     yield from _list_smaller_fills(run)
     # Up to its end, such a list meets the same elections as the one that has failed.

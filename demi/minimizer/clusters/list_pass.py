@@ -9,6 +9,7 @@ from __future__ import annotations
 from demi.core.target import EPISODES
 from demi.history.clusters.reproducer import OperationsResult
 from demi.minimizer.clusters.best_run import (
+    is_listed,
     is_reordered,
     is_scripted,
     is_too_long_to_test,
@@ -42,8 +43,10 @@ def minimize_steps(problem: Problem, run: ShorterRun) -> ShorterRun:
         ending = Recover(known.seconds_to_fail + WATCH_SECONDS)
         problem.attempt(CandidateRun([*exactly(injections_of(run.moments)), ending], settings))
     has_workload = settings.cluster.clients is not None
-    is_listed = has_workload and _reduce_with_operations(problem)
-    if not is_listed and is_scripted(problem) and (source := read_only_faults(problem, settings)):
+    if has_workload:
+        _reduce_with_operations(problem)
+    needs_fallback = is_scripted(problem) and not is_listed(problem.best)
+    if needs_fallback and (source := read_only_faults(problem, settings)):
         size = problem.best.size
         Reducer(problem, settings, source).reduce()
         if has_workload and problem.best.size < size and not is_too_long_to_test(problem.best):
@@ -58,8 +61,8 @@ def retry_operations(problem: Problem) -> None:
         _reduce_with_operations(problem)
 
 
-def _reduce_with_operations(problem: Problem) -> bool:
-    """Return whether the best run has become a list with operations. Otherwise note the obstacle."""
+def _reduce_with_operations(problem: Problem) -> None:
+    """Make a list with operations the best run, or else note the obstacle."""
     problem.known.operations = OperationsResult(0, obstacle=STOPPED)
     obstacle = RARE_RACE
     if is_scripted(problem) or is_reordered(problem):
@@ -72,4 +75,3 @@ def _reduce_with_operations(problem: Problem) -> bool:
         obstacle = OUT_OF_ORDER
     if obstacle:
         problem.known.operations = OperationsResult(0, obstacle=obstacle)
-    return not obstacle

@@ -59,6 +59,7 @@ from demi.scheduler.clusters.variations import as_plain_crash
 from demi.scheduler.strategies.long_faults import find_long_faults
 
 MAX_WAIT_CUTS = 12
+"""Each takes a fifth off a wait, so these leave less than a tenth of it."""
 ADOPTION_RUNS = 3
 """The runs that check a reduced list: without faults, with reading clients, and with the full wait."""
 SHORT_STORY_FAULTS = 6
@@ -135,7 +136,7 @@ class Reducer:
             self._result = replace(problem.earlier_operations, is_minimal=False)
         self._trials = ListTrials(problem, settings, source)
         self._refuted: list[Reproducer] = []
-        """The lists that had failed when the best one of them did not pass its full check."""
+        """The lists that had failed, in their order, when the best one did not pass its full check."""
         self._has_moved_end = False
         self._has_idled = False
         self._has_checked_short = False
@@ -151,10 +152,39 @@ class Reducer:
 
     def reduce(self) -> str:
         """Make the shortest failing list of steps the best run. Return "", or why no list could be used."""
+        problem = self._problem
         trials = self._trials
         if was_listed := is_listed(self._steady) and not self._was_reordered:
-            self._problem.known.operations = self._result
-        while self._search():
+            problem.known.operations = self._result
+        try:
+            run = self._find_confirmed()
+        except BudgetSpent, KeyboardInterrupt:
+            if trials.accepted and self._has_time_to_adopt():
+                with problem.without_budget():
+                    self._adopt_if_sound()
+            raise
+        if run is not None:
+            adopted = self._adopt_unless_slid(run)
+            # Listed operations belong to the faults between which they came.
+            if adopted.has_only_faults:
+                self._replace_faults(adopted)
+        has_first_story = problem.best is not self._steady
+        if run is not None or was_listed or has_first_story:
+            return ""
+        if trials.has_met_other_bug:
+            return OTHER_BUG
+        return IDLING if self._has_idled else RARE_RACE
+
+    def _find_confirmed(self) -> ShorterRun | None:
+        """Reduce lists until the best one passes its full check, and return its run."""
+        trials = self._trials
+        while True:
+            self._refuted += trials.accepted
+            trials.accepted.clear()
+            with trials.limiting_steps():
+                self._shrink(Shrinker(trials.try_in_turn))
+            if not trials.accepted:
+                return None
             if not self._has_time_to_adopt():
                 raise BudgetSpent
             with self._problem.without_budget():
@@ -162,39 +192,14 @@ class Reducer:
                     self._source = stricter
                     continue
                 if self._fails_by_idling():
-                    return IDLING
+                    self._has_idled = True
+                    return None
                 run = trials.confirm(self._best)
-            if run is not None:
-                adopted = self._adopt_unless_slid(run)
-                # Listed operations belong to the faults between which they came.
-                if adopted.has_only_faults:
-                    self._replace_faults(adopted)
-                return ""
-            if trials.hang_seconds == inf:
-                break
+            if run is not None or trials.hang_seconds == inf:
+                return run
             # The damage has healed after the short wait, which therefore proves nothing here.
             self._problem.has_slow_recovery = True
             trials.wait_in_full()
-        if was_listed:
-            return ""
-        if trials.has_met_other_bug:
-            return OTHER_BUG
-        return IDLING if self._has_idled else RARE_RACE
-
-    def _search(self) -> bool:
-        """Reduce a list that fails, and return whether there is one. If that is stopped, keep the best."""
-        trials = self._trials
-        self._refuted = [*trials.accepted]
-        trials.accepted.clear()
-        try:
-            with trials.limiting_steps():
-                self._shrink(Shrinker(trials.try_in_turn))
-        except BudgetSpent, KeyboardInterrupt:
-            if trials.accepted and self._has_time_to_adopt():
-                with self._problem.without_budget():
-                    self._adopt_if_sound()
-            raise
-        return bool(trials.accepted)
 
     def _adopt_if_sound(self) -> bool:
         """Give the best list the full check before the search has ended, and return whether it passes."""
@@ -261,8 +266,7 @@ class Reducer:
     def _list_guesses(self) -> Edits:
         source = self._source
         for number, steps in enumerate(self._refuted):
-            stricter = replace(steps, keeps_reading=source.keeps_reading, rereads=source.rereads)
-            yield Edit(("refuted", number), stricter)
+            yield Edit(("refuted", number), self._with_present_rules(steps))
         if source.has_only_faults or (is_listed(self._steady) and not self._was_reordered):
             yield Edit("all", source)
             return
@@ -412,6 +416,10 @@ class Reducer:
             self._trials.accepted.pop()
         return has_failed
 
+    def _with_present_rules(self, steps: Reproducer) -> Reproducer:
+        source = self._source
+        return replace(steps, keeps_reading=source.keeps_reading, rereads=source.rereads)
+
     def _as_reduced(self, reproducer: Reproducer) -> Reproducer:
         """Return a list with the confirmation that the candidates have had."""
         return replace(reproducer, rereads=self._source.rereads)
@@ -434,46 +442,44 @@ class Reducer:
     def _adopt_unless_slid(self, run: ShorterRun) -> Reproducer:
         """Adopt and return the best list, unless it has lost faults by moving them and runs other code.
 
-        The comparison takes many runs. If those are stopped, the best list stays the result.
+        Its rival is the smallest failing list whose steps have kept their times. Finding that takes many
+        runs. If those are stopped, the best list stays the result.
         """
+        trials = self._trials
         best = self._best
         self._adopt(best, run)
-        in_place = self._shrink_in_place()
-        larger = in_place and self._trials.confirm(in_place)
-        if in_place and larger and self._is_another_cause(larger, run):
-            self._adopt(in_place, larger)
-            return in_place
-        return best
-
-    def _shrink_in_place(self) -> Reproducer | None:
-        """Return the smallest failing list whose steps have kept their times, if it may beat the best one."""
-        trials = self._trials
-        first = trials.accepted[0]
-        least = _count_listed_faults(self._best)
+        least = _count_listed_faults(best)
+        kept = {step.group for step in best.steps}
+        rival = self._with_present_rules((self._refuted or trials.accepted)[0])
+        has_gained = least < min(_count_listed_faults(rival), MAX_READABLE_FAULTS)
         # Each move of a chain depends on those before it, so one can seldom be removed in place.
         # A failure that needs no fault hides all others anyway.
-        has_gained = 0 < least < min(_count_listed_faults(first), MAX_READABLE_FAULTS)
-        if self._source.follows_steps or not has_gained:
-            return None
-        kept = {step.group for step in self._best.steps}
+        if self._source.follows_steps or not (least and has_gained):
+            return best
 
-        def list_edits(steps: Reproducer) -> Edits:
-            faults = _count_listed_faults(steps)
-            if faults <= least:  # As few faults also fail at their original times.
-                return
-            others = [group for group in edits.list_faults(steps) if group not in kept]
-            yield Edit(("others", *others), edits.leave_out(steps, others), doubt=-1)
-            # Only a list that may beat the best one is worth the runs that take its other steps away.
-            if faults > MAX_READABLE_FAULTS:
-                yield from edits.list_removals(steps, "faults", edits.list_faults(steps), kept)
-            else:
+        def list_fewer_faults(steps: Reproducer) -> Edits:
+            if len(faults := edits.list_faults(steps)) > least:
+                others = [group for group in faults if group not in kept]
+                yield Edit(("others", *others), edits.leave_out(steps, others), doubt=-1)
+                yield from edits.list_removals(steps, "faults", faults, kept)
+
+        def list_fewer_steps(steps: Reproducer) -> Edits:
+            if _count_listed_faults(steps) > least:
                 yield from edits.list_in_place(steps, self._list_cited(steps))
 
-        trials.accepted.append(first)
-        with trials.limiting_steps():
-            Shrinker(trials.try_in_turn).shrink(first, list_edits, may_roll=False)
-        is_rival = least < _count_listed_faults(self._best) <= MAX_READABLE_FAULTS
-        return self._best if is_rival else None
+        # The rival's needless steps may run other code too, but only then is it worth taking them away.
+        for list_edits in list_fewer_faults, list_fewer_steps:
+            trials.accepted.append(rival)
+            with trials.limiting_steps():
+                Shrinker(trials.try_in_turn).shrink(rival, list_edits, may_roll=False)
+            rival = self._best
+            is_readable = least < _count_listed_faults(rival) <= MAX_READABLE_FAULTS
+            larger = trials.confirm(rival) if is_readable else None
+            if larger is None or not self._is_another_cause(larger, run):
+                return best
+        assert larger is not None
+        self._adopt(rival, larger)
+        return rival
 
     def _replace_faults(self, adopted: Reproducer) -> None:
         """Go on with long faults in the place of the run's own, unless those are few and run other code."""
