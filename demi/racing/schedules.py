@@ -36,20 +36,24 @@ def rank_stops(own: Sequence[Step], others: Collection[Statement]) -> list[int]:
     """Return the ordinals of the steps before which a stop may expose a race, the most promising first.
 
     A stop matters only between two statements that both conflict with one of `others`. The likeliest
-    place is the first write to a table that the request has read before.
+    place is the first write to a table that the request has read before. If the request holds a lock on the
+    whole database by then, the stop moves up to the statement that takes this lock, whatever its table.
     """
     ranked: dict[object, tuple[int, int]] = {}
     read: set[str] = set()
     written: set[str] = set()
     has_conflicted = False
+    stop: Step | None = None
     for step in own:
         statement = step.statement
+        if not step.excludes_writers:
+            stop = step if has_conflicted else None
         if statement is None:
             ranked[step.ordinal] = 1, step.ordinal
         elif any(_conflict(_effect(statement, step.held_locks), other) for other in others):
-            if has_conflicted and not step.excludes_writers:
+            if stop is not None and stop.statement is not None:
                 rank = _rank(statement, read, written)
-                ranked.setdefault((statement.text, step.site), (rank, step.ordinal))
+                ranked.setdefault((stop.statement.text, stop.site), (rank, stop.ordinal))
             has_conflicted = True
             read |= statement.reads
             written |= statement.locks
