@@ -1,11 +1,13 @@
 """Every command ends a cluster's run in the same way, and no wait delays what is already certain."""
 
+import re
 import shutil
 from pathlib import Path
 
 import pytest
 
 from demi.history.clusters.reproducer import reproducer_of
+from demi.scheduler.clusters.wait_cost import WHILE_OPEN
 from demi.trace.codec import load
 from tests.verdicts.matrix import Project
 from tests.verdicts.small_project import QUICK, SmallProject
@@ -80,3 +82,11 @@ def test_an_outage_that_grows_ever_more_costly_is_reported_as_far_as_it_was_seen
         "available/hang",
         "possible",
     )
+
+
+def test_a_relay_gives_up_its_waits_for_one_write_together(tmp_path):
+    """Seed 1 is a relay. Each of its waits for a write alone could cost four times all before it."""
+    code, lines = Case(tmp_path, "slow-run").demi("fuzz target.py -j 1 --no-minimize --seed 1 -n 1")
+    (unjudged,) = lines["summary"]["activity"]["unjudged"]
+    calls = re.search(r"had taken ([\d,]+) system calls", unjudged["why"])[1]
+    assert code == 5 and int(calls.replace(",", "")) < 2 * WHILE_OPEN.calls

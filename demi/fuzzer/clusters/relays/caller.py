@@ -109,9 +109,10 @@ class Caller:
     def serve(self, kind: str, servers: Sequence[str], seconds: float) -> Orders[bool]:
         """Ask some servers in turn for up to so long, and return whether one has served the request."""
         with self._run.executor.counting_as_one_wait():
-            return (yield from self._ask_in_turn(kind, servers, seconds))
+            return (yield from self.ask_in_turn(kind, servers, seconds))
 
-    def _ask_in_turn(self, kind: str, servers: Sequence[str], seconds: float) -> Orders[bool]:
+    def ask_in_turn(self, kind: str, servers: Sequence[str], seconds: float) -> Orders[bool]:
+        """Do what `serve` does, as a part of a longer wait whose cost the caller adds up."""
         run = self._run
         began = run.executor.seconds
         while True:

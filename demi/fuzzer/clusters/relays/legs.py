@@ -169,6 +169,12 @@ class Legs:
 
     def serve(self, kind: str) -> Orders[bool]:
         """Request a round until it succeeds. Where service is owed, a standstill ends the run first."""
+        # Each further wait would be allowed a multiple of what the earlier ones have already cost.
+        with self.run.executor.counting_as_one_wait():
+            return (yield from self._await_service(kind))
+
+    def _await_service(self, kind: str) -> Orders[bool]:
+        ask_in_turn = self.caller.ask_in_turn
         clients = self._clients
         seconds = PATIENT_FAILOVERS * self.course.failover_seconds
         if self.course.has_leader or clients.failover_seconds is not None or not self.away:
@@ -178,14 +184,14 @@ class Legs:
         seconds += SECONDS_PER_MISSED_WRITE * self.missed_writes
         limit = clients.failover_seconds or clients.recovery_seconds
         if kind == WRITE and seconds > limit:
-            if (yield from self.caller.serve(kind, self.list_callees(), REQUESTS_SHARE * limit)):
+            if (yield from ask_in_turn(kind, self.list_callees(), REQUESTS_SHARE * limit)):
                 return True
             if self.has_failed():
                 return False
             if (yield from self._await_steady_write(STEADY_SHARE * limit)):
                 return True
             seconds -= REQUESTS_SHARE * limit
-        return (yield from self.caller.serve(kind, self.list_callees(), seconds))
+        return (yield from ask_in_turn(kind, self.list_callees(), seconds))
 
     def _await_steady_write(self, seconds: float) -> Orders[bool]:
         """Let the steady clients work for up to so long, and return whether a write of theirs succeeds.
