@@ -245,7 +245,7 @@ def layout(line: Line, colored: bool = False) -> list[str]:
         return [line.painted]
     text = visible(masked)
     head = visible(line.head)
-    head = f"{head} " if 0 < line.room < len(head) else head.ljust(line.room)
+    head = f"{head} " if 0 < line.room <= len(head) else head.ljust(line.room)
     rows = [text]
     if line.wrap:
         rows = textwrap.wrap(

@@ -208,3 +208,8 @@ def test_a_reader_that_has_seen_enough_is_no_violation() -> None:
         running.stdout.close()
         assert running.wait(60) == 141
         assert running.stderr.read() == b""
+
+
+@pytest.mark.parametrize("head", ["outcome 9", "outcome 10", "outcome 100"])
+def test_a_label_that_fills_its_column_is_followed_by_a_space(head: str) -> None:
+    assert layout(Line(head, "A: ok")) == [f"{head} A: ok"]

@@ -12,6 +12,7 @@ from demi.core.invariant import Detail, Verdict, Violation
 from demi.export.chart_svg import draw_chart
 from demi.export.report import report
 from demi.export.steps import Source
+from demi.faults.clusters.point_remarks import OVER
 from demi.render.cause import find_sites
 from demi.render.clusters.chart.drawing import ChartDrawing
 from demi.render.clusters.chart.faults import count_in_words, find_faults
@@ -257,6 +258,12 @@ def test_the_error_of_a_crash_is_not_cut_out():
 def test_a_crash_is_stated_without_the_stack_that_an_earlier_step_has_printed():
     trace = run(["n1> "], "crash", 'n1 raised: File "a.py" / OSError: in use', "exit 1@python3")
     assert state_violation(trace, trace.violation) == "n1 ends with exit 1: OSError: in use"
+
+
+@pytest.mark.parametrize("output", ["short record", "loading / short record"])
+def test_a_start_that_fails_after_a_fault_point_is_stated_by_its_last_line(output):
+    trace = run([f"n1> {OVER}"], "crash", f"n1 raised exit 1 in store: {output}", "exit 1@store")
+    assert state_violation(trace, trace.violation) == "n1 ends with exit 1: short record"
 
 
 def test_a_crash_report_is_quoted_by_its_signal_and_not_by_its_statistics():
