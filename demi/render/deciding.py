@@ -11,6 +11,7 @@ from itertools import takewhile
 
 from msgspec.structs import replace
 
+from demi.core.clusters.guarantees import CLIENT_STALE, CLIENT_STUCK
 from demi.core.events import Kind
 from demi.core.invariant import LOST_EVERYWHERE
 from demi.core.locations import (
@@ -27,7 +28,6 @@ from demi.core.locations import (
 from demi.faults.clusters.point_remarks import REACHED
 from demi.faults.clusters.points import find_point, read_callers
 from demi.faults.sentences import held_place
-from demi.history.workloads.blame import CLIENT_STALE, CLIENT_STUCK
 from demi.render.cells import brief
 from demi.render.client_story import disturbances, has_connection_fault
 from demi.render.clusters.chart.jobs import find_job

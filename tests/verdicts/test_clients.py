@@ -117,6 +117,10 @@ def test_the_finding_names_whoever_has_the_defect(tmp_path, form, switches, fing
     answer = write_project(tmp_path, form, switches).fuzz("-n 1 --scenario restart")
     found = answer.lines.get("violation", {}).get("fingerprint")
     assert (answer.code, found) == (int(bool(fingerprint)), fingerprint), answer
+    broken = [
+        row["name"] for row in answer.lines["summary"]["guarantees"] if row["state"] == "broken"
+    ]
+    assert ("clients" in broken) == (fingerprint in (STUCK, STALE, "client_survives"))
 
 
 def test_a_kept_library_that_hangs_is_shown_where_it_waits(tmp_path):

@@ -70,7 +70,11 @@ LOST_WRITES = "lost_writes"
 SHARED_CAUSES = "Broken rows can share a cause, and one row can hide several."
 CRASH_LOOP = "keeps exiting"
 SERVERS_DISAGREE = "servers disagree"
+CLIENT_STUCK = "client stuck"
+CLIENT_STALE = "client stale"
 """These begin the keys of violations that belong to another row than the others of their invariant."""
+CLIENT_SURVIVES = "client_survives"
+"""The name of the invariant that a client's program does not die after a fault."""
 
 
 class Guarantee(NamedTuple):
@@ -107,7 +111,10 @@ class Guarantees(NamedTuple):
         """Return the name of the row that a violation breaks, in a run with or without a power loss."""
         detail = violation.detail
         invariant = violation.invariant
-        if detail.nodes[:1] == (WORKLOAD_CLIENT,):
+        # The node alone is no sign: an invariant that names none gets the node of the step in which it fails.
+        has_ended = invariant in (CRASH, CLIENT_SURVIVES)
+        is_blamed = detail.key.startswith((CLIENT_STUCK, CLIENT_STALE))
+        if detail.nodes[:1] == (WORKLOAD_CLIENT,) and (has_ended or is_blamed):
             return CLIENTS
         if invariant == CRASH or detail.key.startswith(CRASH_LOOP):
             return RESTART

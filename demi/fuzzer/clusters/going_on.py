@@ -17,7 +17,7 @@ from demi.core.clusters.checks import WorkloadCheck, list_workload_checks
 from demi.core.clusters.client_lines import list_compactors
 from demi.core.clusters.evidence import MAY_BE_LOST
 from demi.core.clusters.going_past import label_of, list_passed, switch_off
-from demi.core.clusters.guarantees import LOST_WRITES
+from demi.core.clusters.guarantees import CLIENT_SURVIVES, LOST_WRITES
 from demi.core.events import FIRST_EXTERNAL, External
 from demi.core.invariant import (
     AVAILABLE,
@@ -32,7 +32,6 @@ from demi.core.target import ASSUMED_RECOVERY, ASSUMES_FAILOVER, GOES_PAST, Conf
 from demi.core.world import Step
 from demi.fuzzer.clusters.wrong_reads import name_wrong_read
 from demi.fuzzer.hangs import is_hang_check
-from demi.history.workloads.ledger import CLIENT_SURVIVES
 from demi.interpose.network.exchanges import FLOOD_CONDITION
 from demi.scheduler.outcome import ExitReason, Outcome
 from demi.scheduler.session import Session

@@ -7,12 +7,11 @@ from dataclasses import replace
 
 from demi.core.clusters.client_lines import OK
 from demi.core.clusters.evidence import LAST_CALL, OUTAGE
+from demi.core.clusters.guarantees import CLIENT_STALE, CLIENT_STUCK
 from demi.core.clusters.operations import Call
 from demi.core.invariant import Detail
 from demi.core.locations import WORKLOAD_CLIENT
 
-CLIENT_STUCK = "client stuck"
-CLIENT_STALE = "client stale"
 _ADVICE = (
     "A new client of the same server worked meanwhile. So the defect is in the client or its library, unless"
     " the server neglects only that client's connection."

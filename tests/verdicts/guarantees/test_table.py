@@ -19,6 +19,11 @@ pytestmark = [pytest.mark.slow, pytest.mark.needs("ptrace")]
 STALE = "Linearizability/register/stale read"
 LOST = "Linearizability/read, then lost/hang"
 FORMER = "Linearizability/register"
+FAILS_WITH_A_REQUEST = """
+@target.invariant
+def few_requests(view):
+    return "too many requests" if len(view.printed("client")) > 20 else None
+"""
 
 
 def test_a_correct_store_holds_each_guarantee_that_its_faults_can_break(tmp_path):
@@ -28,6 +33,18 @@ def test_a_correct_store_holds_each_guarantee_that_its_faults_can_break(tmp_path
     reason = "no run has tested each server's own copy; search without --scenario"
     assert project.table()["durability"]["reason"] == reason
     assert project.table()["power_loss"]["reason"] == "add power_loss to faults="
+
+
+def test_an_invariant_of_the_user_has_its_own_row_although_it_fails_in_a_step_of_the_client(
+    tmp_path,
+):
+    project = Registers(tmp_path, "")
+    with (tmp_path / "target.py").open("a") as target:
+        target.write(FAILS_WITH_A_REQUEST)
+    assert project.restart("--no-minimize") == 1
+    (path,) = tmp_path.glob("traces/*.jsonl")
+    assert load(path).violation.detail.nodes == ("client",)
+    assert project.list_rows("broken") == ["few_requests"]
 
 
 def test_a_stale_read_keeps_its_name_when_it_is_minimized(tmp_path):
