@@ -16,12 +16,14 @@ from needs import require
 from starter import run_demi
 
 from demi.core.errors import UsageError
+from demi.core.invariant import NEVER_READ
 from demi.export.native import namespaces, run, stand_in
 from demi.export.native.attempt import choose_leader, find_busiest
 from demi.export.native.faults import require_native_faults, timetable
 from demi.export.native.likeness import describe_crash, is_same_crash
 from demi.trace.codec import load
 from demi.trace.model import Entry
+from tests.verdicts.small_project import SmallProject
 
 TARGET = """
 import demi
@@ -56,6 +58,13 @@ target = demi.replicated(
     postfix=[demi.crash("n1"), demi.restart("n1")],
 )
 """
+IN_MEMORY = """
+from base import serve
+
+values = []
+serve({"add": values.append, "read": lambda: values})
+"""
+RESTARTS = 'faults=[], postfix=[demi.crash("n1"), demi.restart("n1")], recovery=6'
 SILENCE = 'demi.cut("n1", "n2", silent=True), demi.Wait(seconds=4), demi.heal("n1", "n2")'
 slow = pytest.mark.slow
 
@@ -95,6 +104,25 @@ def test_the_finding_repeats_and_the_control_passes(native):
     assert done.returncode == 1, done.stderr
     assert "reproduced in 1 of 1 attempts; the control without faults passes" in done.stdout
     assert not [*native.parent.glob("outside*"), *native.glob("running-*")]
+
+
+@slow
+@pytest.mark.needs("ptrace")
+def test_a_loss_is_reproduced_whether_or_not_its_value_was_read_before(tmp_path):
+    project = SmallProject(tmp_path, '{"n1": "python3 -S durable.py"}', RESTARTS, durable=IN_MEMORY)
+    assert project.fuzz().code == 1
+    assert project.demi("export 1 --to native -o native").code == 0
+    native = tmp_path / "native"
+    plan = json.loads((native / "plan.json").read_text())
+    # Minimizing may remove the read, which the steady clients of an attempt make all the same.
+    plan |= {
+        "key": NEVER_READ,
+        "seconds": 2,
+        "faults": [one | {"at": 1} for one in plan["faults"][-2:]],
+    }
+    (native / "plan.json").write_text(json.dumps(plan))
+    done = subprocess.run(script(native, "-n", "1"), capture_output=True, text=True, check=False)
+    assert (done.returncode, "and read back" in done.stdout) == (1, True), done.stdout + done.stderr
 
 
 @slow
