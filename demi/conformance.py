@@ -22,7 +22,7 @@ from demi.authoring.builder import TargetBuilder
 from demi.authoring.nodes import actors
 from demi.core.errors import TraceError
 from demi.core.events import Event
-from demi.core.invariant import View
+from demi.core.invariant import View, same_bug
 from demi.core.target import Profile, Target, as_target, configure
 from demi.core.world import Step, World
 from demi.export.registry import Format
@@ -130,7 +130,8 @@ def check_pass(work: Pass) -> None:
     pipeline = Pipeline("one pass", once={"pass": work})
     small = minimize(subject, trace, pipeline=pipeline).trace
     assert small.violation is not None and trace.violation is not None
-    assert small.violation.fingerprint == trace.violation.fingerprint, "another violation is shown"
+    is_same = same_bug(trace.violation.fingerprint, small.violation.fingerprint)
+    assert is_same, "another violation is shown"
     assert len(small) <= len(trace), f"{len(trace)} events became {len(small)}"
     assert small == minimize(subject, trace, pipeline=pipeline).trace, "a pass repeats"
 

@@ -263,6 +263,19 @@ def test_a_finding_is_gone_only_if_the_calls_around_it_pass(store):
 
 
 @runs_servers
+def test_a_loss_is_still_there_under_the_name_that_minimizing_may_give_it(store):
+    store.plant("action")
+    store.select(ACTION, KILL, "write table")
+    assert store.explore() == 1
+    recorded = Path(store.only("violation")["saved"]).read_text()
+    assert '"key":"read, then lost/hang"' in recorded
+    Path("renamed.jsonl").write_text(recorded.replace("read, then lost/hang", "never read/hang"))
+    Path("store.py").write_text(Path("store.py").read_text().replace('"next"', '"draft"'))
+    store.plant("action long_records")
+    assert store.demi("again renamed.jsonl --target target.py") == 1, store.text
+
+
+@runs_servers
 def test_a_point_is_not_blamed_for_what_a_plain_crash_does(store):
     store.plant("")
     Path("store.py").write_text(Path("store.py").read_text().replace('get("table") | ', ""))

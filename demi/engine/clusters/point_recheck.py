@@ -15,7 +15,7 @@ from itertools import takewhile
 
 from demi.core.errors import DemiError
 from demi.core.formatting import plural
-from demi.core.invariant import is_renamed, worst_first
+from demi.core.invariant import worst_first
 from demi.core.locations import WORKLOAD_CLIENT
 from demi.engine.clusters.cluster_recheck import (
     Calibration,
@@ -34,6 +34,7 @@ from demi.fuzzer.clusters.points.causes import Cause, is_same_error
 from demi.fuzzer.clusters.points.point_trial import Group, PointTrial
 from demi.fuzzer.clusters.points.survey import Survey
 from demi.fuzzer.clusters.points.trial import PointResult, read_error, record_trial
+from demi.fuzzer.driver import is_same_violation
 from demi.linux.disk_calls import pattern_of
 from demi.scheduler.execute import Subject
 from demi.trace.clusters.failure_name import handlers_of, name_failure
@@ -240,9 +241,7 @@ def _is_milder(trace: Trace, cause: Cause) -> bool:
 def _is_recorded_cause(trace: Trace, cause: Cause) -> bool:
     if (recorded := trace.violation) is None:
         return True
-    seen = cause.violation
-    has_its_name = seen.fingerprint == recorded.fingerprint or is_renamed(recorded, seen)
-    if not has_its_name or _is_milder(trace, cause):
+    if not is_same_violation(recorded, cause.violation) or _is_milder(trace, cause):
         return False
     if cause.handlers and handlers_of(trace) not in ((), cause.handlers):
         return False

@@ -13,7 +13,7 @@ from dataclasses import replace
 from math import inf
 from typing import NamedTuple
 
-from demi.core.invariant import HANG, Violation
+from demi.core.invariant import HANG, Violation, same_bug
 from demi.core.locations import LineQuery
 from demi.minimizer.clusters.candidate import CandidateRun, CandidateSettings
 from demi.minimizer.clusters.code_facts import CodeFacts
@@ -112,7 +112,7 @@ class Experimenter:
         if violation is None and run.has_recovered:
             self.note_passing(run)
             return False
-        if violation is None or violation.fingerprint != self._violation.fingerprint:
+        if violation is None or not same_bug(self._violation.fingerprint, violation.fingerprint):
             return None
         self._facts.note_failing(run.log, violation.detail)
         if self._code is not None:
