@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import replace
 from functools import cache
-from itertools import pairwise, product
+from itertools import groupby, pairwise, product
 
-from demi.core.clusters.client_lines import is_for_requests, is_read_only, server_of
+from demi.core.clusters.client_lines import OK, is_for_requests, is_read_only, server_of
 from demi.faults.clusters.load import make_fill
 from demi.faults.kinds import CRASH
 from demi.faults.recognize import is_fault, kind_of
@@ -19,6 +19,7 @@ from demi.history.clusters.reproducer import (
     INSTANT_SECONDS,
     LONG_WAIT_SECONDS,
     InjectionStep,
+    OperationStep,
     Reproducer,
     Step,
     WaitStep,
@@ -206,6 +207,34 @@ def spell_out_fills(run: Reproducer, source: Reproducer) -> Reproducer:
         at = run.steps.index(fill)
         run = replace(run, steps=(*run.steps[:at], *writes, *run.steps[at + 1 :]))
     return run
+
+
+def gather_load(run: Reproducer, cited: Collection[str]) -> Reproducer:
+    """Put a fill in the place of each row of uncited operations, if there are too many to test.
+
+    A failure may need them only to reach a threshold, and a fill shrinks as one step.
+    """
+
+    def is_load(step: Step) -> bool:
+        return isinstance(step, OperationStep) and step.group not in cited
+
+    served = [step for step in run.operations if step.call.status == OK]
+    writes = [step for step in served if not is_read_only(step.operation.name)]
+    if not writes or sum(map(is_load, run.steps)) <= MAX_PARTS:
+        return run
+    steps: list[Step] = []
+    for is_replaced, grouped in groupby(run.steps, is_load):
+        first, *_ = row = [*grouped]
+        if not is_replaced:
+            steps += row
+            continue
+        writer = min(writes, key=lambda write: abs(write.position - first.position))
+        count = len(row)  # A read may add an entry to the servers' logs too.
+        fill = make_fill(server_of(writer.operation.client), count)
+        place = first.seconds, first.position, f"load {first.position}", first.leader
+        lasted = row[-1].seconds - first.seconds
+        steps.append(InjectionStep(*place, fill, lasted=lasted, writes=count))
+    return replace(run, steps=tuple(steps))
 
 
 def _list_waits(run: Reproducer) -> Edits:

@@ -309,6 +309,9 @@ class Reducer:
             trials.fails(*(roll(self._best.without(groups), number) for number in range(PROBES)))
         self._end_with_damage()
         self._simplify_order()
+        gathered = edits.gather_load(self._best, self._list_cited(self._best))
+        if self._can_fill and not self._keeps_rounds and gathered != self._best:
+            trials.fails(gathered)
         spelled = edits.spell_out_fills(self._best, self._source)
         if not self._keeps_rounds and spelled != self._best:
             trials.fails(spelled)

@@ -20,6 +20,7 @@ if "short" in DEFECT and restarts and len(stored) < 12:
 link = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
 link.bind(("", 7000))
 last_request = longest_rest = 0.0
+sizes_read = set()
 while True:
     request, sender = link.recvfrom(999)
     age = time.monotonic() - began
@@ -31,6 +32,8 @@ while True:
         added.append(value)
         if not (DEFECT == "journals only at first" and restarts):
             print(value, file=journal)
+    if request == b"read":
+        sizes_read.add(len(added))
     hides_first = {
         "expires": age > 20,
         "expires unless used": longest_rest > 10,
@@ -39,6 +42,7 @@ while True:
         "loads slowly": bool(restarts) and age < 25,
         "lost from the fifth restart on": restarts >= 5,
         "overflows": len(added) > 24,
+        "tires of reads": len(sizes_read) > 18,
         "loads slowly, then never": restarts > 1 or (restarts and age < 25),
     }.get(DEFECT, False)
     link.sendto(" ".join(["ok", *[*stored, *added][hides_first:]]).encode(), sender)

@@ -8,6 +8,7 @@ import pytest
 from small_cluster import SmallCluster
 
 from demi.history.clusters.reproducer import operations_result_of, reproducer_of
+from demi.minimizer.clusters.shrink import list_fills
 from demi.minimizer.clusters.source import FIXED_INPUTS
 from demi.render.clusters.chart.model import chart_of
 from demi.render.clusters.chart.story import format_story, tell_story
@@ -111,10 +112,19 @@ def test_resting_clients_do_not_replace_the_fault(tmp_path):
     assert describe_needs(trace).startswith("one pause; ") and reproducer_of(trace).keeps_reading
 
 
-def test_a_load_that_is_needed_is_not_called_minimal(tmp_path):
+def test_a_load_that_only_reaches_a_threshold_becomes_one_fill(tmp_path):
+    """The 25th value hides the first."""
     trace = load_result(search(tmp_path, "overflows", RESTART, "run.seconds(30)"))
+    steps = reproducer_of(trace)
+    (fill,) = list_fills(steps.steps)
+    assert 16 < fill.writes <= 24 * 8 / 7 and len(steps.operations) <= 2
+
+
+def test_a_load_that_is_needed_is_not_called_minimal(tmp_path):
+    """A fill makes no reads between its writes."""
+    trace = load_result(search(tmp_path, "tires of reads", RESTART, "run.seconds(30)"))
     assert "at most" in describe_needs(trace) and not operations_result_of(trace).is_minimal
-    assert any("times add" in step for step in list_steps(trace))
+    assert any("times read" in step for step in list_steps(trace))
 
 
 def test_damage_that_heals_after_the_short_wait_is_no_result(tmp_path):
