@@ -1,9 +1,11 @@
 """The loop that shrinks a list of steps, with rules in the place of a cluster."""
 
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 
+from demi.core.clusters.client_lines import OK
 from demi.core.clusters.cues import AtStep, Cue, StepKind
 from demi.core.events import FILL, External, Kind
 from demi.faults import kinds
@@ -19,6 +21,7 @@ from demi.history.clusters.reproducer import (
 from demi.minimizer.clusters.edits import (
     cut_after_damage,
     erase_copies,
+    gather_load,
     list_all,
     list_windows,
     spell_out_fills,
@@ -200,3 +203,20 @@ def test_then_each_server_is_down_while_another_one_is_filled(is_still_missing):
     assert list_groups(first) == ["pause 0", "crash 2", "fill n2", "crash 2"]
     earlier = first if is_still_missing else window
     assert list_groups(second) == [*list_groups(earlier), "crash 1", "fill n1", "crash 1"]
+
+
+def test_a_load_becomes_fills_around_its_cited_operation_and_behind_its_fault_point():
+    done = SimpleNamespace(status=OK, result=None)
+    operations = [
+        OperationStep(at, at, f"call {at}", "", ListedOperation("n2+", "add", (at,)), done)
+        for at in range(2, 32)
+    ]
+    point = InjectionStep(25, 25, "point", "", External(Kind.INJECT, ("n1",), "fault.disk_point"))
+    steps = *operations[:23], point, *operations[23:]
+    run = Reproducer(Step(0, 1, "", ""), steps, Step(40, 40, "", ""), has_confirmation=True)
+    gathered = gather_load(run, ["call 12"])
+    assert list_groups(gathered) == ["point", "load 2", "call 12", "load 13"]
+    fills = [fill.external.args for fill in list_fills(gathered.steps)]
+    assert [(fill["server"], fill["writes"]) for fill in fills] == [("n2", 10), ("n2", 19)]
+    few = replace(run, steps=steps[:10])
+    assert gather_load(few, ()) is few

@@ -13,7 +13,7 @@ from itertools import groupby, pairwise, product
 
 from demi.core.clusters.client_lines import OK, is_for_requests, is_read_only, server_of
 from demi.faults.clusters.load import make_fill
-from demi.faults.kinds import CRASH
+from demi.faults.kinds import CRASH, DISK_POINT
 from demi.faults.recognize import is_fault, kind_of
 from demi.history.clusters.reproducer import (
     INSTANT_SECONDS,
@@ -222,8 +222,15 @@ def gather_load(run: Reproducer, cited: Collection[str]) -> Reproducer:
     writes = [step for step in served if not is_read_only(step.operation.name)]
     if not writes or sum(map(is_load, run.steps)) <= MAX_PARTS:
         return run
-    steps: list[Step] = []
-    for is_replaced, grouped in groupby(run.steps, is_load):
+    # A fault point was set just before its call, which a fill may make at any time.
+    points = [step for step in run.injections if kind_of(step.external) is DISK_POINT]
+    seconds, position = run.steps[0].seconds, run.steps[0].position
+    steps: list[Step] = [
+        replace(point, seconds=seconds, position=position, follows=None) for point in points
+    ]
+    for is_replaced, grouped in groupby(
+        (step for step in run.steps if step not in points), is_load
+    ):
         first, *_ = row = [*grouped]
         if not is_replaced:
             steps += row
@@ -232,8 +239,8 @@ def gather_load(run: Reproducer, cited: Collection[str]) -> Reproducer:
         count = len(row)  # A read may add an entry to the servers' logs too.
         fill = make_fill(server_of(writer.operation.client), count)
         place = first.seconds, first.position, f"load {first.position}", first.leader
-        lasted = row[-1].seconds - first.seconds
-        steps.append(InjectionStep(*place, fill, lasted=lasted, writes=count))
+        # The row's time stays as a wait, since the servers may have needed that too.
+        steps.append(InjectionStep(*place, fill, writes=count))
     return replace(run, steps=tuple(steps))
 
 

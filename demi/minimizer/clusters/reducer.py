@@ -227,7 +227,10 @@ class Reducer:
 
     def _list_edits(self, steps: Reproducer) -> Edits:
         self._tell_if_short(steps)
-        return edits.list_all(steps, self._list_cited(steps))
+        cited = self._list_cited(steps)
+        yield from edits.list_all(steps, cited)
+        if self._can_fill and not self._keeps_rounds:
+            yield Edit("load", edits.gather_load(steps, cited), doubt=-1)
 
     def _shrink(self, shrinker: Shrinker) -> None:
         if self._source.follows_steps and self._has_clients:
@@ -309,9 +312,6 @@ class Reducer:
             trials.fails(*(roll(self._best.without(groups), number) for number in range(PROBES)))
         self._end_with_damage()
         self._simplify_order()
-        gathered = edits.gather_load(self._best, self._list_cited(self._best))
-        if self._can_fill and not self._keeps_rounds and gathered != self._best:
-            trials.fails(gathered)
         spelled = edits.spell_out_fills(self._best, self._source)
         if not self._keeps_rounds and spelled != self._best:
             trials.fails(spelled)
