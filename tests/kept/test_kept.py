@@ -47,8 +47,10 @@ ACCEPTED = {
         f"demi.Target: the argument {name} has another place"
         for name in ("started", "since", "scope", "shared_start", "beyond", "is_recorded")
     ),
+    "demi.plugins.Problem.return_to_confirmed is gone",
 }
-"""Three fields only selected the rules of old traces. No program gives the later ones by their position."""
+"""No manual has shown any of these. Three fields only selected the rules of old traces, and no program gives
+the later ones by their position. The method undid an unconfirmed best run, and there are none."""
 
 
 def program(folder: Path, name: str) -> Any:
