@@ -22,6 +22,7 @@ from demi.faults.clusters.upgrades import OUT_OF_TURN, changes_command
 from demi.faults.in_force import faults_after
 from demi.faults.recognize import is_repair, kind_of, needs_message
 from demi.history.clusters.reproducer import (
+    CLIENTS_RETURN,
     INSTANT_SECONDS,
     InjectionStep,
     OperationStep,
@@ -201,12 +202,13 @@ class _StepWriter(_EventWriter):
 
     def write(self) -> Iterator[str]:
         start = self._reproducer.start
-        steps = self._reproducer.steps
+        steps = [step for step in self._reproducer.steps if step.group != CLIENTS_RETURN]
         # A line or a message may come only once, and a later beginning would miss it.
         awaits_event = isinstance(steps[0], WaitStep) and _is_required(steps[0])
         latest = "" if awaits_event else f", {start.seconds + 2:.3g}"
         yield f"yield run.age({start.seconds:.3g}{latest})"
-        if self._reproducer.operations:
+        # In a scenario, resting clients cannot return while a fault is in force.
+        if self._reproducer.operations and len(steps) == len(self._reproducer.steps):
             yield from self._rest_clients()
         if start.leader:
             yield from self._bind_leader(start.leader)

@@ -15,6 +15,7 @@ from typing import Any
 
 from demi.core.clusters.client_lines import (
     FIRST_GIVEN_VALUE,
+    GENERATED,
     LISTED,
     PAUSES,
     PROBES,
@@ -56,6 +57,8 @@ INSTANT_SECONDS = 0.02
 """Events that are so close belong to one exchange of messages."""
 LONG_WAIT_SECONDS = 2.5
 """A longer gap between two steps is a wait, which the minimizer tests and the story tells. It is a guess."""
+CLIENTS_RETURN = "clients return"
+"""The group of the step with which the steady clients return while a fault is in force."""
 OPERATIONS = "operations"
 """The footer key of an `OperationsResult`."""
 
@@ -206,11 +209,19 @@ class Reproducer:
         return replace(self, steps=tuple(steps))
 
     def with_repairs(self, repairs: Sequence[Injection]) -> Reproducer:
-        """Add the repairs that the run did not live to see."""
-        added = (
-            InjectionStep(one.seconds, self.end.position, one.external.group, "", one.external)
+        """Add the repairs that the run did not live to see.
+
+        If the clients have then probed the servers, they return before the repairs. A standstill that ends
+        with its fault shows in no other way.
+        """
+        end = self.end
+        added = [
+            InjectionStep(one.seconds, end.position, one.external.group, "", one.external)
             for one in repairs
-        )
+        ]
+        if added and self.has_confirmation:
+            load = switch_load(GENERATED)
+            added.insert(0, InjectionStep(end.seconds, end.position, CLIENTS_RETURN, "", load))
         return replace(self, steps=(*self.steps, *added))
 
     def with_backlog_by_age(self, positions: Sequence[int]) -> Reproducer:

@@ -6,7 +6,14 @@ import subprocess
 import pytest
 from prepared import build_once
 from small_cluster import ENVIRONMENT
+from starter import run_demi
 
+from demi.core.target import configure_recorded
+from demi.engine.loading.loader import load_target
+from demi.engine.loading.settings import read_configuration
+from demi.fuzzer.clusters.trials import Variation, read_failing_run, run_trial
+from demi.scheduler.execute import Subject
+from demi.trace.codec import load
 from tests.verdicts.guarantees.projects import CASES, Project
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("ptrace")]
@@ -79,10 +86,8 @@ def test_a_primary_that_nobody_replaces_is_not_blamed(tmp_path):
     assert "no server took over" in project.text
 
 
-@pytest.mark.parametrize(("failover", "rows"), [(None, []), (5, ["majority"])])
-def test_a_quorum_that_shrinks_may_stop_unless_a_failover_is_promised(
-    tmp_path, monkeypatch, failover, rows
-):
+def write_views(tmp_path, monkeypatch, failover):
+    """A store that stops for as long as its leader is isolated."""
     monkeypatch.setitem(ENVIRONMENT, "DEMI_TACTICS", "chain")
     project = Project(tmp_path)
     shutil.copy(CASES / "views.py", tmp_path)
@@ -94,9 +99,30 @@ def test_a_quorum_that_shrinks_may_stop_unless_a_failover_is_promised(
         f"target = demi.replicated('views', {servers}, add=add, read=read, faults=['isolate'],"
         f" recovery=10, steps=3000, failover={failover})"
     )
+    return project
+
+
+@pytest.mark.parametrize(("failover", "rows"), [(None, []), (5, ["majority"])])
+def test_a_quorum_that_shrinks_may_stop_unless_a_failover_is_promised(
+    tmp_path, monkeypatch, failover, rows
+):
+    project = write_views(tmp_path, monkeypatch, failover)
     assert project.fuzz(ONE_RUN) == bool(rows)
     assert project.list_rows("broken") + project.list_rows("possibly broken") == rows
     assert "no takeover seen" not in project.text
+
+
+def test_the_listed_steps_of_a_standstill_show_it_again_before_the_repair(tmp_path, monkeypatch):
+    write_views(tmp_path, monkeypatch, 5)
+    search = "fuzz target.py --seed 0 -j 1 -n 1 --no-coverage"
+    assert run_demi(search.split(), tmp_path, ENVIRONMENT).returncode == 1
+    monkeypatch.chdir(tmp_path)
+    target = load_target("target.py", read_configuration(tmp_path)).target
+    trace = load(next(tmp_path.glob("traces/*.min.jsonl")))
+    with Subject(target, configure_recorded(target, trace.header.config)) as subject:
+        source = read_failing_run(subject, trace, subject.config)
+        assert source.reproducer is not None
+        assert run_trial(subject, Variation(source, 0)).violation.invariant == "failover"
 
 
 @pytest.mark.parametrize(("mode", "code"), [("gives_up", 1), ("keeps_calling", 0)])
