@@ -92,14 +92,15 @@ class ListTrials:
         self.has_met_other_bug = False
 
     @contextmanager
-    def limiting_steps(self) -> Iterator[None]:
-        """Leave the block once its candidates have had their share of steps."""
-        self._step_limit = self.steps + LIMIT_OF_STEPS * self._settings.steps
+    def limiting_steps(self, share: float = 1.0) -> Iterator[None]:
+        """Leave the block once its candidates have had a share of one search's steps."""
+        outer = self._step_limit
+        self._step_limit = min(outer, self.steps + share * LIMIT_OF_STEPS * self._settings.steps)
         try:
             with suppress(_OutOfSteps):
                 yield
         finally:
-            self._step_limit = inf
+            self._step_limit = outer
 
     def find(self, steps: Reproducer) -> Tested | None:
         return self._tested.get(repr(steps))

@@ -65,6 +65,8 @@ ADOPTION_RUNS = 3
 SHORT_STORY_FAULTS = 6
 SHORT_STORY_OPERATIONS = 20
 """A list with no more of both fits on a screen, and is told while the rest of its steps are tried."""
+NEAR_MISS_SHARE = 0.25
+"""A near miss gets so much of a search's steps. It is no result, so the rest must suffice to make it one."""
 SLOW_STEPS = 10_000
 """So many take about five seconds. From then on, a short list is also told for a run with few faults."""
 QUICK_GROUPS = 4
@@ -181,10 +183,14 @@ class Reducer:
         while True:
             self._refuted += trials.accepted
             trials.accepted.clear()
+            shrinker = Shrinker(trials.try_in_turn)
             with trials.limiting_steps():
-                self._shrink(Shrinker(trials.try_in_turn))
+                self._find_first(shrinker)
             if not trials.accepted:
                 return None
+            # The first failing list may have taken all steps of its search, and be as long as the run.
+            with trials.limiting_steps():
+                self._shrink(shrinker)
             if not self._has_time_to_adopt():
                 raise BudgetSpent
             with self._problem.without_budget():
@@ -232,13 +238,13 @@ class Reducer:
         if self._can_fill and not self._keeps_rounds:
             yield Edit("load", edits.gather_load(steps, cited), doubt=-1)
 
-    def _shrink(self, shrinker: Shrinker) -> None:
+    def _find_first(self, shrinker: Shrinker) -> None:
         if self._source.follows_steps and self._has_clients:
             self._find_part_of_chain()
         else:
             shrinker.find_failing(self._source, self._list_guesses())
-        if not self._trials.accepted:
-            return
+
+    def _shrink(self, shrinker: Shrinker) -> None:
         self._simplify_order()
         count = 0
         while count < len(self._trials.accepted):
@@ -256,10 +262,11 @@ class Reducer:
         find = Shrinker(partial(trials.try_in_turn, is_lenient=True)).find_failing
         guesses = [*self._list_guesses()]
         while not trials.accepted and (near := find(self._source, guesses)):
-            while not trials.accepted and _count_listed_faults(near) >= SHORT_STORY_FAULTS:
-                if not (smaller := find(near, edits.list_all(near, self._list_cited(near)))):
-                    break
-                near = smaller
+            with trials.limiting_steps(NEAR_MISS_SHARE):
+                while not trials.accepted and _count_listed_faults(near) >= SHORT_STORY_FAULTS:
+                    if not (smaller := find(near, edits.list_all(near, self._list_cited(near)))):
+                        break
+                    near = smaller
             longer = edits.erase_copies(
                 self._source, near, trials.is_near_miss, can_fill=self._can_fill
             )
