@@ -36,7 +36,8 @@ def require_release(command, release):
 
 def check_replay(name, invariant):
     # The messages of replication carry the identifier that initdb chose on the recording machine.
-    is_lenient = name == "postgres_failover"
+    # Redis tells Sentinel its allocator's totals, which include what the host's libraries have allocated.
+    is_lenient = name in ("postgres_failover", "redis")
     path = Path(__file__).with_name("recorded") / f"{name}.jsonl.gz"
     if name == "nats":
         # The clients run on this Python, whose releases differ in how often imports read the clock.
