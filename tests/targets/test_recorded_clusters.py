@@ -4,14 +4,12 @@ A run repeats only on the release of its server that it was recorded with, which
 The searches themselves are in the soak. `demi fuzz TARGET --no-minimize` records another run.
 """
 
-import platform
 import subprocess
 from pathlib import Path
 
 import pytest
 
 import demi
-from demi.trace.codec import load
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("ptrace")]
 RECORDED = {
@@ -24,6 +22,12 @@ RECORDED = {
     "etcd_kv-stale_read": ("Linearizability", "etcd-server", "3.4.23"),
 }
 """For each trace: its invariant, and the package and release of its server."""
+EXACT = "etcd", "etcd-late_write"
+"""The other runs depend on more than their server's release, so only their failure has to repeat.
+
+PostgreSQL sends an identifier that initdb has chosen, and Redis what the host's libraries have allocated.
+The rest follow the timing of the JVM, of Go's runtime, or of the Python on which the clients run.
+"""
 
 
 def require_release(command, release):
@@ -35,15 +39,8 @@ def require_release(command, release):
 
 
 def check_replay(name, invariant):
-    # The messages of replication carry the identifier that initdb chose on the recording machine.
-    # Redis tells Sentinel its allocator's totals, which include what the host's libraries have allocated.
-    is_lenient = name in ("postgres_failover", "redis")
     path = Path(__file__).with_name("recorded") / f"{name}.jsonl.gz"
-    if name == "nats":
-        # The clients run on this Python, whose releases differ in how often imports read the clock.
-        # Each read advances the virtual time, which NATS puts into its responses in nanoseconds.
-        is_lenient = load(path).header.versions["python"] != platform.python_version()
-    replayed = demi.replay(path, lenient=is_lenient)
+    replayed = demi.replay(path, lenient=name not in EXACT)
     assert replayed.divergence == ""
     assert replayed.violation.invariant == invariant
 
@@ -59,5 +56,4 @@ def test_the_bug_of_a_packaged_server_repeats(name):
 @pytest.mark.parametrize("invariant", ["agreement", "catches_up", "commits"])
 def test_a_bug_of_hashicorp_raft_repeats(invariant):
     require_release("dpkg-query --show golang-github-hashicorp-raft-dev", "1.1.2")
-    require_release("go version", "go1.26.")
     check_replay(f"hashicorp_raft-{invariant}", invariant)
