@@ -165,7 +165,7 @@ def test_the_routes_of_a_process_are_read_too(name, frameworks, tmp_path):
     [
         ("celery==5.7.0 packaging redis flask pyyaml", ["compose.yaml"]),
         ("rq==3.1.0 flask", ["with_rq:app", "--worker", "rq worker"]),
-        ("arq==0.25.0 fastapi uvicorn", ["with_arq:app", "--worker", "arq with_arq.Settings"]),
+        ("arq==0.28.0 fastapi uvicorn", ["with_arq:app", "--worker", "arq with_arq.Settings"]),
     ],
     ids=["Celery in a Compose file", "RQ", "arq"],
 )
