@@ -27,7 +27,7 @@ from demi.trace.codec import load
 POLL_SECONDS = 0.1
 ATTEMPT = (
     "import pathlib, sys; from demi.export.native.run import _attempt;"
-    " _attempt(pathlib.Path(sys.argv[1]), 'native', pace=1.0, has_faults=True)"
+    " _attempt(pathlib.Path(sys.argv[1]), 'native', pace=1.0, number=0, has_faults=True)"
 )
 
 
