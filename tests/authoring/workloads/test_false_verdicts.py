@@ -101,7 +101,8 @@ def test_a_fault_that_few_runs_have_not_drawn_is_only_untested():
     assert replace(undrawn, runs=100).overdue_faults == ["terminate"]
 
 
-def test_a_plain_script_lets_the_set_up_reach_the_disk_before_a_power_loss():
+def test_a_plain_script_lets_the_set_up_reach_the_disk_before_a_power_loss(monkeypatch):
+    monkeypatch.setenv("DEMI_TACTICS", "smallest_faults")
     hunt = demi.fuzz(f"{TARGETS}:never_syncs", seed=4, runs=1, minimize=False)
     (found,) = hunt.violations
     assert found.violation.invariant == "nothing_lost"
