@@ -4,6 +4,7 @@
     store.py ask HOST WORD...                     send one request, and print the result
 
 Requests and responses are lines of JSON. Each defect breaks one promise when a fault happens.
+The data survives a power loss only with `syncs` in the place of a defect.
 """
 
 import json
@@ -52,6 +53,13 @@ def apply(state, name, *arguments):
     return None
 
 
+def sync(path):
+    if DEFECT == "syncs":
+        descriptor = os.open(path, os.O_RDONLY)
+        os.fsync(descriptor)
+        os.close(descriptor)
+
+
 class Handler(socketserver.StreamRequestHandler):
     def handle(self):
         request = json.loads(self.rfile.readline() or "[]")
@@ -75,7 +83,9 @@ class Handler(socketserver.StreamRequestHandler):
             if DEFECT != "forgets" and request[0] not in ("all", "get"):
                 with open("state.new", "w") as file:
                     json.dump(STATE, file)
+                sync("state.new")
                 os.replace("state.new", "state")
+                sync(".")
         return result
 
 

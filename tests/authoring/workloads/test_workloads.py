@@ -8,6 +8,7 @@ import pytest
 
 import demi
 from demi.core.events import REST
+from demi.core.invariant import same_bug
 from demi.render.cause import find_cause
 from demi.render.outline import outline
 from demi.scheduler.execute import Subject
@@ -79,7 +80,7 @@ def test_a_recovery_is_judged_although_idle_timers_have_used_up_the_run(
 @pytest.mark.parametrize("name", WORKLOADS)
 @pytest.mark.parametrize("runs", [2, pytest.param(34, marks=pytest.mark.soak)])
 def test_the_correct_store_passes(name, runs):
-    hunt = fuzz(name, runs=runs)
+    hunt = fuzz(name, "syncs", runs=runs)
     assert not hunt.violations and hunt.activity.injected and hunt.activity.inconclusive is None
 
 
@@ -91,7 +92,7 @@ def test_a_loss_is_reduced_to_one_restart_and_its_story_is_shown():
     stop, restart = faults  # The store forgets however it is stopped.
     assert stop in ("ext:fault.terminate(n1)", "ext:crash(n1)")
     assert restart == "ext:restart(n1)" and trace.externals == 2
-    assert found.best.violation.fingerprint == found.run.violation.fingerprint
+    assert same_bug(found.run.violation.fingerprint, found.best.violation.fingerprint)
     value = found.best.violation.detail.text.split()[0]
     shown = [line for lines in outline(trace).notes.values() for line in lines]
     assert any(f"add({value}) on" in line or f"with add({value})" in line for line in shown)
