@@ -1,5 +1,6 @@
 """`demi.replicated` from the outside, on a small store with planted defects."""
 
+import re
 import sys
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -125,7 +126,8 @@ def test_a_client_that_rests_for_longer_than_the_recovery_causes_no_outage():
 @pytest.mark.slow
 def test_only_the_endpoints_get_a_client():
     (found,) = fuzz("behind_proxies", "forgets", runs=30).violations
-    clients = {line[:2] for entry in found.run.trace for line in entry.log if "begins" in line}
+    lines = [line for entry in found.run.trace for line in entry.log if "begins" in line]
+    clients = {name for line in lines for name in re.findall(r"\bn\d", line)}
     assert found.violation.invariant == "nothing_lost" and clients == {"n2", "n3"}
 
 
