@@ -259,6 +259,7 @@ def test_the_summary_names_what_never_ran(demi):
 @pytest.mark.needs("cc")
 def test_a_threshold_beside_another_condition_is_not_blamed(demi):
     edit(demi, "server.c", "count > 50000", "count > 50000 && getpid() == 1")
+    edit(demi, "server.c", "#include <stdio.h>", "#include <stdio.h>\n#include <unistd.h>")
     subprocess.run(["cc", "-g", "-o", "server", "server.c"], cwd=demi.folder, check=True)
     done = demi("fuzz", "never_told.py", "--seed", 1, "-n", 1, "--steps", 200, "-j", 1, "--json")
     assert done.last("summary")["reach"]["thresholds"] == []
