@@ -11,7 +11,7 @@ import pytest
 from small_cluster import ENVIRONMENT
 
 from demi.core.invariant import same_bug
-from demi.trace.clusters.calls import read_history
+from demi.history.clusters.reproducer import reproducer_of
 from demi.trace.codec import load
 from tests.verdicts.guarantees.projects import Registers
 
@@ -66,8 +66,8 @@ def test_a_stale_read_is_not_minimized_into_a_lost_write(tmp_path):
     (path,) = tmp_path.glob("traces/*.min.jsonl")
     trace = load(path)
     assert trace.violation.fingerprint == STALE
-    writes = [call for call in read_history(trace) if call.name == "write"]
-    assert 12 <= len(writes) <= 13
+    steps = reproducer_of(trace)
+    assert len(steps.operations) <= 2 and 0 < sum(fill.writes for fill in steps.injections) <= 13
 
 
 def test_a_stale_read_that_ctrl_c_leaves_half_minimized_is_one_finding(tmp_path):
