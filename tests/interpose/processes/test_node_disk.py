@@ -10,6 +10,7 @@ import pytest
 
 import demi
 from demi.confinement import shadow
+from demi.core import opened_files
 from demi.core.events import Kind
 from demi.faults import kinds
 from demi.interpose.processes.kernel.proc_links import spell_plainly
@@ -249,6 +250,15 @@ def test_execveat_finds_a_program_among_the_private_files(start):
     call = f"__import__('ctypes').CDLL(None).syscall({NUMBERS['execveat']}, -100, b'{DATA}', None, None, 0)"
     step = nodes.take(demi.input("a", "do", f"os.wait() if os.fork() else os._exit({call})"))
     assert "7" in step.log
+
+
+def test_a_program_that_execveat_starts_counts_among_the_files_of_a_search(start, monkeypatch):
+    monkeypatch.setattr(opened_files, "_journal", [])
+    opened_files.begin_journal()
+    number = NUMBERS["execveat"]
+    call = f"__import__('ctypes').CDLL(None).syscall({number}, -100, b'/bin/true', None, None, 0)"
+    start().take(demi.input("a", "do", f"os.wait() if os.fork() else os._exit({call})"))
+    assert any(path.endswith("/bin/true") for path in opened_files.list_opened())
 
 
 @pytest.mark.parametrize("is_synced", [False, True])

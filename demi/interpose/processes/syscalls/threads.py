@@ -158,6 +158,11 @@ def execve(thread: Thread, path: int, *_: int) -> int | None:
     return None
 
 
+def execveat(thread: Thread, _folder: int, path: int, *_: int) -> int | None:
+    """Answer `execveat`, whose path is its second argument."""
+    return execve(thread, path)
+
+
 def exit_thread(thread: Thread, code: int, *_: int) -> int | None:
     """Answer `exit`, which ends one thread, or the process if it is the last one."""
     process = thread.process
@@ -375,7 +380,7 @@ HANDLERS: dict[str, Handler] = {
     "fork": fork,
     "vfork": fork,
     "execve": execve,
-    "execveat": execve,
+    "execveat": execveat,
     "exit": exit_thread,
     "exit_group": exit_group,
     "wait4": wait4,
