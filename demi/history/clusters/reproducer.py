@@ -58,7 +58,8 @@ INSTANT_SECONDS = 0.02
 LONG_WAIT_SECONDS = 2.5
 """A longer gap between two steps is a wait, which the minimizer tests and the story tells. It is a guess."""
 CLIENTS_RETURN = "clients return"
-"""The group of the step with which the steady clients return while a fault is in force."""
+"""The steady clients rest while a list is followed. The step of this group lets them work again before the
+last repairs; see `Reproducer.with_repairs`."""
 OPERATIONS = "operations"
 """The footer key of an `OperationsResult`."""
 
@@ -209,10 +210,11 @@ class Reproducer:
         return replace(self, steps=tuple(steps))
 
     def with_repairs(self, repairs: Sequence[Injection]) -> Reproducer:
-        """Add the repairs that the run did not live to see.
+        """Append the repairs of the faults that were still in force when the run failed.
 
-        If the clients have then probed the servers, they return before the repairs. A standstill that ends
-        with its fault shows in no other way.
+        If the list has a confirmation, the clients have probed the servers during those faults. The steady
+        clients therefore resume their work before the repairs. Otherwise nobody would call the servers
+        during a standstill that ends with its fault, and the steps would pass although the bug is there.
         """
         end = self.end
         added = [

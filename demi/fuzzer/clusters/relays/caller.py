@@ -112,7 +112,11 @@ class Caller:
             return (yield from self.ask_in_turn(kind, servers, seconds))
 
     def ask_in_turn(self, kind: str, servers: Sequence[str], seconds: float) -> Orders[bool]:
-        """Do what `serve` does, as a part of a longer wait whose cost the caller adds up."""
+        """Ask some servers in turn for up to so long, beginning with the one that has last served.
+
+        Unlike `serve`, this opens no account for the cost of waiting. It is for a caller that repeats it
+        inside its own `counting_as_one_wait` block.
+        """
         run = self._run
         began = run.executor.seconds
         while True:
@@ -140,7 +144,11 @@ class Caller:
         return Filled(writes, compactors, has_remark(lines, REACHED), is_complete and has_succeeded)
 
     def _await_earlier_fill(self) -> Orders[None]:
-        """A kill ends the step of a fill at once, while its client still waits for a write."""
+        """Wait until the client of the previous fill has finished.
+
+        If a fault point kills a server during a fill, the step of that fill ends at once, but its client
+        still waits for the response to a write, and could not begin another fill.
+        """
         run = self._run
         lines = list_client_lines(run.session)
         if lines.count(FILL_BEGINNING) > lines.count(FILL_OVER):
