@@ -23,6 +23,7 @@ from demi.minimizer.clusters.edits import (
     erase_copies,
     gather_load,
     list_all,
+    list_removals,
     list_windows,
     spell_out_fills,
 )
@@ -153,6 +154,40 @@ def test_two_moves_of_a_chain_at_one_instant_are_told_apart_by_their_cues():
     whole = Reproducer(Step(0, 1, "", "n1"), tuple(steps), Step(2, 50, "", ""), True)
     kept = cut_after_damage(whole, ["pause 0"], lambda move: move.position > 20)
     assert [step.group for step in kept.injections] == ["pause 0", "pause 1"]
+
+
+GROUPS = [f"pause {number}" for number in range(8)]
+
+
+def make_plain_list(count):
+    return make_list(make_pauses(count))
+
+
+def make_chain(count):
+    steps = []
+    for number, step in enumerate(make_list(make_pauses(count)).steps, 1):
+        wait = WaitStep.for_cue(Cue(AtStep(StepKind.VOTES), number), step.seconds, 10 * number - 1)
+        steps += wait, replace(step, position=10 * number)
+    end = Step(count + 1, 10 * count + 10, "", "")
+    return Reproducer(Step(0, 1, "", "n1"), tuple(steps), end, has_confirmation=True)
+
+
+@pytest.mark.parametrize(("make", "is_later"), [(make_chain, True), (make_plain_list, False)])
+def test_only_a_short_chain_loses_single_faults_before_halves(make, is_later):
+    whole = make(8)
+    names = {repr(edit.steps): edit.name for edit in list_removals(whole, "faults", GROUPS, ())}
+    tried = []
+    Shrinker(tried.extend).find_failing(whole, list_removals(whole, "faults", GROUPS, ()))
+    order = [names.get(repr(run)) for run in tried]
+    assert (order.index(("faults", 2, 0)) > order.index("pause 3")) == is_later
+
+
+def test_a_chain_without_its_first_moves_is_tried_only_as_a_window():
+    edits = [*list_all(make_chain(4), ())]
+    lists = [edit.steps for edit in edits if len(edit.steps.injections) == 2]
+    last_two = [run for run in lists if run.injections[0].group == "pause 2"]
+    assert {run.start.seconds for run in last_two if run.injections[0].seconds != 3} == set()
+    assert any(run.start.seconds == 3 for run in last_two)
 
 
 def test_no_window_is_empty():

@@ -45,7 +45,7 @@ class WorkloadCheck(HasGoals, Protocol):
         """Return whether a loss was seen, or None if no read has succeeded since the data was erased."""
 
     def has_read_everything(self, view: View) -> bool:
-        """Return whether the servers have returned all data since the last fault or write."""
+        """Return whether the servers have returned all data since the last fault or change of load."""
 
     def count_values(self, view: View, *, since_fault: bool = False) -> tuple[int, int]:
         """Return how many values were acknowledged, and how many of those were read."""

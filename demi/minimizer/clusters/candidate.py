@@ -96,6 +96,9 @@ class CandidateSettings:
     """For at least so long a fault goes on whose repair the candidate lacks."""
     standstill_seconds: float = 0.0
     """If the failure is a standstill, a run goes on for up to so long while the others do not serve."""
+    ends_if_intact: bool = False
+    """Whether a run passes as soon as every server has returned the data from before its confirmation. A
+    recovery takes a further round of operations, which could only show the loss of their own writes."""
 
 
 def injections_of(chosen: Iterable[Chosen]) -> list[Injection]:
@@ -174,6 +177,7 @@ class CandidateRun(Lenient):
         self.lines: set[CodePoint] = set()
         self.waits: Sequence[Suspension] = ()
         self._code_watch: CodeWatch | None = None
+        self._earliest_end = inf
 
     def begin(self, world: World, seed: int, boot: Step) -> bool:
         self._forget_run()
@@ -198,6 +202,9 @@ class CandidateRun(Lenient):
             self.starting_steps += 1
         if len(self.log) >= self._settings.steps or self.hang:
             return None
+        if self._executor.seconds >= self._earliest_end and self._is_intact():
+            self.has_recovered = True
+            return None
         if (event := self._executor.choose(last)) is None:
             return None
         recorder = self._executor.recorder
@@ -213,6 +220,13 @@ class CandidateRun(Lenient):
     def _is_starting(self) -> bool:
         checks = list_workload_checks(self.session.invariants)
         return any(check.is_starting(self.session.view) for check in checks)
+
+    def _is_intact(self) -> bool:
+        view = self.session.view
+        return not self.session.log.faults() and all(
+            check.has_read_everything(view) and not check.sees_loss(view)
+            for check in list_workload_checks(self.session.invariants)
+        )
 
     def finish(self) -> None:
         """Collect the lines and waits of the run that has just ended."""
@@ -255,6 +269,8 @@ class CandidateRun(Lenient):
                 return
             if isinstance(order, Recover):
                 yield from self._end_faults(order.seconds)
+                if self._settings.ends_if_intact and order.patience == inf:
+                    self._earliest_end = self._executor.seconds + order.seconds
             yield order
             is_unshared = isinstance(order, Branch) and order.is_last
             if is_unshared and self._query is not None and supports(self._world, SupportsCodeWatch):

@@ -68,9 +68,10 @@ def list_in_place(run: Reproducer, cited: Collection[str]) -> Edits:
     yield from list_removals(run, "faults", list_faults(run), cited)
     yield from _list_narrowings(run)
     yield from _list_smaller_fills(run)
-    # Up to its end, such a list meets the same elections as the one that has failed.
+    # Up to its end, such a list meets the same elections as the one that has failed. So its first try
+    # is likelier to fail than that of other edits, and a miss says more.
     for tail in _list_tails(run, cited):
-        yield Edit(("end", tail.position), _end_before(run, tail), doubt=-1)
+        yield Edit(("end", tail.position), _end_before(run, tail), doubt=-1, rolls=1 / 3)
 
 
 def list_all(run: Reproducer, cited: Collection[str]) -> Edits:
@@ -111,12 +112,15 @@ def list_removals(
         for group in reversed(groups):
             yield Edit(group, leave_out(run, [group]), is_proof=True, doubt=2 * (group in cited))
     others = [group for group in groups if group not in cited]
+    # Each move of a chain builds on those before it. So a short chain seldom fails without several of its
+    # faults at once, and single removals, windows and splices are tried first.
+    doubt = 2 * (run.follows_steps and sort != "operations" and len(groups) <= MAX_PARTS)
     parts = 2
     # Of few, each is tried alone anyway.
     while parts <= MAX_PARTS and 2 * parts <= len(others):
         for part in reversed(range(parts)):
             gone = others[part * len(others) // parts : (part + 1) * len(others) // parts]
-            yield Edit((sort, parts, part), leave_out(run, gone))
+            yield Edit((sort, parts, part), leave_out(run, gone), doubt=doubt)
         parts *= 2
 
 
@@ -210,9 +214,11 @@ def spell_out_fills(run: Reproducer, source: Reproducer) -> Reproducer:
 
 
 def gather_load(run: Reproducer, cited: Collection[str]) -> Reproducer:
-    """Put a fill in the place of each row of uncited operations, if there are too many to test.
+    """Replace each sequence of uncited operations by one fill, if a list has more than `MAX_PARTS` of them.
 
-    A failure may need them only to reach a threshold, and a fill shrinks as one step.
+    Some failures need many operations only to reach a threshold, such as the length of the log at which
+    the servers compact it. Removing single operations then gains nothing, whereas the number of a fill's
+    writes can be reduced in a few runs.
     """
 
     def is_load(step: Step) -> bool:
@@ -224,9 +230,10 @@ def gather_load(run: Reproducer, cited: Collection[str]) -> Reproducer:
         return run
     # A fault point was set just before its call, which a fill may make at any time.
     points = [step for step in run.injections if kind_of(step.external) is DISK_POINT]
-    seconds, position = run.steps[0].seconds, run.steps[0].position
+    head = run.steps[0]
     steps: list[Step] = [
-        replace(point, seconds=seconds, position=position, follows=None) for point in points
+        replace(point, seconds=head.seconds, position=head.position, follows=None)
+        for point in points
     ]
     for is_replaced, grouped in groupby(
         (step for step in run.steps if step not in points), is_load
@@ -439,6 +446,10 @@ def _list_splices(run: Reproducer, cited: Collection[str]) -> Edits:
         between = [step for step in run.steps if first.position <= step.position < later.position]
         gone = {step.group for step in between} - {step.group for step in before}
         if not gone.isdisjoint(cited):
+            continue
+        if all(isinstance(step, WaitStep) for step in before):
+            # Without its first moves the list is a window, which may have been run already.
+            yield Edit((later.position, None, "none"), _begin_at(run, later))
             continue
         old = _find_cue(before, first)
         new = _find_cue(between, later)

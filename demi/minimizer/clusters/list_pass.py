@@ -62,7 +62,11 @@ def retry_operations(problem: Problem) -> None:
 
 
 def _reduce_with_operations(problem: Problem) -> None:
-    """Make a list with operations the best run, or else note the obstacle."""
+    """Replace the steady clients of the best run by the shortest list of operations that fails.
+
+    If that is impossible, the reason is left in `problem.known.operations`, and the story tells it. The
+    reason `STOPPED` is entered first, so that it stands if the budget ends meanwhile.
+    """
     problem.known.operations = OperationsResult(0, obstacle=STOPPED)
     obstacle = RARE_RACE
     if is_scripted(problem) or is_reordered(problem):

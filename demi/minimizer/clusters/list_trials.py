@@ -31,11 +31,12 @@ from demi.minimizer.clusters.shrink import list_fills
 from demi.minimizer.clusters.source import Source
 from demi.minimizer.model import ShorterRun, Trial
 from demi.minimizer.problem import Problem
-from demi.scheduler.clusters.orders import Branch, FollowSteps, Order, Recover, Renew
+from demi.scheduler.clusters.orders import Branch, FollowSteps, Order, Recover
 from demi.scheduler.run_code import REACTION_SECONDS
 
 LAST_SECONDS = 1.0
-"""A candidate passes no sooner than so long after the moment at which its list has failed."""
+"""A candidate passes no sooner than so long after the moment at which its list has failed, and a fault whose
+repair it lacks is held for at least so long."""
 LIMIT_OF_STEPS = 12
 """The candidates of one search take at most so many times the steps that one of them may. It is a guess."""
 
@@ -80,8 +81,14 @@ class ListTrials:
         # Only a chain has a use for a near miss. Any other list waits, since the loss may still spread.
         keys += (MISSING_ON_A_SERVER,) if source.steps.follows_steps else ()
         losses = [f"{invariant}/{key}/{HANG}" for key in keys]
+        evidence = problem.best.violation.detail.evidence
+        is_loss = evidence is not None and evidence.symptom == MISSING
         self._settings = replace(
-            settings, known_hangs=(problem.fingerprint, *losses), hold_seconds=0.0
+            settings,
+            known_hangs=(problem.fingerprint, *losses),
+            hold_seconds=LAST_SECONDS,
+            # Steady clients go on writing, so their run may still lose something.
+            ends_if_intact=is_loss and not source.steps.has_only_faults,
         )
         self._has_new_clients = _ends_with_new_clients(problem.best)
         self._tested: dict[str, Tested] = {}
@@ -93,7 +100,12 @@ class ListTrials:
 
     @contextmanager
     def limiting_steps(self, share: float = 1.0) -> Iterator[None]:
-        """Leave the block once its candidates have had a share of one search's steps."""
+        """End the block early once its candidates have taken too many steps.
+
+        The limit is `share` of `LIMIT_OF_STEPS` candidates of the greatest length. It counts from the
+        beginning of the block, and cannot exceed the limit of an enclosing one. The lists that have failed
+        by then stay in `accepted`.
+        """
         outer = self._step_limit
         self._step_limit = min(outer, self.steps + share * LIMIT_OF_STEPS * self._settings.steps)
         try:
@@ -149,7 +161,9 @@ class ListTrials:
 
     def shows_loss(self, beginning: Sequence[Order], reads: Reproducer) -> bool:
         """Return whether some reads show a loss if they follow a part of the failing run."""
-        run = CandidateRun([*beginning, Branch(is_last=True), FollowSteps(reads)], self._settings)
+        # The next look mostly comes at a later move, and then goes on from this checkpoint.
+        orders = [*beginning, Branch(), Branch(is_last=True), FollowSteps(reads)]
+        run = CandidateRun(orders, self._settings)
         if self._problem.experiment(run):
             return True
         checks = list_workload_checks(run.session.invariants)
@@ -172,16 +186,18 @@ class ListTrials:
         beginning, rest = self._source.split(steps)
         # A run with the full wait is recorded next, and must not be executed again for that.
         unshared = [Branch(is_last=True)] if hang_seconds < inf else []
-        follow = FollowSteps(rest, self._keeps_rounds)
+        # The ending would else read all data twice, with the kept clients and with new ones.
+        renews_clients = self._has_new_clients and not steps.has_only_faults
+        follow = FollowSteps(rest, self._keeps_rounds, renews_clients)
         # Only a fill is worth the cost of remembering the steps around it.
         middle: list[Order] = [follow, *unshared] if list_fills(rest.steps) else [*unshared, follow]
-        # The ending would else read all data twice, with the kept clients and with new ones.
-        if self._has_new_clients and steps.has_confirmation and not steps.has_only_faults:
-            middle.append(Renew())
         if steps.has_only_faults:  # Nothing makes the servers show their damage at a known moment.
             ending = Recover(WATCH_SECONDS)
+        elif not steps.has_confirmation:
+            ending = Recover(LAST_SECONDS, 0.0)
         else:
-            ending = Recover(LAST_SECONDS, inf if steps.has_confirmation else 0.0)
+            # The moves of a chain do its damage, so no further time has to pass after them.
+            ending = Recover(0.0 if steps.follows_steps else LAST_SECONDS)
         # Another hang may delay the known one, but a list can have that time as a wait.
         other_seconds = hang_seconds + REACTION_SECONDS
         settings = replace(

@@ -59,16 +59,20 @@ from demi.scheduler.clusters.variations import as_plain_crash
 from demi.scheduler.strategies.long_faults import find_long_faults
 
 MAX_WAIT_CUTS = 12
-"""Each takes a fifth off a wait, so these leave less than a tenth of it."""
+"""The longest wait of a list is shortened at most so often. Each cut takes a fifth off, so twelve of them
+leave less than a tenth."""
 ADOPTION_RUNS = 3
 """The runs that check a reduced list: without faults, with reading clients, and with the full wait."""
 SHORT_STORY_FAULTS = 6
 SHORT_STORY_OPERATIONS = 20
 """A list with no more of both fits on a screen, and is told while the rest of its steps are tried."""
 NEAR_MISS_SHARE = 0.25
-"""A near miss gets so much of a search's steps. It is no result, so the rest must suffice to make it one."""
+"""A *near miss* is a list that loses a value on fewer servers than the original run. Shortening one may use
+this share of the step limit for finding a failing list. The rest is kept for the longer candidates that
+erase the remaining copies, without which the near miss is of no use."""
 SLOW_STEPS = 10_000
-"""So many take about five seconds. From then on, a short list is also told for a run with few faults."""
+"""Candidates take about five seconds for so many steps. Once they have, the first short list is printed even
+if the original run has only a few faults."""
 QUICK_GROUPS = 4
 """With no more steps, the final story follows so soon that a first one would only delay it."""
 
@@ -138,7 +142,8 @@ class Reducer:
             self._result = replace(problem.earlier_operations, is_minimal=False)
         self._trials = ListTrials(problem, settings, source)
         self._refuted: list[Reproducer] = []
-        """The lists that had failed, in their order, when the best one did not pass its full check."""
+        """The failing lists of earlier rounds, from the longest to the shortest. A round is repeated under
+        stricter rules if its result does not pass the full check, and these lists are its first guesses."""
         self._has_moved_end = False
         self._has_idled = False
         self._has_checked_short = False
@@ -245,6 +250,8 @@ class Reducer:
             shrinker.find_failing(self._source, self._list_guesses())
 
     def _shrink(self, shrinker: Shrinker) -> None:
+        if self._best.overtaking is None:  # A random order of messages makes no short story.
+            self._tell_if_short(self._best)
         self._simplify_order()
         count = 0
         while count < len(self._trials.accepted):

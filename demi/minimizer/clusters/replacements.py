@@ -14,6 +14,7 @@ from itertools import product
 from demi.faults.recognize import is_fault, is_repair, kind_of
 from demi.history.clusters.reproducer import InjectionStep, Reproducer, Step
 from demi.minimizer.clusters.candidate import GAP_SECONDS, WATCH_SECONDS
+from demi.minimizer.clusters.edits import list_faults
 from demi.minimizer.clusters.shrink import Edit, Edits
 from demi.scheduler.strategies.long_faults import LONG_SECONDS, LongFault
 
@@ -32,7 +33,8 @@ def list_replacements(
     edits = [*_list_held_stretches(run, declared), *_list_joined_faults(run)]
     if run.injections:
         edits += _list_plain_runs(run, declared, max(least_seconds, sum(LONG_SECONDS) / 2))
-    return (edit for edit in edits if len(edit.steps.injections) < len(run.injections))
+    shorter = (edit for edit in edits if len(edit.steps.injections) < len(run.injections))
+    return (edit for edit in shorter if len(list_faults(edit.steps)) <= len(list_faults(run)))
 
 
 def _list_stretches(run: Reproducer) -> list[list[InjectionStep]]:

@@ -39,14 +39,15 @@ class Edit(NamedTuple):
         name: Its misses are remembered under this, also when the present list has changed.
         is_proof: It lacks a single step, so it is tried once at any price, to show that this is needed.
         doubt: It is priced as if it had missed so often.
-        rolls: So many of its misses count as one, since it needs much luck even if it is right.
+        rolls: The number of misses that doubles its price. It is high for an edit that needs much luck even
+            if it is right, and below 1 for one whose first miss nearly refutes it.
     """
 
     name: Hashable
     steps: Reproducer
     is_proof: bool = False
     doubt: int = 0
-    rolls: int = 1
+    rolls: float = 1
 
 
 Edits = Iterator[Edit]

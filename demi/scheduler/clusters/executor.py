@@ -475,7 +475,7 @@ class PlanExecutor:
     def _follow_steps(self, order: FollowSteps) -> Iterator[Event]:
         runner = StepRunner(self, self._cluster, order.reproducer)
         self.steps_taken = runner.taken
-        yield from self._execute_each(runner.follow(keeps_rounds=order.keeps_rounds))
+        yield from self._execute_each(runner.follow(order))
 
     def _branch(self, is_last: bool) -> None:
         if is_last:

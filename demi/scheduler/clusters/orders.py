@@ -114,6 +114,9 @@ class FollowSteps:
 
     reproducer: Reproducer
     keeps_rounds: bool = False
+    renews_clients: bool = False
+    """Whether the confirmation is made by new clients. They are renewed while they still rest, since a
+    renewal voids the round of reads that it would otherwise have to wait for."""
 
 
 @dataclass(frozen=True, slots=True)

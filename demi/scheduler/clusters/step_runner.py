@@ -39,7 +39,7 @@ from demi.history.clusters.reproducer import (
     classify_event,
 )
 from demi.scheduler.clusters.given_calls import RESPONSE_SECONDS, GivenCall, GivenCalls
-from demi.scheduler.clusters.orders import Branch, Inject, Orders, Proceed, Renew
+from demi.scheduler.clusters.orders import Branch, FollowSteps, Inject, Orders, Proceed, Renew
 from demi.scheduler.clusters.roles import Cluster, RoleMap, rename_nodes
 from demi.scheduler.clusters.triggers import TriggerWatch
 from demi.scheduler.session import Session
@@ -121,7 +121,7 @@ class StepRunner:
         self._lines: list[tuple[float, str]] = []
         self._events: list[tuple[float, Message | None]] = []
 
-    def follow(self, *, keeps_rounds: bool) -> Orders[None]:
+    def follow(self, order: FollowSteps) -> Orders[None]:
         """Yield the orders up to the confirmation."""
         reproducer = self._reproducer
         # A repair whose fault has preceded the list belongs to that fault's servers, whoever leads later.
@@ -145,7 +145,7 @@ class StepRunner:
                 yield Branch()
             if not (index and _is_same_fault(reproducer.steps[index - 1], step)):
                 yield from self._reach(step)
-            self.taken.has_other_course = keeps_rounds and self._has_other_course()
+            self.taken.has_other_course = order.keeps_rounds and self._has_other_course()
             self.taken.positions[index] = -1  # It stays so if the run fails in this very step.
             if (yield from self._perform(step)):
                 self.taken.positions[index] = self._executor.session.steps - 1
@@ -156,11 +156,16 @@ class StepRunner:
         yield from self._proceed(RESPONSE_SECONDS, lambda: all(map(self._has_ended, self._calls)))
         self._note_delays()
         yield from self._delay(())
-        self.taken.has_other_course = keeps_rounds and self._has_other_course()
+        self.taken.has_other_course = order.keeps_rounds and self._has_other_course()
         if reproducer.has_confirmation:
-            if reproducer.rereads:
-                self.taken.has_read_no_loss = not (yield from self._reread())
-            yield from self._inject(switch_load(PROBES))
+            yield from self._begin_confirmation(order)
+
+    def _begin_confirmation(self, order: FollowSteps) -> Orders[None]:
+        if order.renews_clients:
+            yield Renew()
+        if self._reproducer.rereads:
+            self.taken.has_read_no_loss = not (yield from self._reread())
+        yield from self._inject(switch_load(PROBES))
 
     def _reread(self) -> Orders[bool]:
         """Let the clients only read, and return whether that shows a lasting loss."""
