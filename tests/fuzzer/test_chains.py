@@ -16,7 +16,10 @@ from demi.engine.loading.loader import load_target
 from demi.engine.loading.settings import read_configuration
 from demi.fuzzer.plan import make_plan
 from demi.fuzzer.run import one_run
+from demi.minimizer.clusters import reducer
 from demi.minimizer.clusters.candidate import CandidateRun, CandidateSettings, injections_of
+from demi.minimizer.clusters.list_trials import ListTrials
+from demi.minimizer.driver import minimize
 from demi.render.clusters.chart.model import chart_of
 from demi.render.clusters.chart.story import tell_story
 from demi.scheduler.clusters.orders import exactly
@@ -126,6 +129,26 @@ def test_a_chain_is_minimized_to_a_few_moves_and_told_in_roles(store):
                 re.search(rf"{cue.actor} (sends|answers|connects|logs)", row) for row in rows
             )
             assert not any(f"{cue.actor} {cue.after.kind}" in row for row in rows)
+
+
+@pytest.mark.slow
+@pytest.mark.needs("ptrace", "go")
+def test_a_chain_of_which_no_window_fails_is_cut_behind_its_damage(store, monkeypatch):
+    options = "--seed 12301 -n 1 -j 1 --no-coverage --no-minimize --set mistake=longest_log"
+    assert store.demi(f"fuzz target.py:target {options}") == 1
+    trace = load(store.folder / store.last("violation")["saved"])
+    monkeypatch.chdir(store.folder)
+    target = load_target("target.py:target", read_configuration(store.folder)).target
+    monkeypatch.setattr(reducer, "VAIN_CHAIN_STEPS", -1)
+
+    def give_up(trials, windows, is_lenient):
+        raise KeyboardInterrupt
+
+    monkeypatch.setattr(ListTrials, "try_in_turn", give_up)
+    with Subject(target, configure_recorded(target, trace.header.config)) as subject:
+        result = minimize(subject, trace, records_others=False).trace
+    assert result.violation.fingerprint == trace.violation.fingerprint
+    assert 0 < len(chart_of(result).faults) < 0.7 * len(chart_of(trace).faults)
 
 
 @pytest.mark.slow

@@ -23,6 +23,7 @@ from demi.minimizer.clusters.edits import (
     erase_copies,
     gather_load,
     list_all,
+    list_racing,
     list_removals,
     list_windows,
     spell_out_fills,
@@ -255,3 +256,16 @@ def test_a_load_becomes_fills_around_its_cited_operation_and_behind_its_fault_po
     assert [(fill["server"], fill["writes"]) for fill in fills] == [("n2", 10), ("n2", 19)]
     few = replace(run, steps=steps[:10])
     assert gather_load(few, ()) is few
+
+
+def test_the_operations_that_race_with_a_fault_can_stay_between_the_fills():
+    done = SimpleNamespace(status=OK, result=None)
+    operations = [
+        OperationStep(at, at, f"call {at}", "", ListedOperation("n2", "add", (at,)), done)
+        for at in range(2, 32)
+    ]
+    pause = InjectionStep(15, 15, "pause", "", kinds.PAUSE.at("n1", group="pause"))
+    steps = *operations[:13], pause, *operations[14:]
+    run = Reproducer(Step(0, 1, "", ""), steps, Step(40, 40, "", ""), has_confirmation=True)
+    gathered = gather_load(run, ["call 12"], list_racing(run, ["call 12"]))
+    assert list_groups(gathered) == ["load 2", "call 12", "call 13", "call 14", "pause", "load 16"]

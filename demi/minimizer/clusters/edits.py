@@ -213,20 +213,32 @@ def spell_out_fills(run: Reproducer, source: Reproducer) -> Reproducer:
     return run
 
 
-def gather_load(run: Reproducer, cited: Collection[str]) -> Reproducer:
+def list_racing(run: Reproducer, cited: Collection[str]) -> set[str]:
+    """Return the groups of the operations whose timing may matter: those that come between the first cited
+    step and the last injection, or within an instant before.
+    """
+    if (anchor := _find_anchor(run, cited)) is None:
+        return set()
+    last = max(step.position for step in (anchor, *run.injections))
+    since = anchor.seconds - INSTANT_SECONDS
+    return {step.group for step in run.operations if step.seconds >= since and step.position < last}
+
+
+def gather_load(run: Reproducer, cited: Collection[str], kept: Collection[str] = ()) -> Reproducer:
     """Replace each sequence of uncited operations by one fill, if a list has more than `MAX_PARTS` of them.
 
     Some failures need many operations only to reach a threshold, such as the length of the log at which
     the servers compact it. Removing single operations then gains nothing, whereas the number of a fill's
-    writes can be reduced in a few runs.
+    writes can be reduced in a few runs. A fill makes its writes one after the other, so the operations
+    that have to race with others must be `kept`.
     """
 
     def is_load(step: Step) -> bool:
-        return isinstance(step, OperationStep) and step.group not in cited
+        return isinstance(step, OperationStep) and step.group not in (*cited, *kept)
 
     served = [step for step in run.operations if step.call.status == OK]
     writes = [step for step in served if not is_read_only(step.operation.name)]
-    if not writes or sum(map(is_load, run.steps)) <= MAX_PARTS:
+    if not writes or sum(step.group not in cited for step in run.operations) <= MAX_PARTS:
         return run
     # A fault point was set just before its call, which a fill may make at any time.
     points = [step for step in run.injections if kind_of(step.external) is DISK_POINT]

@@ -7,6 +7,7 @@ it: neither the idling of the clients nor the writes of the confirmation may hav
 from __future__ import annotations
 
 from bisect import bisect_left
+from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
 from itertools import pairwise
@@ -54,7 +55,7 @@ from demi.minimizer.clusters.shrink import PROBES, Edit, Edits, Shrinker, count_
 from demi.minimizer.clusters.source import RARE_RACE, Source, record_run
 from demi.minimizer.model import BudgetSpent, ShorterRun
 from demi.minimizer.problem import Problem
-from demi.scheduler.clusters.orders import Recover, Until, exactly
+from demi.scheduler.clusters.orders import Order, Recover, Until, exactly
 from demi.scheduler.clusters.variations import as_plain_crash
 from demi.scheduler.strategies.long_faults import find_long_faults
 
@@ -73,6 +74,12 @@ erase the remaining copies, without which the near miss is of no use."""
 SLOW_STEPS = 10_000
 """Candidates take about five seconds for so many steps. Once they have, the first short list is printed even
 if the original run has only a few faults."""
+VAIN_CHAIN_STEPS = 3 * SLOW_STEPS
+"""If no window of a chain has failed after so many steps, the run is cut behind its damage meanwhile. That
+costs a run with the full wait, which most chains never need."""
+LATER_MOVE_SHARES = 0.05, 0.2, 0.5
+"""Other servers may still have the value then, until later moves erase their copies by chance. So the cut
+keeps these shares of the later injections in turn, until it fails. They are guesses."""
 QUICK_GROUPS = 4
 """With no more steps, the final story follows so soon that a first one would only delay it."""
 
@@ -144,6 +151,10 @@ class Reducer:
         self._refuted: list[Reproducer] = []
         """The failing lists of earlier rounds, from the longest to the shortest. A round is repeated under
         stricter rules if its result does not pass the full check, and these lists are its first guesses."""
+        self._damaging_count = 0
+        """After so many injections of a chain, some server is known to lack the value at issue."""
+        self._unlisted = problem.best
+        """The best run whose steps are not those of a list from this reducer."""
         self._has_moved_end = False
         self._has_idled = False
         self._has_checked_short = False
@@ -175,7 +186,7 @@ class Reducer:
             # Listed operations belong to the faults between which they came.
             if adopted.has_only_faults:
                 self._replace_faults(adopted)
-        has_first_story = problem.best is not self._steady
+        has_first_story = problem.best is not self._unlisted
         if run is not None or was_listed or has_first_story:
             return ""
         if trials.has_met_other_bug:
@@ -242,6 +253,8 @@ class Reducer:
         yield from edits.list_all(steps, cited)
         if self._can_fill and not self._keeps_rounds:
             yield Edit("load", edits.gather_load(steps, cited), doubt=-1)
+            racing = edits.list_racing(steps, cited)
+            yield Edit("outer load", edits.gather_load(steps, cited, racing), doubt=-1)
 
     def _find_first(self, shrinker: Shrinker) -> None:
         if self._source.follows_steps and self._has_clients:
@@ -266,7 +279,7 @@ class Reducer:
         near miss is made short first, since that is cheaper, and then gets the faults that it lacks.
         """
         trials = self._trials
-        find = Shrinker(partial(trials.try_in_turn, is_lenient=True)).find_failing
+        find = Shrinker(self._try_windows).find_failing
         guesses = [*self._list_guesses()]
         while not trials.accepted and (near := find(self._source, guesses)):
             with trials.limiting_steps(NEAR_MISS_SHARE):
@@ -279,6 +292,29 @@ class Reducer:
             )
             while not trials.accepted and (steps := next(longer, None)):
                 trials.fails(steps)
+
+    def _try_windows(self, windows: Sequence[Reproducer]) -> int | None:
+        if self._damaging_count and self._trials.steps > VAIN_CHAIN_STEPS:
+            self._keep_beginning(self._damaging_count)
+            self._damaging_count = 0
+        return self._trials.try_in_turn(windows, is_lenient=True)
+
+    def _keep_beginning(self, least: int) -> None:
+        """Make a beginning of the chain the best run, which has at least so many injections.
+
+        It repeats the original exactly, and so needs none of the luck with elections that a window does.
+        """
+        problem = self._problem
+        later = len(injections_of(self._steady.moments)) - least
+        for share in LATER_MOVE_SHARES if problem.best is self._steady else ():
+            orders = [*self._repeat_beginning(least + int(share * later)), Recover(WATCH_SECONDS)]
+            if problem.attempt(CandidateRun(orders, self._settings)).run is not None:
+                self._unlisted = problem.best
+                return
+
+    def _repeat_beginning(self, count: int) -> list[Order]:
+        injections = injections_of(self._steady.moments)
+        return [*exactly(injections[:count]), Until(injections[count].moment)]
 
     def _list_guesses(self) -> Edits:
         source = self._source
@@ -299,10 +335,10 @@ class Reducer:
 
     def _is_lost_before(self, reads: Reproducer, move: Step) -> bool:
         """Read before a move of the failing run itself, since a list would meet other elections."""
-        injections = injections_of(self._steady.moments)
         count = bisect_left(self._steady.chosen or (), move.position - 1)
-        beginning = [*exactly(injections[:count]), Until(injections[count].moment)]
-        return self._trials.shows_loss(beginning, reads)
+        if is_lost := self._trials.shows_loss(self._repeat_beginning(count), reads):
+            self._damaging_count = count
+        return is_lost
 
     def _list_cited(self, steps: Reproducer) -> set[str]:
         """Return the groups of the operations at issue. A smaller run may have lost another value."""
