@@ -35,8 +35,8 @@ from demi.scheduler.clusters.orders import Branch, FollowSteps, Order, Recover
 from demi.scheduler.run_code import REACTION_SECONDS
 
 LAST_SECONDS = 1.0
-"""A candidate passes no sooner than so long after the moment at which its list has failed, and a fault whose
-repair it lacks is held for at least so long."""
+"""A candidate goes on for at least so many virtual seconds after its last step, since the damage may show
+late. If its list leaves a fault unrepaired, that fault lasts for at least as long."""
 LIMIT_OF_STEPS = 12
 """The candidates of one search take at most so many times the steps that one of them may. It is a guess."""
 

@@ -78,8 +78,9 @@ VAIN_CHAIN_STEPS = 3 * SLOW_STEPS
 """If no window of a chain has failed after so many steps, the run is cut behind its damage meanwhile. That
 costs a run with the full wait, which most chains never need."""
 LATER_MOVE_SHARES = 0.05, 0.2, 0.5
-"""Other servers may still have the value then, until later moves erase their copies by chance. So the cut
-keeps these shares of the later injections in turn, until it fails. They are guesses."""
+"""When one server first lacks a value, others may still have it, and only later faults erase their copies.
+So `_keep_beginning` also keeps these shares of the later injections, in turn, until the run fails. The
+numbers are guesses."""
 QUICK_GROUPS = 4
 """With no more steps, the final story follows so soon that a first one would only delay it."""
 
@@ -154,7 +155,8 @@ class Reducer:
         self._damaging_count = 0
         """After so many injections of a chain, some server is known to lack the value at issue."""
         self._unlisted = problem.best
-        """The best run whose steps are not those of a list from this reducer."""
+        """The original run, or its beginning once `_keep_beginning` has cut it. If the best run is another
+        one, some list has passed the full check."""
         self._has_moved_end = False
         self._has_idled = False
         self._has_checked_short = False
@@ -305,9 +307,12 @@ class Reducer:
         It repeats the original exactly, and so needs none of the luck with elections that a window does.
         """
         problem = self._problem
-        later = len(injections_of(self._steady.moments)) - least
-        for share in LATER_MOVE_SHARES if problem.best is self._steady else ():
-            orders = [*self._repeat_beginning(least + int(share * later)), Recover(WATCH_SECONDS)]
+        if problem.best is not self._steady:  # A shorter run has been adopted already.
+            return
+        later_count = len(injections_of(self._steady.moments)) - least
+        for share in LATER_MOVE_SHARES:
+            count = least + int(share * later_count)
+            orders = [*self._repeat_beginning(count), Recover(WATCH_SECONDS)]
             if problem.attempt(CandidateRun(orders, self._settings)).run is not None:
                 self._unlisted = problem.best
                 return
