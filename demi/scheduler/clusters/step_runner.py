@@ -74,7 +74,6 @@ class StepsTaken:
 
     Attributes:
         positions: For the index of each step that has happened, the number of the run's steps before it.
-        lost_election: The group of the first fault after which a server with another past was elected.
         missed: The events of cues that have not come.
         vain_waits: The groups of the steps that have waited for those.
         has_other_course: The generator might never have chosen these operations, so a failure means nothing.
@@ -82,7 +81,6 @@ class StepsTaken:
     """
 
     positions: dict[int, int] = field(default_factory=dict)
-    lost_election: str = ""
     missed: list[str] = field(default_factory=list)
     vain_waits: list[str] = field(default_factory=list)
     has_other_course: bool = False
@@ -116,7 +114,6 @@ class StepRunner:
         self._hit = set[str]()
         self._repaired: set[str] = set()
         self._delayed: list[Message] = []
-        self._first_group = next((step.group for step in reproducer.injections), "")
         self._elections: list[tuple[float, str]] = []
         self._lines: list[tuple[float, str]] = []
         self._events: list[tuple[float, Message | None]] = []
@@ -337,9 +334,6 @@ class StepRunner:
         patience = triggers.extend_patience(cue.after, seconds)
         if was_met := (yield from self._proceed(patience, has_come)):
             seen = triggers.mark(cue.after)
-            rivals = {self._roles[cue.actor], seen.actor}
-            if len(rivals) > 1 and rivals & (self._hit | self._find_victims()):
-                self.taken.lost_election = self.taken.lost_election or self._first_group
             self._roles.follow_cue(cue, seen.actor, seen.source)
             self._has_roles_from_steps |= isinstance(cue.after, AtStep)
         else:
@@ -356,9 +350,6 @@ class StepRunner:
             if (yield from self._sleep(patience, lambda: bool(self._elections))):
                 seconds, winner = self._elections.pop(0)
                 self._shift = seconds - step.seconds
-                rivals = {winner, self._roles[step.leader]}
-                if len(rivals) > 1 and rivals & self._hit:
-                    self.taken.lost_election = self.taken.lost_election or step.group
                 self._swap(step.leader, winner)
             return
 
