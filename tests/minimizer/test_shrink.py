@@ -21,9 +21,9 @@ from demi.history.clusters.reproducer import (
 from demi.minimizer.clusters.edits import (
     cut_after_damage,
     erase_copies,
-    gather_load,
     list_all,
-    list_racing,
+    list_filled_windows,
+    list_loads,
     list_removals,
     list_windows,
     spell_out_fills,
@@ -250,15 +250,14 @@ def test_a_load_becomes_fills_around_its_cited_operation_and_behind_its_fault_po
     point = InjectionStep(25, 25, "point", "", External(Kind.INJECT, ("n1",), "fault.disk_point"))
     steps = *operations[:23], point, *operations[23:]
     run = Reproducer(Step(0, 1, "", ""), steps, Step(40, 40, "", ""), has_confirmation=True)
-    gathered = gather_load(run, ["call 12"])
+    gathered = next(list_loads(run, ["call 12"])).steps
     assert list_groups(gathered) == ["point", "load 2", "call 12", "load 13"]
     fills = [fill.external.args for fill in list_fills(gathered.steps)]
     assert [(fill["server"], fill["writes"]) for fill in fills] == [("n2", 10), ("n2", 19)]
-    few = replace(run, steps=steps[:10])
-    assert gather_load(few, ()) is few
+    assert not [*list_loads(replace(run, steps=steps[:3]), ())]
 
 
-def test_the_operations_that_race_with_a_fault_can_stay_between_the_fills():
+def test_each_load_is_tried_alone_so_that_those_which_race_with_a_fault_can_stay():
     done = SimpleNamespace(status=OK, result=None)
     operations = [
         OperationStep(at, at, f"call {at}", "", ListedOperation("n2", "add", (at,)), done)
@@ -267,5 +266,20 @@ def test_the_operations_that_race_with_a_fault_can_stay_between_the_fills():
     pause = InjectionStep(15, 15, "pause", "", kinds.PAUSE.at("n1", group="pause"))
     steps = *operations[:13], pause, *operations[14:]
     run = Reproducer(Step(0, 1, "", ""), steps, Step(40, 40, "", ""), has_confirmation=True)
-    gathered = gather_load(run, ["call 12"], list_racing(run, ["call 12"]))
-    assert list_groups(gathered) == ["load 2", "call 12", "call 13", "call 14", "pause", "load 16"]
+    _, before, after = (list_groups(edit.steps) for edit in list_loads(run, ["call 12"]))
+    assert before == ["load 2", *list_groups(run)[10:]]
+    assert after == [*list_groups(run)[:14], "load 16"]
+
+
+def test_a_window_is_also_tried_behind_some_of_the_writes_that_it_lacks():
+    done = SimpleNamespace(status=OK, result=None)
+    chain = make_chain(6)
+    writes = [
+        OperationStep(at / 10, at, f"call {at}", "", ListedOperation("n2+8", "add", (at,)), done)
+        for at in range(2, 8)
+    ]
+    edits = [*list_filled_windows(replace(chain, steps=(*writes, *chain.steps)), ())]
+    last_two = [edit.steps for edit in edits if len(edit.steps.injections) == 3]
+    assert [count_writes(run.steps[0]) for run in last_two] == [2, 3, 5, 6]
+    assert not any(run.operations for run in last_two)
+    assert not [*list_filled_windows(chain, ())]

@@ -213,54 +213,55 @@ def spell_out_fills(run: Reproducer, source: Reproducer) -> Reproducer:
     return run
 
 
-def list_racing(run: Reproducer, cited: Collection[str]) -> set[str]:
-    """Return the groups of the operations whose timing may matter: those that come between the first cited
-    step and the last injection, or within an instant before.
-    """
-    if (anchor := _find_anchor(run, cited)) is None:
-        return set()
-    last = max(step.position for step in (anchor, *run.injections))
-    since = anchor.seconds - INSTANT_SECONDS
-    return {step.group for step in run.operations if step.seconds >= since and step.position < last}
-
-
-def gather_load(run: Reproducer, cited: Collection[str], kept: Collection[str] = ()) -> Reproducer:
-    """Replace each sequence of uncited operations by one fill, if a list has more than `MAX_PARTS` of them.
+def list_loads(run: Reproducer, cited: Collection[str]) -> Edits:
+    """Replace a *load*, which is a longer sequence of uncited operations, by one fill.
 
     Some failures need many operations only to reach a threshold, such as the length of the log at which
     the servers compact it. Removing single operations then gains nothing, whereas the number of a fill's
-    writes can be reduced in a few runs. A fill makes its writes one after the other, so the operations
-    that have to race with others must be `kept`.
+    writes can be reduced in a few runs. A fill makes its writes one after the other, which spoils a load
+    that has to race with a fault. So each load is also tried alone.
     """
 
-    def is_load(step: Step) -> bool:
-        return isinstance(step, OperationStep) and step.group not in (*cited, *kept)
+    def is_uncited(step: Step) -> bool:
+        return isinstance(step, OperationStep) and step.group not in cited
 
-    served = [step for step in run.operations if step.call.status == OK]
-    writes = [step for step in served if not is_read_only(step.operation.name)]
-    if not writes or sum(step.group not in cited for step in run.operations) <= MAX_PARTS:
-        return run
     # A fault point was set just before its call, which a fill may make at any time.
     points = [step for step in run.injections if kind_of(step.external) is DISK_POINT]
-    head = run.steps[0]
-    steps: list[Step] = [
-        replace(point, seconds=head.seconds, position=head.position, follows=None)
-        for point in points
-    ]
-    for is_replaced, grouped in groupby(
-        (step for step in run.steps if step not in points), is_load
-    ):
-        first, *_ = row = [*grouped]
-        if not is_replaced:
-            steps += row
-            continue
+    others = [step for step in run.steps if not (step in points or isinstance(step, WaitStep))]
+    sequences = ([*steps] for is_load, steps in groupby(others, is_uncited) if is_load)
+    # A fill costs much more than a few operations do, and tells the reader less.
+    loads = [steps for steps in sequences if len(steps) > MAX_SPELLED_WRITES]
+    served = [step for step in run.operations if step.call.status == OK]
+    writes = [step for step in served if not is_read_only(step.operation.name)]
+    if not writes:
+        return
+
+    def make_fill_step(load: Sequence[Step]) -> InjectionStep:
+        first = load[0]
         writer = min(writes, key=lambda write: abs(write.position - first.position))
-        count = len(row)  # A read may add an entry to the servers' logs too.
-        fill = make_fill(server_of(writer.operation.client), count)
+        # A read may add an entry to the servers' logs too, so it counts as a write.
+        fill = make_fill(server_of(writer.operation.client), len(load))
         place = first.seconds, first.position, f"load {first.position}", first.leader
-        # The row's time stays as a wait, since the servers may have needed that too.
-        steps.append(InjectionStep(*place, fill, writes=count))
-    return replace(run, steps=tuple(steps))
+        return InjectionStep(*place, fill, writes=len(load))
+
+    def replace_loads(replaced: Sequence[Sequence[Step]]) -> Reproducer:
+        """The time of each load stays as a wait, since the servers may have needed that too."""
+        fills = {load[0].group: make_fill_step(load) for load in replaced}
+        gone = {step.group for load in replaced for step in load} - fills.keys()
+        head = run.steps[0]
+        early_points = [
+            replace(point, seconds=head.seconds, position=head.position, follows=None)
+            for point in points
+        ]
+        rest = run.without([*gone]).steps
+        kept = (fills.get(step.group, step) for step in rest if step not in points)
+        return replace(run, steps=(*early_points, *kept))
+
+    # Such a list still has all faults and as many writes, and so is likelier to fail than other edits.
+    if sum(map(len, loads)) > MAX_PARTS:
+        yield Edit("all loads", replace_loads(loads), doubt=-1)
+    for load in loads:
+        yield Edit(("load", load[0].position), replace_loads([load]), doubt=-0.5)
 
 
 def _list_waits(run: Reproducer) -> Edits:
@@ -329,7 +330,9 @@ def list_windows(run: Reproducer, cited: Collection[str], *, may_end_early: bool
     if run.follows_steps and moves:
         heads[:0] = _list_heads(moves, moves[-1])
     tails = _list_tails(run, cited) if may_end_early else []
-    for head, tail, (load, gone) in product(heads, [*tails, None], _list_loads(run, cited).items()):
+    for head, tail, (load, gone) in product(
+        heads, [*tails, None], _list_steady_work(run, cited).items()
+    ):
         if head and tail and tail.position <= head.position:
             continue
         window = _begin_at(_end_before(run.without([*gone]), tail), head)
@@ -339,6 +342,31 @@ def list_windows(run: Reproducer, cited: Collection[str], *, may_end_early: bool
             doubt = 2 * is_loaded or (load == "all" and bool(run.operations[MAX_PARTS:]))
             rolls = min(len(_list_moves(window)), MAX_ROLLS) if run.follows_steps else 1
             yield Edit(name, window, doubt=doubt, rolls=max(1, rolls))
+
+
+def list_filled_windows(run: Reproducer, cited: Collection[str]) -> Edits:
+    """Let a fill stand in for some or all of the writes that precede a window of a chain.
+
+    A compaction may have to happen within the window. How many earlier writes that takes is unknown, so
+    several numbers are tried, at the pace of the window's own retries.
+    """
+    if not run.follows_steps:
+        return
+    writes = [step for step in run.operations if not is_read_only(step.operation.name)]
+    windows = {window.name: window for window in list_windows(run, cited, may_end_early=False)}
+    for window in windows.values():
+        head = window.steps.steps[0]
+        earlier = [step for step in writes if step.position < head.position]
+        if window.doubt or not earlier:  # A doubtful window has the steady clients' writes.
+            continue
+        counts = [count for count in REACHES if 1 < count < len(earlier)]
+        for number, count in enumerate([*counts, len(earlier)]):
+            start = window.steps.start
+            fill = make_fill(start.leader or server_of(earlier[-1].operation.client), count)
+            group = f"load {head.position}"
+            step = InjectionStep(start.seconds, head.position - 1, group, "", fill, writes=count)
+            filled = replace(window.steps, steps=(step, *window.steps.steps))
+            yield Edit((window.name, count), filled, doubt=(number + 3) / MAX_ROLLS)
 
 
 def erase_copies(
@@ -361,7 +389,8 @@ def erase_copies(
         return
     yield (longer := _append(window, [(0.0, step) for pair in outages.values() for step in pair]))
     servers = [*outages] if can_fill and may_go_on(longer) else []
-    writes, seconds = len(run.operations), run.longest_cue_seconds
+    writes = len(run.operations)
+    seconds = run.longest_cue_seconds
     for server, other in pairwise([*servers, *servers[:1]]):
         crash, restart = outages[server]
         fill = InjectionStep(0.0, 0, f"fill {other}", "", make_fill(other, writes), writes=writes)
@@ -421,7 +450,7 @@ def cut_after_damage(
     return _end_before(run, later[failing] if failing < len(later) else None)
 
 
-def _list_loads(run: Reproducer, cited: Collection[str]) -> dict[str, set[str]]:
+def _list_steady_work(run: Reproducer, cited: Collection[str]) -> dict[str, set[str]]:
     """Return the groups to leave out for less of the steady clients' work. A chain's requests were aimed."""
     steady = {step.group for step in run.operations if not is_for_requests(step.operation.client)}
     writes = {step.group for step in run.operations if not is_read_only(step.operation.name)}

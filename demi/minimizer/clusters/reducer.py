@@ -254,9 +254,9 @@ class Reducer:
         cited = self._list_cited(steps)
         yield from edits.list_all(steps, cited)
         if self._can_fill and not self._keeps_rounds:
-            yield Edit("load", edits.gather_load(steps, cited), doubt=-1)
-            racing = edits.list_racing(steps, cited)
-            yield Edit("outer load", edits.gather_load(steps, cited, racing), doubt=-1)
+            yield from edits.list_loads(steps, cited)
+            if _count_listed_faults(steps) > SHORT_STORY_FAULTS:
+                yield from edits.list_filled_windows(steps, cited)
 
     def _find_first(self, shrinker: Shrinker) -> None:
         if self._source.follows_steps and self._has_clients:
@@ -337,6 +337,8 @@ class Reducer:
             if reads:
                 source = edits.cut_after_damage(source, cited, partial(self._is_lost_before, reads))
             yield from edits.list_windows(source, cited, may_end_early=not reads)
+            if self._can_fill and not self._keeps_rounds:
+                yield from edits.list_filled_windows(source, cited)
 
     def _is_lost_before(self, reads: Reproducer, move: Step) -> bool:
         """Read before a move of the failing run itself, since a list would meet other elections."""

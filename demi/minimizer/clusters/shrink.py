@@ -28,8 +28,10 @@ BATCH = 8
 PROBES = 3
 """Outside the loop, a list or script counts as passing only after so many rolls. It is a guess."""
 START_COST = 20
+FILL_COST = 10
 IDLE_SECOND_COST = 2
-"""The unit of cost is one operation. Both numbers are those of small Raft stores."""
+"""The unit of cost is one operation. Besides its writes, a fill reads them back and gets a checkpoint. The
+numbers are those of small Raft stores."""
 
 
 class Edit(NamedTuple):
@@ -46,7 +48,7 @@ class Edit(NamedTuple):
     name: Hashable
     steps: Reproducer
     is_proof: bool = False
-    doubt: int = 0
+    doubt: float = 0
     rolls: float = 1
 
 
@@ -83,8 +85,8 @@ def estimate_cost(run: Reproducer, front: Sequence[Step] = ()) -> float:
     steps = run.start, *run.steps
     later = steps[len(front) :] if steps[: len(front)] == tuple(front) else steps
     seconds = run.end.seconds - (later[0] if later else run.end).seconds
-    writes = sum(map(count_writes, list_fills(later)))
-    return START_COST + len(later) + writes + IDLE_SECOND_COST * seconds
+    fill_cost = sum(FILL_COST + count_writes(fill) for fill in list_fills(later))
+    return START_COST + len(later) + fill_cost + IDLE_SECOND_COST * seconds
 
 
 def roll(run: Reproducer, number: int) -> Reproducer:
