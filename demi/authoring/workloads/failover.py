@@ -86,8 +86,8 @@ class Failover:
         age = view.run_facts().now() - ledger.fault_seconds
         if age < YOUNG_SECONDS and WORKLOAD_CLIENT not in late.nodes:
             advice = (
-                f"The cluster was only about {age:.0f} s old at this fault. Faults begin once all operations"
-                " succeed; if the servers need longer to find each other, wait for that with @target.ready."
+                f"This fault came about {age:.0f} s after the start. If your servers may need longer to find"
+                " each other, wait for that with @target.ready; otherwise their age is not the cause."
             )
             late = replace(late, advice=advice)
         return memory, late
