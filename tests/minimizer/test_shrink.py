@@ -18,14 +18,11 @@ from demi.history.clusters.reproducer import (
     WaitStep,
     read_steady_run,
 )
-from demi.minimizer.clusters.edits import (
-    cut_after_damage,
+from demi.minimizer.clusters.edits import cut_after_damage, list_all, list_removals, list_windows
+from demi.minimizer.clusters.fill_edits import (
     erase_copies,
-    list_all,
     list_filled_windows,
     list_loads,
-    list_removals,
-    list_windows,
     spell_out_fills,
 )
 from demi.minimizer.clusters.shrink import Edit, Shrinker, count_writes, list_fills, roll

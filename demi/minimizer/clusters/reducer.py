@@ -30,7 +30,7 @@ from demi.history.clusters.reproducer import (
     measure_gap,
 )
 from demi.minimizer.certificate import RemovalResult, summarize_removal
-from demi.minimizer.clusters import edits
+from demi.minimizer.clusters import edits, fill_edits
 from demi.minimizer.clusters.best_run import (
     is_listed,
     is_reordered,
@@ -254,9 +254,9 @@ class Reducer:
         cited = self._list_cited(steps)
         yield from edits.list_all(steps, cited)
         if self._can_fill and not self._keeps_rounds:
-            yield from edits.list_loads(steps, cited)
+            yield from fill_edits.list_loads(steps, cited)
             if _count_listed_faults(steps) > SHORT_STORY_FAULTS:
-                yield from edits.list_filled_windows(steps, cited)
+                yield from fill_edits.list_filled_windows(steps, cited)
 
     def _find_first(self, shrinker: Shrinker) -> None:
         if self._source.follows_steps and self._has_clients:
@@ -289,7 +289,7 @@ class Reducer:
                     if not (smaller := find(near, edits.list_all(near, self._list_cited(near)))):
                         break
                     near = smaller
-            longer = edits.erase_copies(
+            longer = fill_edits.erase_copies(
                 self._source, near, trials.is_near_miss, can_fill=self._can_fill
             )
             while not trials.accepted and (steps := next(longer, None)):
@@ -338,7 +338,7 @@ class Reducer:
                 source = edits.cut_after_damage(source, cited, partial(self._is_lost_before, reads))
             yield from edits.list_windows(source, cited, may_end_early=not reads)
             if self._can_fill and not self._keeps_rounds:
-                yield from edits.list_filled_windows(source, cited)
+                yield from fill_edits.list_filled_windows(source, cited)
 
     def _is_lost_before(self, reads: Reproducer, move: Step) -> bool:
         """Read before a move of the failing run itself, since a list would meet other elections."""
@@ -369,7 +369,7 @@ class Reducer:
             trials.fails(*(roll(self._best.without(groups), number) for number in range(PROBES)))
         self._end_with_damage()
         self._simplify_order()
-        spelled = edits.spell_out_fills(self._best, self._source)
+        spelled = fill_edits.spell_out_fills(self._best, self._source)
         if not self._keeps_rounds and spelled != self._best:
             trials.fails(spelled)
         # An owner of a lock, for example, cannot stand in for another.
