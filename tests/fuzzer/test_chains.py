@@ -9,20 +9,23 @@ from pathlib import Path
 import pytest
 from small_cluster import ENVIRONMENT, SmallCluster
 
-from demi.core.clusters.cues import AtStep
+from demi.core.clusters.cues import AtStep, Cue, StepKind
 from demi.core.invariant import Severity
 from demi.core.target import configure, configure_recorded
 from demi.engine.loading.loader import load_target
 from demi.engine.loading.settings import read_configuration
+from demi.faults import kinds
+from demi.faults.recognize import is_fault
 from demi.fuzzer.plan import make_plan
 from demi.fuzzer.run import one_run
+from demi.history.clusters.reproducer import InjectionStep, Reproducer, Step, WaitStep
 from demi.minimizer.clusters import reducer
 from demi.minimizer.clusters.candidate import CandidateRun, CandidateSettings, injections_of
 from demi.minimizer.clusters.list_trials import ListTrials
 from demi.minimizer.driver import minimize
 from demi.render.clusters.chart.model import chart_of
 from demi.render.clusters.chart.story import tell_story
-from demi.scheduler.clusters.orders import exactly
+from demi.scheduler.clusters.orders import FollowSteps, Proceed, exactly
 from demi.scheduler.clusters.roles import describe_cluster
 from demi.scheduler.execute import Scripted, Subject, execute
 from demi.scheduler.replay import replay
@@ -149,6 +152,29 @@ def test_a_chain_of_which_no_window_fails_is_cut_behind_its_damage(store, monkey
         result = minimize(subject, trace, records_others=False).trace
     assert result.violation.fingerprint == trace.violation.fingerprint
     assert 0 < len(chart_of(result).faults) < 0.7 * len(chart_of(trace).faults)
+
+
+@pytest.mark.slow
+@pytest.mark.needs("ptrace", "go")
+def test_a_move_whose_step_does_not_come_hits_the_present_leader(store, monkeypatch):
+    monkeypatch.chdir(store.folder)
+    target = load_target("target.py:target", read_configuration(store.folder)).target
+    paused = set()
+    with Subject(target, configure(target, {})) as subject:
+        cluster = describe_cluster(target.profile(subject.config), subject.world.names)
+        for recorded in "n1", "n2", "n3":
+            # On a healthy cluster, nobody votes.
+            wait = WaitStep.for_cue(Cue(AtStep(StepKind.VOTES), 1, recorded), 0.0, 1)
+            pause = InjectionStep(0.0, 2, "pause", "", kinds.PAUSE.at(recorded, group="pause"))
+            steps = Reproducer(Step(0.0, 0, "", ""), (wait, pause), Step(0.1, 3, "", ""), False)
+            run = CandidateRun([Proceed(3.0), FollowSteps(steps)], CandidateSettings(cluster, 5000))
+            run.session = subject.session(1)
+            execute(subject, run, 1, session=run.session)
+            run.finish()
+            assert run.steps_taken.missed
+            paused.update(one.external.nodes for one in run.taken if is_fault(one.external))
+    leaders = [step.node for step in run.log if any("became leader" in line for line in step.log)]
+    assert paused == {(subject.world.names[leaders[0]],)}
 
 
 @pytest.mark.slow

@@ -25,6 +25,7 @@ from demi.minimizer.clusters.fill_edits import (
     list_loads,
     spell_out_fills,
 )
+from demi.minimizer.clusters.plain_window import make_plain
 from demi.minimizer.clusters.shrink import Edit, Shrinker, count_writes, list_fills, roll
 from tests.render.test_chart import run as make_trace
 
@@ -220,7 +221,7 @@ def make_window_and_outages():
 def test_a_window_that_has_nearly_failed_is_followed_by_a_restart_of_each_server():
     whole, window = make_window_and_outages()
     (longer,) = erase_copies(whole, window, bool, can_fill=False)
-    assert list_groups(longer) == ["pause 0", "crash 2", "crash 2", "crash 1", "crash 1"]
+    assert list_groups(longer) == ["pause 0", *["crash 2 at 10"] * 2, *["crash 1 at 10"] * 2]
     assert all(step.seconds == window.end.seconds for step in longer.steps[1:])
 
 
@@ -232,10 +233,15 @@ def test_then_each_server_is_down_while_another_one_is_filled(is_still_missing):
     def may_go_on(run):
         return is_still_missing or not list_fills(run.steps)
 
-    _, first, second = erase_copies(whole, window, may_go_on, can_fill=True)
-    assert list_groups(first) == ["pause 0", "crash 2", "fill n2", "crash 2"]
+    _, first, second, *second_turns = erase_copies(whole, window, may_go_on, can_fill=True)
+    _, crash, fill, restart = first.steps
+    assert crash.external.nodes == restart.external.nodes == ("n1",)
+    assert (fill.external.args["server"], fill.group) == ("n2", crash.group)
     earlier = first if is_still_missing else window
-    assert list_groups(second) == [*list_groups(earlier), "crash 1", "fill n1", "crash 1"]
+    assert second.steps[:-3] == earlier.steps and second.steps[-1].external.nodes == ("n2",)
+    assert [run.steps[-1].external.nodes for run in second_turns] == [("n1",), ("n2",)]
+    if is_still_missing:
+        assert len({*list_groups(second_turns[-1])}) == 5
 
 
 def test_a_load_becomes_fills_around_its_cited_operation_and_behind_its_fault_point():
@@ -280,3 +286,32 @@ def test_a_window_is_also_tried_behind_some_of_the_writes_that_it_lacks():
     assert [count_writes(run.steps[0]) for run in last_two] == [2, 3, 5, 6]
     assert not any(run.operations for run in last_two)
     assert not [*list_filled_windows(chain, ())]
+
+
+def test_a_plain_window_begins_with_the_leader_and_answers_the_first_election():
+    done = SimpleNamespace(status=OK, result=None)
+    second_vote = Cue(AtStep(StepKind.VOTES, nth=2), 5, pause=0.3)
+    second_commit = Cue(AtStep(StepKind.CONFIRMS, nth=2), 7)
+    steps = (
+        InjectionStep(1.0, 2, "pause", "n1", kinds.PAUSE.at("n3", group="pause")),
+        InjectionStep(1.0, 3, "slow", "n1", kinds.SLOW_DISK.at("n2", group="slow")),
+        OperationStep(2.0, 4, "call", "n1", ListedOperation("n2", "add", (1,)), done),
+        WaitStep.for_cue(second_vote, 2.5, 5),
+        InjectionStep(2.5, 6, "crash", "n2", kinds.CRASH.at("n2", group="crash")),
+        WaitStep.for_cue(second_commit, 3.0, 7),
+        InjectionStep(3.0, 8, "pause", "n2", kinds.RESUME.at("n3", group="pause")),
+    )
+    plain = make_plain(Reproducer(Step(1.0, 1, "", "n1"), steps, Step(4.0, 9, "", ""), True))
+    pause, write, vote, _, commit, _ = plain.steps
+    assert plain.hits_leader_first and plain.find_victim("pause") == "n3"
+    assert write.seconds == pause.seconds
+    assert (vote.cue.after.nth, vote.cue.pause, commit.cue.after.nth) == (1, 0, 2)
+
+
+def test_only_an_original_chain_gets_plain_windows_and_those_around_its_last_move():
+    def list_heads(**options):
+        windows = list_windows(make_chain(12), ["pause 3"], may_end_early=False, **options)
+        return {(window.name[0], "plain" in window.name) for window in windows}
+
+    assert {(120, True), (120, False), (40, True)} <= list_heads(has_failed=False)
+    assert max(list_heads()) == (40, False)

@@ -152,6 +152,7 @@ class Reproducer:
         rereads: Whether the confirmation begins with reads alone, which have to show the loss.
         late: The kinds of messages that arrive only after all others.
         draws: The number that selects the programs' random numbers from the start on, or 0 for the seed's.
+        hits_leader_first: Whether its first fault goes to the leader, whichever server it has hit originally.
         has_only_faults: Whether it has only inputs, faults and waits. Any steady clients then go on working.
     """
 
@@ -164,6 +165,7 @@ class Reproducer:
     rereads: bool = False
     late: tuple[Message, ...] = ()
     draws: int = 0
+    hits_leader_first: bool = False
     has_only_faults: bool = False
 
     @property
@@ -190,6 +192,13 @@ class Reproducer:
     def has_long_wait(self) -> bool:
         steps = pairwise([self.start, *self.steps, self.end])
         return any(measure_gap(one, later) > LONG_WAIT_SECONDS for one, later in steps)
+
+    def find_victim(self, group: str) -> str:
+        """Return the one server that all faults of a group hit, such as an isolated one, or else ""."""
+        own = (step.external for step in self.injections if step.group == group)
+        hit = [{*external.nodes} for external in own if is_fault(external)]
+        victims = set.intersection(*hit) if hit else set()
+        return victims.pop() if len(victims) == 1 else ""
 
     def without(self, groups: Sequence[str]) -> Reproducer:
         """Leave out some groups. The other steps keep their times, so no fault is needed as a wait.

@@ -22,6 +22,7 @@ from demi.history.clusters.reproducer import (
     WaitStep,
     measure_gap,
 )
+from demi.minimizer.clusters.plain_window import make_plain
 from demi.minimizer.clusters.shrink import Edit, Edits, count_writes, list_fills
 
 SHORT_WAIT_SECONDS = 1.0
@@ -34,8 +35,9 @@ Two limits that differ by less are taken for one.
 """
 REACHES = 0, 1, 2, 3, 5, 8, 13, 21, 34
 """A window has so many moves before, or after, the operations that the violation cites."""
-MAX_ROLLS = 4
-"""Each move of a chain has to meet the right election, so a window gets tries for each, up to so many."""
+MAX_ROLLS = 2
+"""Each move of a chain has to meet the right election, so a window gets tries for each, up to so many. With
+more, the longer windows would come too late, and those fail more often than a short one's retries do."""
 STRIDE_FACTOR = 4
 """Each stride of the search for a chain's damage is so much longer, so that four cross the longest chain."""
 LOOKS = 3
@@ -230,14 +232,19 @@ def _list_tails(run: Reproducer, cited: Collection[str]) -> list[Step]:
     return [*(later[reach] for reach in REACHES if reach < len(later) - 1), *later[-1:]]
 
 
-def list_windows(run: Reproducer, cited: Collection[str], *, may_end_early: bool) -> Edits:
-    """Keep only some moves before the cited steps or before the last move, and begin them at once."""
+def list_windows(
+    run: Reproducer, cited: Collection[str], *, may_end_early: bool, has_failed: bool = True
+) -> Edits:
+    """Keep only some moves before the cited steps or before the last move, and begin them at once.
+
+    Unless `run` itself `has_failed` as a list, it is an original chain, whose windows get more tries.
+    """
     if (anchor := _find_anchor(run, cited)) is None:
         return
     moves = _list_moves(run)
     heads = [*_list_heads(moves, anchor), None]
     # The last moves of a chain may lose any write, and not only the cited one.
-    if run.follows_steps and moves:
+    if moves and not has_failed:
         heads[:0] = _list_heads(moves, moves[-1])
     tails = _list_tails(run, cited) if may_end_early else []
     steady_work = _list_steady_work(run, cited)
@@ -245,12 +252,18 @@ def list_windows(run: Reproducer, cited: Collection[str], *, may_end_early: bool
         if head and tail and tail.position <= head.position:
             continue
         window = _begin_at(_end_before(run.without([*gone]), tail), head)
-        if len(window.steps) < len(run.steps):
-            name = head and head.position, tail and tail.position, load
-            is_loaded = load != "none" and run.follows_steps
-            doubt = 2 * is_loaded or (load == "all" and bool(run.operations[MAX_PARTS:]))
-            rolls = min(len(_list_moves(window)), MAX_ROLLS) if run.follows_steps else 1
-            yield Edit(name, window, doubt=doubt, rolls=max(1, rolls))
+        if len(window.steps) == len(run.steps):
+            continue
+        name = head and head.position, tail and tail.position, load
+        is_loaded = load != "none" and run.follows_steps
+        doubt = 2 * is_loaded or (load == "all" and bool(run.operations[MAX_PARTS:]))
+        # In a short chain, removals and splices are likelier to fail than a window's retries.
+        is_long_chain = run.follows_steps and not (has_failed and len(moves) <= MAX_PARTS // 2)
+        rolls = max(1, min(len(_list_moves(window)), MAX_ROLLS)) if is_long_chain else 1
+        if not has_failed and (plain := make_plain(window)).steps:
+            yield Edit((*name, "plain"), plain, doubt=doubt, rolls=rolls)
+            doubt += 1
+        yield Edit(name, window, doubt=doubt, rolls=rolls)
 
 
 def _list_heads(moves: Sequence[Step], anchor: Step) -> list[Step]:

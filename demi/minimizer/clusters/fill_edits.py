@@ -32,8 +32,9 @@ from demi.minimizer.clusters.shrink import Edit, Edits, list_fills
 MAX_SPELLED_WRITES = 3
 SPELLED_WRITE_SECONDS = 0.2
 """A fill with so few writes is tried as single ones, each with time to reach the other servers."""
-MISSES_BEFORE_FILL = 3
-"""Most windows fail without a fill, so one with a fill is priced as if it had missed so often."""
+MISSES_BEFORE_FILL = 2
+"""Most windows fail without a fill, so one with a fill is priced as if it had missed so often. Two further
+numbers of writes then cost one more miss."""
 
 
 def spell_out_fills(run: Reproducer, source: Reproducer) -> Reproducer:
@@ -120,20 +121,22 @@ def list_loads(run: Reproducer, cited: Collection[str]) -> Edits:
         yield Edit(("load", load[0].position), replace_loads([load]), doubt=-0.5)
 
 
-def list_filled_windows(run: Reproducer, cited: Collection[str]) -> Edits:
+def list_filled_windows(
+    run: Reproducer, cited: Collection[str], *, has_failed: bool = True
+) -> Edits:
     """Let a fill stand in for some or all of the writes that precede a window of a chain.
 
     A compaction may have to happen within the window. How many earlier writes that takes is unknown, so
-    several numbers are tried, at the pace of the window's own retries.
+    several numbers are tried.
     """
     if not run.follows_steps:
         return
     writes = [step for step in run.operations if not is_read_only(step.operation.name)]
-    windows = {window.name: window for window in list_windows(run, cited, may_end_early=False)}
-    for window in windows.values():
+    windows = list_windows(run, cited, may_end_early=False, has_failed=has_failed)
+    for window in {window.name: window for window in windows}.values():
         head = window.steps.steps[0]
         earlier = [step for step in writes if step.position < head.position]
-        if window.doubt or not earlier:  # A doubtful window has the steady clients' writes.
+        if window.doubt or not earlier:  # Only the likeliest form of each window gets a fill.
             continue
         counts = [count for count in REACHES if 1 < count < len(earlier)]
         for number, count in enumerate([*counts, len(earlier)]):
@@ -143,7 +146,7 @@ def list_filled_windows(run: Reproducer, cited: Collection[str]) -> Edits:
             step = InjectionStep(start.seconds, head.position - 1, group, "", fill, writes=count)
             filled = replace(window.steps, steps=(step, *window.steps.steps))
             yield Edit(
-                (window.name, count), filled, doubt=(MISSES_BEFORE_FILL + number) / MAX_ROLLS
+                (window.name, count), filled, doubt=(MISSES_BEFORE_FILL + number / 2) / MAX_ROLLS
             )
 
 
@@ -156,22 +159,21 @@ def erase_copies(
     that is down during a fill may get its data from a snapshot. `may_go_on` says whether a list has still
     lost the value somewhere. If restarts bring it back, no fill is tried.
     """
-    used = {step.group for step in window.steps}
     outages = {
         crash.external.nodes[0]: (crash, restart)
         for crash, restart in pairwise(run.injections)
         if kind_of(crash.external) is CRASH and crash.group == restart.group
-        if crash.group not in used
     }
     if not outages:
         return
     yield (longer := _append(window, [(0.0, step) for pair in outages.values() for step in pair]))
     servers = [*outages] if can_fill and may_go_on(longer) else []
-    writes = len(run.operations)
+    writes = sum(not is_read_only(step.operation.name) for step in run.operations)
     seconds = run.longest_cue_seconds
-    for server, other in pairwise([*servers, *servers[:1]]):
+    # A fill may fail, or the snapshot may come from a server that has the value, so each gets a second turn.
+    for server, other in pairwise([*servers, *servers, *servers[:1]]):
         crash, restart = outages[server]
-        fill = InjectionStep(0.0, 0, f"fill {other}", "", make_fill(other, writes), writes=writes)
+        fill = InjectionStep(0.0, 0, crash.group, "", make_fill(other, writes), writes=writes)
         yield (longer := _append(window, [(0.0, crash), (seconds, fill), (seconds, restart)]))
         window = longer if may_go_on(longer) else window
 
@@ -179,16 +181,12 @@ def erase_copies(
 def _append(run: Reproducer, injections: Sequence[tuple[float, InjectionStep]]) -> Reproducer:
     """Add injections, each so many seconds after the end of a list."""
     first = max(step.position for step in (*run.steps, run.end)) + 1
-    added = [
-        InjectionStep(
-            run.end.seconds + seconds,
-            position,
-            step.group,
-            "",
-            replace(step.external, cue=None),
-            writes=step.writes,
-        )
-        for position, (seconds, step) in enumerate(injections, first)
-    ]
+    added = []
+    for position, (seconds, step) in enumerate(injections, first):
+        # The list may have the same outage already, and each one must be removable by itself.
+        group = f"{step.group} at {first}"
+        external = replace(step.external, cue=None, group=step.external.group and group)
+        place = run.end.seconds + seconds, position, group, ""
+        added.append(InjectionStep(*place, external, writes=step.writes))
     end = Step(added[-1].seconds + SHORT_WAIT_SECONDS, first + len(added), "", "")
     return replace(run, steps=(*run.steps, *added), end=end)

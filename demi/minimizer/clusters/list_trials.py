@@ -151,13 +151,21 @@ class ListTrials:
         """Return whether one of some lists fails, which then is the latest accepted one."""
         return self.try_in_turn(candidates) is not None
 
-    def is_near_miss(self, steps: Reproducer) -> bool:
+    def has_other_loss(self, steps: Reproducer) -> bool:
         """Return whether a list that has been run has lost data in another way than the best run."""
         trial, strategy = self.recall(steps)
         seen = trial.violation and trial.violation.detail.evidence
         known = self._problem.best.violation.detail.evidence
         is_other = trial.run is None and not strategy.steps_taken.has_read_no_loss
         return bool(is_other and seen and known and seen.symptom == known.symptom == MISSING)
+
+    def is_near_miss(self, steps: Reproducer) -> bool:
+        """Return whether that loss is of an acknowledged write. Any other may be missing everywhere."""
+        trial, strategy = self.recall(steps)
+        evidence = trial.violation and trial.violation.detail.evidence
+        values = evidence.values if evidence else ()
+        is_owed = not any(value in strategy.steps_taken.unacknowledged for value in values)
+        return is_owed and self.has_other_loss(steps)
 
     def shows_loss(self, beginning: Sequence[Order], reads: Reproducer) -> bool:
         """Return whether some reads show a loss if they follow a part of the failing run."""

@@ -286,7 +286,8 @@ class Reducer:
         while not trials.accepted and (near := find(self._source, guesses)):
             with trials.limiting_steps(NEAR_MISS_SHARE):
                 while not trials.accepted and _count_listed_faults(near) >= SHORT_STORY_FAULTS:
-                    if not (smaller := find(near, edits.list_all(near, self._list_cited(near)))):
+                    shorter = edits.list_all(near, self._list_cited(near))
+                    if not (smaller := find(near, shorter, may_roll=False)):
                         break
                     near = smaller
             longer = fill_edits.erase_copies(
@@ -336,9 +337,9 @@ class Reducer:
             reads = repeat_wrong_read(self._trace, source, self._servers) if can_repeat else None
             if reads:
                 source = edits.cut_after_damage(source, cited, partial(self._is_lost_before, reads))
-            yield from edits.list_windows(source, cited, may_end_early=not reads)
+            yield from edits.list_windows(source, cited, may_end_early=not reads, has_failed=False)
             if self._can_fill and not self._keeps_rounds:
-                yield from fill_edits.list_filled_windows(source, cited)
+                yield from fill_edits.list_filled_windows(source, cited, has_failed=False)
 
     def _is_lost_before(self, reads: Reproducer, move: Step) -> bool:
         """Read before a move of the failing run itself, since a list would meet other elections."""
@@ -467,7 +468,7 @@ class Reducer:
             self._trials.accepted.append(rereading)
             return False
         # Writes may spread a loss that reads have shown on one server, but then have not caused it.
-        is_unread = not self._trials.is_near_miss(rereading)
+        is_unread = not self._trials.has_other_loss(rereading)
         return is_unread and self._trials.confirm(best) is not None
 
     def _fails_without_faults(self) -> bool:

@@ -140,7 +140,7 @@ class Shrinker:
     def _order(self, run: Reproducer, edits: Iterable[Edit], may_roll: bool) -> Edits:
         """Yield the tries as they follow each other if all miss."""
         front = list_front(run) if self._has_failed else ()
-        distinct = {_describe(edit.steps): edit for edit in reversed([*edits])}
+        distinct = {repr(edit.steps): edit for edit in reversed([*edits])}
         left = {edit.name: edit for edit in reversed(distinct.values())}
         costs = {name: estimate_cost(edit.steps, front) for name, edit in left.items()}
         misses = self._misses.copy()
@@ -163,17 +163,3 @@ class Shrinker:
             yield edit if is_first else edit._replace(steps=roll(edit.steps, misses[name]))
             tried.add(name)
             misses[name] += 1
-
-
-def _describe(run: Reproducer) -> Hashable:
-    """Return what tells two edits of one list apart."""
-    steps = (
-        (
-            step.group,
-            step.position,
-            step.seconds,
-            repr(step.external) if isinstance(step, InjectionStep) else "",
-        )
-        for step in (run.start, *run.steps, run.end)
-    )
-    return *steps, replace(run, steps=(), start=run.end), run.start.leader

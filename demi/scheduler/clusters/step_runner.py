@@ -14,7 +14,7 @@ from demi.core import world
 from demi.core.clusters.checks import list_workload_checks
 from demi.core.clusters.client_lines import LISTED, OK, PROBES, READS, REREADS
 from demi.core.clusters.cues import AtStep, Cue
-from demi.core.clusters.operations import Call
+from demi.core.clusters.operations import Call, list_scalars
 from demi.core.events import FILL, REST, External
 from demi.core.log_lines import classify_line, has_line
 from demi.faults.clusters.load import (
@@ -76,6 +76,7 @@ class StepsTaken:
         positions: For the index of each step that has happened, the number of the run's steps before it.
         missed: The events of cues that have not come.
         vain_waits: The groups of the steps that have waited for those.
+        unacknowledged: The arguments of the operations that had not succeeded when the list ended.
         has_other_course: The generator might never have chosen these operations, so a failure means nothing.
         has_read_no_loss: Reads alone have shown no loss, so any later one is due to the confirmation.
     """
@@ -83,6 +84,7 @@ class StepsTaken:
     positions: dict[int, int] = field(default_factory=dict)
     missed: list[str] = field(default_factory=list)
     vain_waits: list[str] = field(default_factory=list)
+    unacknowledged: list[object] = field(default_factory=list)
     has_other_course: bool = False
     has_read_no_loss: bool = False
 
@@ -106,6 +108,7 @@ class StepRunner:
         self._roles = RoleMap(cluster, executor.session.world.names)
         self._has_clients = cluster.clients is not None and not reproducer.has_only_faults
         self._has_roles_from_steps = False
+        self._is_off_course = reproducer.hits_leader_first
         self._shift = executor.seconds - reproducer.start.seconds
         self._clients = GivenCalls(executor.session, cluster.effects)
         self._calls: dict[Call, GivenCall] = {}
@@ -152,6 +155,9 @@ class StepRunner:
         yield from self._reach(reproducer.end)
         yield from self._proceed(RESPONSE_SECONDS, lambda: all(map(self._has_ended, self._calls)))
         self._note_delays()
+        calls = (given.call for given in self._calls.values())
+        failed = [call.arguments for call in calls if call and call.status != OK]
+        self.taken.unacknowledged = [*list_scalars(failed)]
         yield from self._delay(())
         self.taken.has_other_course = order.keeps_rounds and self._has_other_course()
         if reproducer.has_confirmation:
@@ -229,6 +235,7 @@ class StepRunner:
         self._lines.clear()
         if is_fault(step.external):
             self._elections.clear()
+            self._return_to_course(step)
         if step.backlog is not None:
             links = ((self._roles[sender], self._roles[node]) for sender, node in step.backlog)
             yield from self._inject(order_backlog(links))
@@ -241,6 +248,17 @@ class StepRunner:
         self._shift = self._executor.seconds - step.seconds - step.lasted
         yield Branch()
         return has_happened
+
+    def _return_to_course(self, fault: InjectionStep) -> None:
+        """If the step that a fault answers has not come, let the fault hit the present leader.
+
+        The cluster has settled meanwhile. A fault of a follower would cause no election, and all later
+        moves would wait in vain too.
+        """
+        victim = self._reproducer.find_victim(fault.group) if self._is_off_course else ""
+        if victim and (leader := self._tracker.leader):
+            self._has_roles_from_steps |= self._roles.give(victim, leader.node)
+        self._is_off_course = False
 
     def _delay(self, kinds: Sequence[Message]) -> Orders[None]:
         """Delay some kinds of messages between the servers that have their roles now."""
@@ -332,7 +350,9 @@ class StepRunner:
             return is_new and triggers.has_come(cue.after, self._roles)
 
         patience = triggers.extend_patience(cue.after, seconds)
-        if was_met := (yield from self._proceed(patience, has_come)):
+        was_met = yield from self._proceed(patience, has_come)
+        self._is_off_course = not was_met and isinstance(cue.after, AtStep)
+        if was_met:
             seen = triggers.mark(cue.after)
             self._roles.follow_cue(cue, seen.actor, seen.source)
             self._has_roles_from_steps |= isinstance(cue.after, AtStep)
