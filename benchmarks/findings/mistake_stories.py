@@ -2,7 +2,7 @@
 
     python benchmarks/findings/mistake_stories.py FOLDER [MISTAKE ...] [--steps minimize timers fixed]
 
-The manual's figures are for those of `mistakes.py --seed 16101`.
+The manual's figures are for those of `mistakes.py --seconds 150 --seed 20301`.
 
 `minimize` is `demi fuzz` with the seed of the failing run alone. It gives the size of the story, and the CPU
 seconds of all processes until the first story is printed and until the command ends. A failure at a fault
