@@ -36,8 +36,8 @@ Two limits that differ by less are taken for one.
 REACHES = 0, 1, 2, 3, 5, 8, 13, 21, 34
 """A window has so many moves before, or after, the operations that the violation cites."""
 MAX_ROLLS = 2
-"""Each move of a chain has to meet the right election, so a window gets tries for each, up to so many. With
-more, the longer windows would come too late, and those fail more often than a short one's retries do."""
+"""A window of a chain fails only if the right servers win its elections. So it is retried up to so often
+before its price doubles. More retries would delay the longer windows, which fail more often."""
 STRIDE_FACTOR = 4
 """Each stride of the search for a chain's damage is so much longer, so that four cross the longest chain."""
 LOOKS = 3

@@ -33,8 +33,8 @@ MAX_SPELLED_WRITES = 3
 SPELLED_WRITE_SECONDS = 0.2
 """A fill with so few writes is tried as single ones, each with time to reach the other servers."""
 MISSES_BEFORE_FILL = 2
-"""Most windows fail without a fill, so one with a fill is priced as if it had missed so often. Two further
-numbers of writes then cost one more miss."""
+"""A window with a fill is tried only after the same window has passed so often without one, since most
+failures need no compaction. Larger fills follow at the rate of two for each further miss."""
 
 
 def spell_out_fills(run: Reproducer, source: Reproducer) -> Reproducer:

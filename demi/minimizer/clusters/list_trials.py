@@ -160,7 +160,7 @@ class ListTrials:
         return bool(is_other and seen and known and seen.symptom == known.symptom == MISSING)
 
     def is_near_miss(self, steps: Reproducer) -> bool:
-        """Return whether that loss is of an acknowledged write. Any other may be missing everywhere."""
+        """Return whether a list has lost an acknowledged write, but in another way than the best run."""
         trial, strategy = self.recall(steps)
         evidence = trial.violation and trial.violation.detail.evidence
         values = evidence.values if evidence else ()

@@ -1,7 +1,7 @@
-"""Take out of a window of a chain what only the accidents of the original run have put into it.
+"""Simplify a window, which is a part of a chain that is repeated on a healthy cluster.
 
-A chain answers whatever happens, such as the second of two split votes. A window meets other elections, and
-would wait in vain for that step while the cluster recovers.
+Each fault of a chain waits for a *cue*, such as the second vote of an election that had to be repeated. A
+window has other elections, so that vote may never come, and the cluster recovers while the window waits.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ _OF_ELECTIONS = StepKind.CAMPAIGNS, StepKind.VOTES, StepKind.TAKES_OVER
 
 
 def make_plain(window: Reproducer) -> Reproducer:
-    """Return a window whose first fault hits the leader, and whose moves answer the first election."""
+    """Return a window whose first fault hits the leader, and whose faults wait for no repeated election."""
     # Which sync hangs depends on the number of elections, too.
     slow_disks = [step.group for step in window.injections if kind_of(step.external) is SLOW_DISK]
     window = window.without(slow_disks).changing(WaitStep, _await_first_election)
@@ -33,10 +33,11 @@ def _await_first_election(step: WaitStep) -> WaitStep:
 
 
 def _hasten_operations(window: Reproducer) -> Reproducer:
-    """Begin an operation at once if a cue follows it, whose event might else pass before it is awaited."""
+    """Drop the pause before an operation that precedes a cue, since the cue's event might come during it."""
     steps = [*window.steps]
     for index, step in enumerate(window.steps[1:], 1):
-        later = next((one for one in steps[index:] if not isinstance(one, OperationStep)), None)
-        if isinstance(step, OperationStep) and isinstance(later, WaitStep) and later.cue:
+        faults_and_waits = (one for one in steps[index:] if not isinstance(one, OperationStep))
+        following = next(faults_and_waits, None)
+        if isinstance(step, OperationStep) and isinstance(following, WaitStep) and following.cue:
             steps[index] = replace(step, seconds=steps[index - 1].seconds)
     return replace(window, steps=tuple(steps))

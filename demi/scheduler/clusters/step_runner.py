@@ -250,7 +250,7 @@ class StepRunner:
         return has_happened
 
     def _return_to_course(self, fault: InjectionStep) -> None:
-        """If the step that a fault answers has not come, let the fault hit the present leader.
+        """Aim a fault at the present leader if the event for which it has waited has not come.
 
         The cluster has settled meanwhile. A fault of a follower would cause no election, and all later
         moves would wait in vain too.
