@@ -142,11 +142,19 @@ def _start(session: CommandSession, workers: int, port: int) -> int:
 
 
 def _become_worker(address: str, workers: int) -> int:
-    """Replace this process by Dask workers that join a scheduler."""
+    """Replace this process by Dask workers that join a scheduler.
+
+    A worker's port runs any code that it is sent, and Dask opens it on every interface unless it is given
+    a host. So the workers get only the address from which this machine reaches the scheduler.
+    """
     require_dask()
+    from distributed.comm.addressing import get_address_host
+
     from demi.remote.engine import connect
 
-    connect(address).close()  # Dask's worker tries for long, and then prints a traceback
+    # Without a scheduler, Dask's worker would try for long, and then print a traceback.
+    with connect(address) as client:
+        own_host = get_address_host(client.scheduler_comm.comm.local_address)
     arguments = [
         sys.executable,
         "-m",
@@ -156,7 +164,11 @@ def _become_worker(address: str, workers: int) -> int:
         str(workers),
         "--nthreads",
         "1",
+        "--host",
+        f"[{own_host}]" if ":" in own_host else own_host,
         "--no-dashboard",
+        "--dashboard-address",  # A worker serves HTTP even without a dashboard, and never with TLS.
+        "127.0.0.1:0",
     ]
     os.execv(sys.executable, arguments)
 
