@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from statistics import median
 
 from demi.console.messages import COMBINATIONS_TRIED, KNOWN, command, summary
+from demi.console.report import as_lines
 from demi.console.violation import baseline_lines
 from demi.console.writer import Line, Message
 from demi.core.exercise import Gap
@@ -21,7 +22,7 @@ from demi.flaky.outcomes import source_line
 from demi.flaky.search import Finding, Result, Status
 from demi.interpose.processes.holds.breakpoints import Stack
 from demi.interpose.processes.holds.model import is_in_project, portable_name
-from demi.render.cause import fault_lines
+from demi.render.cause_facts import list_faults_of_client
 from demi.trace.masking import mask_trace
 
 MAX_HOLDS = 6
@@ -150,9 +151,7 @@ def _schedule_lines(finding: Finding, project: str) -> list[Line]:
         lines.append(Line("", "the reduction was cut short, so fewer holds may do"))
     lines += _odds_lines(finding.odds)
     if run.schedule.faults and run.trace is not None:
-        for number, (text, _) in enumerate(fault_lines(mask_trace(run.trace))):
-            is_source = text.startswith(" ")
-            lines.append(Line("" if number else "fault", text, wrap=not is_source, hang=2))
+        lines += as_lines(list_faults_of_client(mask_trace(run.trace)))
     if run.schedule.seed:
         what = "order of messages" if run.messages else "choice among the ready cases of a select"
         lines.append(Line("needs", f"another {what}"))

@@ -8,7 +8,8 @@ from pathlib import Path
 
 import msgspec
 
-from demi.console.messages import anomaly_lines, command, notice, summary
+from demi.console.messages import command, notice, summary
+from demi.console.report import as_lines
 from demi.console.writer import Line, Message
 from demi.core.errors import ExitCode, TraceError, UsageError
 from demi.core.formatting import count, plural
@@ -37,6 +38,7 @@ from demi.history.models import MODELS, ComparedRegister, KeyValue, Lock, Model,
 from demi.history.operations import DIFFERS, FAIL, OK, Operation, brief, hashable
 from demi.history.readers import HistoryFile, OrderedHistory
 from demi.history.transactions import Anomaly
+from demi.render.facts import list_anomaly
 
 SHOWN_MAX = 12  # operations of a failing prefix that people see without -v
 BANK = "bank"
@@ -460,7 +462,7 @@ def _anomaly_message(anomaly: Anomaly, history: list[Operation]) -> Message:
     places = ", ".join(str(transaction.at) for transaction in report.transactions)
     lines = [
         Line("VIOLATED", f"{report.title} ({report.narrowest_class})", "bad"),
-        *anomaly_lines(report.rows),
+        *as_lines(list_anomaly(report.rows)),
         Line("lines", places),
     ]
     data = {

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 from demi.console.messages import command, summary, violation_message
 from demi.console.violation import baseline_lines, finding_message
-from demi.console.writer import Line, Message, layout
+from demi.console.writer import Line, Message, format_lines, layout
 from demi.core.errors import DemiError, ExitCode
 from demi.core.formatting import plural
 from demi.core.invariant import Severity
@@ -218,7 +218,7 @@ def _describe_race(kept: KeptRace) -> list[str]:
     if pairs:
         added.append(Line("also in", _some([*pairs], MAX_OPERATIONS)))
     lines = [*message.lines[:end], *added, *message.lines[end:]]
-    return [row for line in lines for row in layout(line)]
+    return format_lines(lines).splitlines()
 
 
 def _some(names: Sequence[str], most: int) -> str:

@@ -1,4 +1,4 @@
-"""Lay out the report of a target's violation, so that it describes one run and fits one screen."""
+"""Lay out the description of a violation as lines of the terminal, so that it fits one screen."""
 
 from __future__ import annotations
 
@@ -7,23 +7,24 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
-from demi.console.writer import WIDTH, Line, layout
-from demi.core.formatting import plural
-from demi.render.cause import find_sites_and_step
+from demi.console.writer import HEAD, WIDTH, Line, layout
+from demi.core.formatting import count, plural
 from demi.render.cells import Row, ansi
 from demi.render.clusters.chart.drawing import ChartDrawing
 from demi.render.clusters.chart.jobs import JOB_ROWS, follow_job
 from demi.render.clusters.chart.model import Chart
 from demi.render.clusters.chart.story import Rank, format_story, format_with_chart, tell_story
-from demi.render.headline import describe_lead
-from demi.render.network import describe_inputs, topology_of
-from demi.render.network_picture import describe_way, to_plain
-from demi.render.summary import list_repeated_messages
+from demi.render.explanation import Explanation
+from demi.render.fact_rows import align_table, choose_facts
+from demi.render.facts import Fact, Form, Priority
+from demi.render.network_picture import draw_in_ascii
 from demi.trace.model import Trace
 
 SCREEN_ROWS = 23
 """The last row of a small terminal has the prompt."""
 MIN_EXPLAINING_ROWS = 4
+TEXT_MAX = 400
+"""The characters of a sentence on the screen, which are five rows."""
 CLUE_CHARACTERS = 130
 REPRODUCER_ROWS = 2
 """The start, and a wait or the confirmation."""
@@ -59,31 +60,83 @@ def _is_ascii_only() -> bool:
     return "utf" not in (getattr(sys.stdout, "encoding", None) or "utf-8").lower()
 
 
-def chart_lines(chart: Chart, rows: int) -> list[Line]:
-    """Return the chart of a cluster, its story, and its lead if it has one, in about so many rows."""
-    lead = _lead_lines(chart)
-    return [*story_lines(chart, rows - count_rows(lead)), *lead]
+def shorten(text: str) -> str:
+    """Keep the start and the end of a long text. Traces and JSON output hold all of it."""
+    if len(text) <= TEXT_MAX:
+        return text
+    half = TEXT_MAX // 2
+    return f"{text[:half]} … {text[-half:]}; {count(len(text))} characters in the trace"
 
 
-def late_lines(chart: Chart, printed: PrintedStory) -> list[Line]:
-    """Return the clues and the lead that the experiments have added since a story was printed."""
+def as_lines(facts: Iterable[Fact]) -> list[Line]:
+    """Return a line for each fact. A line of code stays whole, so that it can be searched for or pasted."""
+    lines = []
+    for fact in align_table([*facts], WIDTH):
+        is_whole = fact.form is Form.CODE or fact.priority > Priority.SUPPORTING
+        text = fact.text if is_whole else shorten(fact.text)
+        label = fact.label.rstrip()
+        line = Line(
+            label,
+            draw_in_ascii(text) if _is_ascii_only() else text,
+            "warn" if fact.style == "warn" else "head",
+            room=max(HEAD, len(fact.label)),
+            wrap=fact.form is Form.PROSE,
+            hang=0 if label else 2,
+        )
+        lines.append(line)
+    return lines
+
+
+def list_lines(
+    explanation: Explanation, rows: int | None, printed: PrintedStory | None = None
+) -> list[Line]:
+    """Return the story and the facts in about so many rows, and leave the other facts to `-v`.
+
+    Of a story that has been `printed`, only the clues that experiments have added since are returned.
+    """
+    facts = explanation.list_summary()
+    details = [fact for fact in explanation.facts if fact.priority is Priority.DETAIL]
+    chart = explanation.chart
+    lines = _fit_facts(facts, None if chart else rows)
+    story = []
+    if chart is not None and printed is not None:
+        story = _list_late_clues(chart, printed)
+    elif chart is not None:
+        story = story_lines(chart, (rows or SCREEN_ROWS) - count_rows(lines))
+    return [*story, *lines, *as_details(as_lines(details))]
+
+
+def _fit_facts(facts: Sequence[Fact], rows: int | None) -> list[Line]:
+    """Leave to `-v` the background, and the least important facts for which there is no room."""
+    lines = as_lines(facts)
+    wanted = {index for index, fact in enumerate(facts) if fact.priority <= Priority.SUPPORTING}
+    shown = wanted
+    if rows is not None:
+        lines = [*map(_wrap_if_long, lines)]
+        heights = [count_rows([line]) for line in lines]
+        rows = max(rows, MIN_EXPLAINING_ROWS)
+        if sum(heights[index] for index in wanted) > rows:
+            shown = wanted & choose_facts(facts, heights, rows - 1)  # The hint takes a row.
+    lines = [replace(line, is_detail=index not in shown) for index, line in enumerate(lines)]
+    if left_out := len(wanted - shown):
+        lines.append(Line("", f"... (-v shows {plural(left_out, 'more line')})"))
+    return lines
+
+
+def _wrap_if_long(line: Line) -> Line:
+    """The terminal would wrap a long line of code too, but in rows that nobody has counted."""
+    if line.wrap or line.room + len(line.text) <= WIDTH:
+        return line
+    return replace(line, text=line.text[:TEXT_MAX], wrap=True, hang=2 if line.head else 6)
+
+
+def _list_late_clues(chart: Chart, printed: PrintedStory) -> list[Line]:
     known = {(event.step, event.rank) for event in tell_story(printed.chart)}
-    clues = [
+    return [
         Line("clue", f"at {chart.times[event.step]:.1f} s, {event.text.strip()}"[:CLUE_CHARACTERS])
         for event in tell_story(chart)
         if event.rank in (Rank.MESSAGE, Rank.CLUE) and (event.step, event.rank) not in known
     ]
-    return [*clues, *_lead_lines(chart)]
-
-
-def _lead_lines(chart: Chart) -> list[Line]:
-    deciding = find_sites_and_step(chart.trace).deciding
-    lead = []
-    if deciding is not None and (text := describe_lead(chart, deciding)):
-        lead.append(Line(deciding.label, text))
-        if deciding.line is not None and deciding.line.text:
-            lead.append(Line("", f"  {deciding.line.code[: WIDTH - 12]}", wrap=False))
-    return lead
 
 
 def story_lines(chart: Chart, rows: int) -> list[Line]:
@@ -99,46 +152,9 @@ def story_lines(chart: Chart, rows: int) -> list[Line]:
     story = format_story(chart, WIDTH, room, plain)
     if chart.reproducer and len(story) + len(drawn) > rows:
         story = format_story(chart, WIDTH, max(least, rows), plain)
-        return [*_as_lines(story), *as_details(_as_lines(drawn))]
-    return _as_lines(format_with_chart(chart, drawn, story))
+        return [*_paint(story), *as_details(_paint(drawn))]
+    return _paint(format_with_chart(chart, drawn, story))
 
 
-def _as_lines(rows: Iterable[Row]) -> list[Line]:
+def _paint(rows: Iterable[Row]) -> list[Line]:
     return [Line("", row.text, room=0, wrap=False, painted=ansi(row)) for row in rows]
-
-
-def context_lines(trace: Trace) -> list[Line]:
-    """Return the messages that a node has taken twice, or a network's inputs and the way of its packets."""
-    if (topology := topology_of(trace)) is None:
-        return [Line("", text) for text in list_repeated_messages(trace)]
-    way = (
-        [Line("way", to_plain(describe_way(topology.way), _is_ascii_only()))]
-        if topology.way
-        else []
-    )
-    inputs = describe_inputs(trace) if trace.header.parent else []
-    return [
-        *way,
-        *(Line("" if index else "inputs", text, hang=2) for index, text in enumerate(inputs)),
-    ]
-
-
-def fit_lines(lines: Sequence[Line], rows: int) -> list[Line]:
-    """Leave to `-v` those lines in the middle for which there is no room."""
-    rows = max(rows, MIN_EXPLAINING_ROWS)
-    lines = [
-        replace(line, wrap=True, hang=6)
-        if not line.wrap and line.room + len(line.text) > WIDTH
-        else line
-        for line in lines
-    ]
-    if count_rows(lines) <= rows:
-        return [*lines]
-    first = end = len(lines) // 2
-    while count_rows([*lines[:first], *lines[end:]]) >= rows:
-        if first > len(lines) - end:
-            first -= 1
-        else:
-            end += 1
-    hint = Line("", f"... (-v shows {plural(end - first, 'more line')})")
-    return [*lines[:first], hint, *as_details(lines[first:end]), *lines[end:]]

@@ -277,7 +277,7 @@ def _summarize_file(file: Path, changed: int, size: int) -> tuple[str, str]:
         trace = mask_trace(load(file))
     except DemiError as error:
         return f"cannot be read: {error.what}", ""
-    return Explanation(trace).headline, str(len(trace))
+    return Explanation(trace).verdict, str(len(trace))
 
 
 def load_source(site: Site, name: str) -> Source:

@@ -17,7 +17,6 @@ from pathlib import Path
 
 from demi import __version__
 from demi.core.clusters.guarantees import SHARED_CAUSES
-from demi.core.formatting import plural
 from demi.core.quoting import markup
 from demi.export.chart_svg import draw_chart
 from demi.export.page_data import DIFFERS, SIGNS, Data, lines, one_run, reversed_races, two_runs
@@ -31,16 +30,15 @@ from demi.export.steps import (
     steps,
     title,
 )
-from demi.render.cause import explanation_lines
-from demi.render.cells import brief, safe
-from demi.render.explanation import Explanation, Fact, Sentence
-from demi.render.origin import describe_requests, is_race_of_tests, user_settings
-from demi.render.summary import VERDICT_MAX
+from demi.render.cells import safe
+from demi.render.explanation import Explanation, Sentence
+from demi.render.fact_rows import TEXT_MAX, align_table
+from demi.render.facts import Fact, Form, Priority
+from demi.render.origin import describe_run, list_settings
 from demi.trace.certificate import minimality
 from demi.trace.model import Trace
 
 PICTURE_MAX = 400  # events of the drawing for readers without scripts
-CAUSE_WIDTH = 140  # characters of a row in the table of requests
 RACES_MAX = 20  # between two runs; the first ones lead to the others
 MARKUP = {ord(character): f"\\u{ord(character):04x}" for character in "<&"}
 PAGE = Path(__file__).with_name("page")
@@ -63,9 +61,9 @@ _THREADS_LEGEND = (
 
 def write(source: Source) -> str:
     """Return the HTML page for one run."""
-    trace = source.drawn
+    explanation = source.explain()
+    trace = explanation.trace
     shown = steps(trace)
-    explanation = Explanation(trace, source.trace)
     chart = explanation.chart
     return _page(
         {
@@ -144,16 +142,17 @@ def _quote(text: str, has_links: bool) -> str:
     def link_numbers(found: re.Match[str]) -> str:
         return re.sub(r"\d+", r'<a href="#step=\g<0>">\g<0></a>', found[0])
 
-    quoted = markup(safe(text, scan=VERDICT_MAX))
+    quoted = markup(safe(text, scan=TEXT_MAX))
     return _STEPS.sub(link_numbers, quoted) if has_links else quoted
 
 
-def _format_facts(listed: Sequence[Fact], has_links: bool) -> str:
-    rows = "".join(
-        f'<dt>{markup(safe(fact.label))}</dt><dd class="{fact.style}">{_quote(fact.text, has_links)}</dd>'
-        for fact in listed
-    )
-    return f'<dl class="summary">{rows}</dl>' if rows else ""
+def _format_facts(facts: Sequence[Fact], has_links: bool) -> str:
+    rows = []
+    for fact in align_table(facts, cells=0):
+        style = fact.style if fact.form is Form.PROSE else f"{fact.style} fixed"
+        label = markup(safe(fact.label.strip()))
+        rows.append(f'<dt>{label}</dt><dd class="{style}">{_quote(fact.text, has_links)}</dd>')
+    return f'<dl class="summary">{"".join(rows)}</dl>' if rows else ""
 
 
 def _format_sentence(sentence: Sentence, has_links: bool) -> str:
@@ -172,26 +171,24 @@ def _head(explanation: Explanation, source: Source, *, has_links: bool) -> str:
     violation = trace.violation
     style = "verdict" if violation or trace.footer is None else "outcome"
     story = "".join(_format_sentence(one, has_links) for one in explanation.story)
-    summary = [one for one in explanation.summary if one.text not in explanation.headline]
-    parts = [
-        f'<p class="{style}">{_quote(explanation.headline, has_links=False)}</p>',
-        f'<ol class="story">{story}</ol>' if story else "",
-    ]
-    if explanation.chart is None and explanation.trace is trace:
-        lines = explanation_lines(trace, CAUSE_WIDTH, with_deciding=False)
-        evidence = "\n".join(_quote(line, has_links) for line, _ in lines)
-        parts.append(f'<pre class="cause" tabindex="0">{evidence}</pre>' if evidence else "")
-    parts.append(_format_facts(summary, has_links))
-    whole, settings = facts(trace)
-    is_told = any(whole == safe(one.text) for one in summary)  # A race's requests are its inputs.
-    notes = filter(None, [*legend(trace), "" if is_told else whole, settings])
-    details = _format_facts(explanation.evidence, has_links) if explanation.chart else ""
-    name = markup(safe(violation.fingerprint)) if violation else "What was run"
-    parts.append(
-        f'<details class="facts"><summary>{name}</summary>{details}'
-        f"{'<br>'.join(map(markup, notes))}</details>"
+    facts = [fact for fact in explanation.facts if fact.priority < Priority.DETAIL]
+    details = _format_facts(explanation.list_details(), has_links)
+    notes = (
+        *legend(trace),
+        " · ".join(describe_run(trace.header)),
+        ", ".join(list_settings(trace.header)),
     )
-    return "".join(parts)
+    name = markup(safe(violation.fingerprint)) if violation else "What was run"
+    return "".join(
+        [
+            f'<p class="{style}">{_quote(explanation.verdict, has_links=False)}</p>',
+            f'<ol class="story">{story}</ol>' if story else "",
+            _format_facts(facts, has_links),
+            f'<details class="facts"><summary>{name}</summary>{details}',
+            "<br>".join(_quote(note, has_links=False) for note in notes if note),
+            "</details>",
+        ]
+    )
 
 
 def _guarantees(source: Source) -> str:
@@ -203,20 +200,6 @@ def _guarantees(source: Source) -> str:
         f"<section><h2>Guarantees</h2>{rows}"
         f'<p class="facts">This is finding {source.finding}. {SHARED_CAUSES}</p></section>'
     )
-
-
-def facts(trace: Trace) -> tuple[str, str]:
-    """Return (a one-line description of what was run, its settings as text)."""
-    header = trace.header
-    if is_race_of_tests(header):
-        return safe(describe_requests(header)), ""
-    settings = ", ".join(f"{safe(k)}={brief(v, 40)}" for k, v in user_settings(header).items())
-    return (
-        f"{safe(header.target)} {safe(header.target_version)}".strip()
-        + f" · {plural(len(header.nodes), 'node')} · network {safe(header.network)}"
-        + f" · timers {safe(header.timers)}"
-        + f" · {safe(header.strategy)}, seed {header.seed}"
-    ), settings
 
 
 def _legend(symbols: Sequence[tuple[str, str, str]]) -> str:
@@ -236,12 +219,7 @@ def _section(head: str, items: list[str]) -> str:
 def _deciding_races_section(trace: Trace) -> str:
     """Return the HTML section that lists the races whose reversal avoids the violation."""
     return _section(
-        "What would have avoided it",
-        [
-            f"<code>{markup(race.second)}</code> before <code>{markup(race.first)}</code> at "
-            f"{markup(race.node)}: {markup(race.result)}"
-            for race in reversals(trace)
-        ],
+        "What would have avoided it", [markup(race.sentence) for race in reversals(trace)]
     )
 
 

@@ -20,9 +20,10 @@ from demi.render.call_tree import CallPicture
 from demi.render.cells import UNICODE, AbbreviatedValue, brief, safe
 from demi.render.differences import Pair, Race, align, differences, races
 from demi.render.explanation import Explanation
+from demi.render.fact_rows import TEXT_MAX
 from demi.render.outline import Outline, least_folded, outline, with_messages
 from demi.render.payloads import shorten_sql, sql_of
-from demi.render.summary import VERDICT_MAX, drawing
+from demi.render.summary import drawing
 from demi.render.timeline import Fold, story_of
 from demi.trace.message_details import content_of, list_undelivered
 from demi.trace.model import Entry, Trace
@@ -91,7 +92,7 @@ def one_run(explanation: Explanation, shown: Sequence[ExportedStep]) -> Data:
         "guilty": [place[node] for node in (found.detail.nodes if found else ()) if node in place],
         "named": [place[node] for node in explanation.named_nodes],
         "violations": bad,
-        "verdicts": [safe(explanation.headline, scan=VERDICT_MAX)] * len(bad),
+        "verdicts": [safe(explanation.verdict, scan=TEXT_MAX)] * len(bad),
         "start": first,
         "steps": rows,
         "down": list(down.all(len(shown))),

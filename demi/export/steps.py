@@ -25,6 +25,7 @@ from demi.render.cause import (
     describe_sender,
     find_cause,
 )
+from demi.render.cause_facts import UNKNOWN_CAUSE
 from demi.render.cells import UNICODE, brief, safe
 from demi.render.clusters.chart.model import chart_of
 from demi.render.clusters.code_leads import explain_lead
@@ -35,7 +36,7 @@ from demi.render.clusters.sequence import (
     describe_story_rows,
 )
 from demi.render.differences import describe_changes
-from demi.render.explanation import UNKNOWN_CAUSE
+from demi.render.explanation import Explanation
 from demi.render.lanes import render
 from demi.render.sites import describe_deciding
 from demi.render.threads import thread_trace
@@ -89,6 +90,10 @@ class Source:
     def drawn(self) -> Trace:
         """The trace that diagrams show: for a flaky test, the lines of its threads."""
         return thread_trace(self.trace) or self.trace
+
+    def explain(self) -> Explanation:
+        """Return the description of the trace, with the steps that diagrams show."""
+        return Explanation(self.drawn, self.trace, original=self.original)
 
     def __post_init__(self) -> None:
         """Mask the secrets and the home folders in both traces."""
@@ -329,6 +334,12 @@ class Reversal:
     second: str
     result: str
     absent: int
+
+    @property
+    def sentence(self) -> str:
+        """Says which order avoids the violation."""
+        gone = f"; {self.absent} of the events cannot happen then" if self.absent else ""
+        return f"{self.second} before {self.first} at {self.node}: {self.result}{gone}"
 
 
 def reversals(trace: Trace) -> list[Reversal]:

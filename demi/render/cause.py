@@ -1,7 +1,7 @@
 """Find what a trace shows of the cause of its violation, in terms of the program's source.
 
 That is the racing statements, the places at which threads were preempted or tasks cancelled, and the
-places at which they wait in the end. Every view begins with the same lines, made here.
+places at which they wait in the end. `cause_facts.py` puts them into words.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from pathlib import PurePosixPath
 from typing import NamedTuple
 
 from demi.core.events import THREAD_STOPPED_PREFIX, Kind
-from demi.core.invariant import Violation, as_columns
+from demi.core.invariant import Violation
 from demi.core.locations import (
     CANCELLED,
     CHANGES,
@@ -35,8 +35,6 @@ from demi.core.locations import (
     WORKLOAD_FILE,
 )
 from demi.databases.statements import written_tables
-from demi.faults import kinds
-from demi.faults.recognize import kind_of_entry
 from demi.history.patterns import (
     CHECK_THEN_INSERT,
     LOCK_ORDER,
@@ -45,7 +43,7 @@ from demi.history.patterns import (
     Pattern,
     recognize_race,
 )
-from demi.history.report_rows import RACE, REQUEST, TEXT_MAX
+from demi.history.report_rows import RACE, TEXT_MAX
 from demi.render.cells import brief, safe
 from demi.render.client_story import (
     describe_message,
@@ -54,21 +52,19 @@ from demi.render.client_story import (
     is_client_failure,
     last_requests,
 )
-from demi.render.clusters.code_leads import explain_lead, list_other_leads
+from demi.render.clusters.chart.model import chart_of, name_position
 from demi.render.clusters.value_story import has_value_story, summarize_story
 from demi.render.conflicts import Conversations, data_access, is_http
 from demi.render.deciding import choose_deciding_step, stored_deciding_step
 from demi.render.latest import remember_latest
-from demi.render.payloads import SCAN_MAX, shorten_sql, sql_of
-from demi.render.reaction import leading_function, reaction_of
-from demi.render.sites import STEPS_MAX, Site, describe_frame
+from demi.render.payloads import SCAN_MAX, sql_of
+from demi.render.sites import STEPS_MAX, Site
 from demi.render.stale_reads import RaceFinder
 from demi.trace.clusters.calls import read_operations
 from demi.trace.clusters.sequence import sequence_of
 from demi.trace.deciding import CODE_LEADS, LEADS, DecidingStep
 from demi.trace.locations import (
     Location,
-    SourceFiles,
     SourceLine,
     failed_connections,
     locations_in,
@@ -83,9 +79,7 @@ CANCELLATIONS_MAX = 3
 WORDS_MAX = 4
 """So many words of a Redis command are shown."""
 RESULT_MAX = 60
-CALLERS_MAX = 2
 LISTENERS_MAX = 3
-UNTESTED_PREEMPTIONS = "Not minimized: a preemption below may play no part."
 _LONG_ID = re.compile(r"\b([0-9a-f]{8})[0-9a-f-]{24,}")
 _VERBS = {
     PREEMPTED: "is preempted",
@@ -147,7 +141,7 @@ def _with_deciding_site(cause: Cause) -> Cause:
         added = [Site(sentence, (), step=deciding.step) for sentence in deciding.prelude]
         doubt = " (only a lead)" if deciding.basis in LEADS else ""
         what = f"{deciding.what}{doubt},"
-        if deciding.basis in CODE_LEADS:  # Its row tells the event, and `cause_lines` the doubt.
+        if deciding.basis in CODE_LEADS:  # Its row tells the event.
             what = (
                 f"{deciding.node} {'waits' if deciding.basis == 'blocked' else 'runs unusual code'}"
             )
@@ -178,7 +172,10 @@ def find_sites(trace: Trace) -> Cause:
     if statements := racing_statements(trace):
         return Cause(listed_pattern(violation), statements)
     race = _race_in_messages(trace, violation)
-    story = [Site(f"step {step}: {text}", (), step=step) for step, text in summarize_story(trace)]
+    unit = name_position(chart_of(trace))
+    story = [
+        Site(f"{unit} {step}: {text}", (), step=step) for step, text in summarize_story(trace, unit)
+    ]
     # Where threads sleep long after a value was lost says nothing about the loss.
     # A causal sequence with code has sorted out the waits that a healthy cluster has, too.
     has_code = (sequence := sequence_of(trace)) is not None and bool(
@@ -197,7 +194,7 @@ def find_sites(trace: Trace) -> Cause:
     if is_client_failure(violation):
         waits = _client_waits(trace, waits)
     racing = {site.step for site in race.sites}
-    client = [site for site in _client_sites(trace, violation) if site.step not in racing]
+    client = [site for site in list_client_sites(trace, violation) if site.step not in racing]
     steps = [*_interruptions(trace)][-(SITES_MAX - min(len(waits), SITES_MAX // 2)) :]
     steps = sorted([*steps, *race.sites, *story, *client], key=lambda site: site.step)
     pattern = race.pattern
@@ -215,7 +212,7 @@ def _is_in_jars(location: Location) -> bool:
     return all(frame.external and frame.file.endswith(JVM_SUFFIXES) for frame in location.frames)
 
 
-def _client_sites(trace: Trace, violation: Violation) -> Iterator[Site]:
+def list_client_sites(trace: Trace, violation: Violation) -> Iterator[Site]:
     """Yield, for a program that failed or hangs, the faults and the requests that they have hit."""
     if not (is_client_failure(violation) or has_connection_fault(trace)):
         return
@@ -552,7 +549,7 @@ def _frame_data(frame: SourceLine) -> dict[str, object]:
 
 
 def cause_data(trace: Trace) -> dict[str, object]:
-    """Return the cause as JSON data, with the same content as `cause_lines`."""
+    """Return the cause as JSON data."""
     cause = find_cause(trace)
     name, fix = cause.pattern or (None, None)
     sites = [
@@ -573,138 +570,3 @@ def cause_data(trace: Trace) -> dict[str, object]:
         "line": cause.deciding.line and _frame_data(cause.deciding.line),
     }
     return {"pattern": name, "fix": fix, "sites": sites, "deciding": deciding}
-
-
-def outcome_lines(violation: Violation, width: int) -> list[str]:
-    """Return the table of the requests and their concurrent and sequential results, not yet escaped."""
-    return as_columns(
-        [row for row in violation.detail.rows if row[0] not in (RACE, REQUEST)], width
-    )
-
-
-def explanation_lines(
-    trace: Trace,
-    width: int,
-    plain: bool = False,
-    with_deciding: bool = True,
-    found: Cause | None = None,
-) -> list[tuple[str, str]]:
-    """Return the results of the requests, if there are any, followed by the lines of the cause."""
-    outcome = outcome_lines(trace.violation, width) if trace.violation else []
-    return [
-        *((safe(line, plain), "") for line in outcome),
-        *cause_lines(trace, plain, with_deciding, found),
-    ]
-
-
-def cause_lines(
-    trace: Trace, plain: bool = False, with_deciding: bool = True, found: Cause | None = None
-) -> list[tuple[str, str]]:
-    """Return the cause as escaped lines with their styles; none if the trace does not show it.
-
-    `with_deciding` is false for a view that states the deciding step itself. `found` is the result of
-    `find_sites_and_step`, if the caller has that.
-    """
-    cause = found or find_sites_and_step(trace)
-    if with_deciding:
-        cause = _with_deciding_site(cause)
-    elif cause.deciding is not None:
-        stated = cause.deciding.step, cause.deciding.frames
-        sites = (
-            site
-            for site in cause.sites
-            if site.statement or (site.step or stated[0], tuple(site.frames)) != stated
-        )
-        cause = Cause(None, [*sites])
-    is_client = trace.violation is not None and is_client_failure(trace.violation)
-    others = list_other_leads(trace, cause.deciding) if with_deciding else ()
-    leads = [(safe(f"also {label}, by step: {text}", plain), "") for label, text in others]
-    if with_deciding and cause.deciding and cause.deciding.basis in CODE_LEADS:
-        leads.insert(0, (f"{cause.deciding.when} is {explain_lead(trace, cause.deciding)}", "dim"))
-    lines = _lines_of(cause, is_client, plain)
-    if _has_untested_preemptions(trace, cause.sites):
-        lines.insert(1 if cause.pattern else 0, (UNTESTED_PREEMPTIONS, "dim"))
-    return [*lines, *leads]
-
-
-def _has_untested_preemptions(trace: Trace, sites: Sequence[Site]) -> bool:
-    """Return whether some sites are preemptions, which no experiment has shown the failure to need."""
-    if trace.header.parent or trace.chosen is not None:
-        return False
-    steps = (one.step for one in sites if one.location and one.location.kind == PREEMPTED)
-    # `demi test` reduces its holds before it records a run.
-    holds = kinds.LINE_HOLD, kinds.THREAD_HOLD
-    return any(steps) and not any(kind_of_entry(entry) in holds for entry in trace.entries)
-
-
-def fault_lines(trace: Trace) -> list[tuple[str, str]]:
-    """Return the part of the cause that names a client's faults, the requests that they have hit, and
-    the line that reacts to them.
-    """
-    sites = [*_client_sites(trace, trace.violation)] if trace.violation else []
-    if (reaction := reaction_of(trace)) and (function := leading_function(reaction)):
-        sites.append(Site("only because of that, the program runs the line", [function.line]))
-    return _lines_of(Cause(None, sites), is_client=True, plain=False)
-
-
-def _lines_of(cause: Cause, is_client: bool, plain: bool) -> list[tuple[str, str]]:
-    lines = [(describe_pattern(cause.pattern), "head")] if cause.pattern else []
-    files = SourceFiles()
-    shown: set[SourceLine] = set()
-    for site in cause.sites:
-        if site.statement:
-            lines += _statement_lines(site, files, shown)
-        elif site.frames:
-            lines += _frame_lines(f"{site.what} at", site.frames[0], files)
-            if site.frames[0].external:
-                callers = _callers(site.frames)[:1]
-                if site.step or is_client:  # the way into the library, as far as there is room
-                    inner = site.frames[1 : 1 + (CALLERS_MAX if site is cause.sites[0] else 1)]
-                    if is_client:
-                        inner = site.frames[1:]
-                    callers = [*dict.fromkeys([*inner, *callers])]
-                lines += [_source_line("from", caller, files, shown) for caller in callers]
-        else:
-            lines.append((site.what, ""))
-    return [(safe(text, plain), style) for text, style in lines]
-
-
-def _callers(frames: Sequence[SourceLine]) -> list[SourceLine]:
-    """Return the callers of the innermost frame that are worth showing, the project's own first."""
-    callers = [frame for frame in frames[1:] if frame.function != "<module>" or frames[0].external]
-    return [frame for frame in callers if not frame.external] or callers
-
-
-def _statement_lines(
-    site: Site, files: SourceFiles, shown: set[SourceLine]
-) -> list[tuple[str, str]]:
-    """Return a statement and the lines that have sent it."""
-    result = f" -> {site.result}" if site.result else ""
-    lines = [(f"{site.what}: {shorten_sql(site.statement)}{result}", "")]
-    callers = [frame for frame in site.frames[1:] if frame.function != "<module>"]
-    if len(callers) > CALLERS_MAX and not callers[-1].external:
-        callers[CALLERS_MAX - 1] = callers[-1]  # the project's own line, above a library's
-    lines += [_source_line("at", frame, files, shown) for frame in site.frames[:1]]
-    return lines + [_source_line("from", frame, files, shown) for frame in callers[:CALLERS_MAX]]
-
-
-def _source_line(
-    word: str, frame: SourceLine, files: SourceFiles, shown: set[SourceLine]
-) -> tuple[str, str]:
-    """Return a frame in one line, with its text unless that has been `shown` before."""
-    code = "" if frame in shown else _code(frame, files)
-    shown.add(frame)
-    place = f"    {word} {describe_frame(frame)}"
-    return f"{place}: {code}" if code else place, "head"
-
-
-def _code(frame: SourceLine, files: SourceFiles) -> str:
-    """Return the recorded text of a line, marked if the file no longer has it."""
-    status = files.check(frame)
-    return f"({status}) {frame.code}" if status else frame.code
-
-
-def _frame_lines(words: str, frame: SourceLine, files: SourceFiles) -> list[tuple[str, str]]:
-    """Return styled lines for a stack frame: `words` with the location, then its source text."""
-    code = [(f"    {_code(frame, files)}", "head")] if frame.text or frame.is_other_version else []
-    return [(f"{words} {describe_frame(frame)}", ""), *code]

@@ -503,3 +503,29 @@ def as_text(row: Row) -> Text:
     for span in row.spans:
         text.stylize(Style.parse(STYLES.get(span.style, "none")), span.start, span.end)
     return text
+
+
+def wrap_text(text: str, room: int, more: str, indent: str = "  ") -> list[str]:
+    """Wrap text at spaces into rows of at most `room` cells, splitting words that are longer."""
+    if text.startswith(" ") and room > 20:
+        margin = " " * min(len(text) - len(text.lstrip(" ")), 8)
+        return [
+            margin + row for row in wrap_text(text.lstrip(" "), room - len(margin), more, indent)
+        ]
+    rows: list[str] = []
+    row = ""
+    for word in text.split(" "):
+        longer = f"{row} {word}" if row else word
+        if width(longer) <= room:
+            row = longer
+            continue
+        if row:
+            rows.append(row)
+        row = indent + word if room > 8 else word
+        while width(row) > room:
+            piece = clip(row, room, "")
+            if not piece:
+                return [*rows, more]
+            rows.append(piece)
+            row = row[len(piece) :]
+    return [*rows, row] if row or not rows else rows

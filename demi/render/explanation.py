@@ -1,13 +1,18 @@
-"""Gather what the viewer and the exported page say about a run: its cause, its inputs and its stacks."""
+"""The one description of a finding: its grade, headline, story and facts, and the stacks of its steps.
+
+The terminal's report, `view --plain`, the viewer, the page, the ticket and `--json` only lay it out. To say
+more in all of them, add a `Fact` to `Explanation.facts`. No text is escaped yet.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 from functools import cached_property
 from itertools import groupby, islice
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from demi.core.events import REST
+from demi.core.invariant import Severity, Violation
 from demi.core.locations import (
     CHANGES,
     RAISED,
@@ -18,29 +23,42 @@ from demi.core.locations import (
     UNUSUAL,
     WAITING,
 )
-from demi.render.cause import describe_pattern, find_sites_and_step, racing_statements
+from demi.render.cause import Cause, find_sites_and_step, racing_statements
+from demi.render.cause_facts import list_cause
 from demi.render.cells import brief
-from demi.render.clusters.chart.model import chart_of
+from demi.render.clusters.chart.model import Chart, chart_of, name_position
 from demi.render.clusters.chart.story import Rank, shorten_story, tell_story
-from demi.render.clusters.code_leads import explain_lead, list_other_leads
-from demi.render.headline import is_minimized, list_needs_and_lead, state_outcome, state_violation
+from demi.render.facts import (
+    Fact,
+    Form,
+    Priority,
+    list_advice,
+    list_condition,
+    list_fault_point,
+    list_remarks,
+    list_table,
+    with_priority,
+)
+from demi.render.headline import (
+    describe_lead,
+    describe_needs,
+    is_minimized,
+    state_outcome,
+    state_violation,
+)
 from demi.render.network import describe_inputs, topology_of
 from demi.render.network_picture import describe_way
-from demi.render.origin import describe_requests, is_race_of_tests
+from demi.render.node_histories import describe_node_history, nodes_to_explain
+from demi.render.origin import is_race_of_tests
 from demi.render.reaction import describe_function, describe_reaction, reaction_of
 from demi.render.sites import (
     Site,
     bare_place,
-    fit_frame,
-    is_of_program,
     location_of,
-    short_place,
     statement_steps,
 )
-from demi.render.summary import LINES_MAX, describe_node_histories, nodes_to_explain
+from demi.render.timeline import Story, story_of
 from demi.trace.clusters.sequence import sequence_of
-from demi.trace.compiled_source import OTHER_VERSION
-from demi.trace.deciding import BASES, CODE_LEADS, LEADS, DecidingStep
 from demi.trace.locations import (
     LOCATIONS,
     Location,
@@ -50,23 +68,18 @@ from demi.trace.locations import (
     own_line,
 )
 from demi.trace.message_names import message_name
-from demi.trace.model import Entry, Trace
+from demi.trace.model import Entry, Trace, original_text
 
 INPUTS_MAX = 12
 REPEATS_LISTED = 3
-SHOWN_ELSEWHERE_RANK = 2
-BASIS_RANK = 3
-"""The ranks of what another pane shows too, and of the reason why a step is the deciding one."""
+STORY_ROWS_MAX = 40
+STORY_STEPS_MAX = 100_000
+"""The states of a longer run take too long to compute for a story."""
 STACKS_MAX = 6
-UNKNOWN_CAUSE = "demi does not know which step decides this violation"
 DECIDING_STACK = "the deciding step"
 REACTING_STACK = "runs only because of the fault"
 UNUSUAL_STACK = "does not run in a healthy cluster"
-PLACE_CELLS = 50
-ROW_CELLS = 67
-"""In 80 columns, the room for a place with some of its source, and for a place alone."""
 NO_BLAME = "This code takes part, but may not be at fault."
-UNKNOWN_LINE = " (faulty line unknown)"
 
 
 class Stack(NamedTuple):
@@ -77,36 +90,57 @@ class Stack(NamedTuple):
     line: SourceLine | None
 
 
-class Fact(NamedTuple):
-    """A labelled line of the summary, not yet escaped. A short screen keeps those of the lowest rank."""
-
-    label: str
-    text: str
-    style: str = ""
-    rank: int = 0
-    is_row: bool = False
-    """It is cut off rather than wrapped, as the item of a list."""
-
-
 class Sentence(NamedTuple):
-    """A row of a run's story, not yet escaped. `step` is the event that it is about, or 0."""
+    """A row of a run's story. In that of a cluster, `step` is the event that it is about."""
 
     lines: Sequence[str]
     step: int = 0
     time: str = ""
     is_failure: bool = False
+    priority: Priority = Priority.ESSENTIAL
 
 
 class Explanation:
     """What a trace says about its violation. The trace may be without its steps if it is very long."""
 
-    def __init__(self, trace: Trace, recorded: Trace | None = None) -> None:
-        """`recorded` is the run itself, if `trace` only shows the lines of its threads."""
+    def __init__(
+        self,
+        trace: Trace,
+        recorded: Trace | None = None,
+        *,
+        violation: Violation | None = None,
+        condition: str = "",
+        original: Trace | None = None,
+        is_minimal: bool = True,
+        states: Story[Any] | None = None,
+    ) -> None:
+        """Describe a trace.
+
+        Args:
+            trace: The steps that views show.
+            recorded: The run itself, if `trace` only shows the lines of its threads.
+            violation: The violation to describe, if a replay or a race has given another than the trace's.
+            condition: An assumption that the violation needs, and that the trace does not state.
+            original: The run from which the trace was minimized.
+            is_minimal: False if the minimizer has not finished.
+            states: The states of the nodes, if the caller computes them anyway.
+        """
         self.trace = trace
         self._recorded = recorded or trace
-        self.cause = find_sites_and_step(trace)
-        self._pattern, _, self.deciding = self.cause
-        self.chart = chart_of(trace)
+        self.shows_threads = self._recorded is not trace
+        self.violation = violation or self._recorded.violation
+        self._is_own = self.violation == self._recorded.violation
+        self.condition = (self.violation and self.violation.detail.condition) or condition
+        self._original = original
+        self._is_minimal = is_minimal
+        self._states = states
+        self._story: list[Sentence] | None = None
+        # Another kind of violation has another cause.
+        self.has_cause = self._is_own or _is_same_kind(self.violation, trace.violation)
+        self.cause = find_sites_and_step(trace) if self.has_cause else Cause(None, ())
+        self.deciding = self.cause.deciding
+        self.chart = chart_of(trace) if self._is_own else None
+        self.unit = name_position(self.chart)
         self.topology = topology_of(trace)
         self._reaction = reaction_of(trace)
         self._code: dict[int, list[Location]] = {}
@@ -152,31 +186,166 @@ class Explanation:
             return NO_BLAME if violation is not None and step == violation.step + 1 else ""
         return NO_BLAME if deciding.step == step and not deciding.frames else ""
 
-    @cached_property
-    def headline(self) -> str:
-        """The verdict with its sentence, as a report begins."""
-        violation = self._recorded.violation
-        if violation is None:
-            return state_outcome(self._recorded)
-        return f"{violation.severity.label} {state_violation(self._recorded, violation)}"
+    @property
+    def grade(self) -> str:
+        """`VIOLATED`, `POSSIBLE`, `NOTE` or `ACCEPTED`, or "" without a violation."""
+        if self.violation is None:
+            return ""
+        severity = self.violation.severity
+        return Severity.POSSIBLE.label if self.condition and severity.fails() else severity.label
 
     @cached_property
+    def headline(self) -> str:
+        """The sentence that says what is wrong, or else how the run has ended."""
+        if self.violation is None:
+            return state_outcome(self._recorded)
+        return state_violation(self._recorded, self.violation)
+
+    @property
+    def verdict(self) -> str:
+        """The grade and the headline, with which every view begins."""
+        return f"{self.grade} {self.headline}".lstrip()
+
+    @property
+    def label(self) -> str:
+        """The grade, the name and the position of the violation, as in `VIOLATED Safety at step 3`."""
+        assert self.violation is not None
+        if self.shows_threads:  # Its group is the held line, which may not be at fault.
+            return f"{self.grade} {self.violation.invariant}"
+        has_steps = bool(self.trace.footer and self.trace.footer.steps)
+        where = f"at {self.unit} {self.violation.step + 1}" if has_steps else "while starting"
+        return f"{self.grade} {self.violation.group} {where}"
+
+    @property
     def story(self) -> list[Sentence]:
         """The steps of a cluster's failure, or else how the nodes at issue came to their state."""
-        if (chart := self.chart) is None:
-            has_statements = any(site.statement for site in self.cause.sites)
-            is_reduced_network = self.topology is not None and is_minimized(self.trace)
-            inputs = describe_inputs(self.trace) if is_reduced_network else []
-            histories = [] if has_statements else describe_node_histories(self.trace)
-            return [Sentence([text]) for text in (*inputs, *histories)]
-        events, omission = shorten_story(tell_story(chart), LINES_MAX)
-        sentences = [Sentence([omission])] if omission else []
-        for event in events:
-            lines = [line.strip() for line in (event.text, *event.more)]
-            time = f"{chart.times[event.step]:.1f} s"
-            step = event.subject_step or event.step
-            sentences.append(Sentence(lines, step, time, event.rank is Rank.FAILURE))
-        return sentences
+        if self._story is not None:
+            return self._story
+        if self.violation is None or not self._is_own:
+            return []
+        if self.chart is not None:
+            self._story = _tell_cluster(self.chart)
+            return self._story
+        if self._states is not None and self._states.known <= self.violation.step:
+            return []  # The viewer is still reading.
+        self._story = self._tell_nodes(self.violation)
+        return self._story
+
+    def _tell_nodes(self, violation: Violation) -> list[Sentence]:
+        has_statements = any(site.statement for site in self.cause.sites)
+        is_too_long = self._states is None and len(self.trace) > STORY_STEPS_MAX
+        if has_statements or is_too_long or self.shows_threads:
+            return []
+        states = self._states or story_of(self.trace)
+        step = min(violation.step + 1, len(states.source))
+        histories = [
+            describe_node_history(violation, node, states, step) for node in self.named_nodes
+        ]
+        # A message that has arrived twice is often the whole explanation.
+        duplicates = [Sentence([one.duplicate]) for one in histories if one.duplicate]
+        values = [
+            Sentence([one.values], priority=Priority.SUPPORTING) for one in histories if one.values
+        ]
+        return [*duplicates, *values]
+
+    @cached_property
+    def facts(self) -> list[Fact]:
+        """All that follows the story, in the order in which views show it."""
+        violation = self.violation
+        if violation is None:
+            return []
+        facts = list_condition(self.condition)
+        if self.chart is None:
+            facts += self._list_evidence(violation)
+            facts += self._list_needs()
+            facts += list_fault_point(violation)
+        else:  # The story tells the most of it.
+            facts += self._list_lead(self.chart)
+            facts += self._list_needs()
+            facts += list_fault_point(violation)
+            facts += with_priority(self._list_evidence(violation), Priority.DETAIL)
+        if before := original_text(self._recorded.header, self._recorded.violation):
+            facts.append(Fact("original", f"before minimizing: {before}", "dim", Priority.DETAIL))
+        return facts
+
+    @property
+    def advice(self) -> list[Fact]:
+        """What to do about the violation, which views show after its facts."""
+        return list_advice(self.violation) if self.violation else []
+
+    def list_summary(self) -> list[Fact]:
+        """Return the lines below the headline. A cluster's story is laid out with its chart instead."""
+        story = [] if self.chart else self.story
+        lines = [Fact("", line, priority=one.priority) for one in story for line in one.lines]
+        return [*lines, *(fact for fact in self.facts if fact.priority < Priority.DETAIL)]
+
+    def list_details(self) -> list[Fact]:
+        """Return the lines that views show last, or on demand."""
+        return [*(fact for fact in self.facts if fact.priority is Priority.DETAIL), *self.advice]
+
+    def as_data(self) -> dict[str, object]:
+        """Return the description as JSON data."""
+        story = [
+            {"lines": [*one.lines], "step": one.step or None, "time": one.time or None}
+            for one in self.story
+        ]
+        facts = [
+            {
+                "label": fact.label.strip(),
+                "text": fact.whole_text,
+                "priority": fact.priority.name.lower(),
+            }
+            for fact in (*self.facts, *self.advice)
+        ]
+        return {"grade": self.grade, "headline": self.headline, "story": story, "facts": facts}
+
+    def _list_lead(self, chart: Chart) -> Iterator[Fact]:
+        deciding = self.deciding
+        if deciding is None or not (lead := describe_lead(chart, deciding)):
+            return
+        yield Fact(deciding.label, lead)
+        if deciding.line is not None and deciding.line.text:
+            yield Fact("", f"  {deciding.line.code}", "deliver", Priority.SUPPORTING, Form.CODE)
+
+    def _list_needs(self) -> list[Fact]:
+        # Without a chart, the inputs are listed anyway. Their number only adds how many were removed.
+        has_reduction = self._original is not None and self._recorded.externals > 0
+        if self.chart is None and not has_reduction:
+            return []
+        return [
+            Fact(
+                "needs", describe_needs(self._recorded, self._original, is_minimal=self._is_minimal)
+            )
+        ]
+
+    def _list_evidence(self, violation: Violation) -> list[Fact]:
+        table = list_table(violation, with_races=not self.cause.sites)
+        if self.shows_threads:  # It lists the holds, which the deciding step tells.
+            table = with_priority(table, Priority.DETAIL)
+        if not self.has_cause:
+            return [*table, *list_remarks(violation)]
+        cause = list_cause(self.trace, self.cause, self.unit)
+        own = self._recorded.violation
+        if own is not None and own.step != violation.step and self.deciding is not None:
+            cause.insert(0, Fact("recorded", "the following steps are those of the recorded run"))
+        facts = [*table, *cause, *list_remarks(violation)]
+        facts += [Fact("code", limit, "dim", Priority.SUPPORTING) for limit in self._code_limits]
+        if self.topology is not None and self.topology.way is not None:
+            facts.append(Fact("way", describe_way(self.topology.way), priority=Priority.SUPPORTING))
+        if inputs := self._describe_inputs():
+            # Before minimizing, most inputs play no part. The table of a race lists its requests itself.
+            are_needed = self.shows_threads or (is_minimized(self.trace) and not table)
+            priority = Priority.ESSENTIAL if are_needed else Priority.BACKGROUND
+            facts.append(Fact("inputs", inputs, "input", priority))
+        if self._reaction is not None:
+            facts.append(
+                Fact("reacts", describe_reaction(self._reaction), "dim", Priority.BACKGROUND)
+            )
+            for function in self._reaction.functions:
+                facts.append(
+                    Fact("", describe_function(function), "", Priority.BACKGROUND, Form.CODE)
+                )
+        return facts
 
     @cached_property
     def named_nodes(self) -> list[str]:
@@ -184,52 +353,13 @@ class Explanation:
         violation = self.trace.violation
         return nodes_to_explain(violation, self.trace.header.nodes) if violation else []
 
-    @cached_property
-    def summary(self) -> list[Fact]:
-        """The violation, its cause and the inputs."""
-        violation = self.trace.violation
-        deciding = self.deciding
-        if violation is None:
-            return []
-        text = state_violation(self.trace, violation) if self.chart else violation.detail.text
-        facts = [Fact("", text, "bad")]
-        if violation.detail.condition:
-            facts.append(Fact("only if", violation.detail.condition, rank=1))
-        if self.chart is not None:
-            return facts + [Fact(*line) for line in list_needs_and_lead(self.chart, deciding)]
-        return facts + self.evidence
-
-    @cached_property
-    def evidence(self) -> list[Fact]:
-        """The deciding step, further leads and the inputs. With a chart, these are details."""
-        facts = []
-        deciding = self.deciding
-        if deciding is None:
-            facts.append(Fact("cause", UNKNOWN_CAUSE, "dim"))
-        else:
-            facts += _deciding_facts(self.trace, deciding)
-        facts += [Fact(*other) for other in list_other_leads(self.trace, deciding)]
-        facts += [Fact("code", limit, "dim", rank=1) for limit in self._code_limits]
-        if self._pattern is not None and deciding is not None:
-            facts.append(Fact("pattern", describe_pattern(self._pattern), rank=1))
-        if self.topology is not None and self.topology.way is not None:
-            facts.append(Fact("way", describe_way(self.topology.way), rank=2))
-        if inputs := self._describe_inputs():
-            facts.append(Fact("inputs", inputs, "input", SHOWN_ELSEWHERE_RANK if self._code else 0))
-        if self._reaction is not None:
-            facts.append(Fact("reacts", describe_reaction(self._reaction), "dim", rank=2))
-            facts += [
-                Fact("", describe_function(one), rank=2, is_row=True)
-                for one in self._reaction.functions
-            ]
-        return facts
-
     def _describe_inputs(self) -> str:
         """Return the inputs and faults in one line, each after its step."""
         if is_race_of_tests(self.trace.header):
-            return describe_requests(self.trace.header)
+            return ""  # `describe_run` names its requests.
+        if self.topology is not None and is_minimized(self.trace):
+            return "; ".join(describe_inputs(self.trace))
         entries = self._recorded.entries
-        is_threads = self._recorded is not self.trace
         steps = [
             step
             for step, entry in enumerate(entries, 1)
@@ -242,7 +372,7 @@ class Explanation:
             if len(numbers) > REPEATS_LISTED:
                 told.append(f"{len(numbers)} times {text} from step {numbers[0]} on")
             else:
-                told += [text if is_threads else f"{step} {text}" for step in numbers]
+                told += [text if self.shows_threads else f"{step} {text}" for step in numbers]
         if others := sum(len([*same]) for _, same in runs):
             told.append(f"and {others} more")
         return ", ".join(told)
@@ -284,36 +414,19 @@ class Explanation:
                 yield Stack(what, sender.frames, own_line(sender.frames))
 
 
-def _deciding_facts(trace: Trace, deciding: DecidingStep) -> Iterator[Fact]:
-    """Yield the deciding step, its line and stack, the evidence for it, and the steps around it."""
-    line = deciding.line
-    unknown = "" if line else UNKNOWN_LINE
-    yield Fact(deciding.label, f"{deciding.when}: {deciding.what}{unknown}", "head")
-    if line is not None and deciding.basis in CODE_LEADS:
-        place = fit_frame(line, PLACE_CELLS)
-        if line.text:
-            yield Fact("at", f"{place}: {line.code}", "deliver", SHOWN_ELSEWHERE_RANK, is_row=True)
-        else:
-            remark = f" ({OTHER_VERSION})" if line.is_other_version else ""
-            yield Fact("at", place + remark, "deliver", is_row=True)
-        yield Fact("stack", " < ".join(map(bare_place, deciding.frames)), is_row=True)
-        for entry in trace.entries[deciding.step - 1 : deciding.step]:
-            sender = location_of(entry, SENT)
-            if sender is not None and deciding.basis == "unusual" and is_of_program(sender):
-                # The receiver may only be reacting to a wrong message.
-                stack = " < ".join(map(bare_place, sender.frames))
-                yield Fact("sent by", stack, rank=SHOWN_ELSEWHERE_RANK, is_row=True)
-        yield Fact("why", explain_lead(trace, deciding), "dim")
-        return
-    if line is not None:
-        code = f": {line.code}" if line.text else ""
-        yield Fact("at", fit_frame(line, ROW_CELLS) + code, "deliver")
-    if len(deciding.frames) > 1:
-        yield Fact("stack", " > ".join(map(short_place, reversed(deciding.frames))), rank=2)
-    doubt = "not shown to be the cause: " if deciding.basis in LEADS else ""
-    yield Fact("", f"({doubt}{BASES[deciding.basis]})", "dim", BASIS_RANK)
-    yield from (Fact("before", sentence, rank=1) for sentence in deciding.prelude)
-    yield from (Fact("then", sentence, rank=1) for sentence in deciding.sequel)
+def _is_same_kind(violation: Violation | None, other: Violation | None) -> bool:
+    return violation is not None and other is not None and violation.invariant == other.invariant
+
+
+def _tell_cluster(chart: Chart) -> list[Sentence]:
+    events, omission = shorten_story(tell_story(chart), STORY_ROWS_MAX)
+    sentences = [Sentence([omission])] if omission else []
+    for event in events:
+        lines = [line.strip() for line in (event.text, *event.more)]
+        time = f"{chart.times[event.step]:.1f} s"
+        step = event.subject_step or event.step
+        sentences.append(Sentence(lines, step, time, event.rank is Rank.FAILURE))
+    return sentences
 
 
 def _describe_code(location: Location) -> str:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from textwrap import wrap
+from typing import NamedTuple
 
 from msgspec.structs import replace as replace_fields
 
@@ -34,19 +35,14 @@ from demi.render.cells import (
     short_names,
     width,
 )
-from demi.render.clusters.chart.model import chart_of, name_position
 from demi.render.clusters.messages.lines import MessageLine
 from demi.render.differences import describe_changes
+from demi.render.explanation import Explanation
+from demi.render.network_picture import to_plain
+from demi.render.node_histories import WORD, WORDS_SCANNED, mentioned_values
 from demi.render.outline import Outline, outline, with_messages
 from demi.render.payloads import summarize
-from demi.render.summary import (
-    WORD,
-    WORDS_SCANNED,
-    describe_node_histories,
-    ending,
-    heading,
-    mentioned_values,
-)
+from demi.render.summary import ending, heading
 from demi.render.threads import thread_trace
 from demi.render.timeline import (
     UNREAD,
@@ -112,66 +108,75 @@ def rows(
     last: int | None = None,
     has_messages: bool = False,
 ) -> list[Row]:
-    """Return the whole picture: the heading, the steps from `first` to `last` inclusive, and the ending.
-
-    Without `first` and `last`, the steps are those of the run's outline. `has_messages` adds to it the
-    messages between the servers of a minimized run.
-    """
-    if first is None and last is None and (threads := thread_trace(trace)) is not None:
-        return _thread_rows(trace, threads, max(1, cells), ascii)
-    steps = len(trace)
+    """Return the whole picture: the heading, the steps as `draw_steps` selects them, and the ending."""
+    # A range of steps counts the events of the run, even that of a flaky test.
+    threads = thread_trace(trace) if first is None and last is None else None
+    explanation = Explanation(threads or trace, trace)
     cells = max(1, cells)
-    shown = outline(trace) if first is None and last is None else Outline()
+    glyphs = ASCII if ascii else UNICODE
+    drawn = draw_steps(
+        explanation, cells, ascii=ascii, first=first, last=last, has_messages=has_messages
+    )
+    steps = len(trace)
+    shown = max(1, first or 1), steps if last is None else min(last, steps)
+    return [
+        *heading(explanation, trace, cells, glyphs, ascii, shown, drawn.description),
+        *drawn.rows,
+        *ending(explanation, trace, cells, glyphs, ascii),
+    ]
+
+
+class DrawnSteps(NamedTuple):
+    """The rows of some steps below the names of their lanes, and a phrase on what they leave out."""
+
+    rows: list[Row]
+    description: str
+
+
+def draw_steps(
+    explanation: Explanation,
+    cells: int,
+    *,
+    ascii: bool = False,
+    first: int | None = None,
+    last: int | None = None,
+    has_messages: bool = False,
+) -> DrawnSteps:
+    """Draw the steps from `first` to `last` inclusive, or without those, the steps of the run's outline.
+
+    `has_messages` adds to the outline the messages between the servers of a minimized run.
+    """
+    trace = explanation.trace
+    steps = len(trace)
+    is_outlined = first is None and last is None and not explanation.shows_threads
+    shown = outline(trace) if is_outlined else Outline()
     if has_messages and trace.header.parent:
         shown = with_messages(shown, trace)
     first = max(1, first or 1)
     last = steps if last is None else min(last, steps)
-    glyphs = ASCII if ascii else UNICODE
     window = trace.entries[first - 1 : max(last, first - 1)]
     if shown.steps:
         window = tuple(trace.entries[step - 1] for step in sorted(shown.steps))
-    apart = idle_nodes(trace.header.nodes, trace.entries, [trace.violation])
     painter = Painter(
         trace.header,
         steps,
         trace.violation,
         cells,
-        glyphs,
+        ASCII if ascii else UNICODE,
         ascii,
         window,
-        apart,
+        idle_nodes(trace.header.nodes, trace.entries, [trace.violation]),
         names_code=bool(shown.decisive),
         is_prose=shown.is_prose,
-        unit=name_position(chart_of(trace)),
+        unit=explanation.unit,
     )
-    return [
-        *heading(trace, cells, glyphs, ascii, (first, last), shown.description),
-        painter.titles(),
-        *_lanes(painter, trace, first, last, shown),
-        *(Row(line) for text in shown.legend for line in wrap(safe(text, ascii), cells)),
-        *ending(
-            trace,
-            cells,
-            glyphs,
-            ascii,
-            describe_node_histories(trace, ascii) if last == steps else (),
-        ),
-    ]
-
-
-def _thread_rows(trace: Trace, threads: Trace, cells: int, plain: bool) -> list[Row]:
-    """Return the picture of a flaky test. Its rows are lines of threads, and so belong to no step."""
-    glyphs = ASCII if plain else UNICODE
-    count = len(threads)
-    painter = Painter(
-        threads.header, count, threads.violation, cells, glyphs, plain, threads.entries
-    )
-    return [
-        *heading(trace, cells, glyphs, plain, (1, len(trace)), "showing the lines of its threads"),
-        painter.titles(),
-        *(replace(row, step=0) for row in _lanes(painter, threads, 1, count, Outline())),
-        *ending(trace, cells, glyphs, plain),
-    ]
+    drawn = [painter.titles(), *_lanes(painter, trace, first, last, shown)]
+    if explanation.shows_threads:  # Its rows are lines of threads, and so belong to no step.
+        return DrawnSteps(
+            [replace(row, step=0) for row in drawn], "showing the lines of its threads"
+        )
+    legend = [Row(line) for text in shown.legend for line in wrap(safe(text, ascii), cells)]
+    return DrawnSteps([*drawn, *legend], shown.description)
 
 
 def _lanes(painter: Painter, trace: Trace, first: int, last: int, shown: Outline) -> Iterator[Row]:
@@ -452,7 +457,7 @@ class Painter:
         self._paint_lanes(strip, fold)
         for node in found.detail.nodes:
             if node in self.lanes:
-                words = "  ".join(mentioned_values(found, fold.node(node), self.plain))
+                words = to_plain("  ".join(mentioned_values(found, fold.node(node))), self.plain)
                 self._mark(strip, node, self.glyphs.involved, words, "bad")
         verdict = f"{found.severity.label} {safe(found.group, self.plain)}"
         self._paint_side_texts(strip, [(verdict, "bad")])

@@ -13,7 +13,7 @@ from demi.trace.topology import Topology
 ARCS_MAX = 6
 GAP_MIN = 5
 GAP_MAX = 12
-_PLAIN = str.maketrans("─━╌╳│┌┐┼▶✖↻", "-=.x|+++>X@")
+_PLAIN = str.maketrans("─━╌╳│┌┐┼▶◀▲▼✖↻●○·…", "-=.x|+++><^vX@*o.~")
 
 
 def is_down(link: Link, state: Fold) -> bool:
@@ -33,9 +33,14 @@ def describe_way(way: Way) -> str:
     )
 
 
+def draw_in_ascii(text: str) -> str:
+    """Replace the symbols with which demi draws by ASCII characters."""
+    return text.translate(_PLAIN)
+
+
 def to_plain(text: str, plain: bool) -> str:
     """Return an escaped line of a drawing, in ASCII if that is asked for."""
-    return safe(text.translate(_PLAIN) if plain else text, plain)
+    return safe(draw_in_ascii(text) if plain else text, plain)
 
 
 def draw_network(

@@ -8,7 +8,9 @@ from __future__ import annotations
 
 from typing import Any
 
-from demi.trace.model import RunHeader
+from demi.core.formatting import plural
+from demi.render.cells import brief
+from demi.trace.model import MINIMIZED, RECORDING, RunHeader
 
 PYTEST_RACES = "pytest-races"
 COMMAND_RACES = "command-races"
@@ -17,6 +19,14 @@ WEB_SETTINGS = frozenset({"login", "skip", "api"})
 """The settings by which a trace of generated requests is recognized."""
 RULES = "rules"
 """The setting of such a trace that holds the version of demi's own rules."""
+SETTING_CELLS = 40
+_MODEL_SETTINGS = "network", "lossy", "timers"
+_NETWORKS = {
+    "bag": "messages may be reordered",
+    "causal": "messages arrive in causal order",
+    "mailbox": "each node gets its messages in the order of sending",
+}
+"""What the network models allow, apart from those that keep the order of each link or connection."""
 
 
 def is_race_of_tests(header: RunHeader) -> bool:
@@ -56,3 +66,44 @@ def user_settings(header: RunHeader) -> dict[str, Any]:
         return {}
     is_web = header.config.keys() >= WEB_SETTINGS
     return {key: value for key, value in header.settings.items() if not (is_web and key == RULES)}
+
+
+def describe_run(header: RunHeader) -> list[str]:
+    """Return the phrases, not escaped yet, that say what was run and what its network and timers may do."""
+    if is_race_of_tests(header):
+        return [describe_requests(header)]
+    phrases = [
+        f"{header.target} {header.target_version}".strip(),
+        plural(len(header.nodes), "node"),
+    ]
+    if RECORDING in header.extra:
+        return [*phrases, f"recorded by another tool ({header.extra[RECORDING]})"]
+    phrases.append(f"seed {header.seed}")
+    if header.network in _NETWORKS:
+        phrases.append(_NETWORKS[header.network])
+    if header.lossy:
+        phrases.append("messages may be lost")
+    if header.timers != "ordered":
+        phrases.append("timers may overtake messages")
+    return phrases
+
+
+def list_settings(header: RunHeader) -> list[str]:
+    """Return the settings that are switched on, not escaped yet, without those that `describe_run` tells."""
+    return [
+        key if value is True else f"{key}={brief(value, SETTING_CELLS)}"
+        for key, value in user_settings(header).items()
+        if key not in _MODEL_SETTINGS and value not in (False, None, "", [])
+    ]
+
+
+def name_models(header: RunHeader) -> str:
+    """Return the names of a run's network model, timer policy and strategy, which `--verbose` shows."""
+    names = [
+        f"network {header.network}{' lossy' if header.lossy else ''}",
+        f"timers {header.timers}",
+    ]
+    if header.strategy not in ("", MINIMIZED):
+        names.append(f"strategy {header.strategy}")
+    names += [f"weight of {name} {weight:.2g}" for name, weight in header.weights.items()]
+    return ", ".join(names)

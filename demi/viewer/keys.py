@@ -7,7 +7,8 @@ from dataclasses import dataclass
 
 from demi.core.events import Kind
 from demi.core.identity import TESTS_PREFIX
-from demi.render.explanation import DECIDING_STACK, UNKNOWN_CAUSE, UNUSUAL_STACK
+from demi.render.cause_facts import UNKNOWN_CAUSE
+from demi.render.explanation import DECIDING_STACK, UNUSUAL_STACK
 from demi.render.origin import COMMAND_RACES
 from demi.render.sites import describe_frame
 from demi.viewer.lanes import has_calls, toggle_calls

@@ -41,27 +41,29 @@ class Box(NamedTuple):
         return max(1, self.width - 2), max(0, self.height - 1)
 
 
-def plan_panes(
-    size: tuple[int, int],
-    panes: Sequence[str],
-    front: str,
-    cause_rows: int,
-    step_rows: int,
-    fact_rows: int = 0,
-    chart_rows: int = 0,
-) -> list[Box]:
+class Needs(NamedTuple):
+    """The rows that the contents of the panes need."""
+
+    step_rows: int
+    essential_rows: int = 0
+    """The part of the cause that takes rows from all other panes."""
+    fact_rows: int = 0
+    """The whole cause, without its details."""
+    chart_rows: int = 0
+    """If the cause is a chart, its rows. It gets exactly those, as far as they fit."""
+
+
+def plan_panes(size: tuple[int, int], panes: Sequence[str], front: str, needs: Needs) -> list[Box]:
     """Return the boxes of the panes that are visible.
 
     Args:
         size: The width and the height of the terminal.
         panes: The panes to show if there is room. A single one gets all of it.
         front: The pane that has had the focus last, apart from the steps.
-        cause_rows: The rows that the whole cause needs.
-        step_rows: The rows that all steps need.
-        fact_rows: The rows of the cause that are worth more than further steps.
-        chart_rows: If the cause is a chart, its rows. It gets exactly those, as far as they fit.
+        needs: The rows of their contents.
     """
     width, height = size
+    step_rows, essential_rows, fact_rows, chart_rows = needs
     room = max(1, height - 2)
     if len(panes) == 1:
         return [Box(panes[0], 0, 0, width, room)]
@@ -69,10 +71,12 @@ def plan_panes(
     top = 0
     if CAUSE in panes and height >= TWO_ROWS_MIN:
         spare = room - min(step_rows + 2, room // 2) - (room // 3 if lower else 0)
-        top = min(cause_rows + 1, max(8 if lower else room // 2, room * 3 // 10, spare))
+        top = min(fact_rows + 1, max(8 if lower else room // 2, room * 3 // 10, spare))
         if not lower and height >= THREE_ROWS_MIN:  # They have given way to the steps.
             top = min(top, max(8, room * 3 // 10, room - step_rows - 2))
         top = max(top, min(fact_rows + 1, room - OTHER_ROWS_MIN))
+        others_min = STEP_ROWS_MIN + (LOWER_ROWS_MIN if lower else 0)
+        top = max(top, min(essential_rows + 1, room - others_min))
         if chart_rows:
             top = min(chart_rows + 1, room - STEP_ROWS_MIN - (SOURCE_ROWS_MIN if lower else 0))
     bottom = 0

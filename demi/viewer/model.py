@@ -14,9 +14,8 @@ from functools import cached_property
 
 from demi.core.errors import TraceError, UsageError
 from demi.core.events import EventName, Kind
-from demi.render.cause import explanation_lines
 from demi.render.clusters.chart.drawing import ChartDrawing
-from demi.render.clusters.chart.model import Chart, name_position
+from demi.render.clusters.chart.model import Chart
 from demi.render.clusters.messages.lines import MessageLine
 from demi.render.explanation import Explanation
 from demi.render.outline import Outline, least_folded, outline, with_messages
@@ -103,7 +102,6 @@ class ViewerModel:
         self._side = 0
         self.version = 0
         self._trail: list[RowRef] = []
-        self._causes: dict[tuple[int, bool], list[tuple[str, str]]] = {}
         self.base: Rows = pairs or AllRows(sides[0].source)
         self._rows: Rows = self.base
         self._lines = ShownLines(0)
@@ -147,8 +145,9 @@ class ViewerModel:
         source = self.sides[side].source
         known = self._explanations.get(side)
         if known is None or known.trace.footer is not source.footer:  # A growing file has ended.
-            self._explanations[side] = Explanation(_read_trace(source), self.recorded)
-            self._causes.clear()
+            self._explanations[side] = Explanation(
+                _read_trace(source), self.recorded, states=self.sides[side]
+            )
         return self._explanations[side]
 
     @property
@@ -159,7 +158,7 @@ class ViewerModel:
     @property
     def unit(self) -> str:
         """The word for a row of the trace."""
-        return "step" if self.pairs else name_position(self.explanation.chart)
+        return "step" if self.pairs else self.explanation.unit
 
     @property
     def deciding_step(self) -> int:
@@ -214,15 +213,6 @@ class ViewerModel:
         if self._drawing is None or self._drawing[0] is not chart or self._drawing[1] != cells:
             self._drawing = chart, cells, ChartDrawing(chart, cells, self.plain)
         return self._drawing[2]
-
-    def cause_lines(self, with_deciding: bool = True) -> list[tuple[str, str]]:
-        """Return the lines about the cause of the selected trace's violation."""
-        trace = self.explanation.trace
-        key = (self.side, with_deciding)
-        if key not in self._causes:
-            lines = explanation_lines(trace, 0, self.plain, with_deciding, self.explanation.cause)
-            self._causes[key] = [] if self.recorded else lines
-        return self._causes[key]
 
     @property
     def side(self) -> int:

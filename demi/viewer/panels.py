@@ -12,11 +12,11 @@ from dataclasses import dataclass
 from demi.core.events import Kind
 from demi.render.cause import describe_failed_connections, describe_locations, describe_sender
 from demi.render.cells import ASCII, UNICODE, Glyphs, brief, clip, safe, width
-from demi.render.summary import TWICE, describe_node_history, nodes_to_explain
+from demi.render.fact_rows import TEXT_MAX
 from demi.render.timeline import UNKNOWN, losses
 from demi.trace.certificate import explanation
 from demi.trace.message_details import content_of, list_undelivered
-from demi.trace.model import Entry, Trace, original_text
+from demi.trace.model import Entry, Trace
 from demi.trace.threads import caption_of
 from demi.viewer.comparison import MOVED, REVERSED, WORDS
 from demi.viewer.model import ViewerModel
@@ -37,41 +37,14 @@ def title_rule(title: str, room: int, glyphs: Glyphs) -> str:
     return text + glyphs.rule * (room - width(text))
 
 
-def wrap_text(text: str, room: int, more: str, indent: str = "  ") -> list[str]:
-    """Wrap text at spaces into rows of at most `room` cells, splitting words that are longer."""
-    if text.startswith(" ") and room > 20:
-        margin = " " * min(len(text) - len(text.lstrip(" ")), 8)
-        return [
-            margin + row for row in wrap_text(text.lstrip(" "), room - len(margin), more, indent)
-        ]
-    rows: list[str] = []
-    row = ""
-    for word in text.split(" "):
-        longer = f"{row} {word}" if row else word
-        if width(longer) <= room:
-            row = longer
-            continue
-        if row:
-            rows.append(row)
-        row = indent + word if room > 8 else word
-        while width(row) > room:
-            piece = clip(row, room, "")
-            if not piece:
-                return [*rows, more]
-            rows.append(piece)
-            row = row[len(piece) :]
-    return [*rows, row] if row or not rows else rows
-
-
 NAMED_MAX = 40  # enabled events that are named; a longer list is a wall
 LOGGED_HERE = 3  # lines of its log that a step itself tells
 LOGGED_MAX = 30  # lines of a node's log that are looked for, newest first
 LOG_STEPS_MAX = 400  # steps of the node that are looked through for them
 VALUE_MAX = 60  # characters of a value
-TEXT_MAX = 2000
 
 
-def sections(model: ViewerModel, with_violation: bool = True) -> list[Section]:
+def sections(model: ViewerModel) -> list[Section]:
     """Return the sections that apply to the selected step, most important first."""
     step = model.step
     if not step:
@@ -84,14 +57,11 @@ def sections(model: ViewerModel, with_violation: bool = True) -> list[Section]:
         _removal_section,
         _log,
     ]
-    if with_violation:
-        is_first = step in (model.violating_step, model.opening_step)
-        makers.insert(0 if is_first else len(makers), _violation)
     if model.pairs is not None:
         makers.insert(0, _difference)
     entry = model.entry_at(step)
     if caption_of(entry.extra):  # A line of a thread has no state and no alternatives.
-        makers = [make for make in makers if make in (_step, _violation)]
+        makers = [_step]
     return [made for make in makers if (made := make(model, entry)) is not None]
 
 
@@ -101,40 +71,6 @@ def _glyphs(model: ViewerModel) -> Glyphs:
 
 
 # ---- the sections
-
-
-def _violation(model: ViewerModel, entry: Entry) -> Section | None:
-    """Return the section that describes the trace's violation, or None if it has none."""
-    source = model.facts.source
-    plain = model.plain
-    found = source.footer.violation if source.footer else None
-    if found is None:
-        return None
-    lines = [(safe(found.detail.text, plain, TEXT_MAX), "bad")]
-    if found.detail.condition:
-        lines.append((f"only if {safe(found.detail.condition, plain, TEXT_MAX)}", ""))
-    where = f"{model.unit} {model.violating_step}" if model.violating_step else "while starting"
-    title = f"{found.severity.label} {safe(found.group, plain)} {where}"
-    return Section(title, (*lines, *violation_details(model, is_whole=True)))
-
-
-def violation_details(model: ViewerModel, is_whole: bool = False) -> list[tuple[str, str]]:
-    """Return all else that is known of the violation. Unless `is_whole`, its deciding step is left out."""
-    source = model.facts.source
-    plain = model.plain
-    found = source.footer.violation if source.footer else None
-    if found is None:
-        return []
-    lines = [*model.cause_lines(is_whole)]
-    if model.facts.known >= model.violating_step:
-        for node in nodes_to_explain(found, source.header.nodes):
-            seen = model.facts.node_state_after(node, model.violating_step).copy()
-            told = describe_node_history(found, node, seen, model.facts.read_step, plain)
-            lines += [(line, "") for line in told]
-    lines.sort(key=lambda line: TWICE not in line[0])  # That is often the whole explanation.
-    if before := original_text(source.header, found):
-        lines.append((f"before minimizing: {safe(before, plain, TEXT_MAX)}", ""))
-    return lines + [(safe(line, plain), "dim") for line in model.legend]
 
 
 def _difference(model: ViewerModel, entry: Entry) -> Section | None:

@@ -5,16 +5,27 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from demi.render.cells import ASCII, UNICODE, Row, clip, clip_row, join_rows, safe, styled_row
-from demi.render.clusters.chart.model import Chart
-from demi.render.explanation import BASIS_RANK, Fact, Stack
+from demi.render.cells import (
+    ASCII,
+    UNICODE,
+    Row,
+    clip,
+    join_rows,
+    safe,
+    styled_row,
+    wrap_text,
+)
+from demi.render.clusters.chart.story import format_story
+from demi.render.explanation import STORY_ROWS_MAX, Stack
+from demi.render.fact_rows import align_table, choose_facts, format_fact, format_facts
+from demi.render.facts import Fact, Form, Priority
 from demi.render.network import GONE
-from demi.render.network_picture import draw_network, flow_table, to_plain
+from demi.render.network_picture import draw_network, flow_table
 from demi.render.sites import fit_frame
 from demi.render.source import shared_indentation
 from demi.trace.locations import SourceLine
 from demi.viewer.model import ViewerModel
-from demi.viewer.panels import TEXT_MAX, sections, title_rule, violation_details, wrap_text
+from demi.viewer.panels import sections, title_rule
 
 LABEL_CELLS = 8
 VERDICT_CELLS = 13
@@ -32,113 +43,110 @@ class Content(NamedTuple):
 
     title: str
     rows: list[Row]
-
-
-def _more(model: ViewerModel) -> str:
-    return (ASCII if model.plain else UNICODE).more
+    left_out: int = 0
+    """The number of further rows that the pane shows when it has the focus."""
 
 
 # ---- the cause
 
 
-def _fact_rows(model: ViewerModel, fact: Fact, cells: int, most: int) -> list[Row]:
-    """Return a fact in at most `most` rows, after its label."""
-    indent = LABEL_CELLS if fact.style != "bad" and cells > 3 * LABEL_CELLS else 0
-    text = (
-        to_plain(fact.text, model.plain)
-        if fact.label == "way"
-        else safe(fact.text, model.plain, TEXT_MAX)
-    )
-    lines = wrap_text(text, max(1, cells - indent), _more(model), "")
-    most = 1 if fact.is_row else most
-    lines[most - 1 :] = [" ".join(lines[most - 1 :])] if lines[most - 1 :] else []
-    labels = [fact.label[:indent], *[""] * len(lines)]
-    return [
-        clip_row(
-            join_rows(styled_row(label.ljust(indent), "dim"), styled_row(line, fact.style)),
-            cells,
-            _more(model),
-        )
-        for label, line in zip(labels, lines, strict=False)
-    ]
+def _list_facts(model: ViewerModel, cells: int) -> list[Fact]:
+    """Return the headline and the lines below it. That of a chart is its pane's title if it fits."""
+    explanation = model.explanation
+    facts = align_table(explanation.list_summary(), cells)
+    if explanation.chart is not None and _has_room_in_title(model, cells):
+        return facts
+    return [Fact("", explanation.headline, "bad"), *facts]
 
 
-def count_fact_rows(model: ViewerModel, cells: int) -> int:
-    """Return the rows that the facts of the cause need, without its details."""
-    return sum(len(_fact_rows(model, fact, cells, TEXT_MAX)) for fact in model.explanation.summary)
+def _has_room_in_title(model: ViewerModel, cells: int) -> bool:
+    return len(model.explanation.headline) <= cells - VERDICT_CELLS
 
 
-def list_chart_rows(model: ViewerModel, cells: int) -> list[Row]:
-    """Return a cluster's chart with its cursor, and the facts that go with it on any screen."""
+def _format(model: ViewerModel, fact: Fact, cells: int, most: int | None = None) -> list[Row]:
+    return format_fact(fact, cells, model.plain, most, LABEL_CELLS if fact.label else 0)
+
+
+def _count_rows(model: ViewerModel, fact: Fact, cells: int) -> int:
+    """Return the rows that a fact gets in a pane that is short of room."""
+    return 1 if fact.form is Form.CODE else len(_format(model, fact, cells))
+
+
+def count_fact_rows(model: ViewerModel, cells: int, priority: Priority) -> int:
+    """Return the rows of the headline and of the facts up to a priority."""
+    facts = _list_facts(model, cells)
+    return sum(_count_rows(model, fact, cells) for fact in facts if fact.priority <= priority)
+
+
+def count_chart_rows(model: ViewerModel, cells: int) -> int:
+    """Return the rows of a cluster's chart with its essential facts, or 0 without a chart."""
     drawing = model.draw_chart(cells)
     if drawing is None:
-        return []
-    sentence, *facts = model.explanation.summary
-    fits_title = len(sentence.text) <= cells - VERDICT_CELLS
-    return [
-        *([] if fits_title else _fact_rows(model, sentence, cells, 3)),
-        *drawing.list_rows(model.step),
-        *(row for fact in facts for row in _fact_rows(model, fact, cells, 1)),
-    ]
+        return 0
+    return len(drawing.list_rows(model.step)) + count_fact_rows(model, cells, Priority.ESSENTIAL)
 
 
-def _chart_content(model: ViewerModel, chart: Chart, cells: int, height: int | None) -> Content:
-    """Return the chart. The story is among the steps, and the details appear when the pane has the focus."""
-    found = chart.trace.violation
-    sentence = model.explanation.summary[0].text
-    assert found is not None
-    title = sentence if len(sentence) <= cells - VERDICT_CELLS else found.fingerprint
-    rows = list_chart_rows(model, cells)
-    if height is None:
-        facts = Fact("id", found.fingerprint), *model.explanation.evidence
-        rows += [row for fact in facts for row in _fact_rows(model, fact, cells, TEXT_MAX)]
-        rows += _detail_rows(model, cells)
-    return Content(f"{found.severity.label} {safe(title, model.plain)}", rows)
+def describe_violation(model: ViewerModel, cells: int) -> list[Row]:
+    """Return the whole description of the violation."""
+    explanation = model.explanation
+    facts = [Fact("", explanation.headline, "bad"), *align_table(explanation.list_summary(), cells)]
+    return [row for fact in facts for row in _format(model, fact, cells)] + _detail_rows(
+        model, cells
+    )
 
 
 def _detail_rows(model: ViewerModel, cells: int) -> list[Row]:
-    return [
-        styled_row(line, style)
-        for text, style in violation_details(model)
-        for line in wrap_text(text, cells, _more(model))
-    ]
+    violation = model.explanation.violation
+    assert violation is not None
+    facts = [*model.explanation.list_details(), Fact("id", violation.fingerprint)]
+    legend = [Fact("", line, "dim") for line in model.legend]
+    chart = model.explanation.chart
+    rows = format_story(chart, cells, STORY_ROWS_MAX, model.plain) if chart else []
+    rows += format_facts(facts, cells, model.plain, LABEL_CELLS)
+    return rows + format_facts(legend, cells, model.plain, label_cells=0)
 
 
 def cause_content(model: ViewerModel, cells: int, height: int | None = None) -> Content:
-    """Return the violation, its cause and the inputs. In too few rows, the least important facts go."""
-    found = model.explanation.trace.violation
-    if found is None:
+    """Return the description of the violation, with a cluster's chart. Its story is among the steps.
+
+    With a `height`, the details are left out, and so are the least important facts that do not fit.
+    """
+    explanation = model.explanation
+    if explanation.violation is None:
         return Content("", [])
-    if model.explanation.chart is not None:
-        return _chart_content(model, model.explanation.chart, cells, height)
-    if model.recorded is None:
-        when = f"at step {model.violating_step}" if model.violating_step else "while starting"
-        title = f"{found.severity.label} {safe(found.group, model.plain)} {when}"
-    else:  # The group of a flaky test is its held line, which need not be the faulty one.
-        title = f"{found.severity.label} {safe(found.invariant, model.plain)}"
-    facts = model.explanation.summary
-    whole = [_fact_rows(model, fact, cells, TEXT_MAX) for fact in facts]
+    facts = _list_facts(model, cells)
+    drawing = model.draw_chart(cells)
+    chart = drawing.list_rows(model.step) if drawing else []
+    is_in_title = drawing is not None and _has_room_in_title(model, cells)
+    title = safe(explanation.verdict if is_in_title else explanation.label, model.plain)
+    blocks = [_format(model, fact, cells) for fact in facts]
     details = _detail_rows(model, cells)
-    if height is not None and details and sum(map(len, whole)) + len(details) > height:
-        whole = [rows for fact, rows in zip(facts, whole, strict=True) if fact.rank < BASIS_RANK]
-        facts = [fact for fact in facts if fact.rank < BASIS_RANK]
-    if height is None or sum(map(len, whole)) <= height:
-        return Content(title, [*(row for rows in whole for row in rows), *details])
-    shares = [0] * len(facts)
-    # Each fact gets a row before any gets its second, except that the violation is more than its sequels.
-    wishes = sorted(
-        (fact.rank + (0.5 if not index and row == 1 else 1.5 * row), index)
-        for index, fact in enumerate(facts)
-        for row in range(len(whole[index]))
-    )
-    for _, index in wishes[:height]:
-        shares[index] += 1
-    fitted = (
-        _fact_rows(model, fact, cells, share)
-        for fact, share in zip(facts, shares, strict=True)
-        if share
-    )
-    return Content(title, [row for rows in fitted for row in rows])
+    left_out = 0
+    if height is not None:
+        left_out = sum(map(len, blocks)) + len(details)
+        shares = _share_rows(model, facts, cells, height - len(chart))
+        blocks = [
+            _format(model, fact, cells, share) if share else []
+            for fact, share in zip(facts, shares, strict=True)
+        ]
+        left_out -= sum(map(len, blocks))
+        details = []
+    blocks.insert(0 if is_in_title else 1, [*chart])
+    return Content(title, [*(row for block in blocks for row in block), *details], left_out)
+
+
+def _share_rows(model: ViewerModel, facts: Sequence[Fact], cells: int, rows: int) -> list[int]:
+    """Return how many of some rows each fact gets. Only essential ones that do not fit are cut."""
+    heights = [_count_rows(model, fact, cells) for fact in facts]
+    chosen = choose_facts(facts, heights, rows)
+    shares = [height if index in chosen else 0 for index, height in enumerate(heights)]
+    while sum(shares) > rows and max(shares) > 1:
+        shares[shares.index(max(shares))] -= 1
+    for index in sorted(chosen):  # The rows that are left over complete the lines of code.
+        missing = len(_format(model, facts[index], cells)) - shares[index]
+        if missing <= rows - sum(shares):
+            shares[index] += missing
+    return shares
 
 
 # ---- the source
@@ -300,7 +308,7 @@ def network_content(model: ViewerModel, cells: int, height: int) -> Content:
 def details_content(model: ViewerModel, cells: int) -> Content:
     """Return the sections about the selected step, one below the other."""
     glyphs = ASCII if model.plain else UNICODE
-    first, *others = sections(model, with_violation=False)
+    first, *others = sections(model)
     rows = []
     for section in (first, *others):
         if section is not first:

@@ -15,12 +15,23 @@ from textual.scroll_view import ScrollView
 from textual.strip import Strip
 
 from demi.core.quoting import decode_length_prefixed
-from demi.render.cells import ASCII, UNICODE, Row, StyledSpan, clip, safe, styled_row, width
+from demi.render.cells import (
+    ASCII,
+    UNICODE,
+    Row,
+    StyledSpan,
+    clip,
+    safe,
+    styled_row,
+    width,
+    wrap_text,
+)
 from demi.viewer.comparison import WORDS
 from demi.viewer.keys import GROUPS
 from demi.viewer.lanes import LEGEND, MARKS, MARKS_ASCII
 from demi.viewer.model import ViewerModel
-from demi.viewer.panels import sections, wrap_text
+from demi.viewer.panels import sections
+from demi.viewer.panes import describe_violation
 from demi.viewer.search import HELP, SAME
 from demi.viewer.widgets import Palette, Sheet, plain_strip
 from demi.viewer.wording import name_rows
@@ -182,6 +193,11 @@ def detail_rows(model: ViewerModel) -> Rows:
             for text, style in section.lines:
                 rows += [styled_row(line, style) for line in wrap_text(text, cells, "")]
             rows.append(Row(""))
+        if model.explanation.violation is not None:
+            title = _head(safe(model.explanation.label, model.plain), cells, model.plain)
+            is_first = model.step in (model.violating_step, model.opening_step)
+            position = 0 if is_first and model.pairs is None else len(rows)
+            rows[position:position] = [title, *describe_violation(model, cells), Row("")]
         entry = model.entry_at(model.step) if model.step else None
         if entry is not None and entry.msg is not None:
             rows.append(_head("whole content", cells, model.plain))

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 from demi.render.cells import Row, clip, clip_row, join_rows, safe, styled_row, width
+from demi.render.facts import Priority
 from demi.trace.deciding import CODE_LEADS
 from demi.trace.locations import MISSING
 from demi.viewer.lanes import title
@@ -17,17 +18,18 @@ from demi.viewer.layout import (
     SOURCE,
     STEPS,
     Box,
+    Needs,
     plan_panes,
 )
 from demi.viewer.model import ViewerModel
 from demi.viewer.panes import (
     Content,
     cause_content,
+    count_chart_rows,
     count_fact_rows,
     details_content,
     flow_entries,
     frames_of_step,
-    list_chart_rows,
     network_content,
     source_content,
 )
@@ -115,23 +117,27 @@ class Workspace:
         model = self._model()
         panes = self.panes
         self.focus = self.focus if self.focus in panes else STEPS
-        cause_rows = len(cause_content(model, max(1, size[0] - 4)).rows)
         wanted = [self.focus] if self.is_zoomed or not self.has_panes else panes
-        fact_rows = count_fact_rows(model, max(1, size[0] - 4))
-        chart_rows = len(list_chart_rows(model, max(1, size[0] - 4)))
-        needs = cause_rows, len(model.lines), fact_rows, chart_rows
-        boxes = plan_panes(size, wanted, self._front, *needs)
+        cells = max(1, size[0] - 4)
+        needs = Needs(len(model.lines))
+        if CAUSE in panes:
+            needs = needs._replace(
+                essential_rows=count_fact_rows(model, cells, Priority.ESSENTIAL),
+                fact_rows=count_fact_rows(model, cells, Priority.BACKGROUND),
+                chart_rows=count_chart_rows(model, cells),
+            )
+        boxes = plan_panes(size, wanted, self._front, needs)
         is_crowded = (
-            chart_rows and size[1] < CHART_AND_SOURCE_ROWS_MIN and not self._has_chosen_front
+            needs.chart_rows and size[1] < CHART_AND_SOURCE_ROWS_MIN and not self._has_chosen_front
         )
         if is_crowded or self._steps_need_room(boxes):
             upper = [pane for pane in wanted if pane in (CAUSE, STEPS)]
-            boxes = plan_panes(size, upper, self._front, *needs)
+            boxes = plan_panes(size, upper, self._front, needs)
         if self._is_first_screen:
             self._is_first_screen = False
             model.fit_sequence(sum(box.inner[1] - 1 for box in boxes if box.pane == STEPS))
         if all(box.pane != self.focus for box in boxes):
-            return plan_panes(size, [self.focus], self._front, 0, 0)
+            return plan_panes(size, [self.focus], self._front, needs)
         return boxes
 
     def _steps_need_room(self, boxes: Sequence[Box]) -> bool:
@@ -180,7 +186,8 @@ class Workspace:
         else:
             content = cause_content(model, cells, None if self.focus == CAUSE else height)
         first = self._scrolled[box.pane] = max(0, min(scrolled, len(content.rows) - height))
-        return content._replace(rows=content.rows[first:]), len(content.rows) - first - height
+        below = max(0, len(content.rows) - first - height) + content.left_out
+        return content._replace(rows=content.rows[first:]), below
 
     def _framed(self, box: Box, lane_titles: Row) -> list[Row]:
         model = self._model()

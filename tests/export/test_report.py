@@ -32,17 +32,12 @@ def enemy() -> Trace:
 def test_the_way_of_each_leader_of_raft_45() -> None:
     text = report([Source(raft(), "raft-45.min.jsonl")])
     assert text.startswith(
-        "# `raft`: `ElectionSafety`\n\n`n1 and n2 are both leader of term 2`, at"
+        "# `raft`: `n1 and n2 are both leader of term 2`\n\n```text\nVIOLATED n1"
     )
-    ways = text.split("## How it happened")[1].split("## The steps")[0]
-    first, second = ways.split("### `n2`")
-    votes = r"deliver VoteCandidate#\d from (n\d)"
-    assert re.findall(votes, first) == ["n4", "n4"]  # one voter is counted twice, on both sides
-    assert re.findall(votes, second) == ["n3", "n3"]
-    assert re.search(
-        r"step 20: `deliver VoteCandidate#2 from n4`, sent in step \d+ \(`deliver Req", first
-    )
-    assert "Step 20 of `n1` and step 22 of `n2` are concurrent" in second
+    assert re.findall(r"(n\d) took VoteCandidate from (n\d) twice", text) == [
+        ("n1", "n4"),
+        ("n2", "n3"),
+    ]
     assert "- `without n3>n2:VoteCandidate#2: no violation; n2 ends with role" in text
     assert text.endswith(
         "```console\n$ demi view raft-45.min.jsonl\n$ demi replay raft-45.min.jsonl\n"
@@ -61,10 +56,10 @@ def test_the_races_that_matter_are_told() -> None:
     race = {"node": "n4", "first": "a>b:X#1", "second": "c>b:Y#1", "result": "no violation"}
     text = report([Source(explained([race, {**race, "second": "<b>", "absent": 3}]))])
     told = text.split("What would have avoided it")[1].split("The steps")[0]
-    assert re.search(r"`c>b:Y#1` before `a>b:X#1` at `n4`: `no violation`", told)
+    assert re.search("`c>b:Y#1 before a>b:X#1 at n4: no violation`", told)
     assert "3 of the events cannot happen then" in told
     page = FORMATS["html"].write(Source(explained([race])))
-    assert "<code>c&gt;b:Y#1</code> before <code>a&gt;b:X#1</code> at n4: no violation" in page
+    assert "c&gt;b:Y#1 before a&gt;b:X#1 at n4: no violation" in page
 
 
 @pytest.mark.parametrize("races", [None, 1, [1], [{}], [{"node": 1}], {"a": 1}, "text"])
@@ -92,8 +87,7 @@ def test_several_traces_begin_with_an_overview() -> None:
 
 def test_markdown_shows_text_of_an_enemy_as_code() -> None:
     text = report([Source(enemy(), "`a`.jsonl")])
-    fence = "````"
-    assert f"\n{fence}text\n" in text
+    assert "```` tag=" in text or "````tag=" in text  # The span is longer than the backticks in it.
     bare = re.sub(r"(`+)(?!`).*?(?<!`)\1(?!`)", "", re.sub(r"(?ms)^(`{3,})\w+\n.*?^\1$", "", text))
     for mark in ("<", "[a]", "@", "`"):
         assert mark not in bare

@@ -241,7 +241,7 @@ def test_a_report_says_which_run_its_steps_belong_to():
     assert "needs one pause" in report and "recorded run" not in report
     later = violation_message(trace, replace(trace.violation, step=9998))
     text = " ".join(line.text for line in later.lines)
-    assert "step 9999 of a new run" in text and "in the recorded run: step" in text
+    assert "step 9999 of a new run" in text and "steps are those of the recorded run" in text
 
 
 def test_the_heading_of_a_minimized_run_masks_secrets():

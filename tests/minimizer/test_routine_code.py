@@ -63,7 +63,7 @@ def test_the_routine_function_that_acknowledges_a_lost_value_is_named():
     value = trace.violation.detail.text.split()[0]
     assert handler.location.frames[0].function == "add"
     assert value in str(trace.entries[handler.step - 1].msg)
-    (related,) = (fact.text for fact in Explanation(trace).evidence if fact.label == "related")
+    (related,) = (fact.text for fact in Explanation(trace).facts if fact.label == "related")
     assert related.startswith(f"{handler.step} add")
 
 

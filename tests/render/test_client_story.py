@@ -9,8 +9,9 @@ import pytest
 import demi
 from demi.core.connection_effects import CONNECTION_FAULT, Effect
 from demi.fuzzer.plan import TACTICS_VARIABLE
-from demi.render.cause import cause_lines, find_cause
+from demi.render.cause import find_cause
 from demi.render.client_story import describe_exit
+from demi.render.explanation import Explanation
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("redis", "ptrace")]
 
@@ -71,7 +72,7 @@ def test_a_hang_names_the_fault_and_where_a_task_awaits(tmp_path: Path) -> None:
     trace = failure_of(tmp_path, "client.py", PYTHON.replace("TIMEOUT", "None"), ["cut"])
     assert trace.violation is not None and trace.violation.invariant == "scripts_end"
     assert lines_of(trace, "in the end") in ([[4, 12]], [[16]])
-    assert any("is cut" in line for line, _ in cause_lines(trace))
+    assert any("is cut" in fact.text for fact in Explanation(trace).facts)
 
 
 def test_a_late_response_names_the_await_that_timed_out_and_its_timer(
@@ -104,5 +105,5 @@ def test_a_hang_names_the_effect_of_a_connection_and_where_a_task_awaits(
     trace = failure_of(tmp_path, "client.py", PYTHON.replace("TIMEOUT", "None"), ["cut"])
     (fault,) = [entry for entry in trace if entry.name.label == CONNECTION_FAULT]
     sentence = Effect(fault.msg["effect"]).describe("redis", 45)
-    assert any(sentence in line for line, _ in cause_lines(trace))
+    assert any(sentence in fact.text for fact in Explanation(trace).facts)
     assert lines_of(trace, "in the end") in ([[4, 12]], [[16]])

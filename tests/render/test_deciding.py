@@ -78,7 +78,7 @@ def test_a_restart_that_sets_a_judged_number_back_is_a_lead() -> None:
 def test_code_that_only_runs_in_the_last_step_is_not_blamed() -> None:
     explanation = Explanation(trace := restart_with(term=1))
     assert (explanation.deciding.step, explanation.deciding.line) == (4, None)
-    assert [fact.label for fact in explanation.summary if fact.label] == ["lead", "inputs"]
+    assert [fact.label for fact in explanation.facts if fact.label] == ["lead", "inputs"]
     assert (explanation.caveat(4), explanation.caveat(1)) == (NO_BLAME, "")
     assert explanation.stacks(4, trace.entries[3], ())[0].line.function == "on_vote"
 

@@ -22,7 +22,9 @@ from demi.export.report import report
 from demi.export.steps import Source
 from demi.history.patterns import LOCK_ORDER
 from demi.interpose.asyncio.loop import HeldTask
-from demi.render.cause import UNTESTED_PREEMPTIONS, cause_lines, find_cause
+from demi.render.cause import find_cause
+from demi.render.cause_facts import UNTESTED_PREEMPTIONS
+from demi.render.explanation import Explanation
 from demi.render.lanes import render
 from demi.render.timeline import Story
 from demi.scheduler.execute import Subject, record
@@ -32,7 +34,7 @@ from demi.trace.locations import CHANGED, LOCATIONS, MISSING, SourceFiles, Sourc
 from demi.trace.model import Entry, Footer, RunHeader, Trace
 from demi.trace.reader import TraceFile
 from demi.viewer.model import ViewerModel
-from demi.viewer.panels import sections
+from demi.viewer.panes import describe_violation
 
 LOCKS = """\
 import threading
@@ -164,14 +166,18 @@ def cancelled_at(file, text):
     return trace_with([{"kind": "cancelled", "node": "n", "task": "f", "frames": [frame]}])
 
 
+def list_texts(trace):
+    return [fact.text for fact in Explanation(trace).facts]
+
+
 def test_a_preemption_is_a_cause_without_a_doubt_only_in_a_minimized_run():
     frame = {"file": "app.py", "line": 2, "function": "f", "text": "x += 1"}
     run = trace_with([{"kind": "preempted", "node": "n", "task": "f", "frames": [frame]}])
     minimized = replace(run, header=replace(run.header, parent="0123456789abcdef"))
-    doubt, *others = cause_lines(run)
-    assert doubt[0] == UNTESTED_PREEMPTIONS and "f is preempted" in others[0][0]
-    assert cause_lines(minimized) == others
-    assert doubt not in cause_lines(cancelled_at("app.py", "x += 1"))
+    others = list_texts(minimized)
+    assert "f is preempted" in others[0] and UNTESTED_PREEMPTIONS not in others
+    assert sorted(list_texts(run)) == sorted([*others, UNTESTED_PREEMPTIONS])
+    assert UNTESTED_PREEMPTIONS not in list_texts(cancelled_at("app.py", "x += 1"))
 
 
 def test_every_view_shows_the_line_as_text(tmp_path):
@@ -180,8 +186,8 @@ def test_every_view_shows_the_line_as_text(tmp_path):
     save(trace, tmp_path / "run.jsonl")
     model = ViewerModel(Story(TraceFile(tmp_path / "run.jsonl")))
     assert shown in "\n".join(render(trace, 100)[:8])
-    assert any(shown in text for text, _ in sections(model)[0].lines)
-    assert "````text\nstep 1" in report([source])
+    assert any(shown in row.text for row in describe_violation(model, 100))
+    assert "````text\nVIOLATED" in report([source])
     header = FORMATS["html"].write(source).partition("</header>")[0]
     assert "app/a b.py:2" in header and "&lt;b&gt;" in header and "\x1b" not in header
     (result,) = json.loads(FORMATS["sarif"].write(source))["runs"][0]["results"]
@@ -194,11 +200,11 @@ def test_every_view_shows_the_line_as_text(tmp_path):
 def test_a_line_that_is_out_of_date_is_marked(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     trace = cancelled_at("app.py", "é = 1")
-    assert cause_lines(trace)[1][0].strip() == f"({MISSING}) é = 1"
+    assert list_texts(trace)[1] == f"app.py:2 in f: ({MISSING}) é = 1"
     Path("app.py").write_bytes("# coding: latin-1\n  é = 1\n".encode("latin-1"))
-    assert cause_lines(trace)[1][0].strip() == "é = 1"
+    assert list_texts(trace)[1] == "app.py:2 in f: é = 1"
     Path("app.py").write_text("\nother = 1\n")
-    assert cause_lines(trace)[1][0].strip() == f"({CHANGED}) é = 1"
+    assert list_texts(trace)[1] == f"app.py:2 in f: ({CHANGED}) é = 1"
 
 
 def test_a_file_outside_the_project_is_not_read(tmp_path, monkeypatch):

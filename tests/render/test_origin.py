@@ -53,7 +53,10 @@ def test_the_request_of_a_command_is_named_once() -> None:
 def test_no_output_lists_the_settings_of_a_replay() -> None:
     trace = race()
     outputs = "\n".join(render(trace, 100)), report.report([Source(trace, "race.jsonl")])
-    for text in (*outputs, " ".join(html.facts(trace))):
+    for text in (
+        *outputs,
+        html.write(Source(trace)).partition("<header")[2].partition("</header>")[0],
+    ):
         assert "A is request 2" in text
         assert [key for key in ("capture", "rules", "warm") if key in text] == []
 

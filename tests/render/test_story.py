@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from demi.core.invariant import Detail, Verdict, Violation
-from demi.render.summary import describe_node_histories, mentioned_values
+from demi.render.explanation import Explanation
+from demi.render.node_histories import mentioned_values
 from demi.render.timeline import ObservedState
 from demi.trace.model import Entry, Footer, RunHeader, Trace
 
@@ -46,7 +47,7 @@ def test_a_vague_message_is_explained_by_what_the_invariant_read() -> None:
     read = ("n1.role", "n1.term", "n2.role", "n2.term", "n3.role")
     found = Violation("X", Detail(("n1",), "two leaders in one term", read=read), 1)
     trace = Trace(header, entries, Footer(Verdict.VIOLATED, "violation", 2, found))
-    assert describe_node_histories(trace) == [
+    assert [sentence.lines[0] for sentence in Explanation(trace).story] == [
         "n1: leader, term 3 since step 2, by vote#1 from n3",
         "n2: leader, term 3 since step 1, by vote#1 from n3, which has term 2",
     ]

@@ -31,7 +31,7 @@ from demi.trace.locations import CHANGED, MISSING, SourceLine
 from demi.trace.model import Entry, Footer, RunHeader, Trace
 from demi.trace.reader import TraceFile
 from demi.viewer.editor import editor_command
-from demi.viewer.layout import PANES, STEPS, plan_panes
+from demi.viewer.layout import PANES, STEPS, Needs, plan_panes
 
 FINDINGS = Path(__file__).parent / "findings"
 SDN, CLUSTER, FLAKY = (FINDINGS / f"{name}.jsonl.gz" for name in ("sdn", "cluster", "test-python"))
@@ -185,7 +185,7 @@ def test_the_stack_takes_the_place_of_a_missing_file(project: Path) -> None:
 def test_panes_fill_every_terminal_without_overlap() -> None:
     for width in range(20, 220, 13):
         for height in range(5, 70):
-            boxes = plan_panes((width, height), PANES, "details", 30, 100)
+            boxes = plan_panes((width, height), PANES, "details", Needs(100, 12, 30))
             assert sum(box.width * box.height for box in boxes) == width * (height - 2)
             assert next(box for box in boxes if box.pane == STEPS).height >= 3
 

@@ -11,8 +11,9 @@ from viewing import ROOT, Session, drive
 from demi.cli.commands.view import ViewRequest
 from demi.export.registry import FORMATS
 from demi.export.steps import Source
+from demi.render.cause_facts import UNKNOWN_CAUSE
 from demi.render.clusters.chart.model import name_position
-from demi.render.explanation import UNKNOWN_CAUSE, Explanation
+from demi.render.explanation import Explanation
 from demi.render.headline import describe_needs, has_earned_place
 from demi.render.threads import thread_trace
 from demi.trace.codec import load

@@ -240,12 +240,16 @@ def _messages(run: Trace, shown: Sequence[Row], first: int) -> Iterator[Message]
     import msgspec
 
     from demi.console.messages import summary
+    from demi.render.explanation import Explanation
+    from demi.render.origin import name_models
+    from demi.render.threads import thread_trace
     from demi.trace.codec import entry_line, header_line
 
     steps = [index for index, row in enumerate(shown) if row.step]
     begin, end = (steps[0], steps[-1] + 1) if steps else (len(shown), len(shown))
     header = msgspec.json.decode(header_line(run.header))
-    yield Message("trace", header, tuple(map(_line, shown[:begin])))
+    models = Line("with", name_models(run.header), is_detail=True)
+    yield Message("trace", header, (models, *map(_line, shown[:begin])))
     of_step = {step: [*rows] for step, rows in groupby(shown[begin:end], lambda row: row.step)}
     last = max(of_step, default=len(run))  # The rows of a flaky test belong to no step.
     for step in range(first, last + 1) if first else of_step:
@@ -259,6 +263,7 @@ def _messages(run: Trace, shown: Sequence[Row], first: int) -> Iterator[Message]
         ExitCode.OK,
         tuple(map(_line, shown[end:])),
         steps=len(run),
+        description=Explanation(thread_trace(run) or run, run).as_data(),
         violation={**violation_to_json(violation), "at": position} if violation else None,
     )
 

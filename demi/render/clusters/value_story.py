@@ -72,12 +72,12 @@ def follow_values(trace: Trace) -> Iterator[tuple[int, str]]:
                 yield step, f"{name.node}: {line}"
 
 
-def summarize_story(trace: Trace) -> list[tuple[int, str]]:
+def summarize_story(trace: Trace, unit: str = "step") -> list[tuple[int, str]]:
     """Return the steps that explain a lost write, a stale read or an outage, each with one sentence.
 
     Those are the faults, the acknowledgement of each cited value, its arrival at each server, the
     changes of leader, and the servers that the affected one no longer hears from.
-    The list is empty for any other violation.
+    The list is empty for any other violation. `unit` is the word for a position in the run.
     """
     violation = trace.violation
     entries = trace.entries
@@ -85,7 +85,7 @@ def summarize_story(trace: Trace) -> list[tuple[int, str]]:
     if not (is_outage or has_value_story(trace)):
         return []
     steps = (step for step, entry in enumerate(entries, 1) if _is_fault(entry))
-    faults = [(step, text) for step in steps if (text := describe_fault(entries, step))]
+    faults = [(step, text) for step in steps if (text := describe_fault(entries, step, unit))]
     if (earlier := len(faults) - FAULTS_MAX) > 1:
         faults[:earlier] = [(faults[0][0], f"{earlier} faults that are not listed here begin")]
     # A causal sequence shows the elections that matter, so there is no need to guess.
