@@ -31,13 +31,13 @@ from demi.core.exercise import Exercise
 from demi.core.invariant import Violation, worst_first
 from demi.dpor.tally import SearchEnd
 from demi.engine.clusters.point_exploration import PointExploration, PointFinding
-from demi.engine.clusters.points import Pool, start_workers
+from demi.engine.clusters.points import Pool, record_unconfirmed_cause, start_workers
 from demi.engine.events import MinimizedViolation
 from demi.engine.explore import Procedure
 from demi.engine.loading.loader import LoadedTarget
 from demi.engine.loading.project import load_entry_point
 from demi.engine.loading.settings import Settings
-from demi.engine.searching.findings import EnteredViolation, enter_violation
+from demi.engine.searching.findings import EnteredViolation, enter_violation, save_violation
 from demi.engine.status import ProgressStats
 from demi.engine.verdict import find_unexcused
 from demi.fuzzer.clusters.points.causes import Cause
@@ -98,6 +98,7 @@ def explore_points(
             record = replace(
                 exploration.weigh_evidence(), unexcused=find_unexcused(keeper.unaccepted)
             )
+    record.add(Exercise(unconfirmed=keeper.unconfirmed))
     report = PointSummary(
         exploration,
         name,
@@ -124,6 +125,8 @@ class _Keeper:
     rest: Path
     unaccepted: list[Violation] = field(default_factory=list)
     """The reported violations that are neither in the baseline nor marked as known."""
+    unconfirmed: dict[str, str] = field(default_factory=dict)
+    """For each failure that has not occurred again, the trial that has shown it."""
     _entered: list[tuple[Cause, EnteredViolation]] = field(default_factory=list)
     _errors: list[Exception] = field(default_factory=list)
     _recorded: int = 0
@@ -182,7 +185,12 @@ class _Keeper:
         try:
             trace = self.exploration.record(finding, locate=not settings.minimize)
         except DivergenceError as error:  # The other findings are still reported.
-            self._errors.append(error)
+            with self.exploration.open(finding.variant) as subject:
+                trace = record_unconfirmed_cause(subject, finding.cause)
+            path = str(save_violation(settings, trace))
+            session.writer.emit(notice("saved", path, "warn", saved=path))
+            text = f"it did not occur again ({error.where})"
+            self.unconfirmed.setdefault(finding.cause.violation.fingerprint, text)
         else:
             listener = MinimizeReporter(session)
             entered = enter_violation(

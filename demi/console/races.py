@@ -17,6 +17,7 @@ from demi.engine.loading.loader import COMMAND_RACES_TARGET
 from demi.engine.loading.project import Project
 from demi.engine.suites.races import KeptRace, RaceResult, conclude_races
 from demi.engine.verdict import HuntVerdict
+from demi.racing.checker import RESPONSE_CONDITION
 from demi.racing.cost import Cost, cost_of
 from demi.racing.report import request_rows
 
@@ -170,6 +171,8 @@ def _grade(kept: KeptRace) -> str:
         return "accepted"
     if cost_of(kept.violation.detail) is Cost.DOUBLE_SUBMIT:
         return "error on a double submit"
+    if kept.violation.detail.condition == RESPONSE_CONDITION:
+        return "unexplained response"
     return kept.violation.detail.key.partition(":")[0]
 
 

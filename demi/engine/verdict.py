@@ -2,7 +2,8 @@
 
 `decide` is the only function that does so. It wants evidence for "not found": a search that brings no
 record of its runs is inconclusive. So is one in which a run has failed under an assumption of demi's own,
-until the user says whether that assumption holds.
+until the user says whether that assumption holds, and one in which a counted failure was neither reported
+nor excused.
 """
 
 from __future__ import annotations
@@ -100,9 +101,20 @@ def decide(
         return Decision(HuntVerdict.ERRORS, gap)
     if tests_fail:
         return Decision(HuntVerdict.FAILED, gap)
+    gap = gap or _find_unreported(evidence)
     if gap is None:
         return Decision(HuntVerdict.NOT_FOUND)
     return Decision(HuntVerdict.NOTHING_TESTED if has_runs else HuntVerdict.NOTHING_RAN, gap)
+
+
+def _find_unreported(evidence: Exercise) -> Inconclusive | None:
+    """Return the gap of a failure that was counted, and that nothing has reported or excused since."""
+    names = sorted(evidence.failure_names - evidence.excused_failures)
+    if not names:
+        return None
+    why = f"{', '.join(names)} occurred in a run, but did not become a finding"
+    remedy = "repeat the search with --each --strict, which reports every violation of a run"
+    return Inconclusive(why, remedy, Gap.UNCONFIRMED, hopeless_after=None)
 
 
 def find_unexcused(

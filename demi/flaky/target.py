@@ -20,6 +20,7 @@ from demi.flaky.installers import advise_installing
 from demi.flaky.outcomes import NO_NETWORK, Ending, Outcome
 from demi.flaky.runs import HoldSchedule, Runner
 from demi.flaky.world import AFTER_THE_END, NODE, PREPARED, OutcomeView, RunInput, SuiteWorld
+from demi.fuzzer.hold_plans import DELAYS
 from demi.interpose.processes.holds.model import TakenHold, format_delay, portable_name
 from demi.interpose.processes.holds.node import Announcement
 from demi.interpose.processes.programs.launch import require_support
@@ -38,8 +39,9 @@ FAULTS = "faults"
 """The setting that prepares the program and its servers for faults."""
 _DURABLE = dict.fromkeys(("redis", "valkey"), ("--appendonly", "yes"))
 """The arguments without which a restart would empty a server."""
-POSSIBLE_DELAY_SECONDS = 0.1
-"""A busy machine delays a thread by this much now and then. A failure that needs more is only a note."""
+POSSIBLE_DELAY_SECONDS = max(DELAYS)
+"""An overloaded machine delays a thread by this much now and then. Only the check of a fix tries longer
+delays, to outlast a test's sleeps, and a failure that needs one of those is a note."""
 LISTING_CPU_SECONDS = 60.0 * SLOWDOWN
 """A wrapper gets this much to reach all its runners, unless --max-time is shorter."""
 _MAX_ROWS = 6

@@ -16,7 +16,9 @@ from demi.history.serial import OUTGOING, TABLE, HttpResult, Order, Scenario, Se
 
 
 class Grade(IntEnum):
-    """How bad a difference is. Everything above a note fails a search."""
+    """How bad a difference is. Everything above a note fails a search, and so may a note that
+    `Difference.is_unexplained`.
+    """
 
     NOTE = 1
     """The state is sequential; only a response body, the order of a list or a refusal differs."""
@@ -63,6 +65,14 @@ class Difference:
     """For state, whether responses differ as well, which is not listed as a difference of its own."""
     known_as: str = ""
     """For Redis keys and SQLite tables of processes, whose `part` is another name: that of statements."""
+    is_unexplained: bool = False
+    """For a note, whether it is a response that its request gets in no sequential order at all. That may
+    be another user's data, so it is a possible violation."""
+
+    @property
+    def weight(self) -> tuple[Grade, bool]:
+        """A key by which a worse difference is greater."""
+        return self.grade, self.is_unexplained
 
     @property
     def subject(self) -> str:

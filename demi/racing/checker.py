@@ -17,6 +17,7 @@ from demi.racing.grading import GradedChecker
 from demi.racing.report import describe_cause, describe_generated_requests
 
 INVARIANT = "Serial"
+RESPONSE_CONDITION = "clients rely on that response"
 
 
 @dataclass(frozen=True, slots=True)
@@ -165,6 +166,10 @@ class RaceChecker:
             if captured is None:
                 advice = re.sub(r"(?m)^operations = .*\n", "", advice)
         severity = Severity.NOTE if anomaly.grade is Grade.NOTE else Severity.FAILURE
+        condition = ""
+        if any(entry.is_unexplained for entry in anomaly.differences) and severity is Severity.NOTE:
+            severity = Severity.POSSIBLE
+            condition = RESPONSE_CONDITION
         by_operations = captured is None and anomaly.grade > Grade.NOTE
         key = whole.operations_key if by_operations else cause.write or cause.headline
         wrong = {entry.table for entry in anomaly.differences if entry.grade > Grade.NOTE}
@@ -195,6 +200,7 @@ class RaceChecker:
             rows=tuple(rows),
             severity=Severity.ACCEPTED if anomaly.is_accepted else severity,
             rank=int(Grade.NOTE if is_lock_ignored else anomaly.grade),
+            condition=condition,
             advice=advice,
             group=cause.headline if cause.headline != key else "",
             behaviour=cause.anomaly.behaviour(

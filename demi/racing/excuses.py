@@ -163,9 +163,10 @@ EXCUSES_IN_TESTS = (*EXCUSES, LOGOUT)
 def find_excuse(
     difference: Difference, evidence: Evidence, excuses: Sequence[Excuse]
 ) -> Excuse | None:
-    """Return the first excuse that applies to a difference above a note."""
+    """Return the first excuse that applies to a difference that is more than a mere note."""
     applying = (excuse for excuse in excuses if excuse.applies(difference, evidence))
-    return next(applying, None) if difference.grade > Grade.NOTE else None
+    needs_excuse = difference.grade > Grade.NOTE or difference.is_unexplained
+    return next(applying, None) if needs_excuse else None
 
 
 def lower(difference: Difference, excuse: Excuse | None) -> Difference:
@@ -173,4 +174,4 @@ def lower(difference: Difference, excuse: Excuse | None) -> Difference:
     if excuse is None:
         return difference
     text = f"{difference.text} This is only a note, because {excuse.reason}."
-    return replace(difference, grade=Grade.NOTE, text=text)
+    return replace(difference, grade=Grade.NOTE, text=text, is_unexplained=False)

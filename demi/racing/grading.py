@@ -171,7 +171,7 @@ class _RunGrader:
             found = self._find_differences(order, expected)
             if not found:
                 return None
-            found.sort(key=lambda difference: -difference.grade)
+            found.sort(key=lambda difference: difference.weight, reverse=True)
             accepted = tuple(entry for entry in found if self._accepts(entry, self._operations))
             remaining = tuple(entry for entry in found if entry not in accepted)
             worst = remaining[0].grade if remaining else 0
@@ -417,8 +417,12 @@ class _RunGrader:
             )
         elif seen.status != other.status or name in unlike:
             grade, text = self._grade_body(position, order, comparison.has_same_shape(name))
+            is_unexplained = grade is Grade.NOTE and self._has_unexplained_body(position)
+            if is_unexplained:
+                text = f"In no sequential order does {operation} get this response."
             for field in comparison.differing_fields(name) or [""]:
-                yield Difference(grade, f"response of {operation}", text, field, position)
+                part = f"response of {operation}"
+                yield Difference(grade, part, text, field, position, is_unexplained=is_unexplained)
         elif not comparison.has_same_shape(name, ordered=True):
             text = f"{operation} returns the right items, but in another order."
             yield Difference(Grade.NOTE, f"order of {operation}", text, request=position)
@@ -439,6 +443,23 @@ class _RunGrader:
             Grade.NOTE,
             f"The state is right, but no sequential order gives this response to {seen.operation}.",
         )
+
+    def _has_unexplained_body(self, position: int) -> bool:
+        """Return whether a request has succeeded with a body that it gets in no sequential order.
+
+        Each response counts alone. Two increments that both report the final sum agree with no single
+        order, yet each has told its client the truth.
+        """
+        if not self._results[position].succeeded:
+            return False  # A refusal may give any reason.
+        name = response_name(self._scenario, position)
+        for order in self._all_orders:
+            expected = self._runs.get(order)
+            comparison = self._runs.compare(self._seen, expected, order)
+            stored = state_names(self._seen, expected) if self._has_state else []
+            if not comparison.differing([name], stored):
+                return False
+        return True
 
     def _responds_as_if_alone(self, position: int) -> bool:
         """Return whether a request, run alone, changes the state and gets a response of the same shape as

@@ -21,8 +21,10 @@ from demi.core.invariant import Behaviour, Severity
 from demi.core.toml_files import TomlFile
 
 FILE_NAME = "demi-baseline.toml"
-VERSION = 3
-"""Entries need no migration: one without a behaviour, or without `flaky`, just covers more."""
+VERSION = 4
+"""An entry of an earlier version that has no behaviour, or no `flaky`, just covers more. Its notes are
+migrated by `_raise_note`."""
+_LAST_VERSION_WITH_LOW_GRADES = 3
 _ASSUMED_RELEASE = (0, 8)
 """A baseline does not say which release has written it. With the names of an earlier one, the entry of a
 cycle of transactions would hide every lost append."""
@@ -93,7 +95,10 @@ class Baseline:
                 file = TomlFile.read(parent / FILE_NAME)
                 _check_version(file)
                 tables = file.entries("finding", _KEYS)
-                return cls(file.path, tuple(_read_entry(*entry) for entry in tables))
+                entries = [_read_entry(*entry) for entry in tables]
+                if (file.get("version") or 1) <= _LAST_VERSION_WITH_LOW_GRADES:
+                    entries = [*map(_raise_note, entries)]
+                return cls(file.path, tuple(entries))
             if (parent / ".git").exists():
                 break
         return cls(folder / FILE_NAME)
@@ -182,6 +187,20 @@ def _check_version(file: TomlFile) -> None:
             where=file.locate("version"),
             remedy="use the version of demi that wrote it, or a later one",
         )
+
+
+def _raise_note(entry: KnownFinding) -> KnownFinding:
+    """Let an older entry cover its finding under today's grade.
+
+    A test that fails after a long delay, and a response that no sequential order gives, used to be notes.
+    """
+    identity = entry.identity
+    is_test = identity.fingerprint.startswith("test/")
+    places = identity.behaviour.places if identity.behaviour else (identity.fingerprint,)
+    is_response = any("response of " in place for place in places)
+    if identity.severity is Severity.NOTE and (is_test or is_response):
+        return entry._replace(identity=identity._replace(severity=Severity.POSSIBLE))
+    return entry
 
 
 def _read_entry(table: Mapping[str, Any], location: str) -> KnownFinding:

@@ -14,8 +14,8 @@ FAULT = "fault"
 """The key of a request that names what is done to it; see `faults.py`."""
 RULES = "rules"
 """The setting in which a trace states the version of the rules by which its race was run and graded."""
-GENERATED_REQUEST_RULES = 3
-TEST_REQUEST_RULES = 4
+GENERATED_REQUEST_RULES = 5
+TEST_REQUEST_RULES = 6
 """Today's versions, for generated requests and for those of a project's tests. No code branches on them.
 
 Give one of them the next unused number with each change that can make a recorded race replay differently.

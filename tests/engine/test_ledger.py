@@ -6,8 +6,9 @@ from pathlib import Path
 
 import pytest
 
+from demi.core.clusters.guarantees import BrokenRun
 from demi.core.errors import ExitCode, UsageError
-from demi.core.exercise import Exercise
+from demi.core.exercise import Exercise, Gap
 from demi.core.identity import Identity
 from demi.core.invariant import Behaviour, Severity
 from demi.core.shards import Shard
@@ -60,7 +61,7 @@ def test_an_old_entry_covers_what_it_did_until_it_is_written_anew(tmp_path: Path
     assert 'test_"é"\x7f' in [entry.test for entry in new.entries]
 
 
-@pytest.mark.parametrize("version", ["4", '"2"', "true", "0"])
+@pytest.mark.parametrize("version", ["5", '"2"', "true", "0"])
 def test_an_unknown_version_is_refused_and_left_alone(tmp_path: Path, version: str) -> None:
     (tmp_path / FILE_NAME).write_text(f"version = {version}\n")
     with pytest.raises(UsageError, match="has version"):
@@ -105,7 +106,7 @@ def test_two_writers_of_a_baseline_lose_nothing(tmp_path: Path) -> None:
     second.extend([KnownFinding(other)])
     written = Baseline.load(tmp_path)
     assert written.covers(one) and written.covers(other)
-    assert "version = 3" in written.path.read_text()
+    assert "version = 4" in written.path.read_text()
 
 
 def test_a_flaky_test_is_new_once_it_always_fails(tmp_path: Path) -> None:
@@ -120,3 +121,49 @@ def test_a_flaky_test_is_new_once_it_always_fails(tmp_path: Path) -> None:
     assert (len(renewed.entries), renewed.covers(flaky), renewed.covers(broken)) == (1, True, False)
     renewed.extend([KnownFinding(broken)])
     assert Baseline.load(tmp_path).covers(flaky) and Baseline.load(tmp_path).covers(broken)
+
+
+LEAK = Behaviour("note", ("POST /orders",), ("response of POST /orders.card",), "")
+REFUSAL = Behaviour("note", ("POST /orders",), ("status of POST /orders",), "")
+
+
+@pytest.mark.parametrize(
+    ("note", "is_raised"),
+    [
+        (Identity("test/test_a.py::test_a/AssertionError@test_a:0926", Severity.NOTE), True),
+        (Identity("Serial/note: response of POST /orders", Severity.NOTE, LEAK), True),
+        (Identity("Serial/note: status of POST /orders", Severity.NOTE, REFUSAL), False),
+    ],
+)
+def test_a_note_of_an_older_baseline_covers_its_finding_under_todays_grade(
+    tmp_path: Path, note: Identity, is_raised: bool
+) -> None:
+    possible = note._replace(severity=Severity.POSSIBLE)
+    (tmp_path / FILE_NAME).write_text(f"version = 3\n{KnownFinding(note).as_toml()}")
+    old = Baseline.load(tmp_path)
+    assert old.covers(note) and old.covers(possible) == is_raised
+    assert not old.covers(note._replace(severity=Severity.FAILURE))
+    assert old.extend([]).covers(possible) == Baseline.load(tmp_path).covers(possible) == is_raised
+    (tmp_path / FILE_NAME).write_text(f"version = 4\n{KnownFinding(note).as_toml()}")
+    assert not Baseline.load(tmp_path).covers(possible)
+
+
+@pytest.mark.parametrize(
+    "seen",
+    [
+        Exercise(counted_failures={"lost"}),
+        Exercise(guarantees_broken={BrokenRun("durability", 1, "lost", True, False)}),
+    ],
+)
+@pytest.mark.parametrize("is_nothing_selected", [False, True])
+def test_a_counted_failure_passes_only_if_it_is_excused(
+    seen: Exercise, is_nothing_selected: bool
+) -> None:
+    evidence = completed_runs(5)
+    evidence.add(seen)
+    evidence.excused_failures.add("another")
+    decision = decide((), evidence, is_nothing_selected=is_nothing_selected)
+    assert decision.exit_code is ExitCode.NOTHING
+    assert decision.gap is not None and decision.gap.gap is Gap.UNCONFIRMED
+    evidence.excused_failures.add("lost")
+    assert decide((), evidence, is_nothing_selected=is_nothing_selected).exit_code is ExitCode.OK

@@ -9,10 +9,10 @@ from collections.abc import Generator, Iterator
 from dataclasses import replace
 
 from demi.core.branching import keep_few_checkpoints
-from demi.core.errors import DemiError
+from demi.core.errors import DemiError, DivergenceError
 from demi.core.exercise import Exercise
 from demi.core.target import EPISODES
-from demi.engine.clusters.points import PointSearch, record_cause
+from demi.engine.clusters.points import PointSearch, record_cause, record_unconfirmed_cause
 from demi.engine.prepare import HuntJob
 from demi.fuzzer.clusters.points.causes import Cause
 from demi.fuzzer.clusters.points.survey import Survey, list_declared
@@ -155,10 +155,16 @@ class _PointTurns:
     def _add_finding(self, cause: Cause, block: Block) -> None:
         plan = self._job.plan
         number = block.first
+        subject = self._job.subject
         try:
-            trace = record_cause(self._job.subject, cause, locate=not self._job.minimize)
+            try:
+                trace = record_cause(subject, cause, locate=not self._job.minimize)
+            except DivergenceError:
+                trace = record_unconfirmed_cause(subject, cause)
         except DemiError as error:
             block.refused.append((number, error))
+            record = Exercise(unconfirmed={cause.violation.fingerprint: error.what})
+            block.activity.append((number, record))
             return
         assert trace.violation is not None
         found = FoundRun(number, plan.seed, trace.violation, len(trace), trace, is_of_turn=True)

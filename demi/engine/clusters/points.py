@@ -8,6 +8,7 @@ from __future__ import annotations
 import hashlib
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
+from dataclasses import replace
 from functools import partial
 
 import msgspec
@@ -21,6 +22,7 @@ from demi.fuzzer.clusters.points.point_trial import PointTrial
 from demi.fuzzer.clusters.points.selection import list_trials
 from demi.fuzzer.clusters.points.survey import Survey
 from demi.fuzzer.clusters.points.trial import (
+    MISSED,
     PointResult,
     SurveyTask,
     TrialTask,
@@ -28,6 +30,7 @@ from demi.fuzzer.clusters.points.trial import (
     record_of,
     record_trial,
 )
+from demi.fuzzer.unconfirmed import mark_unconfirmed
 from demi.scheduler.execute import Subject, usual_causes
 from demi.scheduler.workers import Killed, TaskEngine, Workers
 from demi.trace.clusters.failure_name import with_handlers
@@ -115,14 +118,14 @@ class PointSearch:
         self, pool: Pool, is_over: Callable[[], bool] = lambda: False
     ) -> Iterator[None]:
         """Once `is_over`, no trial begins, but a failure that was seen still gets its verdict."""
-        failed: set[PointTrial | None] = set()
+        failed: dict[PointTrial | None, PointResult] = {}
         arrived: dict[PointTrial | None, PointResult] = {}
         waiting = iter(self.trials[len(self.results) :])
         while len(self.results) < len(self.trials):
             current = self.trials[len(self.results)]
             if (result := arrived.pop(current, None)) is not None:
                 if self._accept(result):
-                    failed.discard(current)
+                    failed.pop(current, None)
                 else:
                     pool.submit(self.task_of(current)._replace(examines=True))
                 continue
@@ -135,13 +138,15 @@ class PointSearch:
                 pool.submit(self.task_of(trial))
             for task, answer in pool.answers(TICK_SECONDS):
                 assert isinstance(task, TrialTask) and isinstance(answer, PointResult | Killed)
-                arrived[task.trial] = (
-                    PointResult(flaw=f"its process ended with {answer.text}")
-                    if isinstance(answer, Killed)
-                    else answer
-                )
-                if arrived[task.trial].violation is not None:
-                    failed.add(task.trial)
+                if isinstance(answer, Killed):
+                    result = PointResult(flaw=f"its process ended with {answer.text}")
+                else:
+                    result = answer
+                if task.trial in failed:
+                    result = _choose_examined(failed[task.trial], result)
+                if result.violation is not None:
+                    failed[task.trial] = result
+                arrived[task.trial] = result
 
     def task_of(self, trial: PointTrial) -> TrialTask:
         assert self.survey is not None
@@ -197,6 +202,20 @@ class PointSearch:
 
     def to_saved(self) -> SavedSearch:
         return SavedSearch(self._digest(), self.results) if self.results else self._saved
+
+
+def _choose_examined(first: PointResult, examined: PointResult) -> PointResult:
+    """Return the result of a trial that has failed, and was then repeated together with its controls."""
+    is_unjudged = examined.flaw not in ("", MISSED)
+    if examined.violation is not None or is_unjudged:
+        return examined
+    flaw = "no run was made, since a repetition of the trial passed"
+    return replace(first, is_examined=True, control_flaw=flaw)
+
+
+def record_unconfirmed_cause(subject: Subject, cause: Cause) -> Trace:
+    """Return the trace of a cause for which `record_cause` has raised DivergenceError."""
+    return mark_unconfirmed(record_trial(subject, cause.task), cause.violation)
 
 
 def record_cause(subject: Subject, cause: Cause, *, locate: bool = False) -> Trace:

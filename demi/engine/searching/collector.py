@@ -32,15 +32,10 @@ from demi.engine.events import (
 from demi.engine.prepare import HuntJob
 from demi.engine.searching.deferred import DeferredFailures, SavedRun
 from demi.engine.verdict import find_unexcused
-from demi.fuzzer.results import (
-    Advisory,
-    FoundRun,
-    HuntResult,
-    RefusedRuns,
-    merge_advisories,
-    merge_refused,
-)
+from demi.fuzzer.results import Advisory, FoundRun, HuntResult, merge_advisories
 from demi.fuzzer.run import ends_process
+from demi.fuzzer.unconfirmed import is_unconfirmed, mark_unconfirmed, record_unconfirmed
+from demi.scheduler.execute import usual_causes
 
 if TYPE_CHECKING:
     from demi.engine.clusters.triage import Triage
@@ -87,13 +82,15 @@ class FindingCollector:
         save: Callable[[Trace], Path],
         listener: Listener,
         triage: Triage | None = None,
+        save_unconfirmed: Callable[[Trace], Path] | None = None,
     ) -> None:
         """Collect the violations of `job`, using the callbacks `save` to write a trace and `minimize` to
-        reduce it.
+        reduce it. `save_unconfirmed` writes a trace that is to become no finding.
         """
         self.job = job
         self._minimize = minimize
         self._save = save
+        self._save_unconfirmed = save_unconfirmed
         self._listener = listener
         self._already_minimal = driver_for(job.subject.target).minimizes_findings
         self.counted: list[FoundRun] = []
@@ -110,7 +107,9 @@ class FindingCollector:
         self.new_seconds = 0.0
         self._triage = triage
         self._saved_early: dict[tuple[int, int], tuple[Path, Trace]] = {}
-        self._odd_runs: list[RefusedRuns] = []
+        self._diverged_drafts: dict[tuple[int, int], Trace] = {}
+        self._unconfirmed: dict[str, str] = {}
+        self._excused: set[str] = set()
         self._waiting: list[FoundRun] = []
         self._deferred = DeferredFailures(job)
 
@@ -136,8 +135,10 @@ class FindingCollector:
         """
         yield from self._handle(runs, [])
 
-    def keep_followed(self, runs: Sequence[FoundRun], save: Callable[[Trace], Path]) -> None:
+    def keep_followed(self, runs: Sequence[FoundRun]) -> None:
         """Name and save the runs of which it is not known whether they recover."""
+        if (save := self._save_unconfirmed) is None:
+            return
         for found in runs:
             text = (
                 f"seed {found.seed} showed {found.violation.fingerprint}, and the search ended before"
@@ -225,10 +226,13 @@ class FindingCollector:
                 path, trace = self._saved_early.pop(found.id) if is_saved else self._record(found)
                 saved.append(SavedRun(_as_recorded(found, trace), path, trace))
             except DemiError as error:
-                if self._is_odd(error):
-                    self._odd_runs.append(RefusedRuns(error, 1, found.number))
+                if isinstance(error, DivergenceError):
+                    self._keep_unconfirmed(found)
+                if self.job.plan.fails(found.violation) and self._goes_on_after(error):
+                    why = f"the run with seed {found.seed} could not be repeated"
+                    self._unconfirmed.setdefault(found.violation.fingerprint, why)
                     self.skipped += 1
-                    text = f"seed {found.seed} is passed over: {error.what}"
+                    text = f"seed {found.seed}: {error.what}"
                     self._listener(Notice(text, "odd", is_warning=True, data={"seed": found.seed}))
                 elif self.job.plan.fails(found.violation):
                     self.errors.append(error)
@@ -243,6 +247,27 @@ class FindingCollector:
             elif not self._defer(run):
                 yield from self._report(run, advisories, began)
                 began = time.monotonic()
+
+    def _keep_unconfirmed(self, found: FoundRun) -> None:
+        """Save a run that has not failed in the same way again."""
+        # A further run of one that has killed its process could kill this one.
+        if self._save_unconfirmed is None or ends_process(found.violation):
+            return
+        draft = self._diverged_drafts.pop(found.id, None)
+        try:
+            if found.trace is not None:
+                trace = found.trace
+            elif draft is not None:
+                trace = mark_unconfirmed(draft, found.violation)
+            else:
+                trace = record_unconfirmed(self.job.subject, self.job.plan, found)
+            path = str(self._save_unconfirmed(trace))
+        except DemiError as error:
+            self._listener(Notice(f"seed {found.seed} is not saved: {error.what}", is_warning=True))
+        except KeyboardInterrupt:
+            self.interrupted = True
+        else:
+            self._listener(Notice(path, "saved", is_warning=True, data={"saved": path}))
 
     def _report(
         self, saved: SavedRun, advisories: list[Advisory], began: float
@@ -294,9 +319,12 @@ class FindingCollector:
     def _is_passed_over(self, found: FoundRun, *, may_compare: bool) -> bool:
         if self._triage is None or found.id in self._saved_early:
             return False
-        return self._triage.skip_if_known(found, may_compare=may_compare)
+        is_known = self._triage.skip_if_known(found, may_compare=may_compare)
+        if is_known and self.job.new_only:
+            self._excused.add(found.violation.fingerprint)
+        return is_known
 
-    def _is_odd(self, error: DemiError) -> bool:
+    def _goes_on_after(self, error: DemiError) -> bool:
         """Return whether a search for new findings goes on after a failure that it cannot repeat."""
         is_of_run = isinstance(error, DivergenceError | TargetError | ContractError)
         return is_of_run and self._triage is not None and self.job.new_only
@@ -336,12 +364,19 @@ class FindingCollector:
             yield from self._emit(event)
         return self._update(result, advisories)
 
+    def add_to_record(self, result: HuntResult) -> HuntResult:
+        """Return a result whose record says which of its failures are unconfirmed, and which excused."""
+        record = result.activity
+        record = replace(
+            record,
+            unconfirmed=self._unconfirmed | record.unconfirmed,
+            excused_failures=self._excused | record.excused_failures,
+        )
+        return replace(result, activity=record)
+
     def _update(self, result: HuntResult, advisories: Sequence[Advisory]) -> HuntResult:
-        odd_runs = self._odd_runs
-        self._odd_runs = []
         return replace(
-            result,
-            refused=merge_refused([*result.refused, *odd_runs]),
+            self.add_to_record(result),
             found=tuple(sorted(self.counted, key=lambda found: found.number)),
             advisories=merge_advisories(advisories),
             interrupted=self.interrupted,
@@ -351,6 +386,9 @@ class FindingCollector:
         """File a processed violation as known, as an advisory or as a failure."""
         match = finding.match
         triage = self._triage
+        is_known_to_store = match is not None and (finding.is_unsorted or not match.is_new)
+        if self.job.plan.excuses(finding.violation) or (self.job.new_only and is_known_to_store):
+            self._excused.add(found.violation.fingerprint)  # Minimizing may have changed its name.
         if match is not None and finding.is_unsorted:
             self.unsorted.append(match)
             self.skipped += 1
@@ -403,11 +441,14 @@ class FindingCollector:
     def note_unexcused(self, result: HuntResult) -> HuntResult:
         """Return a result whose record has the possible violation that keeps it from passing, if any."""
         seen = [advisory.first.violation for advisory in result.advisories]
+        seen += (finding.violation for finding in self.advisories)  # Minimizing may lower a grade.
         if self.job.new_only:  # That option excuses what the store had before this search.
             matches = [*self.known, *(one.match for one in self.advisories if one.match)]
             old = {match.finding.fingerprint for match in matches if not match.is_new}
             old -= {match.finding.fingerprint for match in matches if match.is_new}
             seen = [violation for violation in seen if violation.fingerprint not in old]
+            self._excused |= old
+        result = self.add_to_record(result)
         unexcused = find_unexcused(() if result.found else seen, self.job.plan.known)
         return replace(result, activity=replace(result.activity, unexcused=unexcused))
 
@@ -415,6 +456,11 @@ class FindingCollector:
         """Record, confirm and save a violating run. Ctrl-C gives up only the confirmation."""
         from demi.fuzzer.record import draft_found, record_found, records_in_workers
 
+        if found.trace is not None and is_unconfirmed(found.trace):
+            raise DivergenceError(
+                f"the run does not repeat: a fault point showed {found.violation.fingerprint} only once",
+                remedy=usual_causes(self.job.subject.world),
+            )
         subject = self.job.subject
         plan = self.job.plan
         trace = found.draft
@@ -443,7 +489,11 @@ class FindingCollector:
             trace = certain
             has_draft = True
         if has_draft:
-            self._confirm(trace, is_minimized)
+            try:
+                self._confirm(trace, is_minimized)
+            except DivergenceError:
+                self._diverged_drafts[found.id] = trace
+                raise
         try:
             return self._save(trace), trace
         except KeyboardInterrupt:  # Saving twice does no harm.

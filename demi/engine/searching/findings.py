@@ -37,6 +37,7 @@ from demi.engine.prepare import PreparedHunt, worker_count
 from demi.faults.clusters.points import find_point
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.run import ends_process
+from demi.fuzzer.unconfirmed import is_unconfirmed
 from demi.scheduler.execute import Subject, record, with_config
 from demi.scheduler.run_code import watch_trace
 from demi.trace.clusters.failure_name import handlers_of, with_handlers
@@ -63,6 +64,8 @@ def violation_path(settings: Settings, trace: Trace) -> Path:
     """Return the path of a violating trace, which has the names of its target and its invariant."""
     assert trace.violation is not None
     name = f"{trace.header.target}-{trace.violation.invariant}-{digest(trace)[:8]}"
+    if is_unconfirmed(trace):
+        name += "-unconfirmed"
     return trace_path(settings, name)
 
 

@@ -144,7 +144,8 @@ def _run_hunt(prepared: PreparedHunt, listener: Listener, may_change_seeds: bool
         listener(Notice(text, is_warning=True))
     if finished.job.plan.profile.steady_clients is not None:
         # A possible violation has its own row, and takes nothing from the others.
-        record = replace(finished.result.activity, unexcused=("", ""))
+        record = finished.result.activity
+        record = replace(record, unexcused=("", ""), excused_failures=record.failure_names)
         gap = decide_result(replace(finished.result, activity=record)).gap
         rows = tabulate_guarantees(finished, gap)
         finished = replace(finished, guarantees=rows)

@@ -144,7 +144,7 @@ def hunt(
         job: What to search.
         minimize: See `Minimize`.
         save: Writes a trace and returns its path.
-        save_unconfirmed: The same for a run that may yet recover.
+        save_unconfirmed: The same for a run that may yet recover, or whose failure does not repeat.
         triage: Decides about failures whose symptom is known.
         memory: The results of earlier searches.
         retry: Try what failed in earlier searches first.
@@ -154,7 +154,7 @@ def hunt(
     started = time.monotonic() if job.began is None else job.began
     old_failure = (yield from _retry_old_failures(job, memory)) if retry and memory else None
     job = old_failure[0] if old_failure else watch_for_faultless_failure(job)
-    collector = FindingCollector(job, minimize, save, listener, triage)
+    collector = FindingCollector(job, minimize, save, listener, triage, save_unconfirmed)
     share = _make_share(job)
     assumptions = AssumptionWatch(listener)
     if old_failure:
@@ -165,8 +165,7 @@ def hunt(
     while True:
         skipped_before = collector.skipped
         result = yield from collector.collect(result)
-        if save_unconfirmed is not None:
-            collector.keep_followed(result.followed, save_unconfirmed)
+        collector.keep_followed(result.followed)
         is_streamed = job.plan.streams_failures
         is_endless = not (job.seconds or is_streamed)
         too_many_known = is_endless and len(collector.known) >= MAX_KNOWN_FINDINGS
@@ -310,6 +309,8 @@ def _make_runs(
         assert memory is not None
         if collector is not None and job.plan.streams_failures:
             state = replace(state, found=collector.failures)
+        if collector is not None:
+            state = collector.add_to_record(state)
         memory.save_checkpoint(state)
 
     runs = search(

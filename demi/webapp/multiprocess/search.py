@@ -378,7 +378,7 @@ class ServiceHunt:
         for suspect in suspects:
             detail = suspect.finding.detail
             # Confirming costs several starts, so a note that does not fail the search is only listed.
-            if not detail.severity.fails(plan.strict):
+            if not detail.severity.fails(plan.strict) and detail.severity is not Severity.POSSIBLE:
                 note = Violation(RecordedSerialCheck.name, detail, 0)
                 add_violation(block, plan, FoundRun(number, 0, note, 0), wanted=counts(plan, note))
                 is_violated = True

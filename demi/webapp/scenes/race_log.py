@@ -50,7 +50,7 @@ class RaceLog:
         if not any(self._explains(known, race) for known in self._races):
             trace = record()
             if trace is None:
-                if Severity(race.severity).fails():
+                if detail.severity in (Severity.FAILURE, Severity.POSSIBLE):
                     report.unconfirmed.add(race.fingerprint)
                 return False
             assert trace.violation is not None
