@@ -8,9 +8,7 @@ from __future__ import annotations
 # as in Docker
 FIRST_RESTART_NS = 100_000_000
 STEADY_NS = 10**10
-RESTARTS_MAX = 8
 DOUBLINGS_MAX = 9
-"""A program that has ended so often in a row without any fault, for 25 seconds, is not started again."""
 AT_ONCE_NS = 10**9
 """A program that exits with 0 any later may have done a job of its own. It is a guess."""
 
@@ -33,8 +31,7 @@ class Restarts:
         if life_ns > STEADY_NS:
             self._exits_in_a_row = 0
         exits = self._exits_in_a_row
-        is_hopeless = exits >= RESTARTS_MAX and not has_had_fault
-        if not self.applies_to(code) or is_hopeless or 0 < self._most <= self.count:
+        if not self.applies_to(code) or 0 < self._most <= self.count:
             return None
         self.count += 1
         self._exits_in_a_row += 1

@@ -276,6 +276,8 @@ class RunDiagnostics:
     """A threaded program has run an event loop before the first event."""
     unfinished_programs: Sequence[str] = ()
     """The nodes whose program is meant to exit, but is still running."""
+    exit_series: Mapping[str, bool] = field(default_factory=dict, kw_only=True)
+    """For each node whose program has exited several times in a row, whether it has since stayed up."""
     listening_nodes: Sequence[str] = ()
     """The nodes that wait for messages, or that another node has tried to connect to."""
     traffic: Traffic | None = None

@@ -51,6 +51,7 @@ from demi.core.exercise import (
     PATTERN,
     PING,
     SPARSE_BITS,
+    STAYING_UP,
     TIMER,
     Exercise,
     Inconclusive,
@@ -332,6 +333,7 @@ class ActivityWatch:
         if world.capabilities.how != "in process":  # Only of a process is it declared that it ends.
             seen.goals |= {(END, name) for name in diagnostics.finished_programs}
         seen.reached |= {(END, name) for name in diagnostics.finished_programs}
+        _note_exit_series(seen, diagnostics)
         for name, (obligation, memory) in self._owed.items():
             if memory is not None:
                 seen.goals.add((OUTCOME, name))
@@ -344,6 +346,13 @@ class ActivityWatch:
             seen.reached.add(ANY_MESSAGE)
         if not all(awaits_response(world, node) for node in self._readers):
             seen.reached.add(FINAL_READS)
+
+
+def _note_exit_series(seen: Exercise, diagnostics: RunDiagnostics) -> None:
+    for name, has_stayed_up in diagnostics.exit_series.items():
+        seen.goals.add((STAYING_UP, name))
+        if has_stayed_up:
+            seen.reached.add((STAYING_UP, name))
 
 
 def coverage_of(diagnostics: RunDiagnostics) -> Exercise:
@@ -420,7 +429,9 @@ def unanswered_in(world: World, prefix: Sequence[Item]) -> Inconclusive | None:
     None if it could.
     """
     seen = Exercise(1, startup_wait_seconds=_startup_wait(prefix))
-    _note_responses(seen, world, diagnostics_of(world))
+    diagnostics = diagnostics_of(world)
+    _note_responses(seen, world, diagnostics)
+    _note_exit_series(seen, diagnostics)
     return seen.inconclusive
 
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from demi.core.errors import NewerRulesError
 
-MACHINE_VERSION = 11
+MACHINE_VERSION = 12
 
 
 def refuse_newer_machine(recorded: int) -> None:

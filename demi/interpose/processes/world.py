@@ -448,6 +448,7 @@ class ProcessWorld(ProcessInspection):
             blocked_directions=sorted(self.net.blocked),
             listening_nodes=self.net.listening_nodes(self.names),
             finished_programs=[self.names[node] for node in sorted(self.finished)],
+            exit_series=self._compose.list_exit_series(self.kernel.hosts) if self._compose else {},
             unfinished_programs=[
                 host.name
                 for host, server in zip(self.kernel.hosts, self._servers, strict=True)

@@ -13,6 +13,7 @@ from demi.core.invariant import Failure
 from demi.core.redaction import known_secrets
 from demi.core.secrets import mask_text
 from demi.faults.clusters.point_remarks import ENDLESS_LOOP
+from demi.interpose.processes.crash_loops import HOPELESS_NS
 from demi.interpose.processes.kernel.node import ProcessNode
 from demi.interpose.processes.nodes.commands import NodeCommands
 from demi.interpose.processes.output.exits import (
@@ -122,10 +123,7 @@ class NodeExits(NodeCommands):
             program = self._program_of(node)
             causes = self._refusals.causes_of_exit(program, host.denied, last)
             lacks = ", ".join([*host.lacks, *host.refused])
-            if lacks:
-                last += f" (it asked for {lacks}, which processes do without here)"
-            if host.strays:
-                last += f" (it writes {', '.join(host.strays)}, where other runs write, too)"
+            last += "".join(f" ({remark})" for remark in self._list_remarks(host, lacks))
             # A script that reports its result at once has not failed to start.
             if self.current.event[0] == Kind.START and not (server.ends and ended == FATAL_LINE):
                 why, remedy = diagnose_start(server, last)
@@ -156,6 +154,18 @@ class NodeExits(NodeCommands):
             self.current.failure = Failure(host.name, format_exit(ended), program, last, program)
         self.stop(node)
         self._outside.refresh()
+
+    def _list_remarks(self, host: ProcessNode, lacks: str) -> list[str]:
+        """Return what else a reader should know about a program that has exited."""
+        remarks = []
+        if lacks:
+            remarks.append(f"it asked for {lacks}, which processes do without here")
+        if self._compose is not None and self._compose.has_given_up(host):
+            seconds = HOPELESS_NS // 10**9
+            remarks.append(f"it has kept exiting for {seconds} seconds with no fault in force")
+        if host.strays:
+            remarks.append(f"it writes {', '.join(host.strays)}, where other runs write, too")
+        return remarks
 
     def _hides_panic(self, host: ProcessNode, ended: str) -> bool:
         """Return whether a restart would hide a panic. Many services panic until their database is up."""

@@ -138,6 +138,8 @@ class ProcessState(ConnectedWorld):
     _compose: ComposeRuntime | None = None
     _containers: Containers | None = None
     has_had_fault: bool
+    disturbances: int
+    """How many faults and repairs the run has had. demi's own changes of the schedule are neither."""
     _is_intercepted: bool
     tries_holds = False
     """Whether only a search has asked for those, so that what needs a hold is a possible violation."""
