@@ -6,6 +6,7 @@ import json
 import os
 import platform
 import re
+import shutil
 import signal
 import socket
 import subprocess
@@ -227,10 +228,13 @@ def test_a_worker_that_is_killed_changes_nothing(tmp_path: Path, address: str) -
     assert "lost the Dask worker" in out
 
 
-@pytest.mark.parametrize(
-    "words",
-    [("fuzz", "raft", "--seed", "3", "-n", "100000"), ("explore", "raft", "--bound", "steps=14")],
-)
+LONG_SEARCHES = [
+    ("fuzz", "raft", "--seed", "3", "-n", "100000"),
+    ("explore", "raft", "--bound", "steps=14"),
+]
+
+
+@pytest.mark.parametrize("words", LONG_SEARCHES)
 def test_a_cluster_that_goes_away_ends_the_search_and_loses_nothing(
     tmp_path: Path, words: tuple[str, ...]
 ) -> None:
@@ -246,6 +250,131 @@ def test_a_cluster_that_goes_away_ends_the_search_and_loses_nothing(
     rest = again.partition(at)[2].split()
     assert rest[0] == "--resume"
     assert demi(*words, *rest, "--max-time", "1s", cwd=tmp_path).wait(600) == 0
+
+
+@pytest.mark.parametrize("words", LONG_SEARCHES)
+def test_a_search_whose_last_worker_dies_ends_and_loses_nothing(tmp_path, words):
+    cluster, at = begun(tmp_path)
+    try:
+        impatient = (
+            "import demi.remote.engine as e, demi.cli.main as m; e.NO_WORKER_SECONDS = 1; m.run()"
+        )
+        command = [sys.executable, "-c", impatient, "--json", *words, "--on", at]
+        search = subprocess.Popen(command, cwd=tmp_path, text=True, stdout=subprocess.PIPE)
+        await_busy_worker(at, search)
+        from distributed import Client
+
+        with Client(at, set_as_default=False) as client:
+            client.retire_workers(worker_addresses(at), close_workers=True)
+        out, _ = search.communicate(timeout=600)
+    finally:
+        cluster.send_signal(signal.SIGINT)
+        cluster.wait(60)
+    assert search.returncode == 2, out
+    (again,) = {one for line in out.splitlines() for one in json.loads(line).get("next", [])[:1]}
+    rest = again.partition(at)[2].split()
+    assert rest[0] == "--resume"
+    assert demi(*words, *rest, "--max-time", "1s", cwd=tmp_path).wait(600) == 0
+
+
+POOL = """
+import os
+from pathlib import Path
+
+import demi
+
+def read_limit():
+    return int({limit})
+
+AT_IMPORT = read_limit() if {is_at_import} else 0
+
+class Pool(demi.Node):
+    def __init__(self):
+        self.used = 0
+
+    def on_message(self, ctx, sender, msg):
+        self.used += 1
+
+target = demi.actors("pool", {{"n1": Pool}})
+
+@target.input("n1")
+def take():
+    return "take"
+
+@target.invariant
+def fits(view):
+    return "too many" if view["n1"].used > (AT_IMPORT or read_limit()) else None
+"""
+
+
+def search_on(address, folder, *words, **environment):
+    """Return the exit code of a search on a cluster, and all that it has printed."""
+    search = demi("--json", *words, "--on", address, cwd=folder, **environment)
+    out, _ = search.communicate(timeout=600)
+    return search.returncode, out
+
+
+@pytest.mark.parametrize(
+    ("limit", "is_at_import", "named"),
+    [
+        ('os.environ.get("POOL_SIZE", 100)', True, "POOL_SIZE"),
+        ('os.getenv("PO" + "OL_SIZE".strip(), 100)', False, "POOL_SIZE"),
+        ('{k.lower(): v for k, v in os.environ.items()}.get("pool_size", 100)', True, "POOL_SIZE"),
+    ],
+    ids=["named", "computed", "copied"],
+)
+def test_a_worker_with_another_variable_is_refused(tmp_path, address, limit, is_at_import, named):
+    (tmp_path / SKELETON).write_text(POOL.format(limit=limit, is_at_import=is_at_import))
+    words = "fuzz", SKELETON, "--seed", "1", "-n", "20"
+    code, out = search_on(address, tmp_path, *words, POOL_SIZE="1", UNUSED_TOKEN="1")
+    assert code == 2 and named in out and "UNUSED_TOKEN" not in out
+    assert search_on(address, tmp_path, *words, UNUSED_TOKEN="1")[0] == 0
+
+
+OPTIONAL_FILE = """
+def read_optional(name):
+    try:
+        return Path(name).read_text()
+    except FileNotFoundError:
+        return 100
+"""
+
+
+@pytest.mark.parametrize("is_at_import", [True, False])
+def test_a_worker_that_lacks_a_file_is_refused(tmp_path, address, is_at_import):
+    source = POOL.format(limit='read_optional("LIMIT".lower() + ".txt")', is_at_import=is_at_import)
+    (tmp_path / SKELETON).write_text(OPTIONAL_FILE + source)
+    words = "explore", SKELETON, "--items", "3", "--seed", "1"
+    assert search_on(address, tmp_path, *words)[0] == 0
+    (tmp_path / "limit.txt").write_text("1")
+    code, out = search_on(address, tmp_path, *words)
+    assert code == 2 and "lacks the file limit.txt" in out
+
+
+SLEEPER = """
+import demi
+
+server = demi.Server("sh -c 'echo role follower; while sleep 1; do :; done'", shows={"role": r"role (\\w+)"})
+target = demi.processes("sleeper", {"a": server}, steps=20)
+
+@target.invariant
+def has_no_leader(view):
+    return "a leader" if view["a"].role == "leader" else None
+"""
+
+
+@pytest.mark.needs("ptrace")
+def test_a_worker_with_another_installed_program_is_refused(tmp_path, address):
+    (tmp_path / SKELETON).write_text(SLEEPER)
+    (other := tmp_path / "bin").mkdir()
+    shutil.copy(shutil.which("sleep"), other)
+    words = "fuzz", SKELETON, "--seed", "1", "-n", "2"
+    path = f"{other}:{os.environ['PATH']}"
+    assert search_on(address, tmp_path, *words, PATH=path)[0] == 0
+    with (other / "sleep").open("ab") as program:
+        program.write(b"another build")
+    code, out = search_on(address, tmp_path, *words, PATH=path)
+    assert code == 2 and "has another program" in out and "sleep" in out
 
 
 def test_a_killed_search_leaves_nothing_on_the_workers(tmp_path, address):

@@ -70,12 +70,7 @@ def _audit(event: str, arguments: tuple[Any, ...]) -> None:
     if event != "open" or not (_importing or (_journal and _watching)):
         return
     path, _, flags = arguments
-    if not isinstance(path, str | os.PathLike):
-        return
-    frame: FrameType | None = sys._getframe(1)
-    while frame is not None and is_library(frame.f_code.co_filename):
-        frame = frame.f_back
-    if frame is None or not is_user_file(frame.f_code.co_filename):
+    if not (isinstance(path, str | os.PathLike) and is_called_by_user(sys._getframe(1))):
         return
     name = os.path.abspath(path)
     if not _importing:
@@ -84,6 +79,18 @@ def _audit(event: str, arguments: tuple[Any, ...]) -> None:
         _of_import.add(
             name
         )  # The digest has the sources anyway, and a log is no part of the program.
+
+
+def is_called_by_user(frame: FrameType | None) -> bool:
+    """Return whether the nearest caller outside the standard library is the user's code or a package."""
+    while frame is not None and is_library(frame.f_code.co_filename):
+        frame = frame.f_back
+    return frame is not None and is_user_file(frame.f_code.co_filename)
+
+
+def list_imported() -> set[str]:
+    """Return the data files that the latest target has read, or tried to, when it was imported."""
+    return {path for path in _of_import if not path.startswith(tuple(_skipped))}
 
 
 def is_collecting() -> bool:

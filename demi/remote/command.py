@@ -33,7 +33,7 @@ from demi.engine.loading.loader import LoadedTarget, load_code
 from demi.engine.loading.project import make_subject
 from demi.engine.prepare import prepare_hunt, worker_count
 from demi.interpose.python.process_setup import require
-from demi.remote.files import files_in_settings, is_target_file, pack_project
+from demi.remote.files import is_target_file, list_sent_folders, list_sent_sources, pack_project
 
 if TYPE_CHECKING:
     from demi.dpor.parallel import Part, Partition, SubtreeTask
@@ -244,7 +244,6 @@ class Remote:
     judged: the names of the invariants to check, or None for all.
     versions: the versions that a worker must have.
     address: the cluster's address, for error messages.
-    has_setting_files: whether the configuration names files that are sent along.
     images: the identities of its container images, which a worker may read from its own disk.
     """
 
@@ -254,7 +253,6 @@ class Remote:
     judged: tuple[str, ...] | None
     versions: dict[str, str]
     address: str
-    has_setting_files: bool = False
     images: str = ""
 
     def load(self, folder: Path) -> Callable[[], Subject]:
@@ -273,8 +271,6 @@ class Remote:
                 remedy=f"install the same versions on each machine; {status} shows all workers",
             )
         require(target.hash_seed)
-        if self.has_setting_files:
-            os.chdir(folder)  # This process serves one search.
         return lambda: self._check_images(make_subject(target, dict(self.config)))
 
     def _check_images(self, subject: Subject) -> Subject:
@@ -373,10 +369,8 @@ def describe_target(address: str, loaded: LoadedTarget, subject: Subject) -> Rem
     if is_target_file(place or attribute):
         name = Path(place or attribute).name
         code = f"{name}:{attribute}" if colon else name
-    has_files = bool(files_in_settings(config))
-    versions = _versions(target)
     return Remote(
-        loaded.spec, code, dict(config), target.judged, versions, address, has_files, images
+        loaded.spec, code, dict(config), target.judged, _versions(target), address, images
     )
 
 
@@ -401,5 +395,9 @@ def _cluster(
     """Connect to a cluster, and send it the target's files."""
     require_dask()
     from demi.remote.engine import Cluster
+    from demi.remote.surroundings import SurroundingsCheck
 
-    return Cluster(address, begin, pack_project(loaded, config), loaded.target.hash_seed)
+    project = pack_project(loaded, config)
+    texts = [*list_sent_sources(project), *map(str, config.values())]
+    check = SurroundingsCheck(list_sent_folders(loaded), texts)
+    return Cluster(address, begin, project, check, loaded.target.hash_seed)

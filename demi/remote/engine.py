@@ -17,6 +17,7 @@ import os
 import platform
 import queue
 import shutil
+import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import CancelledError
 from functools import partial
@@ -42,6 +43,7 @@ from demi.core.errors import DemiError, EngineGone, UsageError
 from demi.core.phase import post_urgent_notice
 from demi.interpose.python.process_setup import VARIABLE
 from demi.remote.files import Project
+from demi.remote.surroundings import SurroundingsCheck, Watched, begin_watched
 from demi.scheduler.workers import (
     TASK_SECONDS,
     Killed,
@@ -62,6 +64,7 @@ SHARE = 10  # a task lasts this many times as long as handing out all the others
 TASK_SECONDS_MAX = 30.0  # so that a finding is reported soon, and a lost machine costs little
 TICK_SECONDS = 0.2
 MAX_ATTEMPTS = 3  # a cluster that loses one task this often is given up
+NO_WORKER_SECONDS = 30.0  # enough for Dask to restart a worker, or for a launcher to replace it
 
 
 def connect(address: str) -> Any:
@@ -107,17 +110,27 @@ async def _check_scheduler(address: str) -> None:
 class Cluster[Task, Answer]:
     """A `TaskEngine` whose tasks run on a Dask cluster.
 
-    It raises the errors of its tasks, UsageError if the cluster has no worker, and EngineGone if
-    the cluster stops responding.
+    It raises the errors of its tasks, UsageError if the cluster has no worker or one with another
+    program, and EngineGone if the cluster stops responding or has lost its last worker.
 
     begin: see `Begin`. It is pickled, so it must be a module-level function or a method of plain
         data.
     project: the target's files.
+    check: compares what a worker has used with this machine.
     hash_seed: the PYTHONHASHSEED of the processes.
     """
 
-    def __init__(self, address: str, begin: Begin, project: Project, hash_seed: str = "") -> None:
+    def __init__(
+        self,
+        address: str,
+        begin: Begin,
+        project: Project,
+        check: SurroundingsCheck,
+        hash_seed: str = "",
+    ) -> None:
         self._address = address
+        self._check = check
+        self._had_worker_at = time.monotonic()
         self._client = connect(address)
         self._name = f"demi-{os.urandom(8).hex()}"  # of this search, among others on the cluster
         self._done: queue.SimpleQueue[Any] = queue.SimpleQueue()
@@ -130,7 +143,8 @@ class Cluster[Task, Answer]:
                 f"no worker is connected to the scheduler at {address}", where="--on", remedy=remedy
             )
         self._client.register_plugin(SearchCleanup(self._client.id, self._name), name=self._name)
-        self._client.register_plugin(Processes(begin, project, hash_seed or "0"), name=self._name)
+        processes = Processes(partial(begin_watched, begin), project, hash_seed or "0")
+        self._client.register_plugin(processes, name=self._name)
 
     def __enter__(self) -> Self:
         return self
@@ -144,12 +158,29 @@ class Cluster[Task, Answer]:
     @property
     def slots(self) -> int:
         """How many tasks the cluster should have in progress at once."""
+        return TASKS_PER_THREAD * sum(self._count_threads().values())
+
+    def _count_threads(self) -> dict[str, int]:
+        """Return the threads of each worker. Raise EngineGone if there has been none for too long."""
         with self._dask_errors():
-            threads = self._client.nthreads()
+            threads: dict[str, int] = self._client.nthreads()
+        now = time.monotonic()
+        if self._workers:  # It was there until now, however long ago this was last asked.
+            self._had_worker_at = now
         if lost := sorted(self._workers - {*threads}):
-            post_urgent_notice(f"lost the Dask worker at {', '.join(lost)}; others repeat its runs")
+            if threads:
+                sequel = "others repeat its runs"
+            else:
+                sequel = f"the search ends unless another joins in {NO_WORKER_SECONDS:.0f} seconds"
+            post_urgent_notice(f"lost the Dask worker at {', '.join(lost)}; {sequel}")
         self._workers = {*threads}
-        return TASKS_PER_THREAD * int(sum(threads.values()))
+        if not threads and now - self._had_worker_at > NO_WORKER_SECONDS:
+            raise EngineGone(
+                f"the cluster at {self._address} has had no worker for {NO_WORKER_SECONDS:.0f} seconds",
+                where="--on",
+                remedy=f"start one with demi cluster worker {self._address}",
+            )
+        return threads
 
     @property
     def task_seconds(self) -> float:
@@ -177,7 +208,11 @@ class Cluster[Task, Answer]:
                 worker: self._client.submit(perform, self._name, task, pure=False, workers=[worker])
                 for worker in workers
             }
-        return {worker: _unwrap_result(future) for worker, future in futures.items()}
+        while waiting := {worker for worker, future in futures.items() if not future.done()}:
+            if not waiting <= self._count_threads().keys():  # No other worker may take its task.
+                raise self._gone_error()
+            time.sleep(TICK_SECONDS)
+        return {worker: self._unwrap_result(future) for worker, future in futures.items()}
 
     def answers(self, seconds: float) -> list[tuple[Task, Answer | Killed]]:
         """Wait up to `seconds` for finished tasks, and return them with their results."""
@@ -186,6 +221,7 @@ class Cluster[Task, Answer]:
         except queue.Empty:
             if self._client.status != "running":
                 raise self._gone_error() from None
+            self._count_threads()
             return []
         while not self._done.empty():
             found.append(self._done.get())
@@ -196,7 +232,7 @@ class Cluster[Task, Answer]:
         task, tries = self._pending.pop(future)
         if future.status == "finished":
             with self._dask_errors():
-                return [(task, _unwrap_result(future))]
+                return [(task, self._unwrap_result(future))]
         error = future.exception() if future.status == "error" else None
         if error is not None and not isinstance(error, KilledWorker):
             raise error
@@ -204,6 +240,16 @@ class Cluster[Task, Answer]:
             raise self._gone_error()
         self.submit(task, tries + 1)
         return []
+
+    def _unwrap_result(self, future: Any) -> Any:
+        """Return a task's result, or raise its error, or that its worker has tested another program."""
+        error, answer = future.result()
+        if error is not None:
+            raise error
+        if not isinstance(answer, Watched):  # Its process has died, or the search is over.
+            return answer
+        self._check.check(answer.surroundings)
+        return answer.answer
 
     @contextlib.contextmanager
     def _dask_errors(self) -> Iterator[None]:
@@ -299,11 +345,3 @@ def perform(name: str, task: object) -> tuple[Exception | None, Any]:
         return None, processes.perform(task)
     except (DemiError, RemoteError) as error:
         return error, None
-
-
-def _unwrap_result(future: Any) -> Any:
-    """Return a task's result, or raise the error that the task returned."""
-    error, answer = future.result()
-    if error is not None:
-        raise error
-    return answer

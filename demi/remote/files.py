@@ -77,6 +77,17 @@ def pack_project(loaded: LoadedTarget, config: Mapping[str, object]) -> Project:
     return Project("/".join(folders[-levels - 1 :]), {name: _read(paths[name]) for name in paths})
 
 
+def list_sent_folders(loaded: LoadedTarget) -> list[Path]:
+    """Return the folders whose files a worker finds in the one folder that it has for a search."""
+    return [*filter(None, [_folder_of(loaded)]), Path.cwd()]
+
+
+def list_sent_sources(project: Project) -> list[str]:
+    """Return the texts of the sent files that define a target or are its modules."""
+    sources = (file for name, file in project.files.items() if is_target_file(name))
+    return [file.content.decode(errors="replace") for file in sources]
+
+
 def _read(path: Path) -> SentFile:
     mode = path.lstat().st_mode
     if stat.S_ISLNK(mode):
