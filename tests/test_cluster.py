@@ -355,7 +355,7 @@ SLEEPER = """
 import demi
 
 server = demi.Server("sh -c 'echo role follower; while sleep 1; do :; done'", shows={"role": r"role (\\w+)"})
-target = demi.processes("sleeper", {"a": server}, steps=20)
+target = demi.processes("sleeper", {"a": server}, steps=20, faults=["crash"])
 
 @target.invariant
 def has_no_leader(view):

@@ -70,7 +70,7 @@ PROCESS_FLOORS = (
     "coverage preemption output",
     "syscalls",
     "shortcuts node_costs",
-    "supervisor",
+    "supervisor crash_loops",
     "faults compose_runtime compactions",
     "nodes",
     "lifecycle",
