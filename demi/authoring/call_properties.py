@@ -17,7 +17,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, ClassVar
 
-from demi.core.calls import SERVER_ERROR, Call, Calls, CallTree, root
+from demi.core.calls import SERVER_ERROR, Call, Calls, CallTree, awaits_answer, root
 from demi.core.errors import TargetError, user_line
 from demi.core.invariant import Detail, Memory, View
 from demi.interpose.payload import Freezer
@@ -74,7 +74,7 @@ def no_answer_lost() -> Rule:
     def find_violation(calls: Calls) -> tuple[Call, str] | None:
         """Find a served request whose caller still waits for the response."""
         for call in calls:
-            if call.served and not call.status and not call.broken:
+            if awaits_answer(call):
                 return call, f"{call.caller} waits for an answer that never comes"
         return None
 

@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import lru_cache
 from typing import Any, NamedTuple, Protocol
 
-from demi.core.errors import TargetError, user_line
+from demi.core.errors import TargetError, TraceError, user_line
 
 SENT = "sent"
 ARRIVED = "arrived"
@@ -45,6 +45,8 @@ GRPC = {
     "UNAUTHENTICATED": 401,
 }
 """The gRPC statuses in the order of their codes, each with the equivalent HTTP status."""
+UNKNOWN_PATH = "?"
+"""The path of a request of which a recording has only the method."""
 RESET = "reset "  # the label prefix of a message that ends a call without a response
 
 
@@ -58,6 +60,10 @@ def status_of(label: str) -> int:
 def is_answer(label: str) -> bool:
     """Return whether a message label denotes a response, a part of one, or a connection reset."""
     return status_of(label) > 0 or label.startswith(RESET)
+
+
+class NotRecordedError(TraceError):
+    """A query about calls needs something that the recording lacks, such as the content of a message."""
 
 
 class CallMessage(Protocol):
@@ -125,6 +131,9 @@ class Call:
     """
 
     __slots__ = (
+        "_is_one_way",
+        "_is_path_known",
+        "_is_server_known",
         "_message",
         "_read",
         "_said",
@@ -164,6 +173,9 @@ class Call:
         self._message = message
         self._read = read
         self._said: Any = None
+        self._is_path_known = self.path != UNKNOWN_PATH
+        self._is_server_known = True
+        self._is_one_way = False
 
     @property
     def status(self) -> int:
@@ -233,6 +245,24 @@ class Call:
 Judge = Callable[[Call], object]
 
 
+def describe_recorded(call: Call, *, has_address: bool, is_cut: bool, is_one_way: bool) -> None:
+    """Add to a call what only its recording knows.
+
+    Args:
+        has_address: Its server is an address, which may be that of any service.
+        is_cut: The end of its path is missing.
+        is_one_way: It is a message to a queue, and is owed no response.
+    """
+    call._is_server_known = not has_address
+    call._is_path_known &= not is_cut
+    call._is_one_way = is_one_way
+
+
+def awaits_answer(call: Call) -> bool:
+    """Return whether a request has arrived, and has got neither a response nor a broken connection."""
+    return bool(call.served) and not (call.status or call.broken or call._is_one_way)
+
+
 class Calls:
     """A selection of a run's calls, in the order in which they were sent.
 
@@ -274,11 +304,17 @@ class Calls:
     def named(call: Call, which: str) -> bool:
         """Return whether a call matches a pattern such as `shop POST /buy`."""
         server, method, path = _parse_pattern(which)
-        return (
-            (not server or call.server == server)
-            and (not method or call.method == method)
-            and (path is None or path.fullmatch(call.path) is not None)
-        )
+        is_other_server = server and call.server != server
+        is_other_path = path is not None and path.fullmatch(call.path) is None
+        if method and call.method != method:
+            return False
+        if (is_other_server and call._is_server_known) or (is_other_path and call._is_path_known):
+            return False
+        if is_other_server or is_other_path:
+            lacks = f"the name of the service at {call.server}" if is_other_server else "its path"
+            what = f"{call.way} may or may not be {which!r}, since the recording lacks {lacks}"
+            raise NotRecordedError(what)
+        return True
 
     def within(self, call: Call) -> Calls:
         """Select the calls that `call` caused, directly or indirectly."""

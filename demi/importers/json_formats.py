@@ -40,7 +40,7 @@ def read_json(text: str, notes: Notes) -> list[object]:
         except (msgspec.DecodeError, RecursionError) as error:
             if not found and number == lines[0][0]:
                 break  # one value over many lines
-            notes.add(f"line {number} is left out: it is not JSON ({error})")
+            notes.leave_out(f"line {number} is left out: it is not JSON ({error})")
     return found or [_cut_off(text, notes)]
 
 
@@ -139,17 +139,15 @@ def _otlp_spans(values: list[Any], notes: Notes) -> Iterator[tuple[Span, Mapping
                     try:
                         yield _otlp_span(raw, service, where, notes), raw
                     except (KeyError, TypeError, ValueError) as error:
-                        notes.add(f"{where} is left out: {reason(error)}")
+                        notes.leave_out(f"{where} is left out: {reason(error)}")
 
 
 def _otlp_span(raw: Mapping[str, Any], service: str, where: str, notes: Notes) -> Span:
     """Convert one OTLP span; without a parent, its first link serves as the parent."""
     trace = str(raw.get("traceId", ""))
     parent = raw.get("parentSpanId")
-    links = _list(raw, "links")
-    above = (trace, str(parent)) if parent else None
-    if above is None and links:  # a consumer of a batch has links only
-        above = str(links[0]["traceId"]), str(links[0]["spanId"])
+    links = [(str(link["traceId"]), str(link["spanId"])) for link in _list(raw, "links")]
+    above = (trace, str(parent)) if parent else next(iter(links), None)
     return Span(
         key=(trace, str(raw["spanId"])),
         parent=above,
@@ -162,6 +160,7 @@ def _otlp_span(raw: Mapping[str, Any], service: str, where: str, notes: Notes) -
         facts=attributes(raw),
         failed=_of(raw, "status").get("code") in ERROR,
         said=tuple(_otlp_event(event) for event in _list(raw, "events")),
+        links=tuple(links),
     )
 
 
@@ -280,7 +279,7 @@ def _jaeger_spans(trace: Any, notes: Notes) -> Iterator[Span]:
         try:
             yield _jaeger_span(raw, processes, where, notes)
         except (KeyError, TypeError, ValueError, AttributeError) as error:
-            notes.add(f"{where} is left out: {reason(error)}")
+            notes.leave_out(f"{where} is left out: {reason(error)}")
 
 
 def _jaeger_span(
@@ -311,6 +310,7 @@ def _jaeger_span(
         facts=facts,
         failed=facts.get("error") in (True, "true"),
         said=tuple(_jaeger_log(log) for log in raw.get("logs") or []),
+        links=tuple(above[1:]),
     )
 
 

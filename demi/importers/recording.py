@@ -67,11 +67,17 @@ class ImportedRecording:
         events: The events, each after its cause.
         notes: The problems found in the file, with their locations.
         whole: False if the end of the file is missing.
+        addressed_calls: The ids of the requests whose server is known only by its address.
+        one_way_calls: The ids of the messages that are owed no response.
+        has_left_out: Whether a part of the file could not be read.
     """
 
     events: Sequence[SeenMessage]
     notes: Sequence[str] = ()
     whole: bool = True
+    addressed_calls: frozenset[str] = frozenset()
+    one_way_calls: frozenset[str] = frozenset()
+    has_left_out: bool = False
 
 
 class Notes(list[str]):
@@ -80,12 +86,19 @@ class Notes(list[str]):
     Attributes:
         more: The number of further problems.
         whole: False if the file is truncated.
+        has_left_out: Whether a part of the file could not be read.
     """
 
     def __init__(self) -> None:
         super().__init__()
         self.more = 0
         self.whole = True
+        self.has_left_out = False
+
+    def leave_out(self, text: str) -> None:
+        """Add a note about a part of the file that is not in the recording."""
+        self.has_left_out = True
+        self.add(text)
 
     def add(self, text: str) -> None:
         """Add a note unless it is a duplicate; beyond the limit, only count it."""

@@ -19,6 +19,7 @@ from demi.core.calls import (
     SENT,
     Call,
     CallTree,
+    NotRecordedError,
     is_answer,
     named_calls,
 )
@@ -39,10 +40,6 @@ class RecordedCall:
     call: str
     kind: str
     said: object
-
-
-class NotRecordedError(TraceError):
-    """A query about calls needs the content of a message, which the recording lacks."""
 
 
 def _require_content(message: RecordedCall) -> object:
