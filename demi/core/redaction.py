@@ -1,8 +1,9 @@
 """Keep the values of secret variables out of everything that demi records.
 
-The secrets are those of the shell, typed credentials, and those of a world's nodes. Where a replay needs a
-value, as in a setting or in the arguments of an input, a *stand-in* such as `REDACTED_API_TOKEN` takes its
-place, and the replay puts in the value that the variable has then. Everywhere else the value becomes `***`.
+The secrets are those of the shell, of `.env` and of the target's source, typed credentials, and those of a
+world's nodes. Where a replay needs a value, as in a setting or in the arguments of an input, a *stand-in*
+such as `REDACTED_API_TOKEN` takes its place, and the replay puts in the value that the variable has then.
+Everywhere else the value becomes `***`.
 """
 
 from __future__ import annotations
@@ -10,6 +11,8 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterable, Mapping
 from functools import lru_cache
+from itertools import count
+from pathlib import Path
 from typing import Any
 
 from demi.core.secrets import (
@@ -24,8 +27,11 @@ from demi.core.secrets import (
     secret_variables,
 )
 from demi.core.typed_secrets import add_typed
+from demi.core.written_secrets import read_env_secrets, read_literal_secrets
 
 STAND_IN = "REDACTED_"
+_SOURCE = ""
+"""Stands for the target's source among the names of the nodes."""
 _BEFORE_WORD = r"""((?i:token|secret|passw(?:or)?d|_key|_pass)\\*["']? ?[=:] ?\\*["']?)"""
 
 Replacement = str | Callable[[re.Match[str]], str]
@@ -112,6 +118,7 @@ def _list_signs(secret: str) -> set[bytes]:
 
 _declared: dict[str, dict[str, str]] = {}
 _public: list[str] = []
+_target_folders: list[Path] = []
 _known = [Secrets({})]
 
 
@@ -122,14 +129,35 @@ def declare_secrets(node: str, secrets: Mapping[str, str]) -> None:
     remember_secrets(secrets.values())
 
 
+def declare_sources(files: Iterable[Path]) -> None:
+    """Note the secrets in the source files of the target that is being loaded, and in a `.env` beside it."""
+    sources = [*files]
+    _target_folders[:] = [file.absolute().parent for file in sources[:1]]
+    literals = _with_distinct_names(read_literal_secrets(sources), {})
+    _declared[_SOURCE] = {f"{name}__source": value for name, value in literals.items()}
+    gather_secrets()
+
+
+def _with_distinct_names(
+    secrets: Iterable[tuple[str, str]], known: Mapping[str, str]
+) -> dict[str, str]:
+    """Add secrets to the known ones. A name that has another value already gets a number."""
+    found = dict(known)
+    for name, value in secrets:
+        names = (f"{name}_{number}" if number > 1 else name for number in count(1))
+        found[next(one for one in names if found.get(one, value) == value)] = value
+    return found
+
+
 def gather_secrets(public: Iterable[str] = ()) -> Secrets:
-    """Read the shell's secrets anew, and return them with the declared ones.
+    """Read the secrets of the shell and of `.env` anew, and return them with the declared ones.
 
     `public` are names that every trace states, such as those of its nodes. No part of one is a secret.
     They hold until others are given.
     """
     _public[:] = [*public] or _public
-    found = add_typed(secret_variables())
+    written = read_env_secrets([*_list_current_folder(), *_target_folders])
+    found = _with_distinct_names(written, add_typed(secret_variables()))
     for secrets in _declared.values():
         found |= secrets
     names = "\n".join(_public)
@@ -140,7 +168,15 @@ def gather_secrets(public: Iterable[str] = ()) -> Secrets:
     }
     if values != _known[0].values:
         _known[0] = Secrets(values)
+        remember_secrets(value for value in values.values() if not is_word(value))
     return _known[0]
+
+
+def _list_current_folder() -> list[Path]:
+    try:
+        return [Path.cwd()]
+    except OSError:  # It has been removed.
+        return []
 
 
 def known_secrets() -> Secrets:

@@ -25,6 +25,7 @@ from demi.core.errors import (
     nearest,
 )
 from demi.core.identity import TESTS_PREFIX
+from demi.core.redaction import declare_sources
 from demi.core.target import Target
 from demi.engine.loading.applications import (
     COMPOSE_SUFFIXES,
@@ -86,6 +87,23 @@ def is_code(spec: str) -> bool:
 
 def load_target(spec: str, configuration: Configuration) -> LoadedTarget:
     """Load the target that the user has named. Raise TargetError."""
+    loaded = _load_named(spec, configuration)
+    declare_secrets_of(loaded)
+    return loaded
+
+
+def declare_secrets_of(loaded: LoadedTarget) -> None:
+    """Keep the secrets that a target's source spells out, or has beside it, out of all that is recorded."""
+    own = [Path(loaded.file)] if loaded.file else []
+    if loaded.source.startswith("demi."):  # A built-in target has none.
+        declare_sources([])
+        return
+    from demi.scheduler.sources import sources_of
+
+    declare_sources(dict.fromkeys([*own, *sources_of(loaded.target, *own)]))
+
+
+def _load_named(spec: str, configuration: Configuration) -> LoadedTarget:
     if spec.startswith(TESTS_PREFIX):
         from demi.flaky.target import load_tests
 
@@ -186,6 +204,8 @@ def load_code(code: str, folder: Path, spec: str, name: str) -> LoadedTarget:
 
     `spec` is what the user wrote, for error messages, and `name` is what commands will call it.
     """
+    if os.path.isfile(folder / code):
+        declare_sources([folder / code])  # An error in the file may quote one of its secrets.
     if code.lower().endswith(".toml"):
         from demi.servers.toml_targets import read_target
 

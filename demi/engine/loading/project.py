@@ -31,6 +31,7 @@ from demi.engine.loading.loader import (
     COMMAND_RACES_TARGET,
     RACES_TARGET,
     LoadedTarget,
+    declare_secrets_of,
     known_targets,
     load_recorded,
     load_target,
@@ -92,6 +93,7 @@ class Project:
             loaded = load_target(str(target), self.configuration)
         elif (built := as_target(target)) is not None:
             loaded = LoadedTarget(built, spec or built.name, spec)
+            declare_secrets_of(loaded)
         else:
             raise TargetError(
                 f"an object of type {type(target).__name__} is not a target",

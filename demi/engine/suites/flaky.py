@@ -15,6 +15,7 @@ from demi.core.exercise import Exercise
 from demi.core.formatting import plural
 from demi.core.identity import TESTS_PREFIX, identify
 from demi.core.invariant import Severity
+from demi.core.redaction import declare_sources
 from demi.core.shards import Shard
 from demi.core.target import Target, configure
 from demi.engine.ledger import Kept, Ledger
@@ -401,6 +402,8 @@ class SuiteSearch:
             if test not in (group.test, *group.others):
                 group.others.append(test)
             return group
+        if (source := Path(test.partition("::")[0])).suffix == ".py":
+            declare_sources([source])
         path = Path(self.settings.out) / f"test-{digest(trace)[:8]}.jsonl"
         kept = self.ledger.keep(trace, path, "test", self.seed, test, identity)
         self.groups[key] = Group(test, finding, kept, is_known)

@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 import os
-import re
 from pathlib import Path
 
 from demi.core.errors import UsageError
 from demi.core.redaction import Secrets, variable_of
 from demi.core.secrets import is_word
-
-_ENV_FILE = re.compile(r"\.env(rc|\..+)?|.+\.env")
+from demi.core.written_secrets import ENV_FILE
 
 
 def list_files(folder: Path) -> list[str]:
@@ -21,7 +19,7 @@ def list_files(folder: Path) -> list[str]:
 
 def remove_env_files(nodes: Path) -> list[str]:
     """Remove the files such as `.env` from the nodes' folders, and return their names."""
-    names = [name for name in list_files(nodes) if _ENV_FILE.fullmatch(os.path.basename(name))]
+    names = [name for name in list_files(nodes) if ENV_FILE.fullmatch(os.path.basename(name))]
     for name in names:
         (nodes / name).parent.chmod(0o755)  # It is a copy of a folder that may be read-only.
         (nodes / name).unlink()

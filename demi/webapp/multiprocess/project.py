@@ -13,12 +13,11 @@ from pathlib import Path
 
 from demi.confinement.scratch import ScratchFolder
 from demi.core.errors import EnvironmentFailure
+from demi.core.written_secrets import list_env_folders
 
 MIGRATION_FAILED = "demi: the migration failed"
 SETUP_FAILED = "demi: the set-up failed"
 """The lines that a node prints in these cases."""
-LEVELS_MAX = 3
-"""Folders above a project in which its `.env` is looked for."""
 _LEFT_OUT = (".git", ".hg", "__pycache__", ".tox", ".nox", ".*_cache", ".demi", "traces")
 _LINKED = ("node_modules", ".venv", "venv")
 """Installed packages, which are many files and are only read."""
@@ -36,11 +35,9 @@ def base_environment() -> dict[str, str]:
 def find_root(folder: Path) -> Path:
     """Return the nearest folder of the same repository that has a `.env`, or else the folder itself."""
     folder = folder.resolve()
-    for candidate in (folder, *folder.parents)[: LEVELS_MAX + 1]:
+    for candidate in list_env_folders(folder):
         if (candidate / ".env").is_file() and candidate != Path.home():
             return candidate
-        if (candidate / ".git").exists():
-            break
     return folder
 
 
