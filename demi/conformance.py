@@ -20,6 +20,7 @@ from dataclasses import replace
 
 from demi.authoring.builder import TargetBuilder
 from demi.authoring.nodes import actors
+from demi.confinement.scope import confinable
 from demi.core.errors import TraceError
 from demi.core.events import Event
 from demi.core.invariant import View, same_bug
@@ -49,6 +50,7 @@ HUNT_MAX = 200  # runs until the small system breaks; it does so in one of about
 MakeStrategy = Callable[[Profile, int], Strategy]
 
 
+@confinable
 def check_target(target: Target | TargetBuilder, *, bug: str = "", runs: int = RUNS) -> None:
     """Check that a target builds and runs deterministically, and that its traces replay strictly.
 

@@ -29,7 +29,7 @@ from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
 
 from demi.cli.main import YOUNG_OBJECTS
-from demi.confinement import clients, scope
+from demi.confinement import scope
 from demi.core.world import World
 from demi.interpose.python.process_setup import SilentFinalizers
 from demi.scheduler.execute import Subject
@@ -51,11 +51,6 @@ settings.load_profile("same")
 # Hypothesis would also draw the constants of all loaded modules, and has no setting against that.
 # The examples would then depend on the tests before them, and each worker would first parse all of demi.
 providers.is_local_module_file = lambda path: False
-
-# Tests load psycopg 3 to prepare their scratch servers. demi would then move every later target of that
-# worker into a confined child, so that a test's outcome would depend on the tests before it.
-_can_connect = clients.can_connect
-clients.can_connect = lambda library: "/psycopg_binary" not in library and _can_connect(library)
 
 # Bytes until all is looked through after all; the modules of a controller take 40 MB.
 GROWTH = 100 * 2**20

@@ -40,6 +40,7 @@ def actors(
     network: str = "fifo",
     timers: str = "free",
     lossy: bool = False,
+    escapes: Sequence[str] = (),
     **options: Unpack[TargetOptions],
 ) -> TargetBuilder:
     """Begin a target whose nodes are `Node` objects.
@@ -53,9 +54,10 @@ def actors(
         network: "fifo", "bag", "causal" or "mailbox".
         timers: "free", "ordered" or "bounded(SECONDS)".
         lossy: Whether a FIFO link may lose messages.
+        escapes: The real resources that the nodes may use: "socket" or "file".
     """
     lossy = parse_flag("lossy", lossy)
-    world = {"network": network, "timers": timers, "lossy": lossy}
+    world = {"network": network, "timers": timers, "lossy": lossy, "escapes": escapes}
     return TargetBuilder(name, _Actors(nodes, world), options)
 
 

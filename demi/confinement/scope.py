@@ -14,6 +14,7 @@ Traced processes need none of this and cannot run beneath it: see `processes/sys
 
 from __future__ import annotations
 
+import errno
 import functools
 import io
 import os
@@ -31,7 +32,9 @@ from typing import Any, NoReturn
 from demi.confinement import channel
 from demi.confinement.blocked import BlockedConnection, add_listener
 from demi.confinement.policy import Enforcement, Policy
-from demi.core.errors import DemiError, ExitCode, TargetError
+from demi.core.errors import DemiError, ExitCode, TargetError, UsageError
+
+ESCAPES = "socket", "subprocess", "thread", "file"
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,10 +55,6 @@ class _Call:
 
     child: int = 0
     """The id of the confined child that finishes the call; known only in that child."""
-    must_confine: bool = False
-    """Whether even a hand-written target is confined, since it turned out to use compiled network code."""
-    runs_in_caller: bool = False
-    """Whether a hand-written target runs in the caller's process, under audit hooks only."""
     may_fork: bool = True
     """If not, the need for a child raises ChildNeeded."""
     shared: dict[int, object] = field(default_factory=dict)
@@ -131,6 +130,17 @@ def own_process() -> None:
     _thread.call = None  # of the process that this one was forked from
 
 
+def known_escapes(kinds: Iterable[str]) -> frozenset[str]:
+    """Return the given kinds of escapes as a set. Raise UsageError for an unknown one."""
+    given = frozenset(kinds)
+    for unknown in sorted(given - set(ESCAPES)):
+        raise UsageError(
+            f"{unknown!r} is not a valid value for --allow-escape",
+            remedy="known: " + ", ".join(ESCAPES),
+        )
+    return given
+
+
 def allow_escapes(kinds: Iterable[str]) -> None:
     """Lift the restriction of connections (`socket`) or of files (`file`), as the user has asked."""
     _process.allowed.update(kinds)
@@ -166,34 +176,39 @@ def is_shared(value: object) -> bool:
 
 
 def confine_target(escapes: Iterable[str] = ()) -> None:
-    """Block real connections and writes for a hand-written target that is about to run in this process.
+    """Block real connections and writes for a hand-written target that is about to run in this process."""
+    if _process.is_owned or _thread.call:
+        policy = _make_policy(escapes)
+        if _is_lacking(policy):
+            _continue_in_child(policy)
 
-    A library call stays in its caller's process unless compiled network code is loaded. Audit hooks
-    stop everything else, and such a target may report to its caller through shared variables.
-    """
-    call = _thread.call
+
+def is_refusal(error: BaseException) -> bool:
+    """Return whether an error is the one with which the confinement of this process fails a call."""
+    from demi.confinement import child
+
+    if not (isinstance(error, OSError) and error.errno in (errno.EACCES, errno.EPERM)):
+        return False
+    enforced = child.current_enforcement()
+    return enforced.files or enforced.connections
+
+
+def _make_policy(escapes: Iterable[str]) -> Policy:
     allowed = {*escapes, *_process.allowed}
-    if "socket" in allowed or not (_process.is_owned or call):
-        return
-    from demi.confinement import child, clients  # Most commands never need these.
-
-    if child.current_enforcement().connections or not child.available_enforcement().connections:
-        return
-    if call and not (_process.is_owned or call.must_confine or clients.has_compiled_network_code()):
-        call.runs_in_caller = True
-        return
-    _continue_in_child(Policy(restrict_files="file" not in allowed))
+    return Policy(
+        restrict_files="file" not in allowed, restrict_connections="socket" not in allowed
+    )
 
 
-def runs_in_caller() -> bool:
-    """Return whether a hand-written target runs unconfined although its call could be confined."""
-    return _thread.call is not None and _thread.call.runs_in_caller
+def _is_lacking(policy: Policy) -> bool:
+    """Return whether the kernel offers restrictions of a policy that are not in force yet."""
+    from demi.confinement import child  # Many commands run nothing.
 
-
-def repeat_call_confined() -> None:
-    """Have the current call discard its result and begin again in a confined child."""
-    if _thread.call is not None:
-        _thread.call.must_confine = True
+    enforced = child.current_enforcement()
+    available = child.available_enforcement()
+    lacks_files = policy.restrict_files and available.files and not enforced.files
+    lacks_connections = policy.restrict_connections and not enforced.connections
+    return available.connections and (lacks_files or lacks_connections)
 
 
 def confine_application(escapes: Iterable[str] = ()) -> None:
@@ -210,24 +225,17 @@ def _confine_application(escapes: Iterable[str]) -> tuple[bool, Restart | None]:
     """
     from demi.confinement import child
 
-    allowed = {*escapes, *_process.allowed}
-    enforced = child.current_enforcement()
-    available = child.available_enforcement()
-    policy = Policy(
-        restrict_files="file" not in allowed, restrict_connections="socket" not in allowed
-    )
-    lacks_files = policy.restrict_files and available.files and not enforced.files
-    lacks_connections = policy.restrict_connections and not enforced.connections
     if not (_process.is_owned or _thread.call):
         return False, None
-    is_new = available.connections and (lacks_files or lacks_connections)
+    policy = _make_policy(escapes)
+    is_new = _is_lacking(policy)
     if is_new and (restart := _continue_in_child(policy)) is not None:
         return False, restart
     enforced = child.current_enforcement()
     covered = Enforcement(
         connections=enforced.connections or not policy.restrict_connections,
         files=enforced.files or not policy.restrict_files,
-        reason=enforced.reason or available.reason,
+        reason=enforced.reason or child.available_enforcement().reason,
     )
     _process.missing = None if covered.connections and covered.files else covered
     _process.has_application = True
@@ -341,7 +349,6 @@ def _continue_in_child(policy: Policy) -> Restart | None:
     if ended is None:
         if call is not None:
             call.child = os.getpid()
-            call.runs_in_caller = False
             _serve_caller()
         return None
     message = None if ended.message is None else _Unpickler(ended.message, call).load()
@@ -442,18 +449,12 @@ def confinable[**Parameters, Result](
 
     @functools.wraps(function)
     def scoped(*args: Parameters.args, **kwargs: Parameters.kwargs) -> Result:
-        """Run the function, repeat it in a confined child if it needs one, and return or raise its
-        outcome.
-        """
+        """Run the function, and return or raise its outcome."""
         if _process.is_owned or _thread.call is not None:
             return function(*args, **kwargs)
         had_application = _process.has_application
         try:
-            call = _Call()
-            outcome = _attempt(call, functools.partial(function, *args, **kwargs))
-            if call.must_confine:
-                again = _Call(must_confine=True)
-                outcome = _attempt(again, functools.partial(function, *args, **kwargs))
+            outcome = _attempt(_Call(), functools.partial(function, *args, **kwargs))
         finally:
             _process.has_application = had_application
         for text, category, file, line in outcome.warnings:

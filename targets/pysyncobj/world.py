@@ -11,6 +11,7 @@ from bisect import bisect_left, insort
 from collections.abc import Sequence
 from typing import Any
 
+from demi.confinement.scope import confine_target
 from demi.core.errors import DemiError, TargetError
 from demi.core.events import Event, External, Kind, remove_sorted
 from demi.core.world import Capabilities, Step
@@ -51,6 +52,7 @@ class PySyncObjWorld(Reading):
                 f"pysyncobj needs 1 to {NODES_MAX} nodes and a tick above 0, at most"
                 f" {TICK_SECONDS_MAX:g} s, not nodes={nodes} and tick={tick}"
             )
+        confine_target()
         self.names: Sequence[str] = tuple(f"n{i + 1}" for i in range(nodes))
         self.index = {name: i for i, name in enumerate(self.names)}
         self.capabilities = Capabilities("fifo", "free")

@@ -7,7 +7,6 @@ because a worker may be killed at any time.
 from __future__ import annotations
 
 import atexit
-import os
 import shutil
 import tempfile
 from pathlib import Path
@@ -52,7 +51,9 @@ class Store:
 def _parent_folder() -> str:
     """Return this process's parent folder for stores, creating it in memory if possible."""
     if not _TOP:
-        place = _MEMORY if os.access(_MEMORY, os.W_OK) else None
-        _TOP.append(tempfile.mkdtemp(prefix="demi-store-", dir=place))
+        try:
+            _TOP.append(tempfile.mkdtemp(prefix="demi-store-", dir=_MEMORY))
+        except OSError:  # Other systems lack it, and a confined process may create no folder there.
+            _TOP.append(tempfile.mkdtemp(prefix="demi-store-"))
         atexit.register(shutil.rmtree, _TOP[0], ignore_errors=True)  # workers end without it
     return _TOP[0]

@@ -89,14 +89,13 @@ def test_an_invariant_can_ask_whether_a_node_has_a_field() -> None:
             self.leads = True
 
     target = demi.actors("two", {"a": Leader, "b": demi.Node})
-    seen: list[object] = []
 
     @target.invariant
-    def asks(view: demi.View) -> None:
-        seen.append([(hasattr(node, "leads"), getattr(node, "leads", None)) for node in view])
+    def asks(view: demi.View) -> str:
+        return str([(hasattr(node, "leads"), getattr(node, "leads", None)) for node in view])
 
-    assert not demi.fuzz(target, runs=1)
-    assert seen[0] == [(True, True), (False, None)]
+    (found,) = demi.fuzz(target, runs=1, minimize=False).violations
+    assert found.violation.detail.text == str([(True, True), (False, None)])
 
 
 @pytest.mark.parametrize("weight", [0, -1, "a", float("nan")])

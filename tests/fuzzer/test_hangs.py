@@ -145,15 +145,15 @@ def test_the_limit_counts_from_the_end_of_the_last_fault():
     assert found.violation.step > 60 + 2 * 19
 
 
-def test_the_view_knows_the_time_the_events_and_all_output():
+@pytest.mark.parametrize(
+    "seen", [(0, 0.0, ["hello"]), (3, 3.0, ["hello", "tick 1", "tick 2", "tick 3"])]
+)
+def test_the_view_knows_the_time_the_events_and_all_output(seen):
     target = demi.actors("poll", {"a": Poller}, settings={"done_after": 0}, steps=3)
-    seen = []
     target.invariant(name="looks")(
-        lambda view: seen.append((view.events, view.now, view.printed("a")))
+        lambda view: "seen" if (view.events, view.now, view.printed("a")) == seen else None
     )
-    demi.fuzz(target, runs=1)
-    assert seen[0] == (0, 0.0, ["hello"])
-    assert seen[-1] == (3, 3.0, ["hello", "tick 1", "tick 2", "tick 3"])
+    assert demi.fuzz(target, runs=1, minimize=False)
 
 
 @pytest.mark.parametrize("limits", [{"within": "30s"}, {"within": -1}, {"events": 1.5}])

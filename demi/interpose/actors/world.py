@@ -11,6 +11,7 @@ from bisect import bisect_left, insort
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
+from demi.confinement.scope import confine_target, is_refusal, known_escapes
 from demi.core.errors import ContractError, DemiError, TargetError
 from demi.core.events import Event, External, Kind, remove_sorted
 from demi.core.invariant import Duty
@@ -64,6 +65,7 @@ class ActorWorld(ActorState, ActorsInside):
         inputs: For each label, a function from an input's arguments to the message that the node
             receives. The default message is `(label, args)`.
         autostart: Start all nodes in `reset`, instead of by START events.
+        escapes: The real resources that the nodes may use: socket or file.
 
     Raises:
         TargetError: A node name is invalid, or a constructor raises.
@@ -79,10 +81,12 @@ class ActorWorld(ActorState, ActorsInside):
         lossy: bool = False,
         inputs: Mapping[str, Callable[[Any], Any]] | None = None,
         autostart: bool = True,
+        escapes: Sequence[str] = (),
     ) -> None:
         """Validate the node names, and set up the network, the timer policy and a context for each node.
         The class docstring describes the arguments.
         """
+        confine_target(known_escapes(escapes))
         self.names: Sequence[str] = node_names(nodes)
         self.capabilities = Capabilities(
             network, timers, lossy, checkpoint=True, machine=MACHINES.get(network, 1)
@@ -389,6 +393,13 @@ class ActorWorld(ActorState, ActorsInside):
         """Crash the node whose handler has raised, and record the failure."""
         if isinstance(error, (DemiError, KeyboardInterrupt)):
             raise error
+        if is_refusal(error):
+            raise ContractError(
+                f"{self.names[node]} has tried to reach something outside its run: {error}",
+                where=place_of(error.__traceback__),
+                remedy="keep the data in the node, or in a folder from tempfile; or allow it with"
+                ' demi.actors(..., escapes=["file"]) or "socket"',
+            ) from error
         self.current.failure = failure_of(self.names[node], error)
         self.stop(node)
 

@@ -25,7 +25,6 @@ from typing import Any
 
 from demi.confinement import clients, scope
 from demi.confinement.blocked import BlockedConnection, add_listener
-from demi.core.errors import UsageError
 from demi.core.opened_files import is_collecting, note_opened
 from demi.interpose.notices import Notices
 from demi.interpose.python.call_sites import (
@@ -41,13 +40,12 @@ Opened = Callable[[str, str], bool]
 """Given a path and a mode, returns whether the program may open the file."""
 
 
-KINDS = ("socket", "subprocess", "thread", "file")
 _allowed: set[str] = set()  # what the user has passed to --allow-escape
 
 
 def allow(kinds: Iterable[str]) -> None:
     """Let programs use real resources of these kinds from now on. Raise UsageError for an unknown kind."""
-    given = known_kinds(kinds)
+    given = scope.known_escapes(kinds)
     _allowed.update(given)
     scope.allow_escapes(given)
 
@@ -55,17 +53,6 @@ def allow(kinds: Iterable[str]) -> None:
 def allowed() -> list[str]:
     """Return the kinds that were passed to `allow`, sorted."""
     return sorted(_allowed)
-
-
-def known_kinds(kinds: Iterable[str]) -> frozenset[str]:
-    """Return the given kinds of escapes as a set. Raise UsageError for an unknown one."""
-    given = frozenset(kinds)
-    for unknown in sorted(given - set(KINDS)):
-        raise UsageError(
-            f"{unknown!r} is not a valid value for --allow-escape",
-            remedy="known: " + ", ".join(KINDS),
-        )
-    return given
 
 
 class EscapeGuard:
@@ -84,7 +71,7 @@ class EscapeGuard:
         self, files: Opened | None = None, kinds: Iterable[str] = (), notices: Notices | None = None
     ) -> None:
         self.files = files or reading
-        self.kinds = known_kinds(kinds)
+        self.kinds = scope.known_escapes(kinds)
         self.notices = notices or Notices()
         self.seen: list[EscapeError] = []
 
@@ -259,9 +246,6 @@ def _loading(real: Callable[..., None]) -> Callable[..., None]:
 
     def exec_module(loader: object, module: ModuleType) -> None:
         """Load a compiled module, and guard the functions by which it could open connections."""
-        # The module and the libraries that it links are mapped by now, but none of its code has run.
-        if scope.runs_in_caller() and _has_network_code():
-            _repeat_confined(module.__name__)
         if clients.CLIENT_MODULES.match(module.__name__):
             refuse_unprotected_clients(module.__name__)
         real(loader, module)
@@ -339,7 +323,6 @@ _AUDITED = frozenset(
         "mmap.__new__",
         "os.chdir",
         "ctypes.dlopen",
-        "ctypes.dlsym",
         *_SOCKETS,
         *_PROCESSES,
         *_CHANGES,
@@ -398,8 +381,8 @@ def _hook(event: str, args: tuple[Any, ...]) -> None:
             f"os.chdir({args[0]!r})",
             "all nodes share this process; use absolute paths instead",
         )
-    elif event.startswith("ctypes."):
-        _check_foreign_call(event, str(args[-1]))
+    elif event == "ctypes.dlopen" and clients.CLIENT_LIBRARIES.search(str(args[0])):
+        refuse_unprotected_clients(os.path.basename(str(args[0])))
     # A descriptor stands for a file that the program was allowed to open.
     elif event in _CHANGES and not (
         isinstance(args[0], int) or _may_open(guard, str(args[0]), "w")
@@ -478,34 +461,6 @@ def refuse_unprotected_clients(loading: str = "") -> None:
             " configured for a server whose data may be destroyed, pass --allow-escape socket",
         )
         raise record_escape(error)
-
-
-def _check_foreign_call(event: str, name: str) -> None:
-    """Handle a `ctypes` audit event, and stop an unconfined run that loads a network client library or
-    looks up a networking function.
-    """
-    if event == "ctypes.dlopen" and clients.CLIENT_LIBRARIES.search(name):
-        refuse_unprotected_clients(os.path.basename(name))
-        _repeat_confined(name)
-    elif event == "ctypes.dlsym" and name in clients.NETWORK_FUNCTIONS:
-        _repeat_confined(f"the C function {name}")
-
-
-def _has_network_code() -> bool:
-    """Return whether a compiled module that can make its own network connections is loaded."""
-    from demi.interpose.python import filesystem as files
-
-    with unguarded(), files.without_nodes():
-        return clients.has_compiled_network_code()
-
-
-def _repeat_confined(what: str) -> None:
-    """If the run is in the caller's own process, abort it with EscapeError and have it repeated in a
-    confined child process. `what` names the compiled code that could open real connections.
-    """
-    if scope.runs_in_caller():
-        scope.repeat_call_confined()
-        raise record_escape(EscapeError(f"{what} can make connections that demi does not see"))
 
 
 # ---- compiled libraries

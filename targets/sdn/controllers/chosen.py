@@ -22,6 +22,7 @@ from hashlib import blake2b
 from importlib import metadata
 from pathlib import Path
 
+from demi.confinement.scope import confine_target
 from demi.core.errors import TargetError, nearest
 from demi.core.target import Config
 from demi.targets.sdn.controllers import pox
@@ -47,6 +48,8 @@ def chosen(config: Config, store: Store) -> list[Controller]:
     _check_settings(config)
     if config["command"] and has_virtual_time(config):
         return _process_controllers(config)
+    if not config["command"] and config["controller"] == WAYS[0]:
+        confine_target()  # It precedes the store, whose folder must be one that may be written.
     configurations = Configurations(config["configs"], store) if config["configs"].strip() else None
     path = str(configurations.path) if configurations else ""
     controllers = _create(config, store, path)
