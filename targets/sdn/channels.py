@@ -259,8 +259,7 @@ class Channels(Reading):
             translated, mistake = translator.to_switch(message) if translator else ([message], "")
             if mistake:
                 self.note_refusal(switch, "a message", Malformed(mistake))
-            for one in translated:
-                self.senders[self.push(node, switch, one)] = stack
+            self.senders[self.push(node, switch, b"".join(translated))] = stack
 
     def _negotiate(self, node: int, switch: int, message: bytes) -> None:
         """Choose the version of a connection from the controller's hello. Raises TargetError if it fails."""

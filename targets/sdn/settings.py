@@ -8,7 +8,7 @@ from demi.core.target import Config
 from demi.targets.sdn.check.policy import Policy, find_policy
 from demi.targets.sdn.network.topology import Topology, find_topology
 
-MODEL = 5
+MODEL = 6
 """The version of the simulated network, which traces state in the setting `model`. Increase it with each
 change that a controller or an invariant can observe."""
 SETTLE_SECONDS = 12.0

@@ -32,7 +32,8 @@ def parts_of_frame(switch: Switch, packet: Packet) -> tuple[int, int]:
 
 def parts_of_message(switch: Switch, data: bytes) -> tuple[int, int] | None:
     """Return what a controller's message has touched, or None for the whole switch."""
-    if switch.refusal is not None:
+    _, buffered = messages.split_buffered(data)
+    if switch.refusal is not None or buffered:
         return None
     if data[1] == Type.PACKET_OUT:
         return _EVERY_TYPE, 0

@@ -165,6 +165,11 @@ class Switch:
         """
         self.lost = ()
         self.refusal = None
+        message, buffered = messages.split_buffered(data)
+        effects = self._process(message, who, now)
+        return effects + self._process(buffered, who, now) if buffered else effects
+
+    def _process(self, data: bytes, who: int, now: float) -> list[Effect]:
         try:
             return list(self._handle(unpack(data), who, now))
         except Malformed as problem:
@@ -205,7 +210,8 @@ class Switch:
         elif kind == Type.BARRIER_REQUEST:
             yield ToChannel(who, pack(Type.BARRIER_REPLY, b"", xid))
         elif kind == Type.FEATURES_REQUEST:
-            yield ToChannel(who, messages.features_reply(self.dpid, ALL_TABLES, xid))
+            ports = tuple(self.infos()) if self.forwarding.is_1_0 else ()
+            yield ToChannel(who, messages.features_reply(self.dpid, ALL_TABLES, xid, ports))
         elif kind == Type.MULTIPART_REQUEST:
             yield from (ToChannel(who, part) for part in answer(self, message, now))
         elif kind == Type.ROLE_REQUEST:

@@ -172,6 +172,14 @@ def decode_packet_out(message: Message) -> PacketOut:
     return PacketOut(in_port, actions, data[24 + length :], buffer)
 
 
+def split_buffered(data: bytes) -> tuple[bytes, bytes]:
+    """Return a message, and the packet-out that follows it if it is a flow-mod of 1.0 with a buffer."""
+    length = int.from_bytes(data[2:4])
+    first, rest = data[:length], data[length:]
+    is_joined = first[1:2] == bytes([Type.FLOW_MOD]) and rest[1:2] == bytes([Type.PACKET_OUT])
+    return (first, rest) if is_joined else (data, b"")
+
+
 def encode_packet_out(out: PacketOut, xid: int = 0) -> bytes:
     """Encode a packet-out message, as a controller sends it."""
     actions = encode_actions(out.actions)
@@ -283,9 +291,13 @@ def port_descriptions(ports: tuple[PortInfo, ...]) -> bytes:
     return b"".join([_encode_port(port) for port in ports])
 
 
-def features_reply(dpid: int, tables: int, xid: int) -> bytes:
-    """Encode a features reply. It announces no packet buffers, so packet-ins carry whole packets."""
-    return pack(Type.FEATURES_REPLY, struct.pack("!QIBB2xII", dpid, 0, tables, 0, 0x4F, 0), xid)
+def features_reply(dpid: int, tables: int, xid: int, ports: tuple[PortInfo, ...] = ()) -> bytes:
+    """Encode a features reply. It announces no packet buffers, so packet-ins carry whole packets.
+
+    Only OpenFlow 1.0 has `ports` in this message.
+    """
+    body = struct.pack("!QIBB2xII", dpid, 0, tables, 0, 0x4F, 0) + port_descriptions(ports)
+    return pack(Type.FEATURES_REPLY, body, xid)
 
 
 def decode_port_descriptions(data: bytes) -> dict[int, bool]:

@@ -16,6 +16,7 @@ from demi.targets.sdn.openflow.messages import (
     decode_flow_mod,
     decode_group_mod,
     decode_packet_out,
+    split_buffered,
 )
 from demi.targets.sdn.openflow.oxm import (
     ETH_DST,
@@ -58,8 +59,12 @@ def _extension_label(data: bytes) -> str:
 
 def readable(data: bytes, hosts: Hosts = NO_NAMES) -> dict[str, object]:
     """Return the JSON form of an OpenFlow message, naming MAC addresses by `hosts`."""
+    message, buffered = split_buffered(data)
     try:
-        return _READ.get(data[1], _no_fields)(unpack(data), hosts)
+        fields = _READ.get(data[1], _no_fields)(unpack(message), hosts)
+        if buffered:
+            fields["packet"] = _packet_out(unpack(buffered), hosts)["packet"]
+        return fields
     except (Malformed, struct.error, IndexError) as problem:
         return {"malformed": str(problem), "bytes": data[:64].hex()}
 

@@ -29,11 +29,18 @@ _PORT_MOD, _STATS_REQUEST, _STATS_REPLY, _BARRIER_REQUEST, _BARRIER_REPLY = rang
 _QUEUES_REQUEST = 20
 _QUEUES_REPLY = 21
 _DESCRIPTION, _FLOWS, _AGGREGATE, _TABLES, _PORTS, _QUEUES = range(6)
-_PORT_DESCRIPTIONS = 13
 _CAPABILITIES = 0x87  # statistics of flows, tables and ports, and IP addresses in ARP packets
 _ACTIONS = 0xFFF
 _EMERGENCY = 4
-_UNCHANGED = (Type.ERROR, Type.ECHO_REQUEST, Type.ECHO_REPLY, Type.GET_CONFIG_REQUEST)
+_FEATURES_BYTES = 24  # of the reply's body in 1.3, after which the switch appends its ports
+_UNCHANGED = (
+    Type.ERROR,
+    Type.ECHO_REQUEST,
+    Type.ECHO_REPLY,
+    Type.FEATURES_REQUEST,
+    Type.GET_CONFIG_REQUEST,
+    Type.SET_CONFIG,
+)
 _BAD_VERSION = 1, 0
 _ERRORS = {(5, 1): (3, 0), (5, 3): (3, 1), (7, 0): (4, 0), (7, 1): (4, 1), (1, 12): (1, 6)}
 """The errors of the switch model that have other numbers in 1.0."""
@@ -60,14 +67,13 @@ class Translator:
         self._buffers: dict[int, tuple[int, bytes]] = {}
         """The ingress port and the bytes of each buffered packet, oldest first."""
         self._next_buffer = 1
-        self._ports = b""
-        self._configuration = struct.pack("!HH", 0, 128)
 
     # ---- from the controller
 
     def to_switch(self, data: bytes) -> tuple[list[bytes], str]:
         """Return the 1.3 messages for one message of the controller, and what is wrong with it, if anything.
 
+        The switch must carry them out in one step, as `Switch.message` does when they are joined.
         A wrong message is passed on as one of another version, so that its error keeps its place among the
         switch's replies.
         """
@@ -96,12 +102,6 @@ class Translator:
             yield AS_1_0
         elif kind in _UNCHANGED:
             yield pack(kind, data[8:], xid)
-        elif kind == Type.SET_CONFIG:
-            self._configuration = struct.unpack_from("4s", data, 8)[0]
-            yield pack(kind, data[8:], xid)
-        elif kind == Type.FEATURES_REQUEST:
-            yield pack(Type.MULTIPART_REQUEST, struct.pack("!H6x", _PORT_DESCRIPTIONS), xid)
-            yield pack(kind, b"", xid)
         elif kind == Type.FLOW_MOD:
             yield from self._flow_mod(_decode_flow_mod(data), xid)
         elif kind == Type.PACKET_OUT:
@@ -164,9 +164,8 @@ class Translator:
             body = self._error(body, xid)
         elif kind == Type.FEATURES_REPLY:
             sizes = BUFFERS if self._has_buffers else 0, ALL_TABLES
-            body = body[:8] + struct.pack("!IB3xII", *sizes, _CAPABILITIES, _ACTIONS) + self._ports
-        elif kind == Type.GET_CONFIG_REPLY:
-            body = self._configuration
+            ports = old.encode_ports(body[_FEATURES_BYTES:])
+            body = body[:8] + struct.pack("!IB3xII", *sizes, _CAPABILITIES, _ACTIONS) + ports
         elif kind == Type.PACKET_IN:
             body = self._packet_in(body)
         elif kind == Type.FLOW_REMOVED:
@@ -193,9 +192,6 @@ class Translator:
     def _statistics_reply(self, reply: bytes, xid: int) -> bytes:
         """Return the answer to the oldest open request for statistics (section 5.3.5)."""
         body = reply[8:]
-        if int.from_bytes(reply[:2]) == _PORT_DESCRIPTIONS:
-            self._ports = old.encode_ports(body)
-            return b""
         self._flows += body
         if int.from_bytes(reply[2:4]) & MORE:
             return b""

@@ -45,7 +45,7 @@ class Connection:
             message.serialize()
             message = bytes(message.buf)
         translated, _ = self.translator.to_switch(message)
-        return self.take([one for data in translated for one in self.switch.message(data, 0, 0)])
+        return self.take(self.switch.message(b"".join(translated), 0, 0))
 
     def add(self, *actions, match=None, command=of.OFPFC_ADD, **fields):
         match = make.OFPMatch(**match or {})
@@ -222,3 +222,12 @@ def test_a_buffered_packet_is_sent_once_by_a_packet_out_or_a_flow_mod():
     assert not it.add(out(of.OFPP_FLOOD), buffer_id=second) and [*it.frames] == [1, 3]
     (error,) = it.send(make.OFPPacketOut(PATH, first, 1, [out(3)]))
     assert error.type == of.OFPET_BAD_REQUEST and not it.frames
+
+
+def test_a_reply_has_the_state_of_the_moment_at_which_the_switch_has_made_it():
+    it = Connection()
+    (request,), _ = it.translator.to_switch(raw(of.OFPT_GET_CONFIG_REQUEST, b""))
+    in_flight = it.switch.message(request, 0, 0)
+    it.send(make.OFPSetConfig(PATH, 0, 64))
+    assert it.take(in_flight)[0].miss_send_len == 128
+    assert it.send(make.OFPGetConfigRequest(PATH))[0].miss_send_len == 64
