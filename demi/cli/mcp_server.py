@@ -17,7 +17,8 @@ from contextlib import suppress
 from typing import Annotated, Any
 
 from mcp.server.mcpserver import Context, MCPServer
-from mcp.types import CallToolResult, TextContent, ToolAnnotations
+from mcp.server.mcpserver.exceptions import ToolError
+from mcp.types import CallToolResult, InputRequiredResult, TextContent, Tool, ToolAnnotations
 from pydantic import Field
 
 from demi import __version__
@@ -79,10 +80,10 @@ async def _call(context: Context, *arguments: object) -> CallToolResult:
 
 
 async def _execute(context: Context, *arguments: object) -> tuple[list[bytes], str]:
-    """Run demi without its empty arguments. Return its output, and the last line of its stderr."""
+    """Run demi. Return its output, and the last line of its stderr."""
     process = await asyncio.create_subprocess_exec(
         *(sys.executable, "-m", "demi"),
-        *(str(argument) for argument in arguments if argument != ""),
+        *map(str, arguments),
         stdin=asyncio.subprocess.DEVNULL,
         stdout=asyncio.subprocess.PIPE,
         stderr=asyncio.subprocess.PIPE,
@@ -131,12 +132,16 @@ def _options(**options: object) -> list[str]:
 
 async def targets(context: Context, name: str = "") -> Result:
     """List the known systems under test, or the settings, known bugs and invariants of one."""
-    return await _call(context, "targets", name)
+    return await _call(context, "targets", *filter(None, [name]))
 
 
-async def races(context: Context, command: TestCommand) -> Result:
+async def races(
+    context: Context,
+    command: TestCommand,
+    seconds: Annotated[int, Field(description="The most time that racing adds.", ge=1)] = 60,
+) -> Result:
     """Run a web application's tests, and race their requests. In Python, also inject retries and crashes."""
-    return await _call(context, "races", "--", *command)
+    return await _call(context, "races", f"--max-time={seconds}s", "--", *command)
 
 
 async def test(
@@ -240,7 +245,9 @@ async def what_if(
     context: Context, trace: Trace, step: Step, event: str = "", target: Target = ""
 ) -> Result:
     """Rerun a trace with another event at one step. Without an event, list those that could happen."""
-    return await _call(context, "what-if", trace, event, *_options(at=step, target=target))
+    return await _call(
+        context, "what-if", trace, *filter(None, [event]), *_options(at=step, target=target)
+    )
 
 
 async def watch(
@@ -319,9 +326,33 @@ TOOLS: Mapping[Callable[..., Awaitable[CallToolResult]], ToolAnnotations] = {
 }
 
 
+class _StrictServer(MCPServer):
+    """Refuses unknown arguments. The SDK drops them, so a misspelt one would search another configuration."""
+
+    async def list_tools(self) -> list[Tool]:
+        tools = await super().list_tools()
+        for tool in tools:
+            tool.input_schema["additionalProperties"] = False
+        return tools
+
+    async def call_tool(
+        self, name: str, arguments: dict[str, Any], context: Context | None = None
+    ) -> CallToolResult | InputRequiredResult:
+        for tool in await self.list_tools():
+            known = tool.input_schema["properties"].keys()
+            if tool.name == name and (unknown := sorted(arguments.keys() - known)):
+                takes = ", ".join(known) or "none"
+                raise ToolError(
+                    f"{name} has no argument {unknown[0]!r}; its arguments are: {takes}"
+                )
+        return await super().call_tool(name, arguments, context)
+
+
 def make_server() -> MCPServer:
     """Return a server with all tools."""
-    server = MCPServer("demi", instructions=INSTRUCTIONS, version=__version__, log_level="WARNING")
+    server = _StrictServer(
+        "demi", instructions=INSTRUCTIONS, version=__version__, log_level="WARNING"
+    )
     for tool, hints in TOOLS.items():
         server.tool(annotations=hints)(tool)
     return server

@@ -6,6 +6,7 @@ import shlex
 from collections.abc import Mapping, Sequence, Set
 
 from demi.core.clusters.guarantees import GuaranteeRow, RowState
+from demi.core.invariant import Severity
 from demi.core.quoting import markup
 from demi.export.steps import KNOWN_TEXT, Source, picture, violation_line
 from demi.render.cause import project_lines
@@ -13,10 +14,15 @@ from demi.render.cells import safe
 
 
 def write_junit(
-    *sources: Source, tables: Mapping[str, Sequence[GuaranteeRow]] | None = None
+    *sources: Source,
+    tables: Mapping[str, Sequence[GuaranteeRow]] | None = None,
+    is_strict: bool = False,
 ) -> str:
-    """Return a JUnit report with a test suite for each trace, and for each target's table of guarantees."""
-    suites = "".join(map(_suite, sources))
+    """Return a JUnit report with a test suite for each trace, and for each target's table of guarantees.
+
+    A case fails if its finding keeps a search from exiting with 0. A note does so if the search `is_strict`.
+    """
+    suites = "".join(_suite(source, is_strict) for source in sources)
     # A finding that is known or gone must not fail the report through its row.
     excused = {
         source.finding for source in sources if source.is_known or source.state in ("known", "gone")
@@ -26,19 +32,30 @@ def write_junit(
     return f'<?xml version="1.0" encoding="utf-8"?>\n<testsuites>\n{suites}</testsuites>\n'
 
 
-def _suite(source: Source) -> str:
-    """Return a suite of one test case, which is skipped if the run has no verdict or its finding is known."""
+def _explain_excuse(source: Source, is_strict: bool) -> str:
+    """Return why a finding does not fail the report, or ""."""
+    violation = source.trace.violation
+    if source.is_known:
+        return KNOWN_TEXT
+    if source.state == "known":
+        return "It is marked as known."
+    if violation is None or source.state == "gone":
+        return ""
+    if violation.severity is Severity.ACCEPTED:
+        return "The project accepts it."
+    if violation.severity is Severity.NOTE and not is_strict:
+        return "A note fails only with --strict."
+    return ""
+
+
+def _suite(source: Source, is_strict: bool) -> str:
+    """Return a suite of one test case, which is skipped if the run has no verdict or an excuse."""
     trace = source.trace
     body = ""
     failed = skipped = 0
-    if source.is_known:
+    if excuse := _explain_excuse(source, is_strict):
         skipped = 1
-        body = f"    <skipped message={_xml(f'{violation_line(trace)}. {KNOWN_TEXT}')}/>\n"
-    elif source.state == "known":
-        skipped = 1
-        body = (
-            f"    <skipped message={_xml(f'{violation_line(trace)}. It is marked as known.')}/>\n"
-        )
+        body = f"    <skipped message={_xml(f'{violation_line(trace)}. {excuse}')}/>\n"
     elif trace.violation is not None and source.state != "gone":
         failed = 1
         again = f"demi replay {shlex.quote(safe(source.name))}"

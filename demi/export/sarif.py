@@ -29,6 +29,7 @@ _LEVELS = {
     Severity.NOTE: "note",
     Severity.ACCEPTED: "note",
 }
+_ESCAPES = str.maketrans({"{": "{{", "}": "}}", "[": "\\[", "]": "\\]", "\\": "\\\\"})
 
 
 def write_sarif(*sources: Source) -> str:
@@ -45,12 +46,12 @@ def write_sarif(*sources: Source) -> str:
         names += [] if rule in names else [rule]
         result = _result(source, rule, found.severity)
         result["ruleIndex"] = names.index(rule)
-        if source.is_known:
+        if source.is_known or source.state == "known":
             result["baselineState"] = "unchanged"
             result["suppressions"] = [{"kind": "external", "justification": KNOWN_TEXT}]
         results.append(result)
     rules = [
-        {"id": rule, "shortDescription": {"text": f"The invariant {rule} holds."}} for rule in names
+        {"id": rule, "shortDescription": _message(f"The invariant {rule} holds.")} for rule in names
     ]
     version = safe(sources[0].trace.header.tool if sources else "") or "unknown"
     driver = {"name": "demi", "version": version, "rules": rules}
@@ -70,7 +71,7 @@ def _result(source: Source, rule: str, severity: Severity) -> dict[str, object]:
     if marks := legend(trace):
         shown = f" (the flow shows {'; '.join(marks)})"
     lines = [
-        {**_place(frame.file, frame.line), "message": {"text": text}}
+        {**_place(frame.file, frame.line), "message": _message(text)}
         for frame, text in project_lines(trace)
     ]
     pattern, _, deciding = find_cause(trace)
@@ -81,7 +82,7 @@ def _result(source: Source, rule: str, severity: Severity) -> dict[str, object]:
         "ruleId": rule,
         "ruleIndex": 0,
         "level": _LEVELS[severity],
-        "message": {"text": f"{violation_line(trace)}, after {len(events)} events{shown}{advice}"},
+        "message": _message(f"{violation_line(trace)}, after {len(events)} events{shown}{advice}"),
         "locations": lines[:1] or [trace_file],
         **({"relatedLocations": related} if related else {}),
         "partialFingerprints": {"invariant/v1": rule},
@@ -97,8 +98,13 @@ def _event(step: ExportedStep, place: dict[str, object]) -> dict[str, object]:
     return {
         "executionOrder": step.number,
         "importance": "essential" if step.violates or step.decides else "important",
-        "location": {**place, "message": {"text": text}},
+        "location": {**place, "message": _message(text)},
     }
+
+
+def _message(text: str) -> dict[str, str]:
+    """Return a message in which nothing is a placeholder or a link (SARIF 3.11.5 and 3.11.6)."""
+    return {"text": text.translate(_ESCAPES)}
 
 
 def _place(file: str, line: int) -> dict[str, object]:

@@ -95,6 +95,23 @@ def test_an_agent_searches_a_projects_own_tests(demi: Demi) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.needs("ptrace")
+def test_an_empty_word_is_kept_and_an_unknown_argument_refused(demi: Demi) -> None:
+    demi.write("words.py", 'import sys\nassert sys.argv[1:] == ["--prefix", "", "x"]\n')
+
+    async def ask(client: Client) -> None:
+        for words, has_failed in (["--prefix", "", "x"], False), (["--prefix", "x"], True):
+            given = await client.call_tool("test", {"command": ["python3", "words.py", *words]})
+            assert given.structured_content is not None
+            assert (given.structured_content["result"][-1]["exit"] == 1) == has_failed
+        refused = await client.call_tool("hunt", {"target": "toy.py", "set": {"nodes": "2"}})
+        assert refused.is_error and "no argument 'set'" in str(refused.content)
+        assert not (await client.call_tool("targets", {"name": ""})).is_error
+
+    talk(demi.folder, ask)
+
+
+@pytest.mark.slow
 def test_ctrl_c_ends_it(demi: Demi) -> None:
     server = subprocess.Popen(
         demi.argv("mcp"),

@@ -61,6 +61,12 @@ def export(
         typer.Option(help="The trace that this one was minimized from [found by its name]."),
     ] = None,
     target: TargetOption = "",
+    strict: Annotated[
+        bool | None,
+        typer.Option(
+            "--strict/--no-strict", help="For junit: notes fail too [no].", show_default=False
+        ),
+    ] = None,
 ) -> int:
     """Write a trace in the format of another tool. Only scenario and native need the target.
 
@@ -101,6 +107,7 @@ def export(
 
     form = find_format(to)
     trace = session.resolve(trace)
+    rules = {"is_strict": session.settings("", {"strict": strict}).strict} if to == "junit" else {}
     if trace.is_dir():
         if to not in JOINING:
             raise UsageError(
@@ -112,7 +119,7 @@ def export(
         if to != "junit":  # Only a test can pass.
             sources = [source for source in sources if source.state != "gone"]
         tables = {"tables": load_tables(trace)} if to == "junit" else {}
-        text = visible_lines(JOINING[to](*sources, **tables))
+        text = visible_lines(JOINING[to](*sources, **tables, **rules))
     else:
         run = session.read(trace)
         beside = original or original_of(trace, run.header.parent)
@@ -123,7 +130,7 @@ def export(
         store = session.project.store_folder() if to == "html" else None
         path = os.path.relpath(trace)
         source = read_source(run, trace.name, store, original=first, path=path, is_known=is_known)
-        text = form.write(source)
+        text = visible_lines(JOINING[to](source, **rules)) if rules else form.write(source)
     return _write(session, to, text, out, trace)
 
 

@@ -36,6 +36,7 @@ from demi.interpose.processes.programs.program import (
     command_of,
     expand_argument,
     require_program,
+    require_script,
 )
 from demi.interpose.processes.programs.project_files import (
     copy_files,
@@ -83,6 +84,7 @@ class NodeCommands(NodeDisks):
             where = f"the upgrade of {host.name}"
             if not server.image:
                 require_program(program, self.folder_of(host.name), where)
+                require_script(server.words, self.folder_of(host.name), where)
             elif self._containers and not find_program(
                 self._containers.attach(host), server, program
             ):

@@ -22,6 +22,7 @@ from demi.interpose.processes.output.exits import (
     error_output,
     exit_output,
     fatal_output,
+    refuse_unloaded_upgrade,
 )
 from demi.interpose.processes.output.unsupported import UnsupportedFeatureError
 
@@ -114,6 +115,8 @@ class NodeExits(NodeCommands):
             ended = FATAL_LINE  # The exit in the same step has overwritten this reason.
         last = self._quote_exit(host)
         self._log.append(f"the program of {host.name} ended: {format_exit(ended)}")
+        if self.services.runs_upgrade(node):
+            refuse_unloaded_upgrade(host.name, last)
         if self._survives_exit(host, ended):
             return
         if server.ends and ended == _SUCCESS:

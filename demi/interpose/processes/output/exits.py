@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from demi.core.error_lines import OTHER_USER, find_first_error, refuses_root
+from demi.core.errors import TargetError
 from demi.interpose.processes.kernel.node import ProcessNode
 from demi.interpose.processes.programs.program import INSTALLS, Server
 
@@ -19,6 +20,11 @@ _GO_PANIC = re.compile(r"panic: |fatal error: ")
 _GO_STACK = re.compile(r"goroutine \d+ ")
 _SHOWN_LINES = 5  # the output lines that are quoted when a program ends
 _ABSENT = re.compile(r"(?:exec: |: )?([\w./+-]+): (?:command )?not found")  # the error of a shell
+_NOT_LOADED = re.compile(
+    r"can't open file|No module named|Cannot find module|Unable to access jarfile"
+    r"|Could not find or load main class|loading shared libraries"
+    r"|sh: (\d+: |line \d+: )?\S+: (command )?not found"
+)
 _NO_LIBRARY = re.compile(r"loading shared libraries: ([^\s:]+): cannot open")
 _HINT_LIBRARY_PATH = (
     "install it, or name its folder, since your own variables are not passed on: "
@@ -56,6 +62,16 @@ def error_output(lines: Sequence[str], start: int = 0) -> str:
 
 def _without_frames(lines: Sequence[str]) -> list[str]:
     return [line for line in lines if not _JAVA_FRAME.match(line)]
+
+
+def refuse_unloaded_upgrade(name: str, last: str) -> None:
+    """Raise TargetError if the last output of an upgraded program says that its code was not found."""
+    if _NOT_LOADED.search(last):
+        raise TargetError(
+            f"the upgrade of {name} cannot be started",
+            where=last,
+            remedy="correct its upgrade=, or install what it lacks",
+        )
 
 
 def diagnose_start(server: Server, last: str) -> tuple[str, str]:
