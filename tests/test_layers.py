@@ -42,7 +42,15 @@ LAYERS = (
 )
 """The title and the packages of each layer, from the bottom up. `demi` is `demi/__init__.py`."""
 LAYER_OF = {name: layer for layer, (_, names) in enumerate(LAYERS) for name in names.split()}
-TARGETS_MAY_IMPORT = {"core", "history", "machine", "interpose", "authoring", "servers"}
+TARGETS_MAY_IMPORT = {
+    "core",
+    "confinement",
+    "history",
+    "machine",
+    "interpose",
+    "authoring",
+    "servers",
+}
 DETERMINISTIC = {name for name, layer in LAYER_OF.items() if layer <= LAYER_OF["webapp"]} - {
     "render",
     "export",
