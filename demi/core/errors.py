@@ -425,8 +425,13 @@ def line_of(file: str, line: int) -> str:
 def is_user_file(file: str) -> bool:
     """Return whether a file is the user's, that is, part of neither demi nor the standard library."""
     if file.startswith(_DEMI):
-        return file.startswith(_TARGETS)
+        return is_built_in(file)
     return not is_library(file)
+
+
+def is_built_in(file: str) -> bool:
+    """Return whether a file belongs to one of the targets that come with demi."""
+    return file.startswith(_TARGETS)
 
 
 def is_library(file: str) -> bool:

@@ -3,7 +3,7 @@ const assert = require("assert");
 const app = require("./app");
 const { query } = require("./database");
 
-app.listen(0, async () => {
+app.listen(0, "localhost", async () => {
   await query("DROP TABLE IF EXISTS wallets; CREATE TABLE wallets AS SELECT 1 AS id, 100 AS balance");
   await fetch(`http://localhost:${app.address().port}/withdraw`, { method: "POST" });
   assert.deepEqual(await query("SELECT balance FROM wallets"), ["90"]);
