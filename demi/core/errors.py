@@ -18,6 +18,8 @@ from collections.abc import Callable, Iterable, Iterator
 from enum import IntEnum, StrEnum
 from types import FrameType, TracebackType
 
+from demi.core.invisible import advise_on_invisible
+
 
 class ExitCode(IntEnum):
     """The exit codes, which are the same for every command."""
@@ -105,7 +107,13 @@ class DemiError(Exception):
     @property
     def remedy(self) -> str:
         """What to do next."""
-        return self._remedy if isinstance(self._remedy, str) else self._remedy()
+        remedy = self._remedy if isinstance(self._remedy, str) else self._remedy()
+        if (
+            self.exit_code is not ExitCode.USAGE
+        ):  # Only there does a message quote what the user has typed.
+            return remedy
+        advice = advise_on_invisible(self.what)
+        return remedy if advice in remedy else "; ".join(filter(None, (advice, remedy)))
 
     def __str__(self) -> str:
         place = f"{self.where}: " if self.where else ""

@@ -10,8 +10,24 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from demi.core.errors import UsageError, nearest
+from demi.core.errors import DemiError, UsageError, nearest
+from demi.core.invisible import advise_on_line
 from demi.core.text_files import read_text
+
+
+def parse_toml(text: str, path: Path, kind: type[DemiError]) -> dict[str, Any]:
+    """Return the content of a file's text. Raises `kind` with the line if it is not valid TOML."""
+    try:
+        return tomllib.loads(text)
+    except tomllib.TOMLDecodeError as error:
+        line = min(
+            error.lineno, len(text.splitlines())
+        )  # An unclosed value is noticed after the last.
+        raise kind(
+            f"the file is not valid TOML: {error}",
+            where=f"{os.path.relpath(path)}:{line}",
+            remedy=advise_on_line(text, line),
+        ) from None
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,12 +42,7 @@ class TomlFile:
     def read(cls, path: Path) -> TomlFile:
         """Read a file. Raises UsageError with the line if it is not valid TOML."""
         text = read_text(path, UsageError)
-        try:
-            return cls(path, text, tomllib.loads(text))
-        except tomllib.TOMLDecodeError as error:
-            line = re.search(r"line (\d+)", str(error))
-            where = f"{os.path.relpath(path)}:{line[1] if line else len(text.splitlines())}"
-            raise UsageError(f"this is not valid TOML: {error}", where=where) from None
+        return cls(path, text, parse_toml(text, path, UsageError))
 
     def get(self, dotted_key: str) -> Any:
         """Return the value of a key such as `tool.demi.accept`, or None."""

@@ -13,6 +13,7 @@ import re
 from typing import Any, NamedTuple
 
 from demi.core.errors import DemiError, TraceError
+from demi.core.invisible import advise_on_invisible, advise_on_line
 
 _CORE = {  # for each tag, the pattern of its scalars and their possible first characters
     "null": (r"~|null|Null|NULL|", ["~", "n", "N", ""]),
@@ -113,7 +114,8 @@ def read_yaml(
         mark = getattr(error, "problem_mark", None)
         problem = getattr(error, "problem", None) or error
         place = f"{where}:{mark.line + 1}" if mark else where
-        raise kind(f"invalid YAML: {problem}", where=place) from None
+        advice = advise_on_line(text, mark.line + 1) if mark else advise_on_invisible(text)
+        raise kind(f"invalid YAML: {problem}", where=place, remedy=advice) from None
     except RecursionError:
         raise kind("nested too deeply", where=where) from None
     return content, tree

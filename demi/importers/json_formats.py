@@ -16,6 +16,7 @@ from typing import Any
 import msgspec
 
 from demi.core.errors import TraceError
+from demi.core.invisible import advise_on_invisible, advise_on_line
 from demi.core.text_files import lines_of
 from demi.importers.recording import ImportedRecording, Notes, SeenMessage, is_event_id, reason
 from demi.importers.spans import CLIENT, CONSUMER, INTERNAL, PRODUCER, SERVER, Span, messages
@@ -40,7 +41,8 @@ def read_json(text: str, notes: Notes) -> list[object]:
         except (msgspec.DecodeError, RecursionError) as error:
             if not found and number == lines[0][0]:
                 break  # one value over many lines
-            notes.leave_out(f"line {number} is left out: it is not JSON ({error})")
+            why = "; ".join(filter(None, [str(error), advise_on_invisible(line)]))
+            notes.leave_out(f"line {number} is left out: it is not JSON ({why})")
     return found or [_cut_off(text, notes)]
 
 
@@ -92,7 +94,7 @@ def no_json(text: str) -> TraceError:
         said = text.split("\n")[line].strip()[:40]
         where = f"line {line + 1}" if offset_match else ""
         what = f"not JSON: {str(error).partition(' (')[0].removeprefix('JSON is malformed: ')} in {said!r}"
-        return TraceError(what, where=where, remedy="correct that line")
+        return TraceError(what, where=where, remedy=advise_on_line(text, line + 1))
     except RecursionError:
         return TraceError("the JSON is nested too deeply")
     return TraceError("the file is not valid JSON")

@@ -10,7 +10,6 @@ from __future__ import annotations
 import difflib
 import os
 import re
-import tomllib
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -20,6 +19,7 @@ from typing import Any
 from demi.core.errors import UsageError, nearest
 from demi.core.flags import TRUTH_WORDS
 from demi.core.text_files import read_text
+from demi.core.toml_files import parse_toml
 
 OPTIONS_OF_OTHER_COMMANDS = {
     "baseline": "demi test and demi races have --baseline; demi fuzz has --new-only",
@@ -278,13 +278,8 @@ def read_configuration(start: Path) -> Configuration:
 def _read_file(path: Path) -> Configuration:
     """Read and validate the `[tool.demi]` table of a file."""
     name = os.path.relpath(path)
-    try:
-        text = read_text(path, UsageError)
-        table = tomllib.loads(text).get("tool", {}).get("demi", {})
-    except (OSError, ValueError) as error:
-        raise UsageError(
-            f"the file cannot be read: {error}", where=name, remedy="correct the file"
-        ) from None
+    text = read_text(path, UsageError)
+    table = parse_toml(text, path, UsageError).get("tool", {}).get("demi", {})
     if not isinstance(table, dict):
         raise UsageError("[tool.demi] must be a table", where=name)
     lines = _LineFinder(name, text)

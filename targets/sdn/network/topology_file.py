@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from demi.core.errors import TargetError, nearest
+from demi.core.invisible import advise_on_line
 from demi.core.text_files import read_text
 
 SWITCHES_MAX = 200
@@ -25,10 +26,16 @@ _SHAPE = 'write {"hosts": {"h1": "s1"}, "links": [["s1", "s2"]]}'
 
 def read_json(path: Path) -> object:
     """Parse a topology file as JSON. Raises TargetError."""
+    text = read_text(path, TargetError)
     try:
-        return once_each(read_text(path, TargetError), str(path))
+        return once_each(text, str(path))
     except ValueError as error:
-        raise TargetError(f"the topology is not JSON: {error}", where=str(path)) from error
+        remedy = (
+            advise_on_line(text, error.lineno) if isinstance(error, json.JSONDecodeError) else ""
+        )
+        raise TargetError(
+            f"the topology is not JSON: {error}", where=str(path), remedy=remedy
+        ) from error
 
 
 def once_each(text: str, where: str) -> object:
