@@ -14,13 +14,18 @@ def plural(number: int, word: str) -> str:
 
 
 def pace(done: int, seconds: float) -> str:
-    """Format a rate with two leading spaces, as in `  38/s` or `  7/min`. It is empty if nothing is done."""
+    """Format a rate with two leading spaces, as in `  38/s`, `  7.5/min` or `  4:30 each`."""
     if not done or seconds <= 0:
         return ""
     rate = done / seconds
     if rate >= 10:
         return f"  {count(round(rate))}/s"
-    return f"  {rate:.1f}/s" if rate >= 1 else f"  {max(1, round(60 * rate))}/min"
+    if rate >= 1:
+        return f"  {rate:.1f}/s"
+    per_minute = 60 * rate
+    if per_minute >= 10:
+        return f"  {per_minute:.0f}/min"
+    return f"  {round(per_minute, 1):g}/min" if per_minute >= 1 else f"  {clock(1 / rate)} each"
 
 
 def clock(seconds: float) -> str:

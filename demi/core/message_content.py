@@ -11,6 +11,8 @@ _HEXADECIMAL = re.compile(r"(?:[0-9a-f]{2})++")
 _CONTROL_BYTE = re.compile(rb"[\0-\x1f]")
 _HTTP_CHUNK = re.compile(rb"([0-9a-f]{1,8})\r\n(.+)\r\n", re.S)
 MAX_NAME_CHARACTERS = 40
+REPLACEMENT = "\N{REPLACEMENT CHARACTER}"
+_WORD = re.compile(rf"[^{REPLACEMENT}]{{4}}")
 
 
 def read_hexadecimal(value: object, max_bytes: int) -> bytes:
@@ -43,3 +45,18 @@ def find_type_field(content: object) -> tuple[str, str]:
             if isinstance(content.get(key), str):
                 return key, content[key][:MAX_NAME_CHARACTERS]
     return "", ""
+
+
+def show_invalid_text(data: bytes) -> str:
+    """Return bytes that are no UTF-8 in hexadecimal, or "" for valid text and for data with a null byte.
+
+    If they have words, only the invalid bytes are escaped. So a secret among them can still be masked.
+    """
+    if data.isascii() or b"\0" in data:
+        return ""
+    text = data.decode(errors="replace")
+    if text.encode() == data:
+        return ""
+    return (
+        data.decode(errors="backslashreplace").rstrip("\r\n") if _WORD.search(text) else data.hex()
+    )

@@ -34,6 +34,7 @@ from demi.render.clusters.chart.jobs import find_job
 from demi.render.clusters.code_leads import find_code_lead
 from demi.render.clusters.sequence import describe_step
 from demi.render.clusters.value_story import cited_values
+from demi.render.crashes import name_failed_node
 from demi.render.judged_state import find_forgotten_state, find_last_change, find_last_progress
 from demi.render.network import find_deciding_message, topology_of
 from demi.render.payloads import shorten_sql
@@ -62,12 +63,18 @@ _OWN_KINDS = CHANGES, UNREACHED, PREEMPTED, RESUMED
 
 
 def stored_deciding_step(trace: Trace) -> DecidingStep | None:
-    """Return the deciding step in a trace's footer, unless the steps no longer fit it."""
+    """Return the deciding step in a trace's footer, unless it does not fit the steps."""
     stored = stored_in_footer(trace.footer, DECIDING, DecidingStep)
     if stored is None or trace.footer is None or not 0 <= stored.step <= trace.footer.steps:
         return None
     entries = trace.entries[stored.step - 1 : stored.step]
-    return stored if all(entry.id == stored.event for entry in entries) else None
+    for entry in entries:
+        is_raised_here = stored.basis == "raised" and entry.fail is not None
+        failed_node = name_failed_node(entry, trace.violation)
+        blames_another = is_raised_here and not stored.what.startswith(f"{failed_node} ")
+        if entry.id != stored.event or blames_another:
+            return None
+    return stored
 
 
 def choose_deciding_step(trace: Trace, sites: Sequence[Site]) -> DecidingStep | None:
@@ -214,8 +221,9 @@ def _exception(trace: Trace, sites: Sequence[Site]) -> DecidingStep | None:
     if raised is None and (where.startswith("?") or not where or _interruption(trace, sites)):
         return None  # The exit of a process says less than what has led to it.
     place = "" if raised else f" in {where}"
-    what = f"{entry.name.node} fails{place} with {entry.fail.get('error')}"
-    return deciding_at(trace, step, "raised", what, raised)
+    node = name_failed_node(entry, trace.violation)
+    what = f"{node} fails{place} with {entry.fail.get('error')}"
+    return replace(deciding_at(trace, step, "raised", what, raised), node=node)
 
 
 def _network_message(trace: Trace) -> DecidingStep | None:

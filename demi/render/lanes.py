@@ -36,6 +36,7 @@ from demi.render.cells import (
     width,
 )
 from demi.render.clusters.messages.lines import MessageLine
+from demi.render.crashes import describe_raised
 from demi.render.differences import describe_changes
 from demi.render.explanation import Explanation
 from demi.render.network_picture import to_plain
@@ -589,8 +590,7 @@ class Painter:
         if diff.repeats:
             parts.append((f"{self.glyphs.same} {diff.repeats}", "same"))
         if entry.fail is not None:
-            error, where, text = (entry.fail.get(key, "") for key in ("error", "where", "text"))
-            said = f"{self.glyphs.crash} raised {error} in {where}: {text}"
+            said = f"{self.glyphs.crash} {describe_raised(entry, self.found)}"
             parts.append((safe(said, self.plain), "bad"))
         payload = brief(summarize(content_of(entry)), PAYLOAD_MAX, self.glyphs.more, self.plain)
         if name.kind == Kind.INJECT and entry.msg is not None:

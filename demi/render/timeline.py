@@ -11,7 +11,6 @@ one step happened before another; see `demi/trace/causality.py`.
 
 from __future__ import annotations
 
-import re
 from array import array
 from collections import OrderedDict
 from collections.abc import Iterable, Iterator, Mapping
@@ -36,13 +35,7 @@ HEARD_MAX = 512
 """How many pairs of a sender and a message type are remembered for each node."""
 LAST_LINE = "says"
 """The field in which a process without other fields shows its last line of output."""
-_EXIT = re.compile(r"the program of \S+ ended")
 _LIFE = (Kind.START, Kind.RESTART, Kind.CRASH)
-
-
-def _has_ended(entry: Entry) -> bool:
-    """Return whether a node has gone down by itself in a step: by an error, or after an orderly stop."""
-    return entry.fail is not None or (entry.delta == DOWN and any(map(_EXIT.match, entry.log)))
 
 
 def is_crash(entry: Entry) -> bool:
@@ -147,13 +140,17 @@ class Fold:
         )
 
     def node(self, name: str) -> ObservedState:
-        """Return the current state of a node, which the caller must not modify."""
+        """Return the current state of a node, which the caller must not modify. One that is down has none."""
+        return ObservedState() if name in self.down else self._last_state(name)
+
+    def _last_state(self, name: str) -> ObservedState:
+        """Return the state that a node has, or had before it went down, to compare a restart with."""
         return self._nodes.get(name) or ObservedState()
 
     def _writable_node(self, name: str) -> ObservedState:
         """Return a node's state for modification, copying it first if a checkpoint shares it."""
         if name not in self._owned:
-            self._nodes[name] = self.node(name).copy()
+            self._nodes[name] = self._last_state(name).copy()
             self._owned.add(name)
         return self._nodes[name]
 
@@ -168,7 +165,7 @@ class Fold:
             self.paused |= {name.node}
         elif kind is not None and ends(kind, name.nodes, kinds.PAUSE, (name.node,)):
             self.paused -= {name.node}
-        if (kind is not None and kind.stops_node) or _has_ended(entry):
+        if kind is not None and kind.stops_node:
             self.down |= {name.node}
         elif name.kind in _LIFE:
             self.down -= {name.node}
@@ -176,25 +173,37 @@ class Fold:
             first, second = name.nodes
             links = {(first, second)} if ">" in entry.id else {(first, second), (second, first)}
             self.cut = cut | links if name.kind == Kind.CUT else cut - links
-        changes = self._apply_delta(name.node, entry.delta) if entry.delta else ()
+        changes = (
+            self._apply_delta(name.node, entry.delta, name.node in down) if entry.delta else ()
+        )
         if entry.log and LAST_LINE in entry.delta:  # the step's log already shows that line
             changes = tuple([change for change in changes if change.field != LAST_LINE])
         for node, delta in entry.also.items() if entry.extra else ():
             changes += tuple(
                 [
                     replace(change, field=f"{node} {change.field}")
-                    for change in self._apply_delta(node, delta)
+                    for change in self._apply_delta(node, delta, node in down)
                 ]
             )
         if entry.extra:
             self.seconds = entry.time or self.seconds
         return StepDiff(changes, down, cut, self._find_duplicate(entry, name), paused, self.seconds)
 
-    def _apply_delta(self, node: str, delta: dict[str, object]) -> tuple[Change, ...]:
+    def _apply_delta(
+        self, node: str, delta: dict[str, object], was_down: bool
+    ) -> tuple[Change, ...]:
         """Apply a step's state delta to a node, and return the fields that really changed."""
-        if delta == {"up": False}:
-            return ()  # the crash mark says it; what the node knew stays, to compare a restart with
+        fields = self._last_state(node).fields
+        has_own_field = "up" in fields and len(fields) > 1 and node not in self.down
+        if delta == DOWN and not has_own_field:
+            self.down |= {node}
+            return ()  # The mark of the crash says it.
         seen = self._writable_node(node)
+        if was_down:  # The first delta after that lists every field.
+            self.down -= {node}
+            for name in seen.fields.keys() - delta.keys():
+                del seen.fields[name]
+                seen.since.pop(name, None)
         changes: list[Change] = []
         for name, value in delta.items():
             old = seen.fields.get(name, UNKNOWN)
@@ -306,7 +315,7 @@ def _initially_down_nodes(entries: Iterable[Entry]) -> frozenset[str]:
                 seen.add(name.node)
                 if not is_crash(entry):
                     unborn.add(name.node)
-        if _has_ended(entry):
+        if entry.delta == DOWN:
             seen.add(entry.name.node)
     return frozenset(unborn)
 

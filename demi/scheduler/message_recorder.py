@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from demi.core.events import Event, Kind, delivery_id
 from demi.core.locations import SupportsMessageDetails
+from demi.core.message_content import REPLACEMENT, show_invalid_text
 from demi.core.world import Step
 from demi.interpose.framing.self_describing import decode_message
 from demi.trace.locations import LOCATIONS, SourceFiles
@@ -42,12 +43,16 @@ class MessageRecorder:
         self._nodes = nodes
         self._pending: dict[Event, _Sent] = {}
         self._cut_off: list[tuple[int, str, Any]] = []
+        self._invalid_texts: dict[int, str] = {}
+        """By position, the exact form of each delivered message that is almost text."""
         self._position = self._kept_bytes = 0
         self._get_descriptors = cache(world.read_descriptors)
 
     def note_step(self, step: Step) -> None:
         if (arrived := self._pending.pop(step.event, None)) is not None:
             self._kept_bytes -= len(arrived.packet.data)
+            if exact := show_invalid_text(arrived.packet.data):
+                self._invalid_texts[self._position] = exact
         for place, event in enumerate(step.sent):
             if event not in step.lost and self._kept_bytes < MAX_KEPT_BYTES:
                 with suppress(KeyError):
@@ -64,7 +69,11 @@ class MessageRecorder:
 
     def complete(self, entries: Sequence[Entry]) -> tuple[Entry, ...]:
         """Return the entries of the run that has just ended, with the details and names of its messages."""
-        decoded = map(self._decode, (*entries, *self._list_undelivered(entries)))
+        delivered = (
+            _with_exact_bytes(entry, self._invalid_texts.get(position, ""))
+            for position, entry in enumerate(entries)
+        )
+        decoded = map(self._decode, (*delivered, *self._list_undelivered(entries)))
         named = with_message_names([*decoded])
         return with_undelivered(named[: len(entries)], map(shorten_entry, named[len(entries) :]))
 
@@ -76,10 +85,12 @@ class MessageRecorder:
             extra = {}
             if event in senders and (locations := sources.encode([senders[event]], self._nodes)):
                 extra[LOCATIONS] = locations
-            yield Entry(cause.out[place], cause.id, self._world.payload_of(packet), extra=extra)
+            entry = Entry(cause.out[place], cause.id, self._world.payload_of(packet), extra=extra)
+            yield _with_exact_bytes(entry, show_invalid_text(packet.data))
         for position, name, packet in self._cut_off:
             content = self._world.payload_of(packet)
-            yield Entry(name, entries[position].id, content, extra={CUT_OFF: True})
+            entry = Entry(name, entries[position].id, content, extra={CUT_OFF: True})
+            yield _with_exact_bytes(entry, show_invalid_text(packet.data))
 
     def _decode(self, entry: Entry) -> Entry:
         if entry.msg is None or entry.name.kind != Kind.DELIVER:
@@ -89,3 +100,10 @@ class MessageRecorder:
             return entry
         decoded = {"name": found[0], "content": found[1]}
         return replace(entry, extra={**entry.extra, DECODED: decoded})
+
+
+def _with_exact_bytes(entry: Entry, exact: str) -> Entry:
+    """Add the exact form of a message whose recorded text has replacement characters in place of bytes."""
+    if not (exact and isinstance(entry.msg, str) and REPLACEMENT in entry.msg):
+        return entry
+    return replace(entry, extra={**entry.extra, DECODED: {"name": "", "content": exact}})

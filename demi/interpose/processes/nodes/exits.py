@@ -16,6 +16,7 @@ from demi.faults.clusters.point_remarks import ENDLESS_LOOP
 from demi.interpose.processes.crash_loops import HOPELESS_NS
 from demi.interpose.processes.kernel.node import ProcessNode
 from demi.interpose.processes.nodes.commands import NodeCommands
+from demi.interpose.processes.output.crash_reports import find_final_report
 from demi.interpose.processes.output.exits import (
     advise_start,
     diagnose_start,
@@ -154,7 +155,12 @@ class NodeExits(NodeCommands):
                 self.assume(f"{host.name} is meant to keep running after {name}")
             if host is self._damaged:
                 self._condition = f"{host.name} is meant to keep running with {self._damage}"
-            self.current.failure = Failure(host.name, format_exit(ended), program, last, program)
+            output = known_secrets().masks.data([*self.outputs[node].lines])
+            report = find_final_report(
+                output, recent=len(self._log) - 1
+            )  # The last line is demi's.
+            failure = Failure(host.name, format_exit(ended), program, last, program, report=report)
+            self.current.failure = failure
         self.stop(node)
         self._outside.refresh()
 

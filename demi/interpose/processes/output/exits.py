@@ -10,14 +10,13 @@ from pathlib import Path
 from demi.core.error_lines import OTHER_USER, find_first_error, refuses_root
 from demi.core.errors import TargetError
 from demi.interpose.processes.kernel.node import ProcessNode
+from demi.interpose.processes.output.crash_reports import find_go_panic
 from demi.interpose.processes.programs.program import INSTALLS, Server
 
 _SIGNALS_OF_BAD_CODE = "SIGSEGV", "SIGILL", "SIGTRAP"
 _MISSING_MODULE = re.compile(r"No module named|Cannot find (module|package)")
 _MISSING_FILE = re.compile(rf"{_MISSING_MODULE.pattern}|was not found|no such file", re.I)
 _JAVA_FRAME = re.compile(r"(\t|\\t)(at \S+\(.*\)|\.\.\. \d+ more)$")
-_GO_PANIC = re.compile(r"panic: |fatal error: ")
-_GO_STACK = re.compile(r"goroutine \d+ ")
 _SHOWN_LINES = 5  # the output lines that are quoted when a program ends
 _ABSENT = re.compile(r"(?:exec: |: )?([\w./+-]+): (?:command )?not found")  # the error of a shell
 _NOT_LOADED = re.compile(
@@ -38,10 +37,7 @@ _HINT_CLIENT = (
 
 def exit_output(lines: Sequence[str]) -> str:
     """Return the output that says why a program ended. Go prints its reason above pages of stacks."""
-    for index in reversed(range(len(lines))):
-        if _GO_PANIC.match(lines[index]) and any(map(_GO_STACK.match, lines[index:])):
-            return lines[index]
-    return " / ".join(lines[-_SHOWN_LINES:]) or "no output"
+    return find_go_panic(lines) or " / ".join(lines[-_SHOWN_LINES:]) or "no output"
 
 
 def fatal_output(lines: Sequence[str]) -> str:
