@@ -5,7 +5,7 @@ state after it. Its script draws only the visible rows, so 100,000 events scroll
 scripts it shows the drawing of `demi view --plain`.
 
 The page loads nothing: its content security policy forbids that, and all text from the system under
-test is escaped. `page_data.py` builds the data, and `page/script.js` draws it.
+test is escaped. `page_data.py` builds the data, and the scripts in `page/` draw it.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ import json
 import re
 from collections.abc import Mapping, Sequence
 from pathlib import Path
+from typing import NamedTuple
 
 from demi import __version__
 from demi.core.clusters.guarantees import SHARED_CAUSES
@@ -31,18 +32,21 @@ from demi.export.steps import (
     title,
 )
 from demi.render.cells import safe
+from demi.render.clusters.sequence import list_marks
+from demi.render.differences import describe_experiment
 from demi.render.explanation import Explanation, Sentence
 from demi.render.fact_rows import TEXT_MAX, align_table
 from demi.render.facts import Fact, Form, Priority
 from demi.render.origin import describe_run, list_settings
 from demi.trace.certificate import minimality
+from demi.trace.clusters.sequence import sequence_of
 from demi.trace.model import Trace
 
 PICTURE_MAX = 400  # events of the drawing for readers without scripts
 RACES_MAX = 20  # between two runs; the first ones lead to the others
 MARKUP = {ord(character): f"\\u{ord(character):04x}" for character in "<&"}
 PAGE = Path(__file__).with_name("page")
-_STEPS = re.compile(r"\bsteps? \d+(?: and \d+)?")
+_STEPS = re.compile(r"\b(?:steps?|event) \d+(?: and \d+)?")
 _LEGEND = (
     ("deliver", "●", "message delivered"),
     ("timer", "▲", "timer"),
@@ -65,13 +69,14 @@ def write(source: Source) -> str:
     trace = explanation.trace
     shown = steps(trace)
     chart = explanation.chart
+    symbols = _THREADS_LEGEND if explanation.shows_threads else _LEGEND
     return _page(
         {
             "TITLE": markup(title(source)),
-            "HEAD": _head(explanation, source, has_links=True),
+            "HEAD": _format_verdict(explanation) + _describe(explanation, source, has_links=True),
             "TIMES": draw_chart(chart) if chart else "",
             "PICTURE": markup(picture(source), lines=True) if len(trace) <= PICTURE_MAX else "",
-            "LEGEND": _legend(_LEGEND if trace is source.trace else _THREADS_LEGEND),
+            "LEGEND": _legend(symbols) + _explain_marks(trace),
             "MORE": _guarantees(source)
             + _deciding_races_section(trace)
             + ("" if trace is not source.trace else _certificate(source, shown)),
@@ -83,31 +88,66 @@ def write(source: Source) -> str:
     )
 
 
-def compare(left: Source, right: Source) -> str:
-    """Return the HTML page that compares two runs."""
+class Experiment(NamedTuple):
+    """How the second of two runs was made: with another event in place of a step."""
+
+    step: int
+    absent: int
+    """The number of recorded events that could not happen then."""
+
+
+def compare(left: Source, right: Source, experiment: Experiment | None = None) -> str:
+    """Return the HTML page that compares two runs. That of an experiment begins with its outcome."""
     traces = (left.trace, right.trace)
     first = Explanation(left.trace)
     second = Explanation(right.trace)
     runs = one_run(first, steps(left.trace)), one_run(second, steps(right.trace))
+    data = two_runs(traces, runs, experiment.step if experiment else 0)
     marks = "".join(
         f'<span class="differs {kind}">{SIGNS[kind]} {text}</span>'
         for kind, text in DIFFERS.items()
     )
-    head = "".join(
-        f"<h2>{which} run: {markup(source.name)}</h2>{_head(told, source, has_links=False)}"
-        for which, told, source in (("First", first, left), ("Second", second, right))
-    )
+    if experiment is None:
+        head = _warn_of_other_target(traces)
+        head += _fold_run("First run", first, left) + _fold_run("Second run", second, right)
+    else:  # Only the outcome has a verdict in sight, so that the original's is not taken for it.
+        style = "outcome" if second.violation is None else "verdict"
+        ending = "No violation" if second.violation is None else second.verdict
+        outcome = _quote(describe_experiment(ending, experiment.absent), has_links=False)
+        head = f'<p class="{style}">{outcome}</p>'
+        head += _fold_run("First run, as it was recorded", first, left, has_verdict=False)
+        head += _fold_run("Second run, the experiment", second, right, has_verdict=False)
     return _page(
         {
-            "TITLE": markup(f"{left.name} and {right.name}"),
-            "HEAD": _warn_of_other_target(traces) + head,
+            "TITLE": markup(right.name if experiment else f"{left.name} and {right.name}"),
+            "HEAD": head,
             "TIMES": "",
             "PICTURE": "",
-            "LEGEND": marks,
+            "LEGEND": marks + (_explain_marks(*traces) if data["notes"] else ""),
             "MORE": _races(traces),
         },
-        two_runs(traces, runs) | {"runs": [safe(left.name), safe(right.name)]},
+        data | {"runs": [safe(left.name), safe(right.name)]},
     )
+
+
+def _fold_run(
+    which: str, explanation: Explanation, source: Source, *, has_verdict: bool = True
+) -> str:
+    """Return the description of one of two runs, folded, so that both are in sight."""
+    verdict = _format_verdict(explanation)
+    description = _describe(explanation, source, has_links=False)
+    heading = f"{which}: {markup(source.name)}"
+    if not has_verdict:
+        return f'<details class="run"><summary>{heading}</summary>{verdict}{description}</details>'
+    fold = f'<details class="run"><summary>Its description</summary>{description}</details>'
+    return f"<h2>{heading}</h2>{verdict}{fold}"
+
+
+def _explain_marks(*traces: Trace) -> str:
+    """Return the part of the legend for the marks with which the rows of a cluster begin."""
+    sequences = filter(None, map(sequence_of, traces))
+    lines = (line for sequence in sequences for line in list_marks(sequence))
+    return "".join(f"<span>{markup(safe(line))}</span>" for line in dict.fromkeys(lines))
 
 
 def _warn_of_other_target(traces: tuple[Trace, Trace]) -> str:
@@ -122,7 +162,8 @@ def _warn_of_other_target(traces: tuple[Trace, Trace]) -> str:
 
 def _page(parts: Mapping[str, str], data: Data) -> str:
     """Fill the page template with already escaped `parts`, the styles, the script and the data."""
-    files = {"STYLE": ("colours.css", "style.css"), "SCRIPT": ("script.js",)}
+    scripts = "diagram.js", "search.js", "details.js", "navigation.js"
+    files = {"STYLE": ("colours.css", "style.css"), "SCRIPT": scripts}
     whole = {
         **parts,
         **{
@@ -165,11 +206,16 @@ def _format_sentence(sentence: Sentence, has_links: bool) -> str:
     return f'<li><a href="#step={sentence.step}">{row}</a></li>' if has_links else f"<li>{row}</li>"
 
 
-def _head(explanation: Explanation, source: Source, *, has_links: bool) -> str:
-    """Return the HTML for a run's verdict, its story and its cause, with what was run folded."""
+def _format_verdict(explanation: Explanation) -> str:
+    is_bad = explanation.violation is not None or explanation.trace.footer is None
+    style = "verdict" if is_bad else "outcome"
+    return f'<p class="{style}">{_quote(explanation.verdict, has_links=False)}</p>'
+
+
+def _describe(explanation: Explanation, source: Source, *, has_links: bool) -> str:
+    """Return the HTML for a run's story and its facts, with the details and what was run folded."""
     trace = source.trace
     violation = trace.violation
-    style = "verdict" if violation or trace.footer is None else "outcome"
     story = "".join(_format_sentence(one, has_links) for one in explanation.story)
     facts = [fact for fact in explanation.facts if fact.priority < Priority.DETAIL]
     details = _format_facts(explanation.list_details(), has_links)
@@ -181,7 +227,6 @@ def _head(explanation: Explanation, source: Source, *, has_links: bool) -> str:
     name = markup(safe(violation.fingerprint)) if violation else "What was run"
     return "".join(
         [
-            f'<p class="{style}">{_quote(explanation.verdict, has_links=False)}</p>',
             f'<ol class="story">{story}</ol>' if story else "",
             _format_facts(facts, has_links),
             f'<details class="facts"><summary>{name}</summary>{details}',

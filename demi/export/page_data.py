@@ -1,8 +1,8 @@
 """Build the data that the script of an HTML page reads, for one run or two side by side.
 
 Steps and nodes are referred to by index, so two runs are simply joined into one: the second has its own
-nodes, and an event of both runs is two steps that share a row. `page/script.js` inserts all of it as
-text, never as markup.
+nodes, and an event of both runs is two steps that share a row. The scripts in `page/` insert all of it
+as text, never as markup.
 """
 
 from __future__ import annotations
@@ -13,16 +13,18 @@ from typing import Any
 import msgspec
 
 from demi.core.events import Kind
+from demi.core.formatting import plural
 from demi.export.steps import ExportedStep, lanes
 from demi.faults import kinds
 from demi.faults.recognize import kind_of_entry
 from demi.render.call_tree import CallPicture
 from demi.render.cells import UNICODE, AbbreviatedValue, brief, safe
+from demi.render.clusters.messages.content import dump_bytes
 from demi.render.differences import Pair, Race, align, differences, races
 from demi.render.explanation import Explanation
 from demi.render.fact_rows import TEXT_MAX
 from demi.render.outline import Outline, least_folded, outline, with_messages
-from demi.render.payloads import shorten_sql, sql_of
+from demi.render.payloads import shorten_sql, sql_of, summarize_binary
 from demi.render.summary import drawing
 from demi.render.timeline import Fold, story_of
 from demi.trace.message_details import content_of, list_undelivered
@@ -34,7 +36,7 @@ _KINDS = {
     Kind.DELIVER: 0,
     Kind.TIMER: 1,
     Kind.INJECT: 2,
-}  # of `page/script.js`; all others are faults
+}  # of `page/diagram.js`; all others are faults
 _FAULT = 3
 PLACES = ("kind", "node", "from", "sent", "causes")
 PLACED = (*PLACES, "second", "wide", "differs")
@@ -54,14 +56,18 @@ def one_run(explanation: Explanation, shown: Sequence[ExportedStep]) -> Data:
     paused = _Spans()
     cuts = _Spans()
     rows = []
+    were_down = story.state_after(0).down
+    down.record(-1, {(place[node],) for node in were_down if node in place})
     for step, entry in zip(shown, trace.entries, strict=True):
         fold = story.state_after(step.number)
         touched = tuple(dict.fromkeys((entry.name.node, *entry.also)))
         state = {
             place[node]: fields
             for node in touched
-            if node in place and (fields := _fields(fold, node, fold.steps))
+            if node in place
+            and (fields := _fields(fold, node, 0 if node in were_down else fold.steps))
         }
+        were_down = fold.down
         down.record(step.number - 1, {(place[node],) for node in fold.down if node in place})
         paused.record(step.number - 1, {(place[node],) for node in fold.paused if node in place})
         cuts.record(step.number - 1, _links(fold, place))
@@ -100,8 +106,8 @@ def one_run(explanation: Explanation, shown: Sequence[ExportedStep]) -> Data:
         "cuts": list(cuts.all(len(shown))),
         "drawing": drawing(trace),
         "essential": sorted(step - 1 for step in telling.steps),
-        "repeated": {step - 1: text for step, text in telling.repeated.items()}
-        | {step - 1: safe(_join_lines(lines)) for step, lines in telling.notes.items()},
+        "repeated": {step - 1: text for step, text in telling.repeated.items()},
+        "notes": {step - 1: safe(_join_lines(lines)) for step, lines in telling.notes.items()},
         **messages,
         # The calls between the servers of a cluster are mostly endless streams.
         "calls": [] if messages else _calls(trace),
@@ -169,15 +175,18 @@ def _step_details(step: ExportedStep, entry: Entry) -> Data:
             "trouble": step.trouble,
             "repeats": step.repeats,
             "changes": step.changes,
+            "locations": step.locations,
             "log": step.log,
             "why": step.why,
         }.items()
         if value
     }
     if step.payload:
-        more["payload"] = _value(content_of(entry))
+        more["payload"] = _value(content_of(entry), has_bytes=True)
     if undelivered := list_undelivered(entry):
-        more["undelivered"] = {one.id: _value(content_of(one)) for one in undelivered}
+        more["undelivered"] = {
+            one.id: _value(content_of(one), has_bytes=True) for one in undelivered
+        }
     return {"more": msgspec.Raw(msgspec.json.encode(more)) if more else None}
 
 
@@ -202,16 +211,21 @@ def _fields(fold: Fold, node: str, since: int = 0) -> Data:
     }
 
 
-def _value(value: object) -> object:
-    """Convert a value to one that JavaScript reads exactly, falling back to a short text."""
+def _value(value: object, *, has_bytes: bool = False) -> object:
+    """Convert a value to one that JavaScript reads exactly, falling back to a short text.
+
+    `has_bytes` is true for a message, whose binary parts the trace has in hexadecimal.
+    """
     if isinstance(value, AbbreviatedValue):
         return str(value)
     if isinstance(value, int) and not isinstance(value, bool):
         return value if abs(value) < EXACT else str(value)
     if isinstance(value, dict):
-        return {str(key): _value(part) for key, part in value.items()}
+        return {str(key): _value(part, has_bytes=has_bytes) for key, part in value.items()}
     if isinstance(value, (list, tuple)):
-        return [_value(part) for part in value]
+        return [_value(part, has_bytes=has_bytes) for part in value]
+    if has_bytes and isinstance(value, str) and summarize_binary(value) is not value:
+        return f"<{plural(len(value) // 2, 'byte')}: {dump_bytes(bytes.fromhex(value), has_zeros=True)}>"
     return value if value is None or isinstance(value, (bool, float, str)) else brief(value, 400)
 
 
@@ -278,8 +292,11 @@ SIGNS = {"first": "◁", "second": "▷", "effect": "≠", "moved": "↕", "race
 """These stand at the rows, so that colour is not the only signal."""
 
 
-def two_runs(traces: tuple[Trace, Trace], runs: tuple[Data, Data]) -> Data:
-    """Merge the page data of two runs; a step marked `second` shares the row of the step before it."""
+def two_runs(traces: tuple[Trace, Trace], runs: tuple[Data, Data], changed_step: int = 0) -> Data:
+    """Merge the page data of two runs; a step marked `second` shares the row of the step before it.
+
+    If the second run is an experiment, the page opens at its `changed_step`.
+    """
     left, right = traces
     raced = {event for race in reversed_races(traces) for event in (race.first, race.second)}
     places: tuple[list[int], list[int]] = [0] * len(left), [0] * len(right)
@@ -292,13 +309,40 @@ def two_runs(traces: tuple[Trace, Trace], runs: tuple[Data, Data]) -> Data:
             if step_index is not None
         ]
         said = [runs[side]["steps"][step_index]["said"] for side, step_index in here]
-        whole = said[0] if said[0] == said[-1] else f"first: {said[0]}; second: {said[-1]}"
+        whole = _join_sides(said)
         for side, index in here:
             places[side][index] = len(steps)
             added = {"number": index + 1, "differs": mark, "changed": changed, "said": whole}
             second = {"second": True, "said": ""} if side and len(here) > 1 else {}
             steps.append(runs[side]["steps"][index] | added | second)
-    return _join_runs(runs, places, steps)
+    joined = _join_runs(runs, places, steps)
+    if 0 < changed_step <= len(right):
+        joined["opening"] = places[1][changed_step - 1]
+    return joined | _join_notes(runs, places, steps)
+
+
+def _join_notes(
+    runs: tuple[Data, Data], places: tuple[list[int], list[int]], steps: list[Data]
+) -> Data:
+    """Return the rows that the stories of two clusters tell. Other runs are compared in all their events."""
+    are_told = all(run["notes"] for run in runs)
+    notes: dict[int, list[str]] = {}
+    for side, run in enumerate(runs if are_told else ()):
+        for index, note in run["notes"].items():
+            position = places[side][index]
+            first_of_row = position - bool(steps[position].get("second"))
+            notes.setdefault(first_of_row, []).append(note)
+    return {
+        "notes": {row: _join_sides(texts) for row, texts in notes.items()},
+        "repeated": {},
+        "essential": sorted(notes),
+        "leastFolded": len(steps) + 1,  # A fold could not say how many events of each run it hides.
+    }
+
+
+def _join_sides(texts: Sequence[str]) -> str:
+    """Return what a row says about its event in one run, or in both."""
+    return texts[0] if texts[0] == texts[-1] else f"first: {texts[0]}; second: {texts[-1]}"
 
 
 def _compare_event(
@@ -345,7 +389,6 @@ def _join_runs(
             "cuts",
             "drawing",
             "calls",
-            "essential",
         )
     }
     for side, run in enumerate(runs):

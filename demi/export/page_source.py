@@ -79,7 +79,7 @@ def source_data(explanation: Explanation, masker: Masker) -> dict[str, Any]:
 def network_data(explanation: Explanation) -> dict[str, Any]:
     """Return the distinct drawings of the network, and by step its drawing and some flow tables.
 
-    These are the tables of the step's switch and of those that the violation names.
+    These are the tables of the step's switch, of those that the violation names, and of those on its way.
     """
     trace = explanation.trace
     topology = explanation.topology
@@ -88,6 +88,7 @@ def network_data(explanation: Explanation) -> dict[str, Any]:
     story = story_of(trace)
     drawings: dict[tuple[Row, ...], int] = {}
     networks = {}
+    on_way = [hop.switch for hop in topology.way.hops] if topology.way else []
     for step in range(max(1, len(trace) - NETWORK_STEPS_MAX), len(trace) + 1):
         state = story.state_after(step)
         name = trace.entries[step - 1].name
@@ -95,7 +96,7 @@ def network_data(explanation: Explanation) -> dict[str, Any]:
         own = [node for node in (name.node, name.peer) if node in topology.switches][:1]
         tables = {
             switch: flow_table(state, switch, step)[-ENTRIES_MAX:]
-            for switch in (*own, *explanation.named_nodes)
+            for switch in (*own, *explanation.named_nodes, *on_way)
             if switch in topology.switches
         }
         networks[step - 1] = drawings.setdefault(rows, len(drawings)), [*tables.items()]

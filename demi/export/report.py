@@ -233,7 +233,7 @@ def _steps(shown: list[ExportedStep], lines: Outline) -> list[str]:
             if step.note
         ]
         marks = "\n".join(f"- {markdown(line)}" for line in lines.legend)
-        size = f"The causal sequence of these {len(shown)} steps has {lines.sequence}."
+        size = f"Of these {len(shown)} steps, those that matter are shown: {lines.sequence}."
         return [size, _table(("step", "event", "what happens"), told), marks]
     hidden = max(0, len(shown) - STEPS_MAX)
     repeated = lines.repeated

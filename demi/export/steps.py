@@ -17,7 +17,8 @@ import msgspec
 
 from demi.core.clusters.guarantees import GuaranteeRow
 from demi.core.errors import TraceError
-from demi.core.events import EventName, Kind
+from demi.core.events import REST, EventName, Kind
+from demi.core.invariant import Violation
 from demi.core.secrets import Masker
 from demi.render.cause import (
     describe_failed_connections,
@@ -35,14 +36,17 @@ from demi.render.clusters.sequence import (
     describe_size,
     describe_story_rows,
 )
+from demi.render.crashes import describe_raised
 from demi.render.differences import describe_changes
 from demi.render.explanation import Explanation
+from demi.render.fact_rows import TEXT_MAX
 from demi.render.lanes import render
 from demi.render.sites import describe_deciding
 from demi.render.threads import thread_trace
 from demi.render.timeline import StepDiff, losses, story_of, why_lost
 from demi.trace.causality import Causality
 from demi.trace.certificate import explanation
+from demi.trace.clusters.calls import read_operations
 from demi.trace.clusters.sequence import sequence_of
 from demi.trace.codec import digest, load, stem
 from demi.trace.deciding import CODE_LEADS
@@ -56,6 +60,7 @@ from demi.trace.threads import caption_of
 
 PAYLOAD_MAX = 400  # characters of a payload that an export shows
 OUTSIDE = "outside"  # where an event that names no node is drawn
+CLIENT_ORDER = "demi directs its clients"
 KNOWN_TEXT = "The baseline lists this finding."
 
 CELLS = 110  # columns of the plain picture: what a mail or a ticket shows without folding
@@ -203,11 +208,17 @@ def steps(trace: Trace, causality: Causality | None = None) -> list[ExportedStep
     deciding = find_cause(trace).deciding
     if deciding is not None and notes:
         notes.setdefault(deciding.step, [deciding.what])
+    has_orders = any(entry.is_external and entry.name.label == REST for entry in trace.entries)
+    operations = (
+        {call.first_step: call.text for call in read_operations(trace)} if has_orders else {}
+    )
     found: list[ExportedStep] = []
     for index, (entry, name, diff) in enumerate(story_of(trace)):
         changes = describe_changes(diff.changes, UNICODE, False)
         label = safe(message_name(entry)) + (f"#{name.nth}" if name.label else "")
         caption = [*map(safe, caption_of(entry.extra))]
+        if name.label == REST:  # Its name and its argument are internal to demi's own client.
+            caption = [safe(operations.get(index + 1, CLIENT_ORDER))]
         decides = deciding is not None and deciding.step == index + 1
         lines = (own_line(location.frames) for location in locations_in(entry.extra))
         shown = entry.msg not in (None, {}, [])
@@ -223,7 +234,7 @@ def steps(trace: Trace, causality: Causality | None = None) -> list[ExportedStep
                 payload=brief(content_of(entry), PAYLOAD_MAX) if shown else "",
                 changes=tuple(changes),
                 log=tuple(safe(line) for line in entry.log),
-                trouble=_describe_losses_and_error(entry, name, diff),
+                trouble=_describe_trouble(entry, name, diff, trace.violation),
                 why=safe(explanation(trace, index), scan=2000),
                 sent=order.sources[index] if order.sources[index] >= 0 else None,
                 causes=order.edges[index],
@@ -250,11 +261,11 @@ def telling_steps(described: list[ExportedStep]) -> list[ExportedStep]:
 
 
 def legend(trace: Trace) -> list[str]:
-    """Return the sizes of a trace's causal sequence and what its marks mean, or [] if it has none."""
+    """Return how many of a trace's events matter and what their marks mean, or [] if that is unknown."""
     sequence = sequence_of(trace)
     if sequence is None:
         return []
-    size = f"the causal sequence of {len(trace)} events: {describe_size(sequence)}"
+    size = f"the steps that matter among {len(trace)} events: {describe_size(sequence)}"
     return [size, *map(safe, describe_marks(trace, sequence))]
 
 
@@ -269,14 +280,15 @@ def _describe_event(entry: Entry, name: EventName, label: str) -> str:
     return f"{name.kind.name.lower()} {safe(entry.id.partition('(')[2].partition(')')[0])}".strip()
 
 
-def _describe_losses_and_error(entry: Entry, name: EventName, diff: StepDiff) -> str:
+def _describe_trouble(
+    entry: Entry, name: EventName, diff: StepDiff, violation: Violation | None
+) -> str:
     """Describe the messages that a step lost and the exception that it raised, or return ""."""
     parts = []
     if entry.fell:
         parts.append(f"lost: {why_lost(entry, name, diff)}")
     if entry.fail is not None:
-        error, where, text = (safe(entry.fail.get(key, "")) for key in ("error", "where", "text"))
-        parts.append(f"raised {error} in {where}: {text}")
+        parts.append(safe(describe_raised(entry, violation), scan=TEXT_MAX))
     if lost := losses(entry):
         parts.append("lost " + " ".join(safe(gone) for gone in lost))
     return "; ".join(parts)

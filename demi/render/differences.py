@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from demi.core.events import EventName
+from demi.core.formatting import plural
 from demi.render.cells import AbbreviatedValue, Glyphs, brief, safe
 from demi.render.timeline import UNKNOWN, VALUE_MAX, Change
 from demi.trace.model import Entry, Trace
@@ -167,3 +168,8 @@ def races(left: Sequence[tuple[str, EventName]], right: Sequence[str]) -> list[R
             found.append(Race(name.node, before, event))
         last[name.node] = event
     return found
+
+
+def describe_experiment(ending: str, absent: int) -> str:
+    """Return how a changed run has ended, and how many of the recorded events it lacks."""
+    return f"{ending}; {plural(absent, 'event')} could not happen" if absent else ending

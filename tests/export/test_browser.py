@@ -50,6 +50,8 @@ def test_the_page_opens_at_the_violation_and_a_click_shows_the_causal_past(tmp_p
         assert page.ask(EVENTS.format(".selected")) == [number]
         rest = set(range(1, len(trace) + 1)) - {*past, number}
         assert set(page.ask(EVENTS.format(".apart"))) == rest
+        page.click_text("What led to it")
+        page.click_text("Why it is needed")
         assert text(page, "past").splitlines() == [f"{n}. {trace.entries[n - 1].id}" for n in past]
         assert text(page, "changes") == "role candidate→leader"
         changed = "[...document.querySelectorAll('tr.changed')].map(e => e.textContent)"
@@ -88,7 +90,7 @@ def test_keys_links_search_and_hidden_nodes(tmp_path: Path) -> None:
         page.ask("document.getElementById('search').dispatchEvent(new Event('input'))")
         assert text(page, "hits") == f"{len(votes)} of 22 events match"
         page.click("#only-hits")
-        assert page.ask(EVENTS.format("")) == votes
+        assert page.ask(EVENTS.format("")) == [16, *votes]  # The selected event keeps its row.
         page.click("#only-hits")
         page.click("#heads button:nth-of-type(4)")  # n4
         there = [at + 1 for at, entry in enumerate(trace.entries) if entry.name.node != "n4"]
@@ -118,7 +120,7 @@ def test_folds_open_by_click_and_by_key_and_the_stack_chooses_the_source(
         first, size = page.ask(f"[...folds].findLast(([at]) => at < {deciding})")
         page.click(f'g[data-fold="{first}"]')
         assert page.ask("shown.length") == folded + size - 1
-        page.ask(f"choose({first - 1}, true)")
+        page.ask(f"choose({first - 1})")
         page.press("x")
         assert page.ask("shown.length") == folded
         page.press("x")
@@ -136,7 +138,9 @@ def test_folds_open_by_click_and_by_key_and_the_stack_chooses_the_source(
         assert said.startswith("2: h1>h2 output 1"), "the entry comes before the line that sent it"
         for pane in ("chart", "source"):
             assert page.ask(f"find('{pane}').scrollWidth <= find('{pane}').clientWidth"), pane
-        page.click(".stack button")
+        page.ask(
+            "panel.querySelector('.stack').selectedIndex = 0, panel.querySelector('.stack').onchange()"
+        )
         assert "send_msg" in page.ask(here)
         assert "port 1 is down" in text(page, "network")
         page.press("v")
@@ -162,7 +166,7 @@ def test_a_sentence_of_the_story_and_its_event_lead_to_each_other(tmp_path: Path
         assert page.ask("hits.length")
         page.ask("find('search').value = 'nowhere'; search('nowhere')")
         page.click("#only-hits")
-        assert page.ask(EVENTS.format("")) == []
+        assert page.ask(EVENTS.format("")) == [741]
         assert page.errors == []
 
 

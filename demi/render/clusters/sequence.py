@@ -44,8 +44,8 @@ def describe_size(sequence: CausalSequence) -> str:
     return f"{plural(len(sequence.rows), 'row')}, {sequence.tested} of them tested"
 
 
-def describe_marks(trace: Trace, sequence: CausalSequence) -> list[str]:
-    """Return what the marks of a sequence mean, and the limits of its experiments."""
+def list_marks(sequence: CausalSequence) -> list[str]:
+    """Return each mark that the rows of a sequence have, with its meaning."""
     runs = sequence.failing_runs
     meanings: dict[Evidence, str] = {
         "needed": "tested: the failure needs this input or fault",
@@ -55,7 +55,12 @@ def describe_marks(trace: Trace, sequence: CausalSequence) -> list[str]:
         "untested": "an input or fault that was not shown to be needed",
     }
     used = {row.evidence for row in sequence.rows}
-    lines = [f"{MARKS[name]} {meaning}" for name, meaning in meanings.items() if name in used]
+    return [f"{MARKS[name]} {meaning}" for name, meaning in meanings.items() if name in used]
+
+
+def describe_marks(trace: Trace, sequence: CausalSequence) -> list[str]:
+    """Return what the marks of a sequence mean, and the limits of its experiments."""
+    lines = list_marks(sequence)
     if sequence.untested:
         lines.append(sequence.untested)
     lines += sequence.code_limits

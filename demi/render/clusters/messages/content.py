@@ -66,12 +66,15 @@ def find_values(leaf: object, values: Set[str]) -> list[str]:
     )
 
 
-def dump_bytes(data: bytes) -> str:
-    """Return bytes in hexadecimal, but with their texts in quotes, and `..` for a run of zeros."""
-    return " ".join(
-        f'"{piece[0].decode()}"' if piece["text"] else ".." if piece["zeros"] else piece[0].hex()
-        for piece in _PIECE.finditer(data)
-    )
+def dump_bytes(data: bytes, *, has_zeros: bool = False) -> str:
+    """Return bytes in hexadecimal, with texts in quotes. Runs of zeros are `..`, unless `has_zeros`."""
+    pieces = []
+    for piece in _PIECE.finditer(data):
+        if piece["text"]:
+            pieces.append(f'"{piece[0].decode()}"')
+        else:
+            pieces.append(".." if piece["zeros"] and not has_zeros else piece[0].hex())
+    return " ".join(pieces)
 
 
 def format_opaque(data: bytes, size: int) -> str:

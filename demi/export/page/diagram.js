@@ -21,7 +21,6 @@ for (const name of ["id", "label", "words", "said", "lost", "state", "more", "ch
 const {nodes} = data, count = data.steps, steps = Array.from({length: count}, (_, at) => new Step(at));
 const isTwoRuns = !!data.runs, HEADS = isTwoRuns ? 48 : 30; // the names of two runs stand above their nodes
 const ROW = 28, GUTTER = 56, LANE_MIN = 58, LANE_MAX = 210, SAID_MIN = 280, FIRST = 28, LAST = 40, LETTER = 7.3;
-const LED_MAX = 500; // causes that are listed
 const PRINT_MAX = 2000; // events on paper; of a longer run, those in view
 const PICTURE_MAX = 250; // events of a saved picture: browsers make none that is much higher
 const TIMES_LEAST_HEIGHT = 780; // in a lower window, the chart over time begins folded
@@ -30,6 +29,7 @@ const LANE_READABLE = 130, MEASURED = 500; // wider lanes yield to what the firs
 const SPARE = 16; // rows drawn above and below what is in view, so that most scrolling draws nothing
 const NODES_ALL = 8; // of more nodes, those without any part in the run begin hidden
 const KINDS = ["deliver", "timer", "input", "fault"];
+const unit = data.isStory ? "event" : "step"; // beside a numbered story, only that has steps
 const find = id => document.getElementById(id);
 const chart = find("chart"), space = find("space"), heads = find("heads"), map = find("map"), panel = find("panel");
 const svg = find("rows");
@@ -44,8 +44,9 @@ let folds = new Map(); // for the first of some hidden events, their number; it 
 const deciding = data.deciding ?? -1;
 let withMessages = false; // whether the chosen messages between servers stand among the essential events
 const linesOf = at => withMessages && data.messages.lines[at] || null;
-const saidOf = at => linesOf(at)?.[0].text || essentialOnly && data.repeated?.[at] || steps[at].said;
-const isLabelled = at => !(withMessages || essentialOnly && data.isStory) || !(linesOf(at) || data.repeated[at]); // else its words name it
+const noteOf = at => data.notes[at] || essentialOnly && data.repeated[at];
+const saidOf = at => linesOf(at)?.[0].text || noteOf(at) || steps[at].said;
+const isLabelled = at => !(withMessages || essentialOnly && data.isStory) || !(linesOf(at) || noteOf(at)); // else its words name it
 const sideOf = at => steps[at].node < split ? 0 : 1;
 const rowOf = at => steps[at + 1]?.second ? [at, at + 1] : [at]; // the steps in the row that begins with this one
 const twinOf = at => steps[at]?.second ? at - 1 : steps[at + 1]?.second ? at + 1 : -1;
@@ -105,13 +106,13 @@ function keepingFocus(parent, redraw) {
 function arrange() { keepingFocus(document.querySelector("main"), placeRows); }
 
 function placeRows() {
-  const hitsOnly = find("only-hits").checked && find("search").value !== "", pastOnly = find("only-past").checked && chosen >= 0;
+  const hitsOnly = find("only-hits").checked && wanted !== "", pastOnly = find("only-past").checked && chosen >= 0;
   essentialOnly = essential.size > 0 && find("only-essential").checked && !hitsOnly;
   withMessages = essentialOnly && !!data.messages && find("with-messages").checked;
   const whole = !hitsOnly && !pastOnly && !essentialOnly && !hiddenNodes.size;
   shown = whole ? everything : everything.filter(first => rowOf(first).some(at =>
-    !hiddenNodes.has(steps[at].node) && (!hitsOnly || matches[at]) && (!pastOnly || at === chosen || past[at])
-    && (!essentialOnly || at === chosen || essential.has(at) || unfolded.has(at) || linesOf(at))));
+    !hiddenNodes.has(steps[at].node) && (at === chosen || (!hitsOnly || matches[at]) && (!pastOnly || past[at])
+    && (!essentialOnly || essential.has(at) || unfolded.has(at) || linesOf(at)))));
   folds = new Map();
   if (essentialOnly && !pastOnly && !withMessages) {
     let next = 0;
@@ -355,7 +356,7 @@ function view() {
   pen.strokeRect(0.5, (chart.scrollTop / all) * high + 0.5, 25, Math.max(4, (chart.clientHeight / all) * high - 1));
 }
 
-// ---- one event
+// ---- the causes of an event
 
 /** What could have caused an event; for the violation also what could have caused the state of the nodes it names. */
 function pastOf(at) {
@@ -371,195 +372,19 @@ function pastOf(at) {
   return found;
 }
 
-/** The state of a node after an event: its fields, and the values before that event where they changed. */
-function stateAt(node, at) {
-  const state = new Map(Object.entries(data.start[node] || {})), before = new Map();
-  for (let one = 0; one <= at; one++) {
-    if (steps[one].node !== node && !steps[one].wide) continue;
-    for (const [field, value] of Object.entries(steps[one].state?.[node] || {})) {
-      if (one === at) before.set(field, state.get(field));
-      state.set(field, value);
-    }
-  }
-  return [state, before];
-}
-
-/** A value as text, or as parts that open where it has parts. */
-function tree(parent, value, open) {
-  const parts = value !== null && typeof value === "object" ? Object.entries(value) : [];
-  const text = JSON.stringify(value) ?? "";
-  if (!parts.length || text.length < 48) return put(parent, "span", typeof value === "string" && value ? value : text);
-  const whole = put(parent, "details");
-  whole.open = open;
-  put(whole, "summary", Array.isArray(value) ? `${parts.length} items` : `${parts.length} fields`);
-  for (const [name, part] of parts) {
-    const line = put(whole, "div");
-    put(line, "span", `${name}: `);
-    tree(line, part, false);
-  }
-  return whole;
-}
-
-function part(head, lines, id) {
-  if (!lines.length) return;
-  put(panel, "h2", head);
-  put(panel, "pre", lines.join("\n")).id = id;
-}
-
-function link(parent, text, at) {
-  if (!(at >= 0)) return;
-  const button = put(parent, "button", text);
-  button.type = "button";
-  button.onclick = () => choose(at, true);
-}
-
-/** Text in pieces, each with its style. */
-function styled(parent, pieces) {
-  for (const [text, style] of pieces) put(parent, "span", text, style && `is-${style}`);
-}
-
-/** The code around one frame of the selected event, and all its frames to choose from. */
-function source() {
-  const frames = data.frames?.[chosen];
-  if (!frames) return;
-  const head = put(panel, "h2"), status = put(panel, "p", "", "status"), code = put(panel, "div", "", "code");
-  const list = put(panel, "div", "", "stack");
-  code.id = "source";
-  const show = index => {
-    const excerpt = data.excerpts[frames[index][0]];
-    head.textContent = safe(excerpt.place);
-    status.textContent = [data.caveats[chosen], excerpt.status].filter(Boolean).join(" ");
-    code.replaceChildren();
-    for (const [number, pieces] of excerpt.rows) {
-      const line = put(code, "div", "", number === excerpt.line ? "here" : "");
-      put(line, "span", `${number === excerpt.line ? "▶" : " "}${String(number).padStart(4)} `, "is-dim");
-      styled(line, pieces);
-      const hanging = 8 + Math.max(0, line.textContent.slice(6).search(/\S/)); // a long line continues below its code
-      Object.assign(line.style, {paddingLeft: `${hanging}ch`, textIndent: `-${hanging}ch`});
-    }
-    [...list.children].forEach((button, one) => button.setAttribute("aria-pressed", one === index));
-  };
-  frames.forEach(([excerpt, caption], index) => {
-    const button = put(list, "button", `${data.excerpts[excerpt].place} · ${caption}`);
-    button.type = "button";
-    button.onclick = () => show(index);
-  });
-  show(Math.max(0, frames.findIndex(frame => frame[2])));
-}
-
-/** The network after the selected event, with the flow tables of its switch and of those that the violation names. */
-function network() {
-  if (!data.networks?.[chosen]) return;
-  const [drawing, tables] = data.networks[chosen];
-  put(panel, "h2", "Network after it");
-  const picture = put(panel, "div", "", "code");
-  picture.id = "network";
-  for (const pieces of data.drawings[drawing]) styled(put(picture, "div"), pieces);
-  for (const [name, entries] of tables) {
-    put(panel, "h2", `Flow table of ${name}${entries.length ? "" : ": empty"}`);
-    const table = put(panel, "table", "", "flows");
-    for (const [match, actions, step] of entries) {
-      const row = put(table, "tr", "", step === chosen + 1 ? "changed" : "");
-      put(row, "td", match);
-      put(row, "td", actions);
-      if (step) link(put(row, "td"), `set in ${data.isStory ? "event" : "step"} ${step}`, step - 1); else put(row, "td", "from the start");
-    }
-  }
-}
-
-/** The state of a node after the selected event, with the values that this has replaced. */
-function stateTable(node) {
-  const [state, before] = stateAt(node, chosen);
-  if (!state.size) return;
-  put(panel, "h2", `State of ${nodes[node]} after it`);
-  const table = put(panel, "table");
-  for (const [field, value] of state) {
-    const row = put(table, "tr", "", before.has(field) ? "changed" : ""), old = before.get(field);
-    put(row, "td", field);
-    const cell = put(row, "td");
-    if (old !== undefined) { put(cell, "span", typeof old === "string" && old ? old : JSON.stringify(old), "before"); cell.append(" "); }
-    tree(cell, value, false);
-  }
-}
-
-const sentences = [...document.querySelectorAll(".story a")].map(anchor => ({at: stepIn(anchor.hash), row: anchor.closest("li")}));
-
-/** Marks the sentences of the story that are about the selected event, and leads back to them or to the one before it. */
-function story() {
-  for (const {row} of sentences) row.removeAttribute("aria-current");
-  const own = sentences.filter(({at}) => at === chosen);
-  for (const {row} of own) row.setAttribute("aria-current", "step");
-  const earlier = sentences.filter(({at, row}) => at < chosen && row.querySelector("time")).slice(-1);
-  for (const {at, row} of own.length ? own : earlier) {
-    const text = (row.querySelector("span") ?? row).innerText.split("\n")[0];
-    const button = put(panel, "button", `${own.length ? "In the story" : "After"}: ${text}`, "sentence");
-    button.type = "button";
-    button.onclick = () => { if (at !== chosen) choose(at, true); row.scrollIntoView({block: "nearest"}); };
-  }
-}
-
-/** The system where it broke, as its target drew it, and the requests between its services. */
-function system() {
-  if (data.drawing.length) put(panel, "pre", data.drawing.join("\n"), "drawing").id = "drawing";
-  if (!data.calls.length) return;
-  put(panel, "h2", "Requests, each below the one that caused it");
-  const list = put(panel, "ul", "", "calls");
-  for (const call of data.calls) {
-    const item = put(list, "li", "", /^[4-9V]|no answer/.test(call.status) ? "failed" : "");
-    item.style.marginLeft = `${Math.min(call.depth, 12) * 14}px`;
-    if (call.asked >= 0) link(item, call.text, call.asked); else put(item, "span", `${call.text} `); // it never arrived
-    if (call.answered >= 0) link(item, call.status, call.answered); else put(item, "span", call.status);
-  }
-}
-
-function tell() {
-  panel.replaceChildren();
-  const bad = violations.indexOf(chosen);
-  if (chosen < 0) { put(panel, "h2", "No event is selected").id = "what"; story(); system(); return; }
-  const step = steps[chosen], more = step.more || {};
-  const run = split < nodes.length ? ["first run, ", "second run, "][sideOf(chosen)] : "";
-  put(panel, "h2", `${run}${numberOf(chosen)}. ${step.words}`).id = "what";
-  story();
-  if (bad >= 0) { put(panel, "p", data.verdicts[bad], "verdict"); system(); }
-  if (step.time) put(panel, "p", `at ${step.time} virtual seconds`, "facts");
-  part("Messages", (linesOf(chosen) ?? []).map(line => line.text), "exchange");
-  source();
-  network();
-  const links = put(panel, "p");
-  link(links, step.from >= 0 ? "where it was sent" : "its cause", step.sent);
-  if (more.repeats && !isTwoRuns) link(links, `the same message as in step ${more.repeats}`, more.repeats - 1);
-  link(links, "previous on the node", onNode(-1));
-  link(links, "next on the node", onNode(1));
-  part("Trouble", more.trouble ? [more.trouble] : [], "trouble");
-  part("What changed", more.changes || [], "changes");
-  part("In the other run", step.differs ? [data.marks[step.differs], ...step.changed] : [], "other");
-  if (more.payload !== undefined) { put(panel, "h2", "Payload"); tree(put(panel, "div", "", "payload"), more.payload, true); }
-  for (const [id, content] of Object.entries(more.undelivered ?? {})) {
-    put(panel, "h2", `Never arrives: ${id}`);
-    tree(put(panel, "div", "", "payload"), content, true);
-  }
-  for (const node of new Set([step.node, ...data.named.filter(node => (node < split ? 0 : 1) === sideOf(chosen))])) stateTable(node);
-  part("Log", more.log || [], "log");
-  part("Why it is needed", more.why ? [more.why] : [], "why");
-  const led = all.filter(at => past[at] && sideOf(at) === sideOf(chosen)), left = led.length - LED_MAX;
-  const lines = led.slice(-LED_MAX).map(at => `${numberOf(at)}. ${steps[at].id}`);
-  if (left > 0) lines.unshift(`… ${left} earlier`);
-  if (!data.isThreads) part(`What led to it: ${led.length} events`, lines, "past");
-}
-
 // ---- the diagram as a picture, such as for a ticket
 
 /** The diagram with its title and the names of the nodes, on a canvas; of a long run, the events in view and after. */
 async function picture() {
   const first = shown.length > PICTURE_MAX ? Math.min(inView()[0], shown.length - PICTURE_MAX) : 0;
-  const last = Math.min(shown.length, first + PICTURE_MAX), said = [...document.querySelectorAll("h1, header .verdict")];
+  const last = Math.min(shown.length, first + PICTURE_MAX), said = [...document.querySelectorAll("h1, header :is(.verdict, .outcome)")];
   paint([first, last]);
   const copy = svg.cloneNode(true);
   paint();
   const above = said.length * 20 + HEADS + 10, high = (last - first) * ROW + above + 10, top = first * ROW - above;
   for (const [name, value] of Object.entries({viewBox: `0 ${top} ${width} ${high}`, width: width * 2, height: high * 2, style: ""}))
     copy.setAttribute(name, value);
-  said.forEach((line, at) => draw(copy, "text", {x: 16, y: top + 20 * (at + 1), class: line.className || "title"}, safe(line.textContent)));
+  said.forEach((line, at) => draw(copy, "text", {x: 16, y: top + 20 * (at + 1), class: line.matches(".verdict") ? "verdict" : "title"}, safe(line.textContent)));
   for (const [node, x] of lanes) {
     const kind = data.guilty.includes(node) ? "verdict" : "title";
     draw(copy, "text", {x, y: first * ROW - 12, class: kind, "text-anchor": "middle"}, clip(safe(nodes[node]), lane));
@@ -583,158 +408,3 @@ async function save() {
   made.click();
   made.remove();
 }
-
-// ---- moving
-
-function choose(at, scroll) {
-  if (at < 0 || at >= count) { chosen = -1; past = none; }
-  else {
-    const twin = twinOf(at);
-    chosen = at;
-    past = pastOf(at);
-    if (twin >= 0) pastOf(twin).forEach((led, one) => { past[one] |= led; });
-    hiddenNodes.delete(steps[at].node);
-  }
-  try { history.replaceState(null, "", chosen < 0 ? "#" : `#step=${chosen + 1}`); } catch { /* a page without an address */ }
-  if (parent !== window) parent.postMessage({step: chosen + 1}, "*"); // a page around this one may ask more
-  arrange();
-  if (scroll && chosen >= 0) reveal();
-  paint();
-  overview();
-  keepingFocus(panel, tell);
-}
-
-function reveal() {
-  const y = lower(chosen) * ROW * scale, high = chart.clientHeight - HEADS;
-  if (y < chart.scrollTop + ROW || y > chart.scrollTop + high - 2 * ROW) chart.scrollTop = y - high / 2;
-}
-
-function onNode(by) {
-  for (let at = chosen + by; at >= 0 && at < count; at += by) if (steps[at].node === steps[chosen].node) return at;
-  return -1;
-}
-
-function go(by) {
-  if (!shown.length) return;
-  let row = chosen < 0 ? (by > 0 ? 0 : shown.length - 1) : lower(chosen) + by;
-  if (folds.has(shown[row])) row += by;
-  if (row < 0 || row >= shown.length) return;
-  const here = rowOf(shown[row]); // stay in the run in which one is
-  choose(here.find(at => chosen >= 0 && sideOf(at) === sideOf(chosen)) ?? here[0], true);
-}
-
-let searched = null; // what each event says, made for the first search
-
-function search(text) {
-  const wanted = text.toLowerCase();
-  if (wanted) searched ??= steps.map(({told}, at) => [
-    told.id, told.words, told.said, data.repeated?.[at], ...(data.messages?.lines[at] ?? []).map(line => line.text),
-    JSON.stringify([told.more, told.state])].join("\n").toLowerCase());
-  hits = wanted ? all.filter(at => searched[at].includes(wanted)) : [];
-  matches = new Uint8Array(count);
-  for (const at of hits) matches[at] = 1;
-  find("hits").textContent = wanted ? `${hits.length} of ${count} events match` : "";
-  refresh();
-}
-
-function nextHit() {
-  if (hits.length) choose(hits.find(at => at > chosen) ?? hits[0], true);
-}
-
-function zoom(factor) {
-  const middle = chart.scrollTop / scale;
-  scale = factor ? Math.min(3, Math.max(0.25, scale * factor)) : 1;
-  arrange();
-  chart.scrollTop = middle * scale;
-  paint();
-  overview();
-}
-
-function toggle(id) { find(id).checked = !find(id).checked; refresh(); if (chosen >= 0) { reveal(); paint(); } }
-
-const keys = {
-  j: () => go(1), ArrowDown: () => go(1), k: () => go(-1), ArrowUp: () => go(-1),
-  n: () => chosen >= 0 && onNode(1) >= 0 && choose(onNode(1), true),
-  N: () => chosen >= 0 && onNode(-1) >= 0 && choose(onNode(-1), true),
-  c: () => chosen >= 0 && steps[chosen].sent >= 0 && choose(steps[chosen].sent, true),
-  v: () => violations.length && choose(violations.find(at => at > chosen) ?? violations[0], true),
-  "!": () => deciding >= 0 && choose(deciding, true), x: () => chosen >= 0 && unfold(chosen + 1),
-  M: () => toggle("with-messages"), p: () => toggle("only-past"), "/": () => find("search").focus(),
-  "+": () => zoom(1.25), "=": () => zoom(1.25), "-": () => zoom(0.8), 0: () => zoom(0), Escape: () => choose(-1),
-};
-
-svg.addEventListener("click", click => {
-  const mark = click.target.closest("[data-step]"), folded = click.target.closest("[data-fold]");
-  if (folded) unfold(Number(folded.dataset.fold));
-  if (mark) choose(Number(mark.dataset.step) - 1);
-});
-document.addEventListener("keydown", key => {
-  if (key.ctrlKey || key.metaKey || key.altKey || key.target === find("search")) return;
-  if (key.key.startsWith("Arrow") && key.target.closest("#told")) return; // they scroll the story or the details
-  if (keys[key.key]) { keys[key.key](); key.preventDefault(); }
-});
-find("search").addEventListener("input", input => search(input.target.value));
-find("search").addEventListener("keydown", key => {
-  if (key.key === "Enter") nextHit();
-  if (key.key === "Escape") { key.target.value = ""; search(""); svg.focus(); }
-});
-find("only-hits").addEventListener("change", refresh);
-find("only-past").addEventListener("change", refresh);
-for (const id of ["only-essential", "with-messages"]) find(id).addEventListener("change", () => { refresh(); if (chosen >= 0) { reveal(); paint(); } });
-find("essential").hidden = !essential.size;
-if (data.messages) {
-  find("messages").hidden = false;
-  find("messages").lastChild.textContent = data.messages.description;
-  find("with-messages").checked = data.messages.isShown;
-}
-find("violation").addEventListener("click", keys.v);
-find("deciding").addEventListener("click", keys["!"]);
-find("deciding").hidden = deciding < 0;
-find("violation").hidden = !violations.length;
-find("smaller").addEventListener("click", () => zoom(0.8));
-find("larger").addEventListener("click", () => zoom(1.25));
-find("save").addEventListener("click", save);
-find("keys").addEventListener("click", click => {
-  find("help").hidden = !find("help").hidden;
-  click.target.setAttribute("aria-expanded", String(!find("help").hidden));
-});
-let waiting = false;
-chart.addEventListener("scroll", () => {
-  if (waiting) return;
-  waiting = true;
-  requestAnimationFrame(() => {
-    const [first, last] = inView();
-    waiting = false;
-    if (first < drawn[0] || last > drawn[1]) paint();
-    view();
-  });
-});
-map.addEventListener("click", click => {
-  chart.scrollTop = (click.offsetY / map.clientHeight) * chart.scrollHeight - chart.clientHeight / 2;
-});
-new ResizeObserver(refresh).observe(chart);
-addEventListener("hashchange", () => follow(asked()));
-document.addEventListener("click", click => { // also if the address names that event already
-  const at = stepIn(click.target.closest("a")?.getAttribute("href") ?? "");
-  if (at !== null) { click.preventDefault(); follow(at); }
-});
-addEventListener("beforeprint", () => paint(shown.length <= PRINT_MAX ? [0, shown.length] : undefined));
-addEventListener("afterprint", () => paint());
-
-/** Selects an event, and brings the diagram onto the screen. */
-function follow(at) {
-  choose(at, true);
-  chart.scrollIntoView({block: "nearest"});
-}
-
-/** The event that a link such as `#step=12` names, or null. */
-function stepIn(hash) {
-  const named = /^#step=(\d+)$/.exec(hash);
-  return named && Number(named[1]) <= count ? Number(named[1]) - 1 : null;
-}
-
-/** The event that the address names; else the deciding step, else the violation. */
-function asked() { return stepIn(location.hash) ?? data.opening ?? violations[0] ?? -1; }
-
-find("times").open = innerHeight >= TIMES_LEAST_HEIGHT;
-choose(asked(), true);
