@@ -54,8 +54,97 @@ COMPARE = """async urls => {
 }"""
 REPLY_SECONDS = 30.0  # a busy machine takes some; a hang is a failure with a name
 
+MIDDLE = """(element => {
+  const box = element.getClientRects()[0];
+  if (!box || !element.checkVisibility()) return null;
+  const x = box.left + Math.min(box.width / 2, 12), y = box.top + Math.min(box.height / 2, 12);
+  const hit = document.elementFromPoint(x, y);
+  return hit && (element.contains(hit) || hit.contains(element) && element.closest("svg")) ? [x, y] : null;
+})"""
+"""A point near the start of an element, unless that is covered, cut off or outside the window."""
+WITH_TEXT = """(text => {
+  const has = element => element.textContent.replace(/\\s+/g, " ").includes(text);
+  return [...document.body.querySelectorAll("*:not(script, noscript, title, option)")].filter(
+    element => has(element) && ![...element.children].some(has));
+})"""
+FRAME_CORNER = """(box => [box.left, box.top + 1, innerHeight])(
+  document.querySelector("iframe").getBoundingClientRect())"""
+DRAWN = "new Promise(done => requestAnimationFrame(() => requestAnimationFrame(() => done(1))))"
 
-class Page:
+
+class Tab:
+    """What a reader does and sees, in whichever browser provides `ask`, `ask_top` and `click_at`."""
+
+    is_in_frame = False
+
+    def until(self, expression: str) -> Any:
+        """Wait until an expression is true on the page; its value."""
+        found, late = None, time.monotonic() + REPLY_SECONDS
+        while not found:
+            assert time.monotonic() < late, f"never true: {expression}"
+            with suppress(AssertionError):  # the page is just being left
+                found = self.ask(expression)
+        return found
+
+    def _locate(self, elements: str) -> list[list[float]]:
+        """Return where in the window those of some elements are that are on the screen."""
+        self.ask(DRAWN)
+        points = self.ask(f"{elements}.map({MIDDLE}).filter(Boolean)")
+        if not self.is_in_frame:
+            return points
+        left, top, height = self.ask_top(FRAME_CORNER)
+        return [[x + left, y + top] for x, y in points if 0 <= y + top < height]
+
+    def shows(self, selector: str) -> bool:
+        """Whether such an element is on the screen, without scrolling."""
+        return bool(self._locate(f"[...document.querySelectorAll({json.dumps(selector)})]"))
+
+    def sees(self, text: str) -> bool:
+        """Whether a text is on the screen, without scrolling."""
+        return bool(self._locate(f"{WITH_TEXT}({json.dumps(text)})"))
+
+    def finds(self, text: str) -> bool:
+        """Whether scrolling brings a text onto the screen."""
+        first = f"{WITH_TEXT}({json.dumps(text)}).find(one => one.checkVisibility())"
+        self.ask(f"{first}?.scrollIntoView({{block: 'center'}})")
+        return self.sees(text)
+
+    def wait_for(self, text: str) -> None:
+        self.until(f"{WITH_TEXT}({json.dumps(text)}).some(one => one.checkVisibility())")
+
+    def click(self, selector: str, times: int = 1) -> None:
+        """Press and release the mouse in the middle of an element, wherever it was scrolled."""
+        self._click_on(f"document.querySelector({json.dumps(selector)})", times)
+
+    def click_text(self, text: str, times: int = 1) -> None:
+        self._click_on(f"{WITH_TEXT}({json.dumps(text)}).find(one => one.checkVisibility())", times)
+
+    def _click_on(self, element: str, times: int) -> None:
+        self.ask(f"{element}.scrollIntoView({{block: 'center', inline: 'center'}})")
+        self.ask(
+            DRAWN
+        )  # Chromium finds what is under the mouse in the picture that it showed last.
+        x, y = self.ask(
+            f"(b => [b.x + b.width / 2, b.y + b.height / 2])({element}.getClientRects()[0])"
+        )
+        left, top, _ = self.ask_top(FRAME_CORNER) if self.is_in_frame else (0, 0, 0)
+        self.click_at(x + left, y + top, times)
+
+    def fill(self, selector: str, text: str) -> None:
+        """Replace the content of a field by typing."""
+        self.click(selector)
+        self.ask(f"document.querySelector({json.dumps(selector)}).select()")
+        self.type(text)
+
+    def value(self, selector: str) -> Any:
+        return self.ask(f"document.querySelector({json.dumps(selector)}).value")
+
+    def back(self) -> None:
+        self.leave_frame()
+        self.ask("history.back()")
+
+
+class Page(Tab):
     """One file or address opened in a browser of its own.
 
     requested: URLs the page asked for, itself included.  errors: what its scripts threw.
@@ -65,7 +154,7 @@ class Page:
         assert CHROMIUM is not None
         self.requested: list[str] = []
         self.errors: list[str] = []
-        self._loaded = False
+        self._loaded: set[str] = set()
         self._sent = 0
         self._frame: dict[str, int] = {}
         self._profile = tempfile.TemporaryDirectory(ignore_cleanup_errors=True)
@@ -84,6 +173,7 @@ class Page:
         self._session = attached["sessionId"]
         for domain in ("Page", "Runtime", "Network", "Performance"):
             self._call(f"{domain}.enable")
+        self._call("Page.setLifecycleEventsEnabled", enabled=True)
         self.open(place if isinstance(place, str) else place.resolve().as_uri())
 
     def _listening(self) -> str:
@@ -129,16 +219,22 @@ class Page:
             self.requested.append(message["params"]["request"]["url"])
         elif event == "Runtime.exceptionThrown":
             self.errors.append(str(message["params"]["exceptionDetails"]))
-        elif event == "Page.loadEventFired":
-            self._loaded = True
+        elif event == "Page.lifecycleEvent" and message["params"]["name"] == "load":
+            self._loaded.add(message["params"]["loaderId"])
         return message
 
     def open(self, address: str) -> None:
         """Go there, and wait until it is loaded."""
-        self._loaded = False
-        self._frame = {}
-        self._call("Page.navigate", url=address)
-        self.loaded()
+        self.leave_frame()
+        loader = self._call("Page.navigate", url=address).get("loaderId")
+        while loader and loader not in self._loaded:  # There is none if only the fragment differs.
+            self._receive()
+
+    def reload(self) -> None:
+        self.leave_frame()
+        self.ask("window.isOld = true")
+        self._call("Page.reload")
+        self.until("!window.isOld && document.readyState === 'complete'")
 
     def resize(self, width: int, height: int) -> None:
         size = {"width": width, "height": height, "deviceScaleFactor": 1, "mobile": False}
@@ -149,20 +245,11 @@ class Page:
         (child,) = self._call("Page.getFrameTree")["frameTree"]["childFrames"]
         world = self._call("Page.createIsolatedWorld", frameId=child["frame"]["id"])
         self._frame = {"contextId": world["executionContextId"]}
+        self.is_in_frame = True
 
-    def loaded(self) -> None:
-        """Wait for the next page, such as after a click on a link."""
-        while not self._loaded:
-            self._receive()
-
-    def until(self, expression: str) -> Any:
-        """Wait until an expression is true on the page; its value."""
-        found, late = None, time.monotonic() + REPLY_SECONDS
-        while not found:
-            assert time.monotonic() < late, f"never true: {expression}"
-            with suppress(AssertionError):  # the page is just being left
-                found = self.ask(expression)
-        return found
+    def leave_frame(self) -> None:
+        self._frame = {}
+        self.is_in_frame = False
 
     def cpu_seconds(self) -> float:
         """What the process of the page has used so far."""
@@ -192,12 +279,18 @@ class Page:
 
     def ask(self, expression: str) -> Any:
         """The value of a JavaScript expression on the page, or what its promise gives."""
+        return self._evaluate(expression, **self._frame)
+
+    def ask_top(self, expression: str) -> Any:
+        return self._evaluate(expression)
+
+    def _evaluate(self, expression: str, **context: int) -> Any:
         result = self._call(
             "Runtime.evaluate",
             expression=expression,
             returnByValue=True,
             awaitPromise=True,
-            **self._frame,
+            **context,
         )
         assert "exceptionDetails" not in result, result["exceptionDetails"]
         return result["result"].get("value")
@@ -209,31 +302,18 @@ class Page:
         serious = [one for one in found if one["impact"] in ("serious", "critical")]
         return [f"{one['id']}: {one['nodes'][0]['html']}" for one in serious]
 
-    def click(self, selector: str) -> None:
-        """Press and release the mouse in the middle of an element, wherever it was scrolled."""
-        one = f"document.querySelector({json.dumps(selector)})"
-        self.ask(f"{one}.scrollIntoView({{block: 'center', inline: 'center'}})")
-        # Chromium finds what is under the mouse in the picture that it showed last.
-        self.ask(
-            "new Promise(done => requestAnimationFrame(() => requestAnimationFrame(() => done(1))))"
-        )
-        box = self.ask(
-            f"(b => [b.x + b.width / 2, b.y + b.height / 2])({one}.getBoundingClientRect())"
-        )
-        for kind in ("mousePressed", "mouseReleased"):
-            self._call(
-                "Input.dispatchMouseEvent",
-                type=kind,
-                x=box[0],
-                y=box[1],
-                button="left",
-                clickCount=1,
-            )
+    def click_at(self, x: float, y: float, times: int) -> None:
+        for count in range(1, times + 1):
+            for kind in ("mousePressed", "mouseReleased"):
+                self._call(
+                    "Input.dispatchMouseEvent", type=kind, x=x, y=y, button="left", clickCount=count
+                )
 
     def press(self, key: str) -> None:
         """One key."""
         more = {"text": "\r", "windowsVirtualKeyCode": 13} if key == "Enter" else {}
-        more = {"windowsVirtualKeyCode": 40} if key == "ArrowDown" else more
+        if code := {"ArrowDown": 40, "Tab": 9}.get(key):
+            more = {"windowsVirtualKeyCode": code}
         for kind in ("keyDown", "keyUp"):
             self._call("Input.dispatchKeyEvent", type=kind, key=key, **more)
 

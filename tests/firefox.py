@@ -1,4 +1,4 @@
-"""A headless Firefox, driven over WebDriver BiDi, with the methods of `browser.Page` that judge a layout."""
+"""A headless Firefox, driven over WebDriver BiDi."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import tempfile
 from contextlib import ExitStack
 from pathlib import Path
 
-from browser import REPLY_SECONDS, Page
+from browser import REPLY_SECONDS, Tab
 from websockets.sync.client import connect
 
 FIREFOX = next(filter(None, map(shutil.which, ("firefox-esr", "firefox"))), None)
@@ -23,9 +23,10 @@ PREFERENCES = {
 }
 
 
-class FirefoxPage:
-    until = Page.until
+KEYS = {"Enter": "\ue007", "Tab": "\ue004", "Escape": "\ue00c", "ArrowDown": "\ue015"}
 
+
+class FirefoxPage(Tab):
     def __init__(self):
         self._sent = 0
         self.errors = []
@@ -64,18 +65,46 @@ class FirefoxPage:
         self._call("browsingContext.setViewport", context=self._top, viewport=size)
 
     def open(self, address):
-        self._context = self._top
+        self.leave_frame()
         self._call("browsingContext.navigate", context=self._top, url=address, wait="complete")
+
+    def reload(self):
+        self.leave_frame()
+        self._call("browsingContext.reload", context=self._top, wait="complete")
+
+    def leave_frame(self):
+        self._context = self._top
+        self.is_in_frame = False
+
+    def _act(self, context, **source):
+        self._call("input.performActions", context=context, actions=[source])
+
+    def click_at(self, x, y, times):
+        move = {"type": "pointerMove", "x": round(x), "y": round(y)}
+        click = [{"type": kind, "button": 0} for kind in ("pointerDown", "pointerUp")]
+        self._act(self._top, type="pointer", id="mouse", actions=[move, *click * times])
+        self._call("input.releaseActions", context=self._top)  # The next click is no double one.
+
+    def press(self, key):
+        self.type(KEYS.get(key, key))
+
+    def type(self, text):
+        actions = [{"type": kind, "value": key} for key in text for kind in ("keyDown", "keyUp")]
+        self._act(self._context, type="key", id="keys", actions=actions)
 
     def enter_frame(self):
         (tree,) = self._call("browsingContext.getTree", root=self._top)["contexts"]
         self._context = tree["children"][0]["context"]
+        self.is_in_frame = True
 
-    def ask(self, expression):
+    def ask_top(self, expression):
+        return self.ask(expression, self._top)
+
+    def ask(self, expression, context=None):
         result = self._call(
             "script.evaluate",
             expression=f"Promise.resolve({expression}).then(JSON.stringify)",
-            target={"context": self._context},
+            target={"context": context or self._context},
             awaitPromise=True,
         )
         assert result["type"] == "success", result

@@ -107,8 +107,6 @@ NEEDS: dict[str, Callable[[], str]] = {
 OPTIONAL = (
     # Servers that `.ci/install-servers` leaves out, because Debian lacks them or they take minutes.
     *("consul", "mongod", "mysqld", "nginx", "patroni", "POX", "rabbitmq", "Spark"),
-    # CI has Chromium for the same tests.
-    "firefox",
     # Its package starts a service.
     "ovs-testcontroller",
     # Debian 12 has only its first version. The tests of the reader use its stored answers.

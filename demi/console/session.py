@@ -105,9 +105,9 @@ class CommandSession:
         """Where a dashboard reads what this command's search does."""
         return StatusFile(self.project.store_folder())
 
-    def report_phase(self, phase: str) -> None:
+    def report_phase(self, phase: str, runs: int = 0) -> None:
         if "status" in vars(self):  # A command without a search may have no project.
-            self.status.enter(phase)
+            self.status.enter(phase, runs)
 
     def close(self) -> None:
         if "status" in vars(self):

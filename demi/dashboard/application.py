@@ -13,20 +13,24 @@ from dataclasses import dataclass, field
 from functools import lru_cache
 from pathlib import Path
 from typing import Any
-from urllib.parse import parse_qs, urlencode
+from urllib.parse import urlencode
 
 import msgspec
 from jinja2 import Environment, PackageLoader, StrictUndefined
 from starlette.applications import Starlette
 from starlette.concurrency import run_in_threadpool
+from starlette.exceptions import HTTPException
 from starlette.requests import Request
 from starlette.responses import HTMLResponse, RedirectResponse, Response, StreamingResponse
 from starlette.routing import Route
 
 from demi.core.clusters.guarantees import SHARED_CAUSES
 from demi.core.errors import DemiError, StoreError, TraceError, UsageError
+from demi.core.formatting import plural
+from demi.dashboard.forms import Form, is_edited, read_form, read_text
 from demi.dashboard.hunts import Hunts, SearchMonitor
 from demi.dashboard.what_if import PREFIX, KeptRun, WhatIfRunner
+from demi.engine.headlines import Headlines
 from demi.engine.loading.references import find_finding_of, finding_target_options
 from demi.engine.loading.sources import read_source
 from demi.export import html
@@ -35,22 +39,37 @@ from demi.export.steps import Source
 from demi.render.explanation import Explanation
 from demi.render.headline import describe_no_choice, is_minimized
 from demi.store import findings as table
-from demi.store.database import Store, campaign, campaigns, exists, list_findings_of, open_store
+from demi.store.database import (
+    Store,
+    campaign,
+    campaigns,
+    exists,
+    list_findings_of,
+    map_current_numbers,
+    open_store,
+)
 from demi.store.guarantees import list_tables
 from demi.trace.codec import load, trace_files
 from demi.trace.masking import mask_trace
 
 PAGE_ROWS = 50  # findings on one page
 SEEN_MAX = 100  # sightings and hunts that are listed
-TEXT_MAX = 10_000  # characters of a note
 LISTED_MAX = 2_000_000  # bytes of the largest trace that is read for the list
-BODY_MAX = 100_000  # bytes of a form
 POLL_SECONDS = 1.0  # between two checks for changes
 SANDBOX = (  # a run may be saved as a picture
     "sandbox allow-scripts allow-downloads; default-src 'none'; img-src data:;"
     " style-src 'unsafe-inline'; script-src 'unsafe-inline'"
 )
 FOREVER = {"cache-control": "private, max-age=31536000, immutable"}  # what is named by its digest
+DIGITS_MAX = 18  # of a number that SQLite can hold
+NEWS_MAX = 1000  # new findings that are counted
+LISTS = {
+    "findings": ("findings", "/"),
+    "searches": ("searches", "/hunts"),
+    "hunts": ("searches", "/hunts"),
+    "traces": ("traces", "/traces"),
+}
+"""By the first part of an address, the name and the address of its list."""
 STATUS = {UsageError: 404, TraceError: 404, StoreError: 503}
 
 
@@ -79,6 +98,7 @@ class Site:
         loader = PackageLoader("demi.dashboard", "pages")
         self.pages = Environment(loader=loader, autoescape=True, undefined=StrictUndefined)
         self.pages.globals["shared_causes"] = SHARED_CAUSES
+        self.pages.filters["plural"] = plural
         self.pages.filters["day"] = lambda timestamp: time.strftime(
             "%Y-%m-%d %H:%M UTC", time.gmtime(timestamp)
         )
@@ -98,14 +118,13 @@ class Site:
         """Return the run with a finding's number, an experiment's name or a trace's name."""
         if name.isascii() and name.isdigit():
             with self.findings() as store:
-                stored = table.finding(store, int(name[:9]))
-            return KeptRun(stored.trace, f"finding {name}", self.find_target(stored))
+                stored = find_current(store, name)
+            return KeptRun(stored.trace, f"finding {stored.id}", self.find_target(stored))
         if name.startswith(PREFIX) and "." not in name:
             return self.asker.find(name)
         file = self.traces / name
-        if name.endswith((".jsonl", ".jsonl.gz")) and file.resolve().is_relative_to(
-            self.traces.resolve()
-        ):
+        is_trace = name.endswith((".jsonl", ".jsonl.gz")) and "\0" not in name
+        if is_trace and file.resolve().is_relative_to(self.traces.resolve()):
             return KeptRun(file, name, "")
         raise UsageError(
             f"there is no run {name!r}", remedy="give the number of a finding, or a trace file"
@@ -116,7 +135,25 @@ class Site:
         return "".join(finding_target_options(finding, self.store.parent, self.root)[1:])
 
 
-Form = dict[str, str]
+def read_number(text: str) -> int:
+    """Return the number in an address or a field, or 0, which nothing has, for any other text."""
+    return int(text) if text.isascii() and text.isdigit() and len(text) <= DIGITS_MAX else 0
+
+
+def find_current(store: Store, name: str) -> table.Finding:
+    """Return the finding with a number, or the one into which that was merged. Raise UsageError."""
+    number = read_number(name)
+    if current := map_current_numbers(store).get(number):
+        return table.finding(store, current)
+    ((highest,),) = store.rows(
+        "SELECT COALESCE(MAX(seq), 0) FROM sqlite_sequence WHERE name = 'findings'"
+    )
+    what = f"there is no finding {name}"
+    if 0 < number <= highest:
+        what = f"finding {number} no longer exists: it was forgotten, or has turned out to be another one"
+    raise UsageError(what, remedy="choose one in the list of findings")
+
+
 Page = Callable[[Site, Request], Response]
 Change = Callable[[Site, Request, Form], Response]
 
@@ -133,7 +170,7 @@ def create(site: Site) -> Starlette:
 
         async def handle(request: Request) -> Response:
             """Parse the posted form, and run the handler in a thread."""
-            fields = await form(request)
+            fields = await read_form(request)
             return await run_in_threadpool(handler, site, request, fields)
 
         return handle
@@ -147,25 +184,24 @@ def create(site: Site) -> Starlette:
         *(Route(path, as_post(handler), methods=["POST"]) for path, handler in CHANGES.items()),
         Route("/news", stream_news),
     ]
-    handlers: Any = {DemiError: lambda request, error: error_page(site, error)}
+    handlers: Any = {
+        DemiError: lambda request, error: error_page(site, request, error),
+        HTTPException: lambda request, error: error_page(site, request, _describe_no_page(request)),
+    }
     return Starlette(routes=routes, exception_handlers=handlers)
 
 
-def error_page(site: Site, error: DemiError) -> Response:
-    """Return the page for an error."""
-    page = site.page("error", title="Not possible", error=error)
+def _describe_no_page(request: Request) -> UsageError:
+    return UsageError(f"there is no page {request.scope['path']}")
+
+
+def error_page(site: Site, request: Request, error: DemiError) -> Response:
+    """Return the page for an error, with a link to the list that its address belongs to."""
+    section = request.scope["path"].split("/")[1]
+    way_back = LISTS.get(section, LISTS["findings"])
+    page = site.page("error", title="Not possible", error=error, way_back=way_back)
     page.status_code = STATUS.get(type(error), 400)
     return page
-
-
-async def form(request: Request) -> Form:
-    """Parse the fields of a posted form. Raise UsageError if it is too long."""
-    body = b""
-    async for part in request.stream():
-        body += part
-        if len(body) > BODY_MAX:
-            raise UsageError(f"a form may have at most {BODY_MAX} bytes", remedy="shorten the text")
-    return {name: values[0] for name, values in parse_qs(body.decode("utf-8", "replace")).items()}
 
 
 def redirect_to(path: str) -> Response:
@@ -179,12 +215,12 @@ def redirect_to(path: str) -> Response:
 def findings(site: Site, request: Request) -> Response:
     """List the findings, the newest first."""
     query = request.query_params
-    wanted = table.FindingFilter(
-        query.get("target", ""), query.get("state", ""), query.get("words", "")
-    )
-    number = query.get("page", "1")
-    page = int(number[:6]) if number.isascii() and number.isdigit() else 1
+    words = query.get("words", "").strip()
+    page = read_number(query.get("page", "1"))
     with site.findings() as store:
+        headlines = Headlines(store)
+        target = query.get("target", "")
+        wanted = table.FindingFilter(target, query.get("state", ""), words, headlines.search(words))
         counts = table.counts(store, wanted)
         total = counts.get(wanted.state, 0) if wanted.state else sum(counts.values())
         pages = -(-total // PAGE_ROWS)
@@ -201,6 +237,7 @@ def findings(site: Site, request: Request) -> Response:
         "findings",
         title="Findings",
         found=found,
+        headlines=headlines,
         counts=counts,
         targets=names,
         wanted=wanted,
@@ -213,16 +250,22 @@ def findings(site: Site, request: Request) -> Response:
 
 def finding(site: Site, request: Request) -> Response:
     """Show one finding with its trace, comments and history."""
-    number = request.path_params["number"]
+    name = request.path_params["number"]
     with site.findings() as store:
-        stored = table.finding(store, number)
+        stored = find_current(store, name)
+        number = stored.id
+        if number != read_number(name):
+            # The fragment replaces one that names a step of the other run.
+            return redirect_to(f"/findings/{number}?merged={read_number(name)}#content")
         seen = table.sightings(store, stored, SEEN_MAX)
         notes = table.notes(store, number)
     source = load_source(site, str(number))
+    merged = read_number(request.query_params.get("merged", ""))
     return site.page(
         "finding",
         title=f"Finding {number}",
         one=stored,
+        merged=merged if merged in stored.members else 0,
         is_minimized=is_minimized(source.trace),
         rows=source.guarantees,
         seen=seen,
@@ -232,18 +275,27 @@ def finding(site: Site, request: Request) -> Response:
 
 
 def annotate(site: Site, request: Request, given: Form) -> Response:
-    """Store a finding's mark, its link and a new note. They share a form, so that none is discarded."""
-    number = request.path_params["number"]
+    """Store a new note, and a finding's mark and link if they were edited.
+
+    They share a form, so that none is discarded.
+    """
+    text = read_text(given, "text", "note")
+    link = read_text(given, "link", "link") if is_edited(given, "link") else None
+    known = given.get("known") == "yes" if is_edited(given, "known") else None
     with site.findings() as store:
-        table.mark(store, number, given.get("known") == "yes", given.get("link", "")[:TEXT_MAX])
-        if text := given.get("text", "").strip()[:TEXT_MAX]:
+        number = find_current(store, request.path_params["number"]).id
+        table.mark(store, number, known, link)
+        if text:
             table.add_note(store, number, text, int(time.time()))
     return redirect_to(f"/findings/{number}#notes-head")
 
 
 def thumbnail(site: Site, request: Request) -> Response:
     """Return the thumbnail of a stored trace. Its name is a digest, so it can be cached for ever."""
-    trace = load(site.store / table.TRACES / f"{request.path_params['name']}.jsonl")
+    name = request.path_params["name"]
+    if not name.isalnum():
+        raise _describe_no_page(request)
+    trace = load(site.store / table.TRACES / f"{name}.jsonl")
     return Response(write_small(mask_trace(trace)), media_type="image/svg+xml", headers=FOREVER)
 
 
@@ -251,11 +303,12 @@ def thumbnail(site: Site, request: Request) -> Response:
 
 
 def traces(site: Site, request: Request) -> Response:
-    """List the trace files of the project."""
-    try:
-        files = trace_files(".", site.traces) if site.traces.is_dir() else []
-    except UsageError:
-        files = []
+    """List the trace files of the project, also those in subfolders."""
+    files = []
+    for folder, subfolders, _ in site.traces.walk():
+        subfolders[:] = [name for name in subfolders if not name.startswith(".")]
+        with suppress(UsageError):  # It has no trace.
+            files += trace_files(".", folder)
     listed = []
     for file in files:
         with suppress(OSError):  # it has just gone
@@ -264,7 +317,7 @@ def traces(site: Site, request: Request) -> Response:
             listed.append(
                 (name, int(stat.st_mtime), *_summarize_file(file, stat.st_mtime_ns, stat.st_size))
             )
-    listed.sort(key=lambda row: (-row[1], row[0]))
+    listed.sort(key=lambda row: (-(row[1] // 60), row[0]))  # The list shows the minute.
     return site.page("traces", title="Traces", listed=listed, folder=site.traces.name)
 
 
@@ -294,8 +347,10 @@ def run(site: Site, request: Request) -> Response:
 
 def runs(site: Site, request: Request) -> Response:
     """Return the exported page that compares two runs, for the sandboxed frame."""
-    left, right = (load_source(site, name) for name in _two_run_names(request))
-    return HTMLResponse(html.compare(left, right), headers={"content-security-policy": SANDBOX})
+    names = _two_run_names(request)
+    left, right = (load_source(site, name) for name in names)
+    text = html.compare(left, right, site.run(names[1]).experiment)
+    return HTMLResponse(text, headers={"content-security-policy": SANDBOX})
 
 
 def _two_run_names(request: Request) -> list[str]:
@@ -337,12 +392,13 @@ def instead(site: Site, request: Request, given: Form) -> Response:
 def _ask(site: Site, name: str, step: str, event: str) -> dict[str, object]:
     run = site.run(name)
     trace = load(run.path)
-    if not (step.isascii() and step.isdigit() and 0 < int(step[:9]) <= len(trace)):
+    number = read_number(step)
+    if not 0 < number <= len(trace):
         what = f"there is no step {step}" if step else "no step is given"
         raise UsageError(what, remedy=f"give a number from 1 to {len(trace)}")
     if not run.target and (found := find_finding_of(site.store, trace)):
         run = run._replace(target=site.find_target(found))
-    answer = site.asker.ask(run.path, int(step[:9]), run.target, trace.header.hash_seed, event)
+    answer = site.asker.ask(run.path, number, run.target, trace.header.hash_seed, event)
     text = (
         f"Instead of step {step}:"
         if answer.events
@@ -350,7 +406,9 @@ def _ask(site: Site, name: str, step: str, event: str) -> dict[str, object]:
     )
     data: dict[str, object] = {"events": answer.events, "text": answer.problem or text}
     if answer.path:
-        other = KeptRun(Path(answer.path), f"with {event} in place of step {step}", run.target)
+        title = f"with {event} in place of step {number}"
+        experiment = html.Experiment(number, answer.absent)
+        other = KeptRun(Path(answer.path), title, run.target, experiment)
         names = site.asker.keep(run), site.asker.keep(other)
         data["compare"] = "/compare?" + urlencode([("run", one) for one in names])
     return data
@@ -374,12 +432,17 @@ def hunts(site: Site, request: Request) -> Response:
 
 def search(site: Site, request: Request) -> Response:
     """Show one stored search with its findings and its table of guarantees."""
-    number = request.path_params["number"]
+    name = request.path_params["number"]
+    if not (number := read_number(name)):
+        raise UsageError(f"there is no search {name}", remedy="choose one in the list of searches")
     with site.findings() as store:
         stored = campaign(store, number)
+        headlines = Headlines(store)
         found = [table.finding(store, one) for one in list_findings_of(store, number)]
         rows = next((one.rows for one in list_tables(store) if one.search == number), [])
-    return site.page("search", title=f"Search {number}", one=stored, found=found, rows=rows)
+    return site.page(
+        "search", title=f"Search {number}", one=stored, found=found, rows=rows, headlines=headlines
+    )
 
 
 def start(site: Site, request: Request, given: Form) -> Response:
@@ -390,7 +453,7 @@ def start(site: Site, request: Request, given: Form) -> Response:
 
 def stop(site: Site, request: Request, given: Form) -> Response:
     """Stop a search that was started here."""
-    site.hunts.stop(request.path_params["number"])
+    site.hunts.stop(read_number(request.path_params["number"]))
     return redirect_to("/hunts")
 
 
@@ -407,15 +470,16 @@ async def news(site: Site, request: Request) -> AsyncIterator[bytes]:
 
 def current_state(site: Site) -> dict[str, object]:
     """Return the state that `news` sends to the pages."""
-    count = 0
+    newest = []
     if exists(site.store):
         with site.findings() as store:
-            count = int(store.rows("SELECT COALESCE(MAX(id), 0) FROM findings")[0][0])
+            query = "SELECT id FROM findings WHERE same_as IS NULL ORDER BY id DESC LIMIT ?"
+            newest = [number for (number,) in store.rows(query, NEWS_MAX)]
     started = [
         {"number": one.number, "state": one.state, "pid": one.process.pid}
         for one in site.hunts.started
     ]
-    return {"newest": count, "hunts": site.watched.now(), "started": started}
+    return {"newest": newest, "hunts": site.watched.now(), "started": started}
 
 
 # ---- files
@@ -436,7 +500,7 @@ def script(site: Site, request: Request) -> Response:
 
 PAGES: dict[str, Page] = {
     "/": findings,
-    "/findings/{number:int}": finding,
+    "/findings/{number}": finding,
     "/small/{name}.svg": thumbnail,
     "/traces": traces,
     "/traces/{name:path}": view,
@@ -444,13 +508,13 @@ PAGES: dict[str, Page] = {
     "/runs": runs,
     "/compare": compare,
     "/hunts": hunts,
-    "/searches/{number:int}": search,
+    "/searches/{number}": search,
     "/site.css": style,
     "/site.js": script,
 }
 CHANGES: dict[str, Change] = {
-    "/findings/{number:int}": annotate,
+    "/findings/{number}": annotate,
     "/instead": instead,
     "/hunts/start": start,
-    "/hunts/{number:int}/stop": stop,
+    "/hunts/{number}/stop": stop,
 }

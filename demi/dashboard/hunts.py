@@ -14,6 +14,7 @@ import signal
 import subprocess
 import sys
 import tempfile
+import threading
 import time
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
@@ -22,6 +23,8 @@ from pathlib import Path
 import psutil
 
 from demi.core.errors import UsageError, nearest
+from demi.core.formatting import pace
+from demi.dashboard.forms import FormError
 from demi.engine.status import list_running_searches
 
 POINTS_MAX = 240  # of a curve: as many as there are pixels for
@@ -31,8 +34,9 @@ FILE = re.compile(r"[\w./-]+\.(?:py|toml|ya?ml)(?::\w+)?")
 MODULE = re.compile(r"\w+(?:\.\w+)*:\w+")
 STATES = {
     None: "running",
-    0: "nothing found",
+    0: "nothing new found",
     1: "violation found",
+    2: "refused",
     5: "inconclusive",
     130: "stopped",
 }
@@ -89,8 +93,9 @@ class SearchMonitor:
                     "title": search.title,
                     "phase": search.phase,
                     "seconds": seconds,
-                    "counts": counts,
-                    "goals": figures.goals,
+                    "runs": runs,
+                    "pace": pace(runs - figures.earlier_runs, figures.seconds).strip(),
+                    "states": counts.get("states", 0),
                     "left": figures.left,
                     "violations": figures.violations,
                     "points": curve.points,
@@ -139,14 +144,23 @@ class Hunts:
         self.names = names
         self.started: list[StartedSearch] = []
         self._folder = tempfile.TemporaryDirectory(prefix="demi-serve-")
+        self._starting = threading.Lock()  # Each request has a thread of its own.
 
     def start(self, target: str, chosen: Mapping[str, str]) -> StartedSearch:
         """Start a search with the non-empty `OPTIONS` among `chosen`. Raise UsageError."""
         self._check(target)
         options = [f"--{name}={chosen[name]}" for name in OPTIONS if chosen.get(name)]
+        words = (target, *options)
+        with self._starting:
+            for search in self.started:
+                if search.words == words and search.process.poll() is None:
+                    remedy = "stop it, or change a value such as the seed"
+                    raise FormError("this search is running already", remedy=remedy)
+            return self._spawn(words)
+
+    def _spawn(self, words: tuple[str, ...]) -> StartedSearch:
         number = len(self.started) + 1
         output = Path(self._folder.name) / f"{number}.txt"
-        words = (target, *options)
         with output.open("wb") as file:
             process = subprocess.Popen(
                 [sys.executable, "-m", "demi", "--quiet", "--color=never", "fuzz", *words],
@@ -168,7 +182,7 @@ class Hunts:
         if is_module:
             file = self.root / f"{target.partition(':')[0].replace('.', '/')}.py"
         inside = file.resolve().is_relative_to(self.root.resolve())
-        if not ((is_module or FILE.fullmatch(target)) and inside and file.is_file()):
+        if not ((is_module or FILE.fullmatch(target)) and inside and os.path.isfile(file)):
             raise UsageError(
                 f"there is no target {target!r} in this project",
                 where="a new search",

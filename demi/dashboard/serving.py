@@ -13,7 +13,6 @@ import contextlib
 import errno
 import hmac
 import secrets
-import shutil
 import socket
 from collections.abc import Awaitable, Callable, MutableMapping, Sequence
 from pathlib import Path
@@ -29,7 +28,7 @@ from demi.core.errors import UsageError
 from demi.dashboard.application import Site, create
 from demi.dashboard.hunts import Hunts, SearchMonitor
 from demi.dashboard.what_if import WhatIfRunner
-from demi.engine.status import FOLDER
+from demi.engine.status import watching
 from demi.store.database import make_folder
 
 
@@ -58,8 +57,6 @@ def serve(
     """Serve until Ctrl-C. `names` are the known targets, and `ready` is called with the URL to open."""
     host, port = listener.getsockname()[:2]
     token = "" if host in LOOPBACK else secrets.token_urlsafe(16)
-    live = make_folder(store) / FOLDER
-    live.mkdir(exist_ok=True)
     hunts = Hunts(root, names)
     asker = WhatIfRunner(root)
     site = Site(root, store, traces, hunts, SearchMonitor(store), asker, token)
@@ -74,17 +71,18 @@ def serve(
     site.closing = lambda: server.should_exit
     shown = socket.gethostname() if host in ("0.0.0.0", "::") else host
     shown = f"[{shown}]" if ":" in shown else shown
-    ready(f"http://{shown}:{port}/" + (f"?token={token}" if token else ""))
-    try:
-        with contextlib.suppress(KeyboardInterrupt):
-            server.run(sockets=[listener])
-    finally:
-        hunts.close()
-        asker.close()
-        shutil.rmtree(live, ignore_errors=True)
+    with watching(make_folder(store)):
+        try:
+            with contextlib.suppress(KeyboardInterrupt):
+                ready(f"http://{shown}:{port}/" + (f"?{PARAMETER}={token}" if token else ""))
+                server.run(sockets=[listener])
+        finally:
+            hunts.close()
+            asker.close()
 
 
-COOKIE = "demi_token"
+PARAMETER = "enter"
+"""It has the token. All output masks the value of a parameter that is named like a secret."""
 LOOPBACK = ("127.0.0.1", "localhost", "::1")
 READING = ("GET", "HEAD")
 POLICY = (
@@ -110,6 +108,8 @@ class Guard:
     def __init__(self, inner: Application, token: str = "") -> None:
         self._inner = inner
         self._token = token
+        # A browser shares cookies among the ports of a host, so each server needs a name of its own.
+        self._cookie = f"demi_token_{secrets.token_hex(4)}"
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Reject a request that is not allowed, or pass it on and add the security headers."""
@@ -149,13 +149,13 @@ class Guard:
     def _check_token(self, scope: Scope, headers: Headers) -> Response | None:
         """Return None if the request has the token: first in the URL, and afterwards as a cookie."""
         query = parse_qsl(scope["query_string"].decode("latin-1"))
-        given = dict(query).get("token", "")
+        given = dict(query).get(PARAMETER, "")
         if self._is_token(given) and scope["method"] in READING:
-            rest = urlencode([pair for pair in query if pair[0] != "token"])
+            rest = urlencode([pair for pair in query if pair[0] != PARAMETER])
             answer = RedirectResponse(f"{scope['path']}{'?' if rest else ''}{rest}", 303)
-            answer.set_cookie(COOKIE, given, httponly=True, samesite="strict")
+            answer.set_cookie(self._cookie, given, httponly=True, samesite="strict")
             return answer
-        if self._is_token(cookie_parser(headers.get("cookie", "")).get(COOKIE, "")):
+        if self._is_token(cookie_parser(headers.get("cookie", "")).get(self._cookie, "")):
             return None
         return _forbidden("open the address that demi serve printed; it ends with a token")
 

@@ -9,13 +9,16 @@ import sys
 import tempfile
 from hashlib import sha256
 from pathlib import Path
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 
 from demi.confinement.scope import own_process
 from demi.core.conversion import convert
 from demi.core.errors import DemiError, TargetRequiredError, UsageError
+
+if TYPE_CHECKING:
+    from demi.export.html import Experiment
 
 PREFIX = "what-if-"
 SECONDS = 60.0  # a replay that takes longer is not waited for
@@ -42,6 +45,8 @@ class KeptRun(NamedTuple):
     path: Path
     title: str
     target: str
+    experiment: Experiment | None = None
+    """How it was made, if it is the changed side."""
 
 
 class WhatIfRunner:

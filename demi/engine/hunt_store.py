@@ -332,8 +332,9 @@ class HuntStore:
     def finish(self, result: HuntResult, verdict: str) -> bool:
         """Store the verdict of the search, and return whether the search can be resumed."""
         ended_early = result.interrupted or result.timed_out
-        if self._hunt_id and not ended_early:
-            from demi.store.database import update
+        if self._hunt_id:
+            from demi.store.database import end_early, update
 
-            self._use(lambda store: update(store, self._hunt_id, result.runs, str(verdict)))
+            save = end_early if ended_early else update
+            self._use(lambda store: save(store, self._hunt_id, result.runs, str(verdict)))
         return ended_early and self._hunt_id > 0 and self._folder is not None

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import contextlib
+import fcntl
 import os
+import shutil
 import time
 from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
@@ -35,6 +37,7 @@ class ProgressStats:
     violations: one line for each violation so far.
     left: the estimated seconds until it ends, or -1 if that is unknown.
     earlier_runs: how many of the counted runs were made before `seconds` began.
+    activity: what the search does in place of making runs, such as starting the servers.
     """
 
     seconds: float
@@ -45,6 +48,7 @@ class ProgressStats:
     violations: tuple[str, ...] = ()
     left: float = -1.0
     earlier_runs: int = 0
+    activity: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,16 +82,25 @@ class StatusFile:
         figures = self._status.figures if self._status else ProgressStats(0.0)
         self._write(LiveCampaign(os.getpid(), title, figures))
 
-    def enter(self, phase: str) -> None:
-        """Say what a search does now. A command that has begun no search says nothing."""
-        if self._status is not None and self._status.phase != phase:
-            self._write(replace(self._status, phase=phase))
+    def enter(self, phase: str, runs: int = 0) -> None:
+        """Say what a search does now, after at least so many runs. Without a search, say nothing."""
+        if self._status is None:
+            return
+        figures = self._status.figures
+        if runs > figures.counts.get("runs", 0):
+            figures = replace(figures, counts={**figures.counts, "runs": runs})
+        status = replace(self._status, figures=figures, phase=phase)
+        if status != self._status:
+            self._write(status)
 
     def update(self, figures: ProgressStats) -> None:
-        """Write the figures, at most once a second."""
-        if self._status is not None and time.monotonic() >= self._next:
+        """Write the figures, at most once a second. The next phase writes those that were skipped."""
+        if self._status is None:
+            return
+        self._status = replace(self._status, figures=figures, phase=figures.activity or SEARCHING)
+        if time.monotonic() >= self._next:
             self._next = time.monotonic() + UPDATE_SECONDS
-            self._write(replace(self._status, figures=figures, phase=SEARCHING))
+            self._write(self._status)
 
     def _write(self, status: LiveCampaign) -> None:
         self._status = status
@@ -100,6 +113,22 @@ class StatusFile:
         if self._file is not None and self._status is not None:
             with contextlib.suppress(OSError):
                 remove(self._file)
+
+
+@contextlib.contextmanager
+def watching(folder: Path) -> Iterator[None]:
+    """Make the searches of a store publish their status during a block, or as long as another one watches."""
+    live = folder / FOLDER
+    lock = os.open(folder, os.O_RDONLY)
+    try:
+        fcntl.flock(lock, fcntl.LOCK_SH)
+        live.mkdir(exist_ok=True)
+        yield
+    finally:
+        with contextlib.suppress(BlockingIOError):  # Another dashboard holds its shared lock.
+            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            shutil.rmtree(live, ignore_errors=True)
+        os.close(lock)
 
 
 def list_running_searches(folder: Path) -> Iterator[LiveCampaign]:

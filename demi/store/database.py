@@ -197,7 +197,7 @@ class StoredHunt:
 
     place: the commit on which it ran.
     at: its start, in seconds since 1970.
-    verdict: how it ended, or "" if it has not.
+    verdict: how it ended, or "" if that is not recorded. `runs` may then be too low.
     """
 
     id: int
@@ -233,6 +233,11 @@ def list_findings_of(store: Store, number: int) -> list[int]:
         number,
     )
     return [row[0] for row in rows]
+
+
+def map_current_numbers(store: Store) -> dict[int, int]:
+    """Return for each stored finding its own number, or that of the one into which it was merged."""
+    return {row[0]: row[1] for row in store.rows("SELECT id, COALESCE(same_as, id) FROM findings")}
 
 
 def target_spec(store: Store, target: str, seed: int, *, needs_seed: bool = False) -> str:
@@ -305,6 +310,14 @@ def update(store: Store, campaign: int, runs: int, verdict: str, rest: str = "")
         change.execute(
             "UPDATE campaigns SET runs = ?, verdict = ?, rest = ? WHERE id = ?",
             (runs, verdict, rest, campaign),
+        )
+
+
+def end_early(store: Store, campaign: int, runs: int, verdict: str) -> None:
+    """Store the verdict of a search that was stopped or ran out of time. It keeps its checkpoint."""
+    with store.change() as change:
+        change.execute(
+            "UPDATE campaigns SET runs = ?, verdict = ? WHERE id = ?", (runs, verdict, campaign)
         )
 
 

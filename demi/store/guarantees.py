@@ -9,7 +9,7 @@ from typing import NamedTuple
 import msgspec
 
 from demi.core.clusters.guarantees import GuaranteeRow
-from demi.store.database import Store, exists, open_store
+from demi.store.database import Store, exists, map_current_numbers, open_store
 
 LATEST_TABLES = "guarantees.json"
 """Release 0.10.0 has written this file, with one table for each target."""
@@ -25,7 +25,17 @@ class SearchTable(NamedTuple):
 
 
 def list_tables(store: Store) -> Iterator[SearchTable]:
-    """Yield the tables of all searches, the newest first."""
+    """Yield the tables of all searches, the newest first, with the numbers that their findings have now."""
+    current = map_current_numbers(store)
+    for table in _read_tables(store):
+        rows = []
+        for row in table.rows:
+            numbers = {current[number] for number in row.findings if number in current}
+            rows.append(row._replace(findings=tuple(sorted(numbers))))
+        yield table._replace(rows=rows)
+
+
+def _read_tables(store: Store) -> Iterator[SearchTable]:
     query = "SELECT id, target, guarantees.rows FROM guarantees JOIN campaigns ON id = campaign"
     for search, target, rows in store.rows(f"{query} ORDER BY id DESC"):
         yield SearchTable(search, target, msgspec.json.decode(rows, type=list[GuaranteeRow]))

@@ -2,18 +2,15 @@
 
 import json
 import re
-import signal
-import subprocess
 
 import pytest
-from browser import Page
-from cli.conftest import ENVIRONMENT, in_folder
-from firefox import FirefoxPage
 from gallery import RAFT, ROOT, WORKER
 
 from demi.export.registry import FORMATS
 from demi.export.steps import Source
 from demi.trace.codec import load
+
+from .conftest import copy_trace, make_project, serving
 
 pytestmark = [pytest.mark.slow]
 
@@ -40,27 +37,11 @@ VISIBLE = """(selector => {
 
 @pytest.fixture(scope="module")
 def served(tmp_path_factory):
-    demi = in_folder(tmp_path_factory.mktemp("served"))
-    (demi.folder / "traces").mkdir(exist_ok=True)
+    demi = make_project(tmp_path_factory.mktemp("served"))
     for name, path in RUNS.items():
-        (demi.folder / "traces" / name).write_bytes(path.read_bytes())
-    words = demi.argv("--json", "serve", "--port", 0)
-    pipes = {"stdout": subprocess.PIPE, "text": True}
-    with subprocess.Popen(words, cwd=demi.folder, env=ENVIRONMENT, **pipes) as server:
-        yield demi, json.loads(server.stdout.readline())["address"]
-        server.send_signal(signal.SIGINT)
-
-
-@pytest.fixture(
-    scope="module",
-    params=[
-        pytest.param("chromium", marks=pytest.mark.needs("browser")),
-        pytest.param("firefox", marks=pytest.mark.needs("firefox")),
-    ],
-)
-def page(request):
-    with Page("about:blank") if request.param == "chromium" else FirefoxPage() as browser:
-        yield browser
+        copy_trace(demi, path, name)
+    with serving(demi) as server:
+        yield demi, server.address
 
 
 def open_run(page, served, name, is_served):

@@ -8,6 +8,7 @@ import sqlite3
 import time
 import warnings
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 
 import msgspec
@@ -25,7 +26,7 @@ from demi.engine.status import (
     list_running_searches,
 )
 from demi.store.database import Purpose, begin, open_store
-from demi.store.findings import add_note, mark, record, store_recheck_result
+from demi.store.findings import add_note, finding, mark, record, store_recheck_result
 from demi.store.guarantees import LATEST_TABLES, load_tables, save_table
 from demi.trace.codec import load, save
 
@@ -154,7 +155,7 @@ def test_two_runs_are_compared(web: TestClient, site: Site) -> None:
         ("/run/..%2F..%2Fx.jsonl", "no run"),
         ("/compare?run=1&run=what-if-0123456789abcdef", "this link has expired"),
         ("/searches/9", "there is no search 9"),
-        ("/small/..%2Fx.svg", "Not Found"),
+        ("/small/..%2Fx.svg", "there is no page"),
         ("/traces/gone.jsonl", "No such file"),
     ],
 )
@@ -195,8 +196,8 @@ def test_other_machines_need_the_token_once(site: Site) -> None:
     site.token = "secret"
     web = TestClient(Guard(create(site), site.token), "http://machine.example")
     assert web.get("/").status_code == 403
-    assert web.get("/?token=wrong").status_code == 403
-    first = web.get("/?token=secret&state=open", follow_redirects=False)
+    assert web.get("/?enter=wrong").status_code == 403
+    first = web.get("/?enter=secret&state=open", follow_redirects=False)
     assert first.headers["location"] == "/?state=open"
     assert "HttpOnly" in first.headers["set-cookie"]
     assert listed(web) == [3, 2, 1]
@@ -217,7 +218,7 @@ def test_a_hunt_is_started_seen_and_found(tmp_path: Path, site: Site, web: TestC
     (hunt,) = site.hunts.started
     assert hunt.process.wait(120) == 1
     page = web.get("/hunts").text
-    assert "id        MutualExclusion" in page and '<a href="/findings/4">Finding 4</a>' in page
+    assert "id        MutualExclusion" in page and 'href="/findings/4">Finding 4</a>' in page
     assert listed(web) == [4, 3, 2, 1]
     assert [*(site.store / FOLDER).iterdir()] == []
 
@@ -293,7 +294,7 @@ def test_a_truncated_trace_is_never_called_a_pass(web: TestClient, site: Site) -
     lines = (ROOT / "traces/raft/raft-45.min.jsonl").read_bytes().splitlines(keepends=True)
     (site.traces / "cut #1.jsonl").write_bytes(b"".join(lines[:10]))
     for address in "/traces", "/run/cut%20%231.jsonl":
-        text = web.get(address).text.partition("<aside")[0]
+        text = web.get(address).text.partition("<noscript")[0]
         assert "the trace is truncated after 9 events" in text
         assert "no violation" not in text.lower()
 
@@ -311,7 +312,7 @@ def test_each_search_keeps_its_table_and_a_broken_row_leads_to_its_finding(
     assert links in web.get("/searches/1").text and links in web.get("/findings/1").text
     assert "writes &lt;survive&gt;" in web.get("/run/1").text
     page = web.get(f"/searches/{passed}").text
-    assert "held in 12 runs" in page and "This search has no finding" in page
+    assert "held in 12 runs" in page and "No stored finding" in page
     assert f'href="/searches/{passed}"' in web.get("/hunts").text
     assert load_tables(site.store) == {"raft": [held]}
 
@@ -372,3 +373,77 @@ def test_a_trace_without_its_target_gets_a_command_for_the_terminal(
     save(enemy(), site.traces / "a.jsonl")
     text = web.post("/instead", data={"run": "a.jsonl", "step": "1"}).json()["text"]
     assert "demi what-if traces/a.jsonl --at 1 --target FILE" in text
+
+
+HUGE = "9" * 5000
+
+
+@pytest.mark.parametrize(
+    "address",
+    [
+        *(
+            f"/{kind}/{name}"
+            for kind in ("findings", "searches", "run")
+            for name in ("0", "-1", "x", "9" * 23)
+        ),
+        *(f"/{kind}/a%00.jsonl" for kind in ("run", "traces")),
+        *(f"/{kind}/{HUGE}" for kind in ("findings", "searches", "traces")),
+        *(f"/traces/{HUGE}.jsonl", f"/small/{HUGE}.svg", "/small/%00.svg", "/nothing", "/findings"),
+        "/run/1000000002",
+    ],
+    ids=lambda address: address[:30],
+)
+def test_an_address_of_nothing_has_a_way_back(web: TestClient, address: str) -> None:
+    answer = web.get(address)
+    assert answer.status_code == 404 and "Back to the list of" in answer.text
+
+
+@pytest.mark.parametrize(
+    ("address", "fields"),
+    [
+        ("/findings/1", {"text": "\N{GRINNING FACE}" * 10_001, "known": "yes"}),
+        ("/findings/1", {"link": "x" * 10_001, "text": "kept apart"}),
+        ("/hunts/start", {"target": "raft", "bug": "a\0"}),
+    ],
+    ids=["note", "link", "null"],
+)
+def test_a_refused_form_changes_nothing(
+    web: TestClient, site: Site, address: str, fields: dict[str, str]
+) -> None:
+    before = web.get("/findings/1").text
+    assert web.post(address, data=fields).status_code == 400
+    assert web.get("/findings/1").text == before and site.hunts.started == []
+
+
+def test_the_longest_note_is_stored_whole(web: TestClient) -> None:
+    text = "\N{GRINNING FACE}" * 9_998 + "\r\n."
+    assert text.replace("\r", "") in web.post("/findings/1", data={"text": text}).text
+
+
+def test_a_mark_and_a_link_can_each_be_removed_alone(web: TestClient, site: Site) -> None:
+    link = "https://example.org/17"
+    assert link in web.post("/findings/2", data={"shown_known": "yes"}).text
+    assert listed(web, "?state=known") == []
+    assert Demi(site.root).here("findings", "mark", 2).code == 0
+    assert link in web.get("/findings/2").text
+    assert link not in web.post("/findings/2", data={"shown_link": link, "link": ""}).text
+    assert listed(web, "?state=known") == [2]
+
+
+def test_the_notes_of_a_merged_finding_stay_in_sight(web: TestClient, site: Site) -> None:
+    web.post("/findings/2", data={"text": "only with five nodes"})
+    assert Demi(site.root).here("findings", "merge", 1, 2).code == 0
+    assert "only with five nodes" in web.get("/findings/1").text
+
+
+@pytest.mark.slow
+def test_a_headline_with_its_secret_is_not_kept_for_later_lists(
+    web: TestClient, site: Site
+) -> None:
+    trace = load(ROOT / "traces/raft/raft-45.min.jsonl")
+    detail = replace(trace.violation.detail, text="sent Authorization: Bearer abcdef123456")
+    footer = replace(trace.footer, violation=replace(trace.violation, detail=detail))
+    with open_store(site.store) as store:
+        save(replace(trace, footer=footer), finding(store, 1).trace)
+    assert "abcdef123456" in Demi(site.root)("--show-secrets", "findings").out
+    assert "sent Authorization" in (page := web.get("/").text) and "abcdef123456" not in page

@@ -5,13 +5,13 @@ from __future__ import annotations
 import os
 import time
 from collections.abc import Sequence
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Annotated, Any
 
 import typer
 
-from demi.console.messages import command, notice, story_message, summary
+from demi.console.messages import command, description_message, notice, summary
 from demi.console.session import CommandSession
 from demi.console.writer import Line, Message, columns
 from demi.core.errors import DemiError, ExitCode, UsageError, nearest
@@ -39,12 +39,12 @@ def findings(
     numbers: Numbers = None,
     target: Annotated[str, typer.Option(help="List only the findings of this target.")] = "",
     link: Annotated[
-        str,
+        str | None,
         typer.Option(
             help="For the action mark: a link to store with the finding, such as an issue.",
             metavar="URL",
         ),
-    ] = "",
+    ] = None,
     unknown: Annotated[
         bool, typer.Option("--unknown", help="For the action mark: remove the finding's mark.")
     ] = False,
@@ -105,16 +105,20 @@ def _as_data(finding: Finding) -> dict[str, Any]:
 
 def _list(session: CommandSession, target: str) -> None:
     """Print one row for each finding, and name saved traces that are not findings yet."""
+    from demi.engine.headlines import Headlines
+
     folder = session.project.store_folder()
     pending = pending_traces(folder)
     found: list[Finding] = []
+    headlines: list[str] = []
     if not pending or (folder is not None and exists(folder)):
         with open_findings(folder) as store:
             found = table.findings(store, target)
             if target and not found:
                 remedy = nearest(target, table.targets(store))
                 raise UsageError(f"there is no finding of target {target!r}", remedy=remedy)
-    data = [_as_data(finding) for finding in found]
+            headlines = [*map(Headlines(store).find, found)]
+    data = [_as_data(one) | {"headline": text} for one, text in zip(found, headlines, strict=True)]
     rows = [
         (
             str(finding.id),
@@ -125,7 +129,7 @@ def _list(session: CommandSession, target: str) -> None:
             finding.fingerprint,
             plural(finding.events, "event"),
             f"seen {plural(finding.seen, 'time')}",
-            finding.text,
+            fields["headline"],
         )
         for finding, fields in zip(found, data, strict=True)
     ]
@@ -145,7 +149,7 @@ def _apply(
     store: Store,
     action: str,
     numbers: Sequence[int],
-    link: str,
+    link: str | None,
     known: bool,
 ) -> list[Finding]:
     """Carry out an action, and return the findings that result from it."""
@@ -169,29 +173,29 @@ def _show(session: CommandSession, store: Store, action: str, shown: Sequence[Fi
     """Print the details and notes of findings, followed by the commands to run next."""
     for finding in shown:
         notes = table.notes(store, finding.id)
-        story = _tell_story(finding) if action == "show" else ()
-        lines = (*story, *_describe(finding), *(Line("note", note.text) for note in notes))
-        data = _as_data(finding) | {"notes": [note._asdict() for note in notes]}
+        told = _describe_trace(finding, is_whole=action == "show")
+        lines = (*told.lines, *_describe(finding), *(Line("note", note.text) for note in notes))
+        data = {**_as_data(finding), **told.data, "notes": [note._asdict() for note in notes]}
         session.writer.emit(Message("finding", data, lines))
     commands = _next_commands(store, shown[0]) if shown else ["demi findings"]
     session.writer.emit(summary(action, ExitCode.OK, (), commands, findings=len(shown)))
 
 
-def _tell_story(finding: Finding) -> Sequence[Line]:
-    """Return the headline, the story and the chart of a cluster's finding."""
+def _describe_trace(finding: Finding, *, is_whole: bool) -> Message:
+    """Return the description of a finding, or only its headline."""
     from demi.trace.codec import load
 
     try:
-        story = story_message(load(finding.trace))
+        described = description_message(load(finding.trace))
     except DemiError:  # The other rows need no trace, and say if it is lost.
-        return ()
-    return story[0].lines if story else ()
+        return Message("finding", {}, (Line("", finding.text, room=0),))
+    return described if is_whole else replace(described, lines=described.lines[:1])
 
 
 def _describe(finding: Finding) -> list[Line]:
     """Return the output lines that describe one finding."""
     title = f"{finding.fingerprint} in {finding.target}, {plural(finding.events, 'event')}"
-    lines = [Line("finding", f"{finding.id}: {title}", "bad"), Line("", finding.text)]
+    lines = [Line("finding", f"{finding.id}: {title}", "bad")]
     if (severity := finding.severity) is not Severity.FAILURE:
         lines.append(Line("severity", f"{severity.value}; it gives exit code 1 only with --strict"))
     lines.append(

@@ -17,16 +17,15 @@ const clock = seconds => `${Math.floor(seconds / 60)}:${String(Math.floor(second
 
 // ---- hunts and findings
 
-let newest = -1;
+let newestAtLoad; // the number of the newest finding when the page was opened
+let running; // the processes of the searches at the last news
 
 function told(news) {
-  if (newest < 0) newest = news.newest;
-  const more = news.newest - newest, place = find("news");
-  if (more > 0) {
-    place.replaceChildren();
-    const link = put(place, "a", `${more} new finding${more === 1 ? "" : "s"}`);
-    link.href = "/";
-  }
+  newestAtLoad ??= news.newest[0] ?? 0;
+  const more = news.newest.filter(number => number > newestAtLoad).length, place = find("news");
+  const text = more ? `${more} new finding${more === 1 ? "" : "s"}` : "";
+  if (!more) place.replaceChildren();
+  else if (place.textContent !== text) Object.assign(place.firstChild ?? put(place, "a"), {href: "/", textContent: text});
   const live = find("live");
   if (!live) return;
   hunts(live, news.hunts, news.started);
@@ -36,34 +35,51 @@ function told(news) {
   running = now;
 }
 
-let running; // the processes of the searches at the last news
+/** Takes back all that the page says about running searches, which it can no longer know. */
+function tellLoss() {
+  find("lost").hidden = false;
+  running = "unknown";
+  find("live")?.replaceChildren("Without a connection, this page cannot tell which searches are running.");
+  for (const search of document.querySelectorAll("[data-state=running]")) {
+    search.dataset.state = search.querySelector(".state").textContent = "unknown";
+    search.querySelector("form").remove();
+  }
+}
 
-/** Shows what the searches that have ended have printed and stored. The form keeps what is being typed. */
+const parse = text => new DOMParser().parseFromString(text, "text/html");
+let renewals = 0;
+
+/** Shows what the searches have printed and stored. The focus stays, or else moves to the heading of its search. */
 async function renewEnded() {
-  const text = await (await fetch(location.pathname)).text();
-  find("ended").replaceWith(new DOMParser().parseFromString(text, "text/html").getElementById("ended"));
+  const renewal = ++renewals, text = await fetch(location.pathname).then(reply => reply.text(), () => "");
+  const ended = parse(text).getElementById("ended"), focused = document.activeElement;
+  if (!ended || renewal !== renewals) return;
+  const places = find("ended").contains(focused) ? [focused.id, focused.closest("article")?.querySelector("h3").id] : [];
+  const scrolled = [...find("ended").querySelectorAll("pre")].map(output => [output.id, output.scrollTop]);
+  find("ended").replaceWith(ended);
+  for (const [id, top] of scrolled) find(id)?.scrollTo(0, top);
+  places.map(find).find(Boolean)?.focus({preventScroll: true});
 }
 
 function hunts(live, running, started) {
   live.replaceChildren();
-  const loading = started.filter(one => one.state === "running" && !running.some(hunt => hunt.pid === one.pid));
-  for (const one of loading) put(live, "p", `Process ${one.pid} is loading its target.`);
-  if (!running.length && !loading.length) put(live, "p", "No search is running in this project.");
+  const silent = started.filter(one => one.state === "running" && !running.some(hunt => hunt.pid === one.pid));
+  for (const one of silent) put(live, "p", `Process ${one.pid} is running, and reports no progress.`);
+  if (!running.length && !silent.length) put(live, "p", "No search reports that it is running in this project.");
   for (const hunt of running) {
-    const part = put(live, "article"), {counts, points} = hunt;
+    const part = put(live, "article");
     put(part, "h3", hunt.title);
-    const rate = hunt.seconds ? (counts.runs ?? counts.executions ?? 0) / hunt.seconds : 0;
     const left = hunt.left >= 0 ? `, about ${clock(hunt.left)} of searching left` : "";
     put(part, "p", `${hunt.phase}; running for ${clock(hunt.seconds)}${left}; process ${hunt.pid}`);
     const line = put(part, "p");
-    put(line, "span", `${counted(counts.runs ?? counts.executions ?? 0)} runs`, "curve runs");
-    line.append(`, ${counted(rate)} a second`);
-    if (counts.states) {
+    put(line, "span", hunt.runs ? `${counted(hunt.runs)} run${hunt.runs === 1 ? "" : "s"}` : "No run has ended yet", "curve runs");
+    if (hunt.pace) line.append(`, ${hunt.pace}`);
+    if (hunt.states) {
       line.append("; ");
-      put(line, "span", `${counted(counts.states)} states`, "curve new");
+      put(line, "span", `${counted(hunt.states)} states`, "curve new");
       line.append(`, the last new one ${clock(hunt.seconds - hunt.newest)} ago`);
     }
-    curves(part, points);
+    curves(part, hunt.points);
     for (const one of hunt.violations) put(part, "p", one, "violation");
   }
 }
@@ -90,36 +106,124 @@ let news;
 function listen() {
   news?.close();
   news = document.hidden ? undefined : new EventSource("/news");
-  if (news) news.onmessage = message => told(JSON.parse(message.data));
+  if (!news) return;
+  news.onmessage = message => { find("lost").hidden = true; told(JSON.parse(message.data)); };
+  news.onerror = tellLoss;
 }
 
 document.addEventListener("visibilitychange", listen);
-listen();
+addEventListener("pagehide", () => news?.close());
+addEventListener("pageshow", listen);
+
+// ---- forms: what was typed stays until it is saved, also after a refusal, Back or a reload
+
+const NO_ANSWER = "demi serve gives no answer; start it again, and reload this page.";
+const draftKey = form => `draft of ${form.id} in ${document.title}`;
+const valueOf = field => field.type === "checkbox" ? field.checked : field.value;
+
+/** Only edited fields are in a draft, so that the others show what is stored. */
+function keepDraft(form) {
+  const draft = JSON.parse(sessionStorage.getItem(draftKey(form))) ?? {};
+  for (const [name, value] of Object.entries(draft)) {
+    const field = form.elements[name];
+    if (field) field[field.type === "checkbox" ? "checked" : "value"] = value;
+  }
+  form.addEventListener("input", ({target}) => {
+    const edited = {...JSON.parse(sessionStorage.getItem(draftKey(form))), [target.name]: valueOf(target)};
+    sessionStorage.setItem(draftKey(form), JSON.stringify(edited));
+  });
+}
+
+/** Posts a form without leaving the page, and shows a refusal below it. */
+async function post(form) {
+  const refusal = form.querySelector(".refusal"), body = new URLSearchParams(new FormData(form));
+  form.setAttribute("aria-busy", "true");
+  const reply = await fetch(form.action, {method: "POST", body, redirect: "manual"}).catch(() => null);
+  const isAccepted = reply?.type === "opaqueredirect";
+  if (isAccepted && form.id === "annotate") { // It stays busy, since the page is being replaced.
+    sessionStorage.removeItem(draftKey(form));
+    sessionStorage.setItem("focus", "save");
+    return location.reload();
+  }
+  refusal.replaceChildren();
+  if (isAccepted) await renewEnded();
+  else {
+    const text = reply ? await reply.text() : NO_ANSWER, problem = [...parse(text).querySelectorAll("#problem p")];
+    for (const line of problem.length ? problem.map(one => one.textContent) : [text]) put(refusal, "p", line, "violation");
+    refusal.scrollIntoView({block: "nearest"});
+  }
+  form.removeAttribute("aria-busy");
+}
+
+document.querySelectorAll("form[data-draft]").forEach(keepDraft);
+document.addEventListener("click", click => { // The second click of a double one would repeat the action.
+  if (click.detail > 1 && click.target.closest("button")) { click.preventDefault(); click.stopPropagation(); }
+}, true);
+document.addEventListener("submit", submit => {
+  const form = submit.target;
+  if (form.method !== "post") return;
+  submit.preventDefault();
+  if (!form.hasAttribute("aria-busy")) post(form);
+});
+find(sessionStorage.getItem("focus"))?.focus();
+sessionStorage.removeItem("focus");
+
+// ---- the run in the frame: this page has its selection in the address and in the history
+
+const frame = find("run");
+const showStep = () => frame.contentWindow.postMessage({hash: location.hash}, "*");
+const namesStep = () => location.hash.startsWith("#step=");
+
+function followRun({step, hash, isJump, isShown}) {
+  const isByReader = typeof hash === "string" && /^(#step=\d+)?$/.test(hash);
+  if (isByReader) history[isJump ? "pushState" : "replaceState"](history.state, "", hash || location.pathname + location.search);
+  if (isByReader || isShown) frame.scrollIntoView({block: "nearest"});
+  // A step that was typed stays, until the reader selects another one.
+  if (!question || !(step > 0) || (!isByReader && history.state?.step !== undefined)) return;
+  find("step").value = Number(step);
+  if (isByReader) showAnswer({});
+}
+
+if (frame) {
+  addEventListener("message", message => { if (message.source === frame.contentWindow) followRun(message.data); });
+  addEventListener("hashchange", () => { showAnswer(history.state ?? {}); if (namesStep() || !location.hash) showStep(); });
+  addEventListener("load", () => { if (namesStep()) showStep(); });
+}
 
 // ---- what else could happen
 
 const question = find("instead");
 
-async function ask(event) {
-  const step = find("step").value;
-  const words = new URLSearchParams({run: question.dataset.run, step, event});
-  find("answer").textContent = event ? `running with ${event} …` : "asking the target …";
-  const answer = await fetch("/instead", {method: "POST", body: words}).then(reply => reply.json()).catch(
-    () => ({events: [], text: "demi serve gives no answer; start it again, and reload this page."}));
-  if (answer.compare) { location.href = answer.compare; return; }
-  find("answer").textContent = answer.text;
+/** Shows a question with its answer, and keeps both in the history, so that Back and a reload return to them. */
+function showAnswer({step, text, events}) {
+  if (!question) return;
+  history.replaceState({step, text, events}, "");
+  if (step !== undefined && find("step").value !== step) find("step").value = step;
+  find("answer").textContent = text ?? "";
   const list = find("events");
   list.replaceChildren();
-  for (const one of answer.events) {
+  for (const one of events ?? []) {
     const button = put(put(list, "li"), "button", one);
     button.type = "button";
-    button.onclick = () => { find("step").value = step; ask(one); };
+    button.onclick = () => ask(step, one);
   }
 }
 
+async function ask(step, event) {
+  if (question.hasAttribute("aria-busy")) return;
+  question.setAttribute("aria-busy", "true");
+  const words = new URLSearchParams({run: question.dataset.run, step, event});
+  find("answer").textContent = event ? `running with ${event} …` : "asking the target …";
+  const answer = await fetch("/instead", {method: "POST", body: words}).then(reply => reply.json()).catch(
+    () => ({events: [], text: NO_ANSWER}));
+  question.removeAttribute("aria-busy");
+  const isTypedOver = find("step").value !== step && !answer.compare;
+  if (!isTypedOver) showAnswer({step, ...answer}); else find("answer").textContent = "";
+  if (answer.compare) location.href = answer.compare;
+}
+
 if (question) {
-  question.addEventListener("submit", submit => { submit.preventDefault(); ask(""); });
-  addEventListener("message", message => { // the selected event of the run above
-    if (message.source === find("run").contentWindow && message.data.step > 0) find("step").value = Number(message.data.step);
-  });
+  showAnswer(history.state ?? {});
+  find("step").addEventListener("input", () => showAnswer({step: find("step").value}));
+  question.addEventListener("submit", submit => { submit.preventDefault(); ask(find("step").value, ""); });
 }
