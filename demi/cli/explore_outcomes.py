@@ -10,6 +10,7 @@ from demi.console.session import CommandSession
 from demi.console.violation import keep_and_show
 from demi.core.atomic_write import remove
 from demi.core.exercise import Exercise
+from demi.core.phase import CONTROL
 from demi.dpor.tally import SearchEnd
 from demi.engine.clusters.outcome_exploration import OutcomeExploration, ScenarioOutcomes
 from demi.engine.loading.loader import LoadedTarget
@@ -57,7 +58,7 @@ def explore_outcomes(
     record = Exercise(runs=exploration.count_orders(), is_systematic=True)
     if not (any(failures) or exploration.end is SearchEnd.INTERRUPTED):
         with session.progress() as line:
-            line.update("making the control run")
+            line.update(CONTROL)
             record = exploration.weigh_evidence()
         seen = filter(None, (trace.violation for trace in keeper.findings.values()))
         record.unexcused = find_unexcused(seen)

@@ -29,6 +29,7 @@ from demi.core.atomic_write import remove
 from demi.core.errors import DivergenceError, EngineGone
 from demi.core.exercise import Exercise
 from demi.core.invariant import Violation, worst_first
+from demi.core.phase import CONTROL
 from demi.dpor.tally import SearchEnd
 from demi.engine.clusters.point_exploration import PointExploration, PointFinding
 from demi.engine.clusters.points import Pool, record_unconfirmed_cause, start_workers
@@ -94,7 +95,7 @@ def explore_points(
         failures or is_interrupted
     ):
         with session.progress() as line:
-            line.update("making the control run")
+            line.update(CONTROL)
             record = replace(
                 exploration.weigh_evidence(), unexcused=find_unexcused(keeper.unaccepted)
             )

@@ -205,14 +205,14 @@ class ExplorationSummary:
         if result.complete and not result.sound and not result.violations:
             complete = "only for invariants of single nodes"
         complete += f"; limited by: {result.limit}" if result.limit else ""
+        assumed = ", ".join(filter(None, (result.model_in_words, result.given)))
         lines = [
             *([Line("deepened", self.rounds)] if self.rounds else []),
             Line(
                 "explored", f"{describe_amount(result)}, depth {result.depth}; complete: {complete}"
             ),
-            Line(
-                "how", f"{result.algorithm} ({result.why}); {result.model}; bounds: {result.bounds}"
-            ),
+            Line("how", f"{result.algorithm} ({result.why}); {assumed}; bounds: {result.bounds}"),
+            Line("models", result.model, is_detail=True),
             *self._describe_input_sets(),
             *(Line("note", note) for note in (*self.limitations, *result.notes)),
         ]

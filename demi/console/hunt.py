@@ -122,7 +122,7 @@ class HuntReporter:
             case SearchStopped():
                 self._show_stop(event)
             case ViolationSeen():
-                session.report_phase(CONFIRMING)
+                session.report_phase(CONFIRMING, event.found.number + 1)
                 self._announce(event.found)
             case ConfirmProgress():
                 self._show_confirmation(event)
@@ -334,7 +334,7 @@ def search_title(
     """Return the heading of a running search, for the full screen and the dashboard."""
     where = f"cluster {cluster}" if cluster else plural(workers, "worker")
     seed = f"  seed {plan.seed}" if uses_seed else ""
-    return f"fuzz {target}  {describe_strategy(plan)}{seed}  {where}"
+    return f"fuzz {target}{seed}  {where}"
 
 
 def progress_stats(
@@ -369,4 +369,5 @@ def progress_stats(
         ),
         left,
         earlier_runs,
+        progress.phase,
     )

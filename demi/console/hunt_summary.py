@@ -261,7 +261,7 @@ def _describe_runs(plan: FuzzPlan, result: HuntResult, uses_seed: bool) -> str:
     )
     if plan.profile.steady_clients is not None:  # These runs go on until their verdict.
         return f"{runs} ({seeds})"
-    how = f"{describe_strategy(plan)}, at most {count(plan.steps)} steps{each}"
+    how = f"at most {count(plan.steps)} steps{each}"
     return f"{runs} ({seeds}, {how})" if uses_seed else f"{runs} ({how})"
 
 

@@ -16,9 +16,12 @@ _REDUCING = {
     "halve": "shortening waits",
     "waits": "shortening waits",
 }
-"""Plain words for stages of the minimizer. Any other stage, such as a plugin's, is shown by its name."""
+"""Plain words for stages of the minimizer. Any other stage, such as a plugin's, is `_SIMPLIFYING`."""
+_SIMPLIFYING = "simplifying the run"
 _EXAMINING = {
     "settings": "testing which settings matter",
+    "again": "repeating the failing run",
+    "certify": "testing whether each event is needed",
     "verify": "repeating the smaller run",
     "steps": "testing which events matter",
     "variations": "trying other timings of the faults",
@@ -33,7 +36,7 @@ def describe_minimization(progress: MinimizeProgress, least_size: int) -> str:
     more events, which would look like a setback, so such a size is left out.
     """
     stage = progress.stage
-    parts = [_EXAMINING.get(stage) or _REDUCING.get(stage, stage)]
+    parts = [_EXAMINING.get(stage) or _REDUCING.get(stage, _SIMPLIFYING)]
     has_shrunk = progress.size < progress.original_size and progress.size <= least_size
     if has_shrunk and stage not in _EXAMINING:
         parts.append(f"{count(progress.original_size)} -> {plural(progress.size, 'event')}")

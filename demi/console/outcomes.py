@@ -30,7 +30,7 @@ from demi.operation_orders.tree import Node, Request, Result
 
 RESULT_CELLS = 60
 _OF_STEADY_CLIENTS = (
-    "it concerns only values of the steady clients, so it may not be due to this order; another"
+    "it concerns only values of the workload's own clients, so it may not be due to this order; another"
     " --seed gives another start"
 )
 _ENDS = {

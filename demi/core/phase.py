@@ -15,7 +15,7 @@ _shared = mmap.mmap(-1, _SIZE)
 _costs = mmap.mmap(-1, _SIZE)
 _NOTICE_BYTES = 1024
 _urgent_notice = mmap.mmap(-1, _NOTICE_BYTES)
-CONTROL = "making the control, which erases the data"
+CONTROL = "erasing all data, to test the checks"
 """The phase that follows the runs of a search, and so their progress line."""
 STARTING = "starting"
 """The phase in which a system starts. What it still lacks may follow after a semicolon."""

@@ -15,6 +15,7 @@ from demi.faults import kinds
 from demi.faults.recognize import kind_of
 from demi.interpose.actors.world import actors
 from demi.interpose.network.delivery import network_of
+from demi.render.origin import describe_models
 from demi.scheduler.execute import Subject
 from demi.scheduler.record import Taken
 
@@ -79,6 +80,7 @@ class Result:
         resume: Plain JSON for `explore(resume=...)`, if the search ended early and can continue.
         sound: Whether no invariant can fail only in an order that was skipped.
         given: The choices inside nodes that were not explored, or "".
+        model_in_words: What the network and the timers may do, without the names of their models.
         seeds: The seed that reproduces a violation, by fingerprint, if it is not the given one.
     """
 
@@ -104,6 +106,7 @@ class Result:
     resume: Saved | None = None
     sound: bool = True
     given: str = ""
+    model_in_words: str = ""
     seeds: Mapping[str, int] = field(default_factory=dict)
 
 
@@ -216,6 +219,7 @@ def result_of(space: Space, tally: ExecutionTally, name: str, why: str) -> Resul
         notes=tuple(notes),
         sound=sound,
         given=given,
+        model_in_words=", ".join(describe_models(can.network, can.lossy, can.timers)),
     )
 
 

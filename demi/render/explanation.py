@@ -312,11 +312,8 @@ class Explanation:
         has_reduction = self._original is not None and self._recorded.externals > 0
         if self.chart is None and not has_reduction:
             return []
-        return [
-            Fact(
-                "needs", describe_needs(self._recorded, self._original, is_minimal=self._is_minimal)
-            )
-        ]
+        needs = describe_needs(self._recorded, self._original, is_minimal=self._is_minimal)
+        return [Fact("needs", needs)]
 
     def _list_evidence(self, violation: Violation) -> list[Fact]:
         table = list_table(violation, with_races=not self.cause.sites)
@@ -332,20 +329,20 @@ class Explanation:
         facts += [Fact("code", limit, "dim", Priority.SUPPORTING) for limit in self._code_limits]
         if self.topology is not None and self.topology.way is not None:
             facts.append(Fact("way", describe_way(self.topology.way), priority=Priority.SUPPORTING))
-        if inputs := self._describe_inputs():
+        inputs = "" if self.chart else self._describe_inputs()  # A cluster's story has them.
+        if inputs:
             # Before minimizing, most inputs play no part. The table of a race lists its requests itself.
             are_needed = self.shows_threads or (is_minimized(self.trace) and not table)
             priority = Priority.ESSENTIAL if are_needed else Priority.BACKGROUND
             facts.append(Fact("inputs", inputs, "input", priority))
-        if self._reaction is not None:
-            facts.append(
-                Fact("reacts", describe_reaction(self._reaction), "dim", Priority.BACKGROUND)
-            )
-            for function in self._reaction.functions:
-                facts.append(
-                    Fact("", describe_function(function), "", Priority.BACKGROUND, Form.CODE)
-                )
-        return facts
+        return facts + with_priority(self._list_reaction(), Priority.BACKGROUND)
+
+    def _list_reaction(self) -> Iterator[Fact]:
+        if self._reaction is None:
+            return
+        yield Fact("reacts", describe_reaction(self._reaction), "dim")
+        for function in self._reaction.functions:
+            yield Fact("", describe_function(function), form=Form.CODE)
 
     @cached_property
     def named_nodes(self) -> list[str]:

@@ -20,13 +20,17 @@ WEB_SETTINGS = frozenset({"login", "skip", "api"})
 RULES = "rules"
 """The setting of such a trace that holds the version of demi's own rules."""
 SETTING_CELLS = 40
-_MODEL_SETTINGS = "network", "lossy", "timers"
+_UNLISTED_SETTINGS = "network", "lossy", "timers", "workload_version"
+"""`describe_run` tells the first three, and the last is the version of demi's own rules."""
+_ORDERED_NETWORKS = "fifo", "streams"
 _NETWORKS = {
+    "fifo": "each link keeps the order of its messages",
+    "streams": "each connection keeps the order of its messages",
     "bag": "messages may be reordered",
     "causal": "messages arrive in causal order",
     "mailbox": "each node gets its messages in the order of sending",
 }
-"""What the network models allow, apart from those that keep the order of each link or connection."""
+_ORDERED_TIMERS = "ordered"
 
 
 def is_race_of_tests(header: RunHeader) -> bool:
@@ -79,21 +83,29 @@ def describe_run(header: RunHeader) -> list[str]:
     if RECORDING in header.extra:
         return [*phrases, f"recorded by another tool ({header.extra[RECORDING]})"]
     phrases.append(f"seed {header.seed}")
-    if header.network in _NETWORKS:
-        phrases.append(_NETWORKS[header.network])
-    if header.lossy:
+    return phrases + describe_models(header.network, header.lossy, header.timers, is_brief=True)
+
+
+def describe_models(network: str, lossy: bool, timers: str, *, is_brief: bool = False) -> list[str]:
+    """Return what a network model and a timer policy allow. `is_brief` leaves out that they keep an order."""
+    phrases = []
+    if not (is_brief and network in _ORDERED_NETWORKS):
+        phrases.append(_NETWORKS.get(network, f"network {network}"))
+    if lossy:
         phrases.append("messages may be lost")
-    if header.timers != "ordered":
+    if timers != _ORDERED_TIMERS:
         phrases.append("timers may overtake messages")
+    elif not is_brief:
+        phrases.append("timers wait for all messages")
     return phrases
 
 
 def list_settings(header: RunHeader) -> list[str]:
-    """Return the settings that are switched on, not escaped yet, without those that `describe_run` tells."""
+    """Return the settings that are switched on, not escaped yet."""
     return [
         key if value is True else f"{key}={brief(value, SETTING_CELLS)}"
         for key, value in user_settings(header).items()
-        if key not in _MODEL_SETTINGS and value not in (False, None, "", [])
+        if key not in _UNLISTED_SETTINGS and value not in (False, None, "", [])
     ]
 
 

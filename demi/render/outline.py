@@ -133,12 +133,12 @@ class Outline(NamedTuple):
         if phrases:
             return ", ".join(phrases)
         if self.sequence:
-            return f"showing the causal sequence: {self.sequence}"
+            return f"showing the steps that matter: {self.sequence}"
         if self.notes:
             return f"showing {len(self.steps)}: inputs, faults, rare log lines and new values"
         if self.by_conflict:
             return f"showing {len(self.steps)}, the others folded"
-        others = "the others follow the default schedule"
+        others = "the others come in the usual order"
         return f"showing {len(self.steps)}, {others}" if self.steps else ""
 
 

@@ -119,7 +119,9 @@ _KINDS = (
     ForeignKind("test results (JUnit)", r"\s*(<\?xml[^>]*>\s*)?<testsuite", exported=True),
     ForeignKind("a sequence diagram (Mermaid)", r"(%%[^\n]*\n)?\s*sequenceDiagram", exported=True),
     ForeignKind("a graph for Graphviz", r"\s*(strict )?(di)?graph\b", exported=True),
-    ForeignKind("the picture of a trace", r"[^\n]* · \d+ nodes? · network ", exported=True),
+    ForeignKind(
+        "the picture of a trace", r"[^\n]* · \d+ nodes? · (?:network|seed) ", exported=True
+    ),
     ForeignKind(
         "a Python program", r'(#!|\s*("""|import |from \w[\w.]* import |def |class |@\w))', "fuzz"
     ),

@@ -22,7 +22,7 @@ _OWN_BEGINNINGS = (
     r"%%.*\nsequenceDiagram\n\s*participant p0 as ",
     r"digraph happens_before ",
     r"\(\?<event>",
-    r".* · \d+ nodes? · network ",
+    r".* · \d+ nodes? · (?:network|seed) ",
     r"# (`.*`|[^\s:]+): .*\n\n(.*\n)*?(```text|## In one screen)\n|# \d+ traces\n|### demi: ",
     r"TN:\n",
 )

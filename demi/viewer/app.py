@@ -140,6 +140,8 @@ class Viewer(ThemedApp[int]):
         screen = self.screen_stack[0]
         width, height = size or self.size
         for lanes in screen.query(LanesWidget):
+            lanes.renew()
+            self.workspace.cut_words = lanes.picture.list_cut_words()
             boxes = self.workspace.boxes((width, height))
             if boxes != self._boxes:
                 self._boxes = boxes

@@ -17,7 +17,7 @@ from pathlib import Path
 from demi.core.errors import TraceError, UsageError
 from demi.core.events import EventName
 from demi.export.steps import Reversal, original_of, reversals
-from demi.render.differences import Pair, Race, align_ids, differences, races
+from demi.render.differences import Pair, Race, align_ids, describe_experiment, differences, races
 from demi.render.origin import is_race_of_tests
 from demi.render.threads import thread_trace
 from demi.render.timeline import Story
@@ -334,10 +334,9 @@ class WhatIf:
         model = make_comparison_model(first.sides[0], right, first.plain, first.live)
         footer = right.source.footer
         found = footer.violation if footer else None
-        ends = f"still violates {found.fingerprint}" if found else "no violation"
+        ends = f"violates {found.fingerprint}" if found else "no violation"
         model.go(min(branch.step, len(right.source)), 1)
-        lost = f"{branch.absent} event{'' if branch.absent == 1 else 's'} absent"
-        model.note = f"B: {ends}, {lost}; s: save, d: back"
+        model.note = f"B: {describe_experiment(ends, branch.absent)}; s: save, d: back"
         self.branch = branch
         self.model = model
         return True

@@ -227,6 +227,30 @@ class Picture:
             return self._fold(spot, cursor and row_index == model.row)
         return self._step(spot, row_index == model.row, cursor)
 
+    def list_cut_words(self) -> list[str]:
+        """Return the end of each sentence of the selected step for which its rows are too narrow.
+
+        The content of a message and the log are no such sentences, since the details have them.
+        """
+        model = self.model
+        spot = model.selected_ref
+        if spot is None or spot.folded or model.pairs or isinstance(model.rows, CallRows):
+            return []
+        step = spot.step
+        if lines := model.list_message_lines(step):
+            told: list[str | int | MessageLine] = [lines[0]]
+        elif note := model.describe_repetition(step):
+            told = [note]
+        else:
+            parts = self.painters[0].parts(*model.facts.read_step(step))
+            told = [text for text, style in parts if style not in ("payload", "dim")]
+        told += model.remarks(step)
+        texts = [one.text if isinstance(one, MessageLine) else one for one in told]
+        first, end = (model.lines.line(row) for row in (model.row, model.row + 1))
+        shown = "\n".join(self.line(number).row.text for number in range(first, end))
+        sentences = (safe(text, model.plain).strip() for text in texts if isinstance(text, str))
+        return [*filter(None, (_find_unshown(one, shown, self.glyphs.more) for one in sentences))]
+
     def _remark(self, step: int, remark: str | int | MessageLine) -> Row:
         """Render a further line of a step: a text, a message, or the failed connection with that index."""
         (entry, _, diff), painter = self.model.facts.read_step(step), self.painters[0]
@@ -307,6 +331,17 @@ class Picture:
         if way is None or not way[0] < step < way[1]:
             return ""
         return self.model.entry_at(way[1]).name.peer
+
+
+def _find_unshown(text: str, shown: str, more: str) -> str:
+    """Return a text from its first word on that is not shown, or "" if all of it is."""
+    if text in shown:
+        return ""
+    words = text.split(" ")
+    for count in reversed(range(1, len(words))):
+        if f"{' '.join(words[:count])} " in shown:
+            return more + " ".join(words[count:]).lstrip()
+    return text
 
 
 def highlight_matches(row: Row, needle: str) -> Row:

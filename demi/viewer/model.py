@@ -472,7 +472,7 @@ class ViewerModel:
         self._decisive = frozenset(kept)
         self.show(OutlineRows(self._decisive, self.steps, self.steps + 1))
         share = f"{len(self._decisive)} of {len(steps)} rows"
-        what = "story" if self.explanation.chart else "causal sequence"
+        what = "story" if self.explanation.chart else "steps that matter"
         self.note = f"showing the {what} in brief, {share}; z: in full"
 
     def _show_outline(self) -> None:

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from demi.core.events import Kind
 from demi.render.cause import describe_failed_connections, describe_locations, describe_sender
 from demi.render.cells import ASCII, UNICODE, Glyphs, brief, clip, safe, width
+from demi.render.crashes import describe_raised
 from demi.render.fact_rows import TEXT_MAX
 from demi.render.timeline import UNKNOWN, losses
 from demi.trace.certificate import explanation
@@ -56,6 +57,7 @@ def sections(model: ViewerModel) -> list[Section]:
         _invariants,
         _removal_section,
         _log,
+        _other_states,
     ]
     if model.pairs is not None:
         makers.insert(0, _difference)
@@ -106,6 +108,9 @@ def _step(model: ViewerModel, entry: Entry) -> Section:
     lines: list[tuple[str, str]] = []
     if caption := [safe(text, plain) for text in caption_of(entry.extra)]:
         return Section(f"step {step}  {name.node}", tuple((text, "") for text in caption))
+    if entry.msg not in (None, {}, []):
+        said = brief(content_of(entry), 400, _glyphs(model).more, plain)
+        lines.append((f"content {said}", "payload"))
     cause = facts.cause(step)
     if cause:
         word = "sent" if name.kind == Kind.DELIVER else "armed"
@@ -119,17 +124,16 @@ def _step(model: ViewerModel, entry: Entry) -> Section:
         for text in (*describe_locations(entry), *describe_sender(entry))
     ]
     lines += [(safe(text, plain), "fault") for text in describe_failed_connections(entry)]
+    if note := model.describe_repetition(step):
+        lines.append((safe(note, plain, TEXT_MAX), "timer"))
     lines += [(f'"{safe(text, plain)}"', "") for text in entry.log[:LOGGED_HERE]]
     if len(entry.log) > LOGGED_HERE:
         lines.append((f"and {len(entry.log) - LOGGED_HERE} more lines in its log", "dim"))
-    if entry.msg not in (None, {}, []):
-        said = brief(content_of(entry), 400, _glyphs(model).more, plain)
-        lines.append((f"content {said}", "payload"))
     if entry.fell:
         lines.append(("reached nobody", "lost"))
     if entry.fail is not None:
-        words = (safe(str(entry.fail.get(key, "")), plain) for key in ("error", "where", "text"))
-        lines.append(("raised {} in {}: {}".format(*words), "bad"))
+        raised = describe_raised(entry, model.explanation.violation)
+        lines.append((safe(raised, plain, TEXT_MAX), "bad"))
     effects = {facts.entry(later).id: later for later in facts.effects(step)}
     undelivered = {message.id: content_of(message) for message in list_undelivered(entry)}
     for word, ids in (("sends", entry.out), ("arms", entry.armed)):
@@ -183,8 +187,26 @@ def _state(model: ViewerModel, entry: Entry) -> Section | None:
             text = f"{glyphs.involved} {safe(field, plain)} {was}{format_value(value)}"
             style = "changed"
         lines.append((text, style))
-    title = f"{node} after {model.unit} {step}" + ("" if changes else ", nothing changed")
+    has_changed = bool(changes) or down != (node in facts.diff(step).down)
+    title = f"{node} after {model.unit} {step}" + ("" if has_changed else ", nothing changed")
     return Section(title, tuple(lines) or (("shows nothing", "dim"),))
+
+
+def _other_states(model: ViewerModel, entry: Entry) -> Section | None:
+    """Return the section with a line for the state of each other node."""
+    others = [node for node in model.facts.source.header.nodes if node != entry.name.node]
+    if not others or model.step > model.facts.known:
+        return None
+    fold = model.facts.state_after(model.step)
+    more = _glyphs(model).more
+    lines = []
+    for node in others:
+        values = []
+        for name, value in fold.node(node).fields.items():
+            values.append(f"{safe(name, model.plain)} {brief(value, VALUE_MAX, more, model.plain)}")
+        state = "down" if node in fold.down else ", ".join(values) or "shows nothing"
+        lines.append((f"{safe(node, model.plain)}: {state}", ""))
+    return Section(f"other nodes after {model.unit} {model.step}", tuple(lines))
 
 
 def _enabled(model: ViewerModel, entry: Entry) -> Section:

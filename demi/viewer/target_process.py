@@ -188,8 +188,22 @@ class ReplayServer:
             absent += driver.repeat(entry) is None
         self._made += 1
         path = Path(self._folder) / f"branch-{self._made}.jsonl"
-        save(driver.trace(), path)
+        save(self._name_like_recorded(driver.trace()), path)
         return OtherRun(str(path), step, absent)
+
+    def _name_like_recorded(self, other: Trace) -> Trace:
+        """Find out whether a wrong read is only stale, as the search has done for the recorded one."""
+        from demi.engine.clusters.wrong_reads import name_like
+        from demi.fuzzer.clusters.wrong_reads import is_named, without_name
+
+        assert self._subject is not None and self._source is not None
+        footer = self._source.footer
+        recorded = footer.violation if footer else None
+        if recorded is None or other.violation is None or not is_named(recorded):
+            return other
+        if without_name(recorded).fingerprint != other.violation.fingerprint:
+            return other
+        return name_like(self._subject, Trace(self._source.header, (), footer), other)
 
 
 def reversed_order(trace: Trace, first: str, second: str) -> tuple[list[Entry], int]:

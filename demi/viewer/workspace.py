@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from demi.render.cells import Row, clip, clip_row, join_rows, safe, styled_row, width
+from demi.render.cells import Row, clip, clip_row, join_rows, safe, styled_row, width, wrap_text
 from demi.render.facts import Priority
 from demi.trace.deciding import CODE_LEADS
 from demi.trace.locations import MISSING
@@ -35,6 +35,8 @@ from demi.viewer.panes import (
 )
 from demi.viewer.wording import name_rows
 
+CUT_ROWS_MAX = 4
+"""More would leave a terminal of 24 rows too few for the steps."""
 _BORDERS = {
     (False, False): "╭─╮│╰╯",
     (False, True): "┏━┓┃┗┛",
@@ -51,6 +53,7 @@ class Workspace:
         focus: The pane in which the keys for moving act.
         is_zoomed: Whether that pane has the whole terminal.
         has_panes: False if only the steps are to be shown.
+        cut_words: What the rows of the selected step have no room for. It is shown below the panes.
     """
 
     def __init__(self, model: Callable[[], ViewerModel]) -> None:
@@ -58,6 +61,7 @@ class Workspace:
         self.focus = STEPS
         self.is_zoomed = False
         self.has_panes = True
+        self.cut_words: Sequence[str] = ()
         self._front = (
             SOURCE if frames_of_step(model()) else NETWORK if NETWORK in self.panes else DETAILS
         )
@@ -115,6 +119,9 @@ class Workspace:
     def boxes(self, size: tuple[int, int]) -> list[Box]:
         """Return the visible panes. One with the focus that finds no room is zoomed."""
         model = self._model()
+        # The status line is the first of these rows.
+        further_rows = max(0, len(self._list_notes(size[0])) - 1)
+        size = size[0], max(1, size[1] - further_rows)
         panes = self.panes
         self.focus = self.focus if self.focus in panes else STEPS
         wanted = [self.focus] if self.is_zoomed or not self.has_panes else panes
@@ -135,7 +142,8 @@ class Workspace:
             boxes = plan_panes(size, upper, self._front, needs)
         if self._is_first_screen:
             self._is_first_screen = False
-            model.fit_sequence(sum(box.inner[1] - 1 for box in boxes if box.pane == STEPS))
+            step_rows = sum(box.inner[1] - 1 for box in boxes if box.pane == STEPS)
+            model.fit_sequence(step_rows + further_rows)  # The next key gives those back.
         if all(box.pane != self.focus for box in boxes):
             return plan_panes(size, [self.focus], self._front, needs)
         return boxes
@@ -165,7 +173,7 @@ class Workspace:
         for box in boxes:
             for y, row in enumerate(self._framed(box, lane_titles), box.y):
                 rows[y] = join_rows(rows[y], row)
-        return [*rows, self._status(boxes, cells)]
+        return [*rows, *(self._list_notes(cells) or [self._draw_bottom(boxes)])]
 
     def _borders(self, box: Box) -> tuple[str, str]:
         has_focus = box.pane == self.focus
@@ -202,11 +210,12 @@ class Workspace:
             margin = Row("")
         else:
             content, below = self._content(box)
-            tabs = [f"{PANES.index(tab) + 1} {tab}" for tab in box.tabs]
+            tabs = [f"[{PANES.index(tab) + 1}] {tab}" for tab in box.tabs]
             corner = f" {edge} ".join([f"{below} more"] * (below > 0) + tabs)
-        name = f" {PANES.index(box.pane) + 1} {'' if box.pane == CAUSE else box.pane + ' '}"
-        if box.pane == STEPS and model.unit != "step":  # `2 steps` would read as their number.
-            name = f" [{PANES.index(STEPS) + 1}] "
+        # The key of a pane has brackets, since `2 steps` would read as their number.
+        name = (
+            f" [{PANES.index(box.pane) + 1}] {'' if box.pane in (CAUSE, STEPS) else box.pane + ' '}"
+        )
         corner = f" {corner} " if corner and width(corner) + len(name) + 12 < cells else ""
         heading = clip(content.title, cells - len(name) - width(corner) - 3, more)
         heading += " " if heading else ""
@@ -226,12 +235,24 @@ class Workspace:
             rows.append(join_rows(styled_row(side, style), inside, styled_row(side, style)))
         return [_fill(row, box.width, "") for row in rows]
 
-    def _status(self, boxes: Sequence[Box], cells: int) -> Row:
-        """Return the bottom border of the lowest panes, or the note of the last key in its place."""
+    def _list_notes(self, cells: int) -> list[Row]:
+        """Return the rows in place of the bottom border: cut words, and the note of the last key."""
         model = self._model()
+        more = "~" if model.plain else "…"
+        rows = []
+        if self.cut_words and self.focus == STEPS:
+            text = f"{model.unit} {model.step}: {'  '.join(self.cut_words)}"
+            lines = wrap_text(text, max(1, cells - 1), more)
+            if len(lines) > CUT_ROWS_MAX:
+                lines[CUT_ROWS_MAX - 1 :] = [f"  {more} enter shows the rest"]
+            rows += [styled_row(clip(f" {line}", cells, ""), "head") for line in lines]
         if model.note:  # It may repeat what a target or a file says.
             note = safe(name_rows(model.note, model.unit), model.plain)
-            return styled_row(clip(f" {note}", cells, ""), "timer")
+            rows.append(styled_row(clip(f" {note}", cells, ""), "timer"))
+        return rows
+
+    def _draw_bottom(self, boxes: Sequence[Box]) -> Row:
+        """Return the bottom border of the lowest panes."""
         lowest = [box for box in boxes if box.y == boxes[-1].y]
         pieces = []
         for box in lowest:

@@ -39,10 +39,8 @@ HUNT = ("fuzz", "toy.py", "--bug", "forgetful", "--seed", "1")
 
 def test_a_running_hunt_says_where_it_runs() -> None:
     plan = FuzzPlan(Profile(weights={}), "random", seed=7)
-    assert search_title("toy", plan, 2, "") == "fuzz toy  random  seed 7  2 workers"
-    assert (
-        search_title("toy", plan, 2, "tcp://a:1") == "fuzz toy  random  seed 7  cluster tcp://a:1"
-    )
+    assert search_title("toy", plan, 2, "") == "fuzz toy  seed 7  2 workers"
+    assert search_title("toy", plan, 2, "tcp://a:1") == "fuzz toy  seed 7  cluster tcp://a:1"
 
 
 def test_a_search_names_seeds_only_if_they_select_its_runs() -> None:

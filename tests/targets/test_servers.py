@@ -80,7 +80,7 @@ def test_the_known_violation_is_found_minimized_and_repeats(
     again = run_demi(["replay", str(minimized), "--times", "5"], tmp_path, environment, 600)
     assert "5 times, each identical" in again.stdout, again.stdout + again.stderr
     picture = run_demi(["view", str(minimized), "--plain"], tmp_path, environment).stdout
-    folded = re.search(r"showing (?:the causal sequence: )?(\d+)(?:[,:]| rows)", picture)
+    folded = re.search(r"showing (?:the steps that matter: )?(\d+)(?:[,:]| rows)", picture)
     shown = folded or re.search(r"(\d+) events", picture)
     assert shown is not None and int(shown[1]) <= 40, picture
 

@@ -148,7 +148,7 @@ def test_every_pane_has_an_ascii_form_also_in_a_tiny_terminal(size: tuple[int, i
         for number in "13452":
             await session.press(number)
             assert session.text().isascii()
-            assert f"#= {number} " in session.text()
+            assert f"#= [{number}] " in session.text()
             assert " ? help " in session.text()
 
     drive(SDN, play, size, ViewRequest(plain=True))

@@ -70,10 +70,10 @@ PRESSED: dict[str, list[tuple[tuple[str, ...], str, Check]]] = {
     "save": [((), "s", at(22, "no new run to save"))],
     "clear": [(("m",), "escape", lambda s: s.model.pinned is None)],
     "details": [((), "enter", lambda s: isinstance(s.app.screen, Page))],
-    "next_panel": [((), "tab", shows("┏━ 5 details step 22  n3>n2:VoteCandidate#2"))],
-    "previous_panel": [((), "shift+tab", shows("┏━ 1 VIOLATED"))],
+    "next_panel": [((), "tab", shows("┏━ [5] details step 22  n3>n2:VoteCandidate#2"))],
+    "previous_panel": [((), "shift+tab", shows("┏━ [1] VIOLATED"))],
     "zoom": [
-        ((), "plus", lambda s: "both leader" not in s.text() and " 2 steps " in s.text()),
+        ((), "plus", lambda s: "both leader" not in s.text() and " [2] " in s.text()),
         (("tab", "Z"), "Z", shows("both leader")),
         (("tab",), "Z", shows("── why it is needed")),
     ],

@@ -67,7 +67,7 @@ def test_requests_and_logs_are_shown_on_80_columns(name: str) -> None:
 def test_a_first_reader_sees_the_votes_counted_twice_and_the_two_leaders() -> None:
     """Raft-45 at 130 columns, as it opens, without a key pressed."""
     text = screen(MCS, (), (130, 44))
-    lanes = text.split(" 2 steps ")[1]
+    lanes = text.split(" [2] ")[1]
     assert lanes.count("● leader  term 2") == 2
     assert "n1 and n2 are both leader of term 2" in text
     for twice in ("n1 took VoteCandidate from n4 twice", "n2 took VoteCandidate from n3 twice"):

@@ -17,6 +17,7 @@ from demi.core.target import Target
 from demi.engine.loading.catalog import list_targets
 from demi.engine.loading.loader import LoadedTarget, target_names
 from demi.engine.loading.project import make_subject
+from demi.render.origin import describe_models
 
 if TYPE_CHECKING:
     from demi.scheduler.execute import Subject
@@ -93,13 +94,13 @@ def _describe(loaded: LoadedTarget, subject: Subject) -> Message:
     target = loaded.target
     can = subject.world.capabilities
     version = target.version(subject.config)
+    models = f"network {can.network}{', lossy' if can.lossy else ''}; timers {can.timers}"
     lines = [
         Line("target", f"{target.name} {version}".strip() + f"  ({loaded.source})"),
         Line("", target.doc),
         Line("nodes", ", ".join(subject.world.names)),
-        Line(
-            "models", f"network {can.network}{', lossy' if can.lossy else ''}; timers {can.timers}"
-        ),
+        Line("network", "; ".join(describe_models(can.network, can.lossy, can.timers))),
+        Line("models", models, is_detail=True),
     ]
     for head, rows in (
         (

@@ -13,7 +13,6 @@ from demi.console.messages import command, summary
 from demi.console.session import CommandSession, write_file
 from demi.console.writer import Line, Message
 from demi.core.errors import ExitCode, UsageError
-from demi.core.formatting import plural
 from demi.engine.verdict import exit_code_of
 
 if TYPE_CHECKING:
@@ -51,6 +50,7 @@ def what_if(
     from demi.cli.refinding import LocalRun
     from demi.debugger.visits import visit_of
     from demi.engine.searching.refinding import find_older_divergence
+    from demi.render.differences import describe_experiment
     from demi.render.headline import describe_no_choice
     from demi.trace.codec import load
     from demi.viewer.target_process import ReplayServer
@@ -102,8 +102,7 @@ def what_if(
     ended = (
         f"{seen.fingerprint} at step {seen.step + 1} of {len(other)}" if seen else "no violation"
     )
-    missing = f"; {plural(found.absent, 'event')} could not happen" if found.absent else ""
-    text = f"{event} in place of step {step}: {ended}{missing}"
+    text = f"{event} in place of step {step}: {describe_experiment(ended, found.absent)}"
     code = exit_code_of(seen is not None)
     session.writer.emit(
         summary(

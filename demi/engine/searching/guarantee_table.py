@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from demi.trace.model import Trace
 
 STOPPED_AT_FINDING = "the search stopped at a finding"
-NO_RELAY = "no run was a relay"
+NO_RELAY = "no run has tried to force a compaction"
 
 
 class _Evidence(NamedTuple):
@@ -198,7 +198,7 @@ def _explain_missing_relay(finished: HuntFinished, row: Guarantee) -> str:
             return "demi does not see the files of black boxes"
         clients = finished.job.plan.profile.steady_clients
         if clients and clients.workers:
-            return "demi makes no fill for workers"
+            return "demi forces no compaction for workers"
         if not finished.job.plan.profile.choices:
             return "give faults="
         return f"{NO_RELAY}; {_advise_more_runs(finished, 'allow ten runs')}"

@@ -62,7 +62,7 @@ POWER_LOSS_INTERVAL = 3
 FIRST_RUNS = {Length.SHORT: 0, Length.MEDIUM: 3, Length.LONG: 15}
 """From which run of a search on its relays may have a fill of each length. The quick kinds of run come
 before the first one that costs several of them, and a search of ten runs reaches a threshold of 1,000."""
-ELECTIONS = RequiredTest(DURABILITY, "been a chain of faults in elections")
+ELECTIONS = RequiredTest(DURABILITY, "aimed its faults at an election")
 REQUIRED_KINDS = {CHAIN: ELECTIONS, RELAY: OWN_COPIES}
 """Most lost writes need one of these kinds of run, so no search says without them that writes survive."""
 UNSEEN_COMPACTION_INTERVAL = 4

@@ -224,11 +224,7 @@ def _describe_input(entry: Entry) -> str:
         return f"a further client of {arguments.get('server')} {what}"
     if entry.name.label == QUIET:
         seconds = arguments_of(entry.external()).get("seconds")
-        return (
-            f"the steady clients take a break of {seconds} s"
-            if seconds
-            else "the steady clients resume"
-        )
+        return f"the clients take a break of {seconds} s" if seconds else "the clients resume"
     if entry.name.label == BACKGROUND:
         name = arguments_of(entry.external()).get("name")
         return f"the clients begin the background operation {name}"
