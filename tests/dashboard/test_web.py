@@ -441,9 +441,9 @@ def test_a_headline_with_its_secret_is_not_kept_for_later_lists(
     web: TestClient, site: Site
 ) -> None:
     trace = load(ROOT / "traces/raft/raft-45.min.jsonl")
-    detail = replace(trace.violation.detail, text="sent Authorization: Bearer abcdef123456")
+    detail = replace(trace.violation.detail, text="sent /login?token=abcdef123456")
     footer = replace(trace.footer, violation=replace(trace.violation, detail=detail))
     with open_store(site.store) as store:
         save(replace(trace, footer=footer), finding(store, 1).trace)
     assert "abcdef123456" in Demi(site.root)("--show-secrets", "findings").out
-    assert "sent Authorization" in (page := web.get("/").text) and "abcdef123456" not in page
+    assert "sent /login" in (page := web.get("/").text) and "abcdef123456" not in page

@@ -31,7 +31,8 @@ def test_the_same_story_is_a_stale_read_again(tmp_path):
     demi = in_folder(tmp_path)
     (tmp_path / "replica.py").write_text(TARGET)
     # The replica serves reads before its first synchronization, so no fault is needed.
-    found = demi("--json", "fuzz", "replica.py", "--seed", 1, "-j", 1, "--no-minimize").last("violation")
+    search = demi("--json", "fuzz", "replica.py", "--seed", 1, "-j", 1, "--no-minimize")
+    found = search.last("violation")
     assert found["fingerprint"].endswith("/stale read")
     trace = load(tmp_path / found["saved"])
     same_run = demi("--json", "what-if", 1, trace.entries[-1].id, "--at", len(trace))

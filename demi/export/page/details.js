@@ -36,7 +36,7 @@ function tree(parent, value, isOpen) {
   if (!parts.length || text.length < LINE_MAX) return markIfFound(put(parent, "span", typeof value === "string" && value ? value : text));
   const whole = put(parent, "details");
   whole.open = isOpen || isWanted(text);
-  put(whole, "summary", Array.isArray(value) ? `${parts.length} items` : `${parts.length} fields`);
+  put(whole, "summary", `${parts.length} ${Array.isArray(value) ? "item" : "field"}${parts.length === 1 ? "" : "s"}`);
   for (const [name, part] of parts) {
     const line = put(whole, "div");
     put(line, "span", `${name}: `);
