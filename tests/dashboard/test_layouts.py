@@ -21,10 +21,10 @@ RUNS = {
     "worker.jsonl.gz": WORKER,
 }
 STORIES = {
-    "model.jsonl": r"(?m)^  (n\d.* (?:since|twice,) .*)$",
+    "model.jsonl": r"(?m)^ +(n\d.* (?:since|twice,) .*)$",
     "cluster #1?.jsonl.gz": r"(?m)^(?: +\d+\.\d s|needs|lead) +(\S.*)$",
-    "controller.jsonl": r"(?m)^  (s3: .*|packets .*)$",
-    "worker.jsonl.gz": r"(?m)^  (step \d+, \w+: \w+|Lost update: \w+|The concurrent \w+)",
+    "controller.jsonl": r"(?m)^(?: +|way .*)(s3: .*|port 1 is down)$",
+    "worker.jsonl.gz": r"(?m)^\w* +(step \d+, \w+: \w+|Lost update: \w+|The concurrent \w+)",
 }
 """The sentences of the story in the output of `demi view`."""
 WINDOWS = (950, 700), (1366, 650), (420, 800)

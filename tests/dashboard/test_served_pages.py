@@ -9,7 +9,7 @@ import pytest
 from demi.core.clusters.guarantees import GuaranteeRow, RowState
 from demi.engine.status import CONFIRMING, ProgressStats, StatusFile
 from demi.store import findings
-from demi.store.database import campaigns, open_store
+from demi.store.database import Purpose, begin, campaigns, end_early, open_store
 from demi.store.guarantees import save_table
 
 from .conftest import copy_trace, in_each_window, make_project, serving
@@ -287,12 +287,22 @@ def test_a_search_that_has_run_out_of_time_has_its_answer_and_its_runs(page, tim
             page.wait_for("violated, after ")
 
 
+def test_a_violation_in_an_unfinished_first_run_does_not_come_after_no_runs(page, tmp_path):
+    demi = make_project(tmp_path)
+    with open_store(tmp_path / ".demi") as store:
+        end_early(store, begin(store, Purpose("fuzz", "toy", {}, {}), 1, 0), 0, "violated")
+    with serving(demi) as server:
+        for _ in in_each_window(page):
+            page.open(f"{server.address}searches/1")
+            assert page.sees("violated; the search ended before a run had finished")
+
+
 def test_a_search_without_a_stored_end_claims_no_number_of_runs(page, shared):
     for _ in in_each_window(page):
         page.open(f"{shared[1]}hunts")
         assert page.finds("not recorded")
         cells = page.ask(
-            "[...document.querySelectorAll('[data-head=Runs]')].map(one => one.textContent)"
+            "[...document.querySelectorAll('[data-head$=runs]')].map(one => one.textContent)"
         )
         assert {*cells} == {"not recorded"}
 

@@ -69,7 +69,7 @@ function hunts(live, running, started) {
   for (const hunt of running) {
     const part = put(live, "article");
     put(part, "h3", hunt.title);
-    const left = hunt.left >= 0 ? `, about ${clock(hunt.left)} of searching left` : "";
+    const left = hunt.left >= 1 ? `, about ${clock(hunt.left)} of searching left` : "";
     put(part, "p", `${hunt.phase}; running for ${clock(hunt.seconds)}${left}; process ${hunt.pid}`);
     const line = put(part, "p");
     put(line, "span", hunt.runs ? `${counted(hunt.runs)} run${hunt.runs === 1 ? "" : "s"}` : "No run has ended yet", "curve runs");
