@@ -23,7 +23,8 @@ from demi.authoring.nodes import actors
 from demi.confinement.scope import confinable
 from demi.core.errors import TraceError
 from demi.core.events import Event
-from demi.core.invariant import View, same_bug
+from demi.core.invariant import View
+from demi.core.same_failure import is_same_violation
 from demi.core.target import Profile, Target, as_target, configure
 from demi.core.world import Step, World
 from demi.export.registry import Format
@@ -132,7 +133,7 @@ def check_pass(work: Pass) -> None:
     pipeline = Pipeline("one pass", once={"pass": work})
     small = minimize(subject, trace, pipeline=pipeline).trace
     assert small.violation is not None and trace.violation is not None
-    is_same = same_bug(trace.violation.fingerprint, small.violation.fingerprint)
+    is_same = is_same_violation(trace.violation, small.violation)
     assert is_same, "another violation is shown"
     assert len(small) <= len(trace), f"{len(trace)} events became {len(small)}"
     assert small == minimize(subject, trace, pipeline=pipeline).trace, "a pass repeats"

@@ -22,7 +22,8 @@ from demi.console.writer import HumanWriter, Line, format_lines
 from demi.core.errors import DemiError, InconclusiveError, NothingTested, TargetError, UsageError
 from demi.core.exercise import Gap
 from demi.core.identity import TESTS_PREFIX
-from demi.core.invariant import Invariant, same_bug
+from demi.core.invariant import Invariant
+from demi.core.same_failure import is_same_violation
 from demi.core.secrets import Masker
 from demi.core.target import EPISODES, Target, configure, configure_recorded
 from demi.core.world import World
@@ -42,7 +43,8 @@ from demi.engine.loading.project import (
 )
 from demi.engine.loading.settings import RANDOM
 from demi.engine.prepare import HuntMode, PreparedHunt, ViolationFilter, prepare_hunt
-from demi.engine.rechecking.recheck import MAX_ORDERS, recheck
+from demi.engine.rechecking.judgement import MAX_ORDERS
+from demi.engine.rechecking.recheck import recheck
 from demi.engine.rechecking.recheck_request import TEST_VARIATIONS
 from demi.engine.searching.refinding import follow_older_trace, is_older
 from demi.engine.verdict import find_unexcused
@@ -487,7 +489,7 @@ def _check_reproduces(target: Target, trace: Trace, update: Path | None) -> Fail
         replayed = follow(subject, trace)[0] if update is not None else trace
     wanted = trace.violation
     seen = replayed.violation
-    if update is not None and wanted and seen and same_bug(wanted.fingerprint, seen.fingerprint):
+    if update is not None and wanted and seen and is_same_violation(wanted, seen):
         save(replayed, update)
         return None
     lost = "" if update is None else ", and its events no longer show the violation"

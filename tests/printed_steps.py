@@ -10,11 +10,14 @@ from pathlib import Path
 
 from demi.core.invariant import same_bug
 from demi.core.target import Scenario, configure
-from demi.engine.clusters.scenarios import export_scenario, find_scenario_obstacle
+from demi.engine.clusters.scenarios import export_scenario
 from demi.engine.loading.project import Project, make_subject
-from demi.export.scenario import write_steps
-from demi.fuzzer.clusters.trials import LEAST_WATCH_SECONDS, run_scenario
-from demi.history.clusters.reproducer import operations_result_of, reproducer_of
+from demi.export.scenario import write_scenario
+from demi.faults.clusters.points import find_point
+from demi.fuzzer.clusters.failing_run import LEAST_WATCH_SECONDS
+from demi.fuzzer.clusters.trials import run_scenario
+from demi.history.clusters.operations_result import operations_result_of
+from demi.history.clusters.reader import listed_steps_of
 from demi.render.clusters.chart.model import chart_of
 from demi.trace.codec import load
 
@@ -34,18 +37,23 @@ def check_printed_steps(messages, folder, environment, run_demi):
 
 def is_small(trace):
     chart = chart_of(trace)
-    if chart is None or find_scenario_obstacle(trace) or len(chart.faults) > MAX_FAULTS:
+    if chart is None or find_point(trace.entries) or len(chart.faults) > MAX_FAULTS:
+        return False
+    if (
+        chart.reproducer
+        and chart.reproducer.keeps_reading
+        and not chart.reproducer.has_confirmation
+    ):
         return False
     return chart.reproducer is None or len(chart.reproducer.operations) <= MAX_OPERATIONS
 
 
 def write_printed_steps(subject, trace):
-    source, steps = export_scenario(subject, trace), reproducer_of(trace)
+    source, steps = export_scenario(subject, trace).source, listed_steps_of(trace)
     # The export leaves operations that depend on earlier results to the steady clients.
     if steps and steps.operations and operations_result_of(trace).keeps_rounds:
-        source = write_steps(steps, LEAST_WATCH_SECONDS)
-    # The story has no steady clients, which the export lets work in two runs of three.
-    return source.replace("run.choice(range(3))", "0")
+        return write_scenario(steps, LEAST_WATCH_SECONDS)
+    return source
 
 
 def main(path):

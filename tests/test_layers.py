@@ -350,7 +350,7 @@ def test_every_module_keeps_to_its_layer() -> None:
 
 def test_only_the_verdict_turns_findings_into_an_exit_code() -> None:
     # These define the codes, or read that of another process.
-    readers = {"core/errors.py", "engine/rechecking/recheck.py", "cli/commands/races.py"}
+    readers = {"core/errors.py", "cli/commands/races.py"}
     naming = {
         path.relative_to(ROOT / "demi").as_posix()
         for path in (ROOT / "demi").rglob("*.py")

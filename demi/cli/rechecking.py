@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, NamedTuple
+
+import msgspec
 
 from demi.console.messages import notice
 from demi.console.recheck_progress import describe_state
@@ -13,7 +16,9 @@ from demi.core.errors import DemiError, ExitCode
 from demi.core.formatting import count, plural
 from demi.core.invariant import Violation
 from demi.engine.drivers import driver_for
+from demi.engine.rechecking.judgement import OtherOrders, RecheckRuns
 from demi.engine.rechecking.recheck_request import RecheckRequest, RecheckState
+from demi.engine.rechecking.reproduction import REPORT, RecheckReport
 from demi.engine.verdict import exit_code_of
 from demi.fuzzer.driver import RECHECK_MAX_STEPS
 
@@ -36,6 +41,14 @@ class Replayed(NamedTuple):
     violation: Violation | None
     run: Trace | None = None
     saved: str = ""
+    runs: RecheckRuns = RecheckRuns()
+    cluster: ClusterRecheck | None = None
+
+
+def report_to_parent(session: CommandSession, report: RecheckReport) -> None:
+    """Send typed data to the `demi again` or the test that has started this process."""
+    session.writer.emit(Message(REPORT, {REPORT: msgspec.to_builtins(report)}, ()))
+    sys.stdout.flush()
 
 
 class _Heartbeat:
@@ -56,8 +69,14 @@ class _StateReporter:
     """Shows how far a cluster's check has got, and tells the process that has started this one."""
 
     def __init__(
-        self, session: CommandSession, progress: ProgressLine, request: RecheckRequest
+        self,
+        session: CommandSession,
+        progress: ProgressLine,
+        request: RecheckRequest,
+        has_parent: bool,
     ) -> None:
+        self._session = session
+        self._has_parent = has_parent
         self._writer = session.writer
         self._progress = progress
         self._heartbeat = _Heartbeat(session)
@@ -77,6 +96,8 @@ class _StateReporter:
             state = state._replace(seconds_left=round(elapsed * so_far.work_left))
             self._state = state
             self._writer.detail(notice("state", describe_state(state), **state._asdict()))
+            if self._has_parent:
+                report_to_parent(self._session, RecheckReport(state=state))
         self._progress.update(f"replay  {describe_state(state)}")
         self._heartbeat.send(passed, elapsed)
         if self._owes_estimate and state.seconds_left and passed >= ESTIMATE_AFTER_RUNS:
@@ -95,6 +116,7 @@ class Rechecker(NamedTuple):
     trace: Trace
     request: RecheckRequest
     seconds: float
+    has_parent: bool = False
 
     def try_other_orders(self, stop: int, orders: int, least: int) -> Replayed:
         """Run the inputs of the first `stop` steps in other orders, of which an answer needs `least`."""
@@ -139,7 +161,8 @@ class Rechecker(NamedTuple):
         data = {"tried": tried, "found": seen is not None, "refused": result.rejected}
         data["hit_step_limit"] = result.hit_step_limit
         self.session.writer.emit(notice("orders", text, "head", timed_out=timed_out, **data))
-        return self._keep(seen, result.run)
+        made = OtherOrders(seen, tried, result.rejected, timed_out, result.hit_step_limit)
+        return self._keep(seen, result.run)._replace(runs=RecheckRuns(orders=made))
 
     def follow_older_rules(self, absent: Sequence[str]) -> Replayed | None:
         """Report and save the run of `find_in_older_trace`, or return None if there is none."""
@@ -158,21 +181,21 @@ class Rechecker(NamedTuple):
             return None
         text = f"the failure again, in a new run of {plural(len(run), 'step')}; the original stays"
         self.session.writer.emit(notice("found", text, steps=len(run)))
-        return self._keep(run.violation, run)
+        return self._keep(run.violation, run)._replace(runs=RecheckRuns(found_again=run.violation))
 
-    def needs_fault_plan(self) -> bool:
+    def needs_variations(self) -> bool:
         """Return whether only variations of a cluster's faults can still test the program."""
-        from demi.engine.clusters.fault_recheck import needs_fault_plan
+        from demi.engine.clusters.fault_recheck import needs_variations
 
-        return needs_fault_plan(self.subject, self.trace)
+        return needs_variations(self.subject, self.trace)
 
     def vary_faults(self) -> Replayed:
-        """Run variations of a cluster's fault plan."""
+        """Run variations of a cluster's steps."""
         from demi.engine.clusters.fault_recheck import recheck_faults
 
         writer = self.session.writer
         with self.session.progress() as progress:
-            reporter = _StateReporter(self.session, progress, self.request)
+            reporter = _StateReporter(self.session, progress, self.request, self.has_parent)
 
             def keep_going(so_far: ClusterRecheck) -> bool:
                 reporter.report(so_far)
@@ -193,12 +216,6 @@ class Rechecker(NamedTuple):
         }
         text = "its inputs and faults, with today's messages and roles"
         writer.emit(Message("replay", data, (Line("replayed", text),)))
-        counts = {
-            "variations": result.passes,
-            "other_runs": result.other_passes,
-            "variations_before": result.calibration.runs,
-            "failed_before": len(result.calibration.failed),
-        }
         writer.emit(
             notice(
                 "orders",
@@ -214,15 +231,15 @@ class Rechecker(NamedTuple):
                 complete=result.is_complete,
                 suggests_fix=result.suggests_fix,
                 early_answer=result.early_answer,
-                counts=counts,
+                counts=dict(result.conclude().counts),
                 remarks=result.list_remarks(),
             )
         )
         for remark in result.list_remarks():
             writer.emit(notice("note", remark))
         if seen is None and result.obstacle:
-            return Replayed(ExitCode.NOTHING, None)
-        return self._keep(seen, result.run)
+            return Replayed(ExitCode.NOTHING, None, cluster=result)
+        return self._keep(seen, result.run)._replace(cluster=result)
 
     def _keep(self, seen: Violation | None, run: Trace | None) -> Replayed:
         """Save a new run that has failed, if that is wanted."""

@@ -11,6 +11,7 @@ from demi.console.messages import command, notice
 from demi.console.session import CommandSession
 from demi.core.errors import DemiError, DivergenceError, UsageError
 from demi.core.formatting import plural
+from demi.core.same_failure import is_same_violation
 from demi.engine.loading.loader import LoadedTarget
 from demi.engine.loading.project import make_recorded_subject, target_options
 from demi.engine.loading.references import TraceReference
@@ -23,7 +24,6 @@ from demi.engine.searching.refinding import (
     follow_older_trace,
     is_older,
 )
-from demi.fuzzer.driver import is_same_violation
 from demi.scheduler.execute import Subject, as_recorded
 from demi.scheduler.replay import Divergence
 from demi.trace.codec import digest, load, save, sibling_path

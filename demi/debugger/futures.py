@@ -20,7 +20,7 @@ import msgspec
 
 from demi.core.errors import DivergenceError
 from demi.core.events import FIRST_EXTERNAL, Event, External, Program, Wait
-from demi.core.invariant import same_bug
+from demi.core.same_failure import is_same_violation
 from demi.core.world import Step, World
 from demi.faults.recognize import is_fault
 from demi.minimizer.oracles import Rate
@@ -171,7 +171,7 @@ class Sampler:
         )
         found = outcome.violation
         assert self._wanted is not None  # whoever asks has a violation
-        return found is not None and same_bug(found.fingerprint, self._wanted.fingerprint)
+        return found is not None and is_same_violation(self._wanted, found)
 
     def _session_after(self, step: int) -> Session:
         """Return a session in the state after step `step`, restored from a checkpoint if there is one."""

@@ -305,7 +305,7 @@ def replay(
         InconclusiveError: demi's rules have changed since the recording, whose steps cannot be followed. If
             they can, the result is a new run with its violation, and `divergence` says why.
     """
-    from demi.engine.clusters.fault_recheck import needs_fault_plan
+    from demi.engine.clusters.fault_recheck import needs_variations
     from demi.engine.searching import refinding
     from demi.scheduler.execute import record
     from demi.scheduler.replay import follow
@@ -322,7 +322,7 @@ def replay(
             else:
                 again = record(subject, done.choices, seed, strategy=trace.header.strategy)
             return Replay(Run(again, chosen), differs.describe() if differs else "")
-        if needs_fault_plan(subject, trace) and (varied := _vary_faults(subject, trace)):
+        if needs_variations(subject, trace) and (varied := _vary_faults(subject, trace)):
             return Replay(Run(varied, chosen))
         again, absent = follow(subject, trace)
         has_passed_older = again.violation is None and refinding.find_older_divergence(

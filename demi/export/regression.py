@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
 from dataclasses import dataclass
 
 from demi.trace.codec import encode
-from demi.trace.masking import mask_trace
 from demi.trace.model import Trace
 from demi.trace.redaction import redact_trace
 
@@ -40,27 +38,6 @@ def regression_test(trace: Trace, where: Import) -> str:
     )
 
 
-def scenario_test(
-    trace: Trace,
-    where: Import,
-    scenario: str,
-    arguments: Mapping[str, object],
-    evidence: str,
-    patient: str = "",
-) -> str:
-    """Return the source of a pytest file that runs a cluster's scenario with `demi.check_scenario`."""
-    given = [f"{name}={value!r}" for name, value in arguments.items() if value]
-    return _SCENARIO_FILE.format(
-        title=write_title(mask_trace(trace)),
-        evidence=evidence,
-        folder=where.folder or ".",
-        target=where.module,
-        scenario=f"{scenario}\n\n{patient}" if patient else scenario,
-        arguments=", ".join([*given, "patient=patient"] if patient else given),
-        name=_name_test(trace),
-    )
-
-
 def write_title(trace: Trace) -> str:
     """Return the first line of the docstring of a generated file."""
     violation = trace.violation
@@ -85,8 +62,8 @@ def _sanitize(text: str) -> str:
 _FILE = '''"""{title}
 
 The {count} events below are the smallest failing run that was found. This test replays them, and then
-searches their inputs anew. It passes once neither fails. It was made by `demi minimize --emit-test`, and
-needs demi.
+tries their inputs and faults with other timing. It passes once neither fails. It was made by
+`demi minimize --emit-test`, and needs demi.
 """
 
 # fmt: off
@@ -102,25 +79,5 @@ TRACE = [
 
 def test_{name}_is_gone():
     result = demi.recheck(TRACE, TARGET, folder=PROJECT, variations=12)
-    assert result.passes, f"{{result.verdict}}: {{result.reason}}"
-'''
-_SCENARIO_FILE = '''"""{title}
-
-This test runs variations of the faults that caused it. It was made by `demi minimize --emit-test`.
-{evidence}
-"""
-
-from pathlib import Path
-
-import demi
-
-PROJECT = Path(__file__).parent / {folder!r}
-TARGET = {target!r}
-
-
-{scenario}
-
-def test_{name}_is_gone():
-    result = demi.check_scenario(scenario, TARGET, folder=PROJECT, {arguments})
     assert result.passes, f"{{result.verdict}}: {{result.reason}}"
 '''

@@ -1,126 +1,73 @@
-"""Write the fault plan of a finding as a scenario that a person can read and edit."""
+"""Print the steps of a finding as a scenario that a person can read and edit.
+
+The scenario follows the rules of `scheduler/clusters/step_runner.py`, with the steps that the manual shows.
+"""
 
 from __future__ import annotations
 
 import re
 from collections import Counter
 from collections.abc import Collection, Iterator, Sequence
-from dataclasses import dataclass, replace
+from inspect import signature
 from itertools import pairwise, takewhile
 from string import ascii_lowercase
 
+from demi.authoring import faults as constructors
 from demi.core.clusters.client_lines import FIRST_GIVEN_VALUE, FIRST_VALUE, OK, SECOND
 from demi.core.clusters.cues import AtElection, AtEvent, AtStep, Cue
 from demi.core.clusters.operations import list_scalars
-from demi.core.events import External, Kind
+from demi.core.errors import UsageError
+from demi.core.events import ASSUMED, BURST, FILL, LOAD_INPUTS, REQUEST, External, Kind
 from demi.core.invariant import Fault
 from demi.core.locations import WORKLOAD_CLIENT
 from demi.faults import kinds
 from demi.faults.arguments import action_of, arguments_of, declared_name
-from demi.faults.clusters.plan import FaultPlan, Injection
+from demi.faults.clusters.points import PAIR_SEPARATOR
 from demi.faults.clusters.upgrades import OUT_OF_TURN, changes_command
 from demi.faults.in_force import faults_after
+from demi.faults.kinds import FaultKind
 from demi.faults.recognize import is_repair, kind_of, needs_message
-from demi.history.clusters.reproducer import (
+from demi.history.clusters.steps import (
     CLIENTS_RETURN,
     INSTANT_SECONDS,
     InjectionStep,
     OperationStep,
-    Reproducer,
+    RoleStep,
     Step,
+    StepList,
     WaitStep,
     measure_gap,
 )
 from demi.scheduler.clusters.variations import (
-    DELAY_FACTORS,
     FIRST_TRIGGER_SECONDS,
-    LISTED_INTERVAL,
-    MARKER_PATIENCE_SECONDS,
+    LISTED_FACTORS,
+    LONGEST_OFFSET_SECONDS,
+    STEADY_FACTORS,
     TOGETHER_SECONDS,
+    begins_with_event,
+    with_guessed_triggers,
+    with_roles,
 )
 
 SCENARIO = "scenario"
 """The name of the format, and of the function that it defines."""
-_PLAIN = (
-    *(kinds.CRASH, kinds.RESTART, kinds.TERMINATE, kinds.PAUSE, kinds.RESUME),
-    *(kinds.POWER_LOSS, kinds.TORN_WRITE, kinds.SLOW_DISK, kinds.FAST_DISK),
-    *(kinds.UPGRADE, kinds.DOWNGRADE, kinds.MOVE, kinds.FREEZE, kinds.EMPTY_DISK),
-)
-"""The kinds whose constructor has their name, and needs only a node."""
+_IMPLIED_ARGUMENTS = ASSUMED, OUT_OF_TURN
+"""A scenario's faults are its author's choice, and it keeps the order of upgrades by itself."""
 _PATTERN_WORDS = 8
-STEP_DELAY_FACTOR = 1.5
-"""The waits of a reproducer are short already, so they are only ever stretched."""
 STEP_PATIENCE_SECONDS = 10.0
 """A kind of step may first need an election. It is a guess."""
 
 
-@dataclass(frozen=True, slots=True)
-class _RecoveryStep(Step):
-    """The wait for a recovery between two episodes."""
+def write_scenario(steps: StepList, watch_seconds: float) -> str:
+    """Return the source of a generator function that takes some steps, and then waits for so long.
 
-
-def write_scenario(plan: FaultPlan, watch_seconds: float, marked: Injection | None = None) -> str:
-    """Return the source of a generator function whose ranges are those of the plan's variations.
-
-    A `marked` fault waits for long for the line that has preceded it.
+    Its ranges are those of the variations. Raises UsageError for a fault that no scenario can have.
     """
-    if not plan.episodes:
-        return _write_function([], watch_seconds)
-    first = plan.episodes[0]
-    steps = tuple(_list_steps(plan, marked))
-    start = Step(_find_beginning(steps[0]), 0, "", first.roles.leader)
-    reproducer = Reproducer(start, steps, Step(plan.end, 0, "", ""), has_confirmation=False)
-    return write_steps(reproducer, watch_seconds)
-
-
-def write_steps(reproducer: Reproducer, watch_seconds: float) -> str:
-    """Return the source of a generator function that takes the steps of a reproducer."""
-    return _write_function([*_StepWriter(reproducer).write()], watch_seconds)
-
-
-def _list_steps(plan: FaultPlan, marked: Injection | None) -> Iterator[Step]:
-    """Yield the injections of a plan, and the waits before them."""
-    previous: Injection | None = None
-    for episode in plan.episodes:
-        for injection in episode.injections:
-            is_first = injection is episode.injections[0]
-            if is_first and previous is not None and injection.cue is None:
-                yield _RecoveryStep(episode.start, 0, "", episode.roles.leader)
-            wait = _find_wait(injection, None if is_first else previous)
-            if injection is marked and injection.last_line is not None:
-                wait = _make_wait(injection, injection.last_line, MARKER_PATIENCE_SECONDS)
-            if wait is not None and not injection.shares_cue(previous):
-                yield wait
-            external = injection.external
-            step = InjectionStep(injection.seconds, 0, external.group, injection.leader, external)
-            yield replace(step, lasted=injection.lasted)
-            previous = injection
-
-
-def _find_wait(injection: Injection, previous: Injection | None) -> WaitStep | None:
-    if injection.cue is not None:
-        return WaitStep.for_cue(injection.cue, injection.seconds, 0)
-    if injection.trigger is None:
-        return None
-    if previous is None:
-        return _make_wait(injection, injection.trigger, FIRST_TRIGGER_SECONDS)
-    gap = injection.seconds - previous.seconds
-    return _make_wait(injection, injection.trigger, 2 * gap + 1) if gap else None
-
-
-def _make_wait(injection: Injection, event: AtEvent, patience: float) -> WaitStep:
-    return WaitStep(injection.seconds - event.delay.seconds, 0, "", "", event, patience)
-
-
-def _find_beginning(step: Step) -> float:
-    """Return when a step has begun, which for the wait for a cue is before its event."""
-    if isinstance(step, WaitStep) and step.cue is not None:
-        return step.seconds - step.cue.waited
-    return step.seconds
-
-
-def _write_function(lines: list[str], watch_seconds: float) -> str:
-    lines = [*lines, f"yield run.seconds({watch_seconds:.3g})"]
+    if steps.has_steady_clients:
+        steps = with_guessed_triggers(with_roles(steps, 0, awaits_recovery=True))
+    lines = [*_StepWriter(steps).write()]
+    if watch_seconds > INSTANT_SECONDS:
+        lines.append(f"yield run.seconds({watch_seconds:.3g})")
     return f"def {SCENARIO}(run):\n" + "".join(f"    {line}\n" for line in lines)
 
 
@@ -176,22 +123,48 @@ class _EventWriter:
                 ", one_way=True" if event.one_way else ", silent=True" if event.is_silent else ""
             )
             return f"demi.{event.kind.name.lower()}({nodes}{option})"
-        if kind is kinds.SEND_SIGNAL:
-            return f"demi.send_signal({nodes}, {_quote(event.args[kinds.SIGNAL])})"
-        if kind is not None and kind in _PLAIN and arguments_of(event).keys() <= {OUT_OF_TURN}:
-            return f"demi.{kind.name}({nodes})"
-        rest = f"{_quote(event.label)}, {self._write_value(event.args)}"
-        if kind is None:
-            return f"demi.input({nodes}, {rest})"
-        return f"demi.External(demi.Kind.{event.kind.name}, ({nodes},), {rest}, is_input=False)"
+        if kind is kinds.DISK_POINT:
+            changes = arguments_of(event)["pair"].split(PAIR_SEPARATOR)
+            return f"run.kill_between({nodes}, {', '.join(map(_quote, changes))})"
+        if kind is not None:
+            return self._write_fault(event, kind, nodes)
+        if event.label in (FILL, *LOAD_INPUTS):
+            return self._write_load(event)
+        return f"demi.input({nodes}, {_quote(event.label)}, {self._write_value(event.args)})"
+
+    def _write_fault(self, event: External, kind: FaultKind, nodes: str) -> str:
+        """Call the function of `demi` that has the name of a kind, and those of its arguments."""
+        name = kinds.CRASH.name if kind is kinds.CRASH_STOP else kind.name
+        if kind in (kinds.DISK_FULL, kinds.DISK_ERROR, kinds.DISK_WORKS):  # They have no function.
+            return f"demi.input({nodes}, {_quote(name)})"
+        constructor = getattr(constructors, name, None)
+        given = {
+            key: one for key, one in arguments_of(event).items() if key not in _IMPLIED_ARGUMENTS
+        }
+        if kind is kinds.SKEW and given.pop("clock", None):
+            given["monotonic"] = True
+        if constructor is None or not given.keys() <= signature(constructor).parameters.keys():
+            raise UsageError(f"a scenario cannot have the event {event.stem.removeprefix('ext:')}")
+        words = [nodes, *(f"{key}={self._write_value(value)}" for key, value in given.items())]
+        return f"demi.{name}({', '.join(words)})"
+
+    def _write_load(self, event: External) -> str:
+        given = arguments_of(event)
+        server = self._write_value(given.get("server"))
+        if event.label == FILL:
+            pause = f", pause={given['pause']:.3g}" if given["pause"] else ""
+            return f"run.write_many({given['writes']}, on={server}{pause})"
+        if event.label == REQUEST:
+            return f"run.request({_quote(given['kind'])}, on={server})"
+        return "run.burst()" if event.label == BURST else f"run.pause_clients({given['seconds']:g})"
 
 
 class _StepWriter(_EventWriter):
-    """Writes the steps of a reproducer. A server gets a variable when it is first needed in a role."""
+    """Writes a list of steps. A server gets a variable when it is first needed in a role."""
 
-    def __init__(self, reproducer: Reproducer) -> None:
+    def __init__(self, steps: StepList) -> None:
         super().__init__()
-        self._reproducer = reproducer
+        self._steps = steps
         self._leader = ""
         self._former: dict[str, str] = {}
         """The variables that servers had before the roles last changed."""
@@ -201,61 +174,67 @@ class _StepWriter(_EventWriter):
         self._has_roles_from_steps = False
 
     def write(self) -> Iterator[str]:
-        start = self._reproducer.start
-        steps = [step for step in self._reproducer.steps if step.group != CLIENTS_RETURN]
+        start = self._steps.start
+        steps = self._steps.steps
+        has_steady_clients = self._steps.has_steady_clients
         # A line or a message may come only once, and a later beginning would miss it.
-        awaits_event = isinstance(steps[0], WaitStep) and _is_required(steps[0])
-        latest = "" if awaits_event else f", {start.seconds + 2:.3g}"
+        offset = 0.0 if begins_with_event(self._steps) else LONGEST_OFFSET_SECONDS
+        latest = f", {start.seconds + offset:.3g}" if offset and has_steady_clients else ""
         yield f"yield run.age({start.seconds:.3g}{latest})"
-        # In a scenario, resting clients cannot return while a fault is in force.
-        if self._reproducer.operations and len(steps) == len(self._reproducer.steps):
-            yield from self._rest_clients()
-        if start.leader:
+        if not has_steady_clients:
+            yield "yield run.rest_clients()"
+            if offset:
+                yield f"yield run.seconds(0, {offset:g})"
+        if start.leader and not has_steady_clients:
             yield from self._bind_leader(start.leader)
         yield from self._write_delays()
         for index, (earlier, step) in enumerate(pairwise([start, *steps])):
             gap = measure_gap(earlier, step)
             later = steps[index + 1 :]
-            if isinstance(step, WaitStep) and step.cue is not None:
-                yield from self._write_gap(_find_beginning(step) - earlier.seconds)
-                for cue in step.cue.earlier:
-                    yield from self._write_trigger(cue, cue.patience)
-                    yield from self._write_gap(cue.after.delay.seconds)
-                yield from self._write_cue(step, step.cue, later)
-            elif isinstance(step, WaitStep):
-                yield from self._write_event_wait(step, max(0.0, gap) + step.patience)
+            if isinstance(step, WaitStep):
+                yield from self._write_wait(earlier, step, later)
             elif not (isinstance(earlier, OperationStep) and _awaits_message(step)):
                 yield from self._write_gap(gap)
             if isinstance(step, OperationStep):
                 yield from self._write_operation(step, later[0] if later else None)
+            elif step.group == CLIENTS_RETURN:
+                yield "yield run.resume_clients()"
             elif isinstance(step, InjectionStep):
                 yield from self._write_injection(step, gap)
-            elif isinstance(step, _RecoveryStep):
-                yield "yield run.recovery()"
-                self._leader = ""
+            elif isinstance(step, RoleStep):
+                yield from self._write_roles(step)
+        yield from self._write_gap(measure_gap([start, *steps][-1], self._steps.end))
 
-    def _rest_clients(self) -> Iterator[str]:
-        if self._reproducer.follows_steps:  # Other operations would change the order of the steps.
-            yield "yield run.rest_clients()"
+    def _write_wait(self, earlier: Step, step: WaitStep, later: Sequence[Step]) -> Iterator[str]:
+        is_recorded = step.cue is not None and step.cue.step > 0
+        if step.cue is None or not is_recorded:
+            gap = max(0.0, measure_gap(earlier, step))
+            yield from self._write_event_wait(step, gap + step.patience)
             return
-        yield "# These steps suffice, but the bug returns more often beside the steady clients."
-        yield f"if run.choice(range({LISTED_INTERVAL})) == 0:"
-        yield "    yield run.rest_clients()"
+        if step.cue.pause:
+            yield from self._write_gap(step.began - earlier.seconds)
+        for cue in step.cue.earlier:
+            yield from self._write_trigger(cue, cue.patience)
+            yield from self._write_gap(cue.after.delay.seconds)
+        yield from self._write_cue(step, step.cue, later)
+
+    def _write_roles(self, step: RoleStep) -> Iterator[str]:
+        if step.awaits_recovery:
+            yield "yield run.recovery()"
+        self._has_roles_from_steps = False
+        if step.leader:
+            yield from self._bind_leader(step.leader)
 
     def _write_delays(self) -> Iterator[str]:
-        for *link, label in self._reproducer.late:
+        for *link, label in self._steps.late:
             for node in filter(None, link):
                 yield from self._bind(node)
             yield f"yield run.delay({_quote(label)}, {', '.join(map(self._write_value, link))})"
 
     def _write_gap(self, seconds: float) -> Iterator[str]:
-        if self._reproducer.operations:
-            least = 1.0
-            most = STEP_DELAY_FACTOR
-            shortest = INSTANT_SECONDS
-        else:
-            least, most = DELAY_FACTORS
-            shortest = TOGETHER_SECONDS
+        has_steady_clients = self._steps.has_steady_clients
+        least, most = STEADY_FACTORS if has_steady_clients else LISTED_FACTORS
+        shortest = TOGETHER_SECONDS if has_steady_clients else INSTANT_SECONDS
         if seconds > shortest:
             yield f"yield run.seconds({least * seconds:.3g}, {most * seconds:.3g})"
 
@@ -313,10 +292,16 @@ class _StepWriter(_EventWriter):
         self._leader = self._leader and (later[0].leader if later else "")
         until_next = takewhile(lambda one: not isinstance(one, WaitStep), later)
         used = {server for one in until_next for server in _list_servers(one)} - {WORKLOAD_CLIENT}
-        if used - {cue.source}:  # The others are chosen apart from it.
+        victim = self._steps.find_fallback_victim(step)
+        if used - {cue.source} or victim:  # The others are chosen apart from it.
             yield self._assign(cue.actor, "actor", "run.actor()")
-        if cue.source in used:
+        if cue.source in (*used, victim) and cue.source:
             yield self._assign(cue.source, "source", "run.source()")
+        if victim not in ("", cue.actor):
+            yield from self._bind(victim)
+            actor, other = self._variables[cue.actor], self._variables[victim]
+            yield "if run.has_missed():  # The cluster has settled, so the next fault hits its leader."
+            yield f"    {actor}, {other} = {other}, {actor}"
 
     def _write_event_wait(self, step: WaitStep, within: float) -> Iterator[str]:
         if step.event is None:
@@ -383,10 +368,6 @@ class _StepWriter(_EventWriter):
 def _awaits_message(step: Step) -> bool:
     """Such a fault waits by itself, and after a delay the message of an operation may be gone."""
     return isinstance(step, InjectionStep) and needs_message(step.external)
-
-
-def _is_required(wait: WaitStep) -> bool:
-    return wait.cue is not None and isinstance(wait.cue.after, AtEvent)
 
 
 def _list_servers(step: Step) -> Sequence[str]:

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from demi.core.invariant import Severity, Violation
+from demi.core.same_failure import is_same_violation
 from demi.faults import kinds
 from demi.faults.recognize import kind_of_entry
 from demi.flaky.fault_search import search_for
 from demi.flaky.runs import Runner
 from demi.flaky.search import Budget, Finding, Leaks, Status
-from demi.fuzzer.driver import DefaultDriver, KeepGoing, RecheckResult, always, is_same_violation
+from demi.fuzzer.driver import DefaultDriver, KeepGoing, RecheckResult, always
 from demi.fuzzer.hold_plans import DELAYS
 from demi.interpose.processes.faults.client_faults import GIVES_UP, NO_TIMEOUT
 from demi.scheduler.execute import Subject

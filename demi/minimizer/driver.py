@@ -10,12 +10,16 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 
 from demi.core.branching import SupportsBranching, estimate_cold_seconds, share_start, starting_cold
+from demi.core.clusters.checks import count_confirmation_seconds
 from demi.core.clusters.run_code import RunCode
 from demi.core.errors import DivergenceError, UsageError
-from demi.core.invariant import same_bug
+from demi.core.same_failure import is_same_violation
 from demi.core.target import EPISODES
 from demi.core.world import World, supports
-from demi.history.clusters.reproducer import OPERATIONS
+from demi.history.clusters.operations_result import OPERATIONS
+from demi.history.clusters.reader import derive_steps
+from demi.history.clusters.steps import OperationStep
+from demi.history.clusters.stored_steps import with_stored_steps
 from demi.minimizer.certificate import RemovalResult, add_certificate, build_explanation
 from demi.minimizer.clusters.best_run import is_scripted, profile_of
 from demi.minimizer.clusters.selection import select_sequence
@@ -25,6 +29,7 @@ from demi.minimizer.model import Budget, BudgetSpent, OracleLevel, ShorterRun, S
 from demi.minimizer.pipelines.default import Certify, Pipeline, by_yield, find_pipeline
 from demi.minimizer.problem import Problem, Progress
 from demi.scheduler.candidate import CandidateRecorder
+from demi.scheduler.clusters.roles import list_fixed
 from demi.scheduler.execute import Subject, execute, header_of, record
 from demi.scheduler.outcome import Observers
 from demi.scheduler.replay import Replayed, StrictReplay, replay
@@ -412,9 +417,7 @@ def first_run(subject: Subject, trace: Trace) -> ShorterRun:
                 "deterministic, use `demi minimize --repeat 5`"
             ),
         )
-    if trace.violation is not None and not same_bug(
-        trace.violation.fingerprint, violation.fingerprint
-    ):
+    if trace.violation is not None and not is_same_violation(trace.violation, violation):
         raise DivergenceError(
             f"the trace was recorded with the violation {trace.violation.fingerprint}, but its"
             f" replay ends in {violation.fingerprint}",
@@ -478,7 +481,21 @@ def _as_result(problem: Problem, run: ShorterRun, trace: Trace, original: Trace)
         if problem.known.operations is not None and run is problem.best:
             extra[OPERATIONS] = as_stored(problem.known.operations)
         trace = replace(trace, footer=replace(trace.footer, extra=extra))
+    if profile_of(problem).strategy == EPISODES and trace.footer is not None:
+        trace = _with_steps(problem, run, trace)
     return link_to_original(trace, original)
+
+
+def _with_steps(problem: Problem, run: ShorterRun, trace: Trace) -> Trace:
+    """Store the list that the run of a cluster has followed."""
+    waited = count_confirmation_seconds(problem.subject.invariants, run.violation)
+    steps = derive_steps(trace, list_fixed(profile_of(problem)), waited)
+    rounds = problem.known.rounds
+    # An operation that its client has never begun is no step of the trace.
+    if run is problem.best and len(rounds) == len(steps.operations):
+        numbers = iter(rounds)
+        steps = steps.changing(OperationStep, lambda step: replace(step, round=next(numbers)))
+    return with_stored_steps(trace, steps)
 
 
 def _is_recorded(problem: Problem, run: ShorterRun, original: Trace) -> bool:

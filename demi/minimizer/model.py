@@ -18,7 +18,7 @@ from demi.core.events import REST, Event, External
 from demi.core.invariant import Violation
 from demi.core.world import Step
 from demi.faults.recognize import passes_time
-from demi.history.clusters.reproducer import OperationsResult
+from demi.history.clusters.operations_result import OperationsResult
 from demi.scheduler.candidate import Match, RequestedEvent
 
 Candidate = tuple[RequestedEvent, ...]
@@ -158,6 +158,7 @@ class KnownRun:
         is_replaced: The best run has faults that the original did not have.
         removals: The scripted runs of the last certificate, each of which lacks one input or fault.
         operations: What became of the operations of a workload.
+        rounds: For each listed operation of the best run, the number of its client's round.
         listed: The run of which lists of steps have last been tried.
         certificate: That of a run with listed operations, whose removals have all been tried.
         fails_under_plain: The default schedule shows the bug, in however many events.
@@ -176,6 +177,7 @@ class KnownRun:
     removals: list[Any] = field(default_factory=list)
     fails_under_plain: bool = False
     operations: OperationsResult | None = None
+    rounds: Sequence[int] = ()
     listed: ShorterRun | None = None
     certificate: tuple[Any, ...] = ()
 

@@ -17,7 +17,7 @@ from typing import Protocol
 from demi.core.clusters.run_code import RunCode
 from demi.core.invariant import Violation, list_names_of_loss, same_bug, worst_first
 from demi.core.world import SupportsConditions, World, supports
-from demi.history.clusters.reproducer import operations_result_of
+from demi.history.clusters.operations_result import operations_result_of
 from demi.history.workloads.replicas import count_states
 from demi.minimizer.clusters.candidate import CandidateRun
 from demi.minimizer.clusters.same_cause import shows_any

@@ -14,8 +14,9 @@ from demi.faults.arguments import action_of
 from demi.faults.clusters.load import ListedOperation
 from demi.fuzzer.clusters.cluster_run import ClusterRun
 from demi.fuzzer.clusters.conclusion import MAX_STEPS
+from demi.fuzzer.clusters.scenario_follower import ScenarioFollower, YieldedStep
 from demi.fuzzer.clusters.scenario_operations import ClientStep
-from demi.fuzzer.clusters.scenario_run import ScenarioFollower, Waiting, YieldedStep
+from demi.fuzzer.clusters.scenario_run import Waiting
 from demi.fuzzer.clusters.strategy import ClusterStrategy
 from demi.fuzzer.warm_up import execute_from_start, start_of
 from demi.scheduler.clusters.orders import FollowItems, Orders, Proceed, Recover

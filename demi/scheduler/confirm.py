@@ -17,7 +17,7 @@ from dataclasses import dataclass
 
 from demi.core.calls import Call, CallTree
 from demi.core.events import Event, Kind
-from demi.core.invariant import same_bug
+from demi.core.same_failure import is_same_violation
 from demi.core.world import Step, SupportsCalls, World, supports
 from demi.scheduler.execute import Choices, Scripted, Subject, execute
 from demi.scheduler.record import Namer, Taken
@@ -152,7 +152,7 @@ def confirm(modeled: Subject, trace: Trace, real: Subject) -> Confirmation:
     choices = Choices(real.world)
     steps = len(trace) + EXTRA_STEPS
     seen = execute(real, strategy, seed, steps=steps, observer=choices).violation
-    if seen is not None and same_bug(wanted.fingerprint, seen.fingerprint):
+    if seen is not None and is_same_violation(wanted, seen):
         text = f"the same violation occurs with the real {services}, at step {seen.step + 1}"
         return Confirmation(CONFIRMED, text, tuple(choices.taken))
     with_services: CallTree = real.world.observe().calls

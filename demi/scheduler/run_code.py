@@ -11,7 +11,7 @@ from demi.core.branching import share_start
 from demi.core.clusters.run_code import RunCode, RunLine
 from demi.core.errors import DemiError
 from demi.core.events import FIRST_EXTERNAL, REST, Event, External, Kind
-from demi.core.invariant import Violation, same_bug
+from demi.core.invariant import Violation
 from demi.core.locations import (
     UNUSUAL,
     WORKLOAD_CLIENT,
@@ -20,6 +20,7 @@ from demi.core.locations import (
     LineQuery,
     SupportsCodeWatch,
 )
+from demi.core.same_failure import is_same_violation
 from demi.core.world import Step, World, now_of, supports
 from demi.machine.tcp import FIN, RESET
 from demi.scheduler.execute import Scripted, Subject, execute
@@ -141,7 +142,7 @@ def _watch(
     collector = _LineCollector(subject.world, world, disturbances)
     try:
         seen = execute(subject, strategy, seed, observer=Observers(*others, collector)).violation
-        is_same = seen is not None and same_bug(expected.fingerprint, seen.fingerprint)
+        is_same = seen is not None and is_same_violation(expected, seen)
     except _SeenEnough:
         is_same = True
     except _NoCode:

@@ -7,7 +7,15 @@ from pathlib import Path
 
 import pytest
 
-from demi.engine.rechecking.recheck import Reproduction, interpret_replay
+from demi.core.invariant import Detail, Violation
+from demi.engine.rechecking.judgement import (
+    Demand,
+    LenientReplay,
+    OtherOrders,
+    RecheckRuns,
+    judge_runs,
+)
+from demi.engine.rechecking.reproduction import Reproduction
 from demi.store.findings import STILL
 
 from .conftest import Demi, in_folder
@@ -163,23 +171,24 @@ def test_again_tells_what_is_mended_from_what_is_not(demi: Demi) -> None:
     assert "\nback      finding 1, which was gone at the last check\n" in back.out
 
 
+LOST, STUCK = (Violation(name, Detail((), ""), 0) for name in ("Lost", "Stuck"))
+DEMAND = Demand(90, 200, has_holds=False, run="minimized run")
+
+
 def test_how_often_a_run_fails_is_said_where_it_does_not_always() -> None:
-    replay = {"used": 4, "absent": []}
     for hits, often in ((5, ""), (2, " in 2 of 5 replays")):
-        rate = {"hits": hits, "tries": 5}
-        told = {"replay": replay, "rate": rate, "summary": {"fingerprint": "Lost"}}
-        assert interpret_replay(told, "Lost", 1) == Reproduction(
+        runs = RecheckRuns(LenientReplay(LOST, 4, [], hits, tries=5))
+        assert judge_runs(LOST, runs, DEMAND) == Reproduction(
             STILL, f"its minimized run fails{often}"
         )
 
 
 @pytest.mark.parametrize(
-    ("replayed", "run"), [("Stuck", "its run now"), (None, "another order of its inputs")]
+    ("replayed", "run"), [(STUCK, "its run now"), (None, "another order of its inputs")]
 )
 def test_another_violation_is_attributed_to_the_run_that_has_shown_it(replayed, run) -> None:
-    told = {"replay": {"fingerprint": replayed}, "orders": {"refused": ""}}
-    told["summary"] = {"fingerprint": "Stuck"}
-    assert interpret_replay(told, "Lost", 1).reason == f"{run} shows Stuck"
+    runs = RecheckRuns(LenientReplay(replayed, 4, []), OtherOrders(STUCK, 1))
+    assert judge_runs(LOST, runs, DEMAND).reason == f"{run} shows Stuck"
 
 
 @pytest.mark.slow

@@ -5,8 +5,8 @@ import pytest
 from demi.core.clusters.evidence import WRONG_RESULT, Evidence
 from demi.core.identity import identify
 from demi.core.invariant import Detail, Verdict, Violation
+from demi.core.same_failure import is_same_violation
 from demi.engine.prepare import is_expected
-from demi.fuzzer.driver import is_same_violation
 from demi.store.baseline import FILE_NAME, Baseline
 from demi.trace.codec import load, save
 from demi.trace.model import Footer, RunHeader, Trace

@@ -4,20 +4,25 @@ from collections import Counter
 
 import pytest
 
-from demi.engine.clusters.cluster_recheck import Calibration, ClusterRecheck
+from demi.engine.clusters.cluster_recheck import ClusterRecheck
+from demi.history.clusters.calibration import Calibration, TriedVariation
 
 LINE = "the log line 'compacting'"
+
+
+def calibrate(runs, failed):
+    return Calibration(tuple(TriedVariation(n, True, n in failed) for n in range(1, runs + 1)))
 
 
 @pytest.mark.parametrize(
     ("calibration", "missed", "is_lost"),
     [
-        (Calibration(14, (5, 14)), 22, True),
-        (Calibration(14, (5, 14)), 2, False),
+        (calibrate(14, (5, 14)), 22, True),
+        (calibrate(14, (5, 14)), 2, False),
         # The moment hardly matters for a failure that most variations have shown.
-        (Calibration(3, (1, 3)), 22, False),
+        (calibrate(3, (1, 3)), 22, False),
         # Such variations are no evidence anyway, and a longer search takes their place.
-        (Calibration(16, ()), 22, False),
+        (calibrate(16, ()), 22, False),
     ],
 )
 def test_passes_without_the_event_of_a_rare_failure(calibration, missed, is_lost):

@@ -18,7 +18,7 @@ from demi.faults import kinds
 from demi.faults.recognize import is_fault
 from demi.fuzzer.plan import make_plan
 from demi.fuzzer.run import one_run
-from demi.history.clusters.reproducer import InjectionStep, Reproducer, Step, WaitStep
+from demi.history.clusters.steps import InjectionStep, Step, StepList, WaitStep
 from demi.minimizer.clusters import reducer
 from demi.minimizer.clusters.candidate import CandidateRun, CandidateSettings, injections_of
 from demi.minimizer.clusters.list_trials import ListTrials
@@ -166,7 +166,7 @@ def test_a_move_whose_step_does_not_come_hits_the_present_leader(store, monkeypa
             # On a healthy cluster, nobody votes.
             wait = WaitStep.for_cue(Cue(AtStep(StepKind.VOTES), 1, recorded), 0.0, 1)
             pause = InjectionStep(0.0, 2, "pause", "", kinds.PAUSE.at(recorded, group="pause"))
-            steps = Reproducer(Step(0.0, 0, "", ""), (wait, pause), Step(0.1, 3, "", ""), False)
+            steps = StepList(Step(0.0, 0, "", ""), (wait, pause), Step(0.1, 3, "", ""), False)
             run = CandidateRun([Proceed(3.0), FollowSteps(steps)], CandidateSettings(cluster, 5000))
             run.session = subject.session(1)
             execute(subject, run, 1, session=run.session)

@@ -3,11 +3,10 @@
 import pytest
 
 import demi
-from demi.core.clusters.cues import After
 from demi.core.target import configure
 from demi.faults import kinds
-from demi.faults.clusters.plan import Episode, FaultPlan, Injection
-from demi.fuzzer.clusters.trials import find_undeclared
+from demi.fuzzer.clusters.failing_run import find_undeclared
+from demi.history.clusters.steps import InjectionStep, Step, StepList
 from demi.scheduler.execute import Subject
 
 
@@ -23,7 +22,7 @@ from demi.scheduler.execute import Subject
 )
 def test_the_default_faults_include_a_torn_write(options, missing):
     target = demi.replicated("store", {"n1": "sleep 1"}, add="true", read="true", **options).target
-    tear = Injection(kinds.TORN_WRITE.at("n1"), After(1.0))
-    plan = FaultPlan((Episode((tear,), 1.0, 1.0, None),), 2.0)
+    tear = InjectionStep(1.0, 1, "", "", kinds.TORN_WRITE.at("n1"))
+    steps = StepList(Step(0.0, 0, "", ""), (tear,), Step(2.0, 2, "", ""), has_confirmation=False)
     with Subject(target, configure(target)) as subject:
-        assert find_undeclared(subject, plan) == missing
+        assert find_undeclared(subject, steps) == missing

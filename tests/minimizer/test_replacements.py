@@ -4,7 +4,7 @@ from dataclasses import replace
 
 from demi.core.clusters.cues import After
 from demi.faults import kinds
-from demi.faults.clusters.plan import Injection
+from demi.faults.clusters.run_recorder import Injection
 from demi.minimizer.clusters.replacements import has_replacement, list_replacements
 from demi.minimizer.clusters.shrink import roll
 from demi.minimizer.clusters.source import Source
@@ -63,7 +63,7 @@ def test_no_fault_is_replaced_by_one_that_is_no_smaller():
 
 def test_a_list_of_faults_repeats_its_run_exactly_up_to_its_first_edit():
     faults = [*crash("n1", "first"), *crash("n2", "second"), *crash("n3", "third")]
-    run = replace(make_list(faults), has_only_faults=True)
+    run = replace(make_list(faults), has_steady_clients=True)
     injections = {
         step.position: Injection(step.external, After(step.seconds, 7)) for step in run.injections
     }
@@ -77,4 +77,4 @@ def test_a_list_of_faults_repeats_its_run_exactly_up_to_its_first_edit():
     assert split(run) == (faults, [])
     assert split(run.without(["second"])) == (faults[:2], faults[4:])
     assert split(roll(run, 1)) == ([], faults)
-    assert split(replace(run, has_only_faults=False)) == ([], faults)
+    assert split(replace(run, has_steady_clients=False)) == ([], faults)

@@ -10,14 +10,8 @@ from demi.core.clusters.cues import AtStep, Cue, StepKind
 from demi.core.events import FILL, External, Kind
 from demi.faults import kinds
 from demi.faults.clusters.load import ListedOperation
-from demi.history.clusters.reproducer import (
-    InjectionStep,
-    OperationStep,
-    Reproducer,
-    Step,
-    WaitStep,
-    read_steady_run,
-)
+from demi.history.clusters.reader import read_steady_run
+from demi.history.clusters.steps import InjectionStep, OperationStep, Step, StepList, WaitStep
 from demi.minimizer.clusters.edits import cut_after_damage, list_all, list_removals, list_windows
 from demi.minimizer.clusters.fill_edits import (
     erase_copies,
@@ -36,7 +30,7 @@ def make_list(externals):
         for number, one in enumerate(externals, 1)
     )
     end = Step(len(steps) + 1, len(steps) + 2, "end", "n1")
-    return Reproducer(Step(0, 1, "start", "n1"), steps, end, has_confirmation=True)
+    return StepList(Step(0, 1, "start", "n1"), steps, end, has_confirmation=True)
 
 
 def make_pauses(count):
@@ -150,7 +144,7 @@ def test_two_moves_of_a_chain_at_one_instant_are_told_apart_by_their_cues():
             WaitStep.for_cue(cue, 1.0, 10 * number - 1),
             replace(step, seconds=1.0, position=10 * number),
         )
-    whole = Reproducer(Step(0, 1, "", "n1"), tuple(steps), Step(2, 50, "", ""), True)
+    whole = StepList(Step(0, 1, "", "n1"), tuple(steps), Step(2, 50, "", ""), True)
     kept = cut_after_damage(whole, ["pause 0"], lambda move: move.position > 20)
     assert [step.group for step in kept.injections] == ["pause 0", "pause 1"]
 
@@ -168,7 +162,7 @@ def make_chain(count):
         wait = WaitStep.for_cue(Cue(AtStep(StepKind.VOTES), number), step.seconds, 10 * number - 1)
         steps += wait, replace(step, position=10 * number)
     end = Step(count + 1, 10 * count + 10, "", "")
-    return Reproducer(Step(0, 1, "", "n1"), tuple(steps), end, has_confirmation=True)
+    return StepList(Step(0, 1, "", "n1"), tuple(steps), end, has_confirmation=True)
 
 
 @pytest.mark.parametrize(("make", "is_later"), [(make_chain, True), (make_plain_list, False)])
@@ -252,7 +246,7 @@ def test_a_load_becomes_fills_around_its_cited_operation_and_behind_its_fault_po
     ]
     point = InjectionStep(25, 25, "point", "", External(Kind.INJECT, ("n1",), "fault.disk_point"))
     steps = *operations[:23], point, *operations[23:]
-    run = Reproducer(Step(0, 1, "", ""), steps, Step(40, 40, "", ""), has_confirmation=True)
+    run = StepList(Step(0, 1, "", ""), steps, Step(40, 40, "", ""), has_confirmation=True)
     gathered = next(list_loads(run, ["call 12"])).steps
     assert list_groups(gathered) == ["point", "load 2", "call 12", "load 13"]
     fills = [fill.external.args for fill in list_fills(gathered.steps)]
@@ -268,7 +262,7 @@ def test_each_load_is_tried_alone_so_that_those_which_race_with_a_fault_can_stay
     ]
     pause = InjectionStep(15, 15, "pause", "", kinds.PAUSE.at("n1", group="pause"))
     steps = *operations[:13], pause, *operations[14:]
-    run = Reproducer(Step(0, 1, "", ""), steps, Step(40, 40, "", ""), has_confirmation=True)
+    run = StepList(Step(0, 1, "", ""), steps, Step(40, 40, "", ""), has_confirmation=True)
     _, before, after = (list_groups(edit.steps) for edit in list_loads(run, ["call 12"]))
     assert before == ["load 2", *list_groups(run)[10:]]
     assert after == [*list_groups(run)[:14], "load 16"]
@@ -301,7 +295,7 @@ def test_a_plain_window_begins_with_the_leader_and_answers_the_first_election():
         WaitStep.for_cue(second_commit, 3.0, 7),
         InjectionStep(3.0, 8, "pause", "n2", kinds.RESUME.at("n3", group="pause")),
     )
-    plain = make_plain(Reproducer(Step(1.0, 1, "", "n1"), steps, Step(4.0, 9, "", ""), True))
+    plain = make_plain(StepList(Step(1.0, 1, "", "n1"), steps, Step(4.0, 9, "", ""), True))
     pause, write, vote, _, commit, _ = plain.steps
     assert plain.hits_leader_first and plain.find_victim("pause") == "n3"
     assert write.seconds == pause.seconds

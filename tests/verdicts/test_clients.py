@@ -4,7 +4,9 @@ from dataclasses import replace
 
 import pytest
 
-from demi.history.clusters.reproducer import may_depend_on_results, portable_reproducer_of
+from demi.history.clusters.forms import list_forms
+from demi.history.clusters.operations_result import may_depend_on_results
+from demi.history.clusters.reader import read_steps
 from demi.trace.codec import load
 from tests.verdicts.small_project import SmallProject
 
@@ -160,7 +162,7 @@ def test_the_operations_of_ones_own_workload_reach_its_exports(tmp_path):
     project.edit("target.py", "recovery=20", "recovery=7")
     answer = project.demi("fuzz target.py -j 1 --no-coverage --seed 0 -n 1 --scenario restart")
     trace = load(tmp_path / answer.lines["violation"]["minimized"]["saved"])
-    operations = portable_reproducer_of(trace).operations
+    operations = list_forms(trace, read_steps(trace), has_dependent_operations=True)[0].operations
     assert "add" in [step.operation.name for step in operations]
     # A write that follows another in its round may be wrong without that.
     assert may_depend_on_results([replace(operations[0], round=0)] * 2)

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from demi.history.clusters.reproducer import reproducer_of
+from demi.history.clusters.reader import listed_steps_of
 from demi.scheduler.clusters.wait_cost import WHILE_OPEN
 from demi.trace.codec import load
 from tests.verdicts.matrix import Project
@@ -46,7 +46,7 @@ def test_it_is_minimized_to_a_list_and_rechecked_after_an_edit(tmp_path, delay):
     assert project.demi(f"{COMMANDS['search']} --set delay={delay}").code == 1
     _, lines = project.demi("minimize 1 -j 1")
     (smallest,) = (tmp_path / "traces").glob("*.min.jsonl")
-    steps = reproducer_of(load(smallest))
+    steps = listed_steps_of(load(smallest))
     assert len(steps.injections) == 2 and len(steps.operations) <= 2, lines
     # The recorded events no longer happen, so only the ending of a variation can show the loss.
     project.edit("server.py", "values = []\n", "values = []\ntime.sleep(0.3)\n")

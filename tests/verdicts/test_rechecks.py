@@ -9,7 +9,7 @@ import pytest
 import demi
 from demi.engine.clusters import cluster_recheck
 from demi.engine.clusters.fault_recheck import recheck_faults
-from demi.engine.clusters.scenarios import export_patient_scenario, export_scenario
+from demi.engine.clusters.scenarios import export_scenario
 from demi.engine.loading.project import Project
 from demi.engine.rechecking.recheck_request import RecheckRequest
 from demi.scheduler.execute import Subject
@@ -73,8 +73,13 @@ def test_a_later_compaction_fails_both_forms_of_a_regression_test(recheck, crash
     assert (result.passes, result.verdict) == (1, STILL)
     target, names = Project().load("target.toml").target, {"demi": demi}
     with Subject(target, dict(target.defaults)) as subject:
-        exec(export_scenario(subject, crash) + export_patient_scenario(subject, crash), names)
-    test = demi.check_scenario(names["scenario"], target, variations=1, patient=names["patient"])
+        exec(export_scenario(subject, crash).source, names)
+
+    def patient(run):
+        yield run.line("compacting the journal")
+        yield demi.crash("n1")
+
+    test = demi.check_scenario(names["scenario"], target, variations=1, patient=patient)
     assert test.verdict == STILL and test.reason.startswith("variation 2")
 
 

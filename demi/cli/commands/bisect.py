@@ -30,7 +30,7 @@ from demi.engine.rechecking.bisect import (
     list_releases,
     spec_in_checkout,
 )
-from demi.engine.rechecking.recheck import Reproduction
+from demi.engine.rechecking.reproduction import Reproduction
 
 
 def bisect(

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from demi.cli.options import TargetOption, TraceFile
+from demi.console.messages import notice
 from demi.console.session import CommandSession, write_file
 from demi.console.writer import Line, Message
 from demi.core.errors import ExitCode, UsageError
@@ -99,9 +100,7 @@ def export(
     if to == NATIVE:
         return _export_native(session, trace, out, target)
     if to == SCENARIO:
-        return _write(
-            session, to, _write_scenario(session, trace, target), out, session.resolve(trace)
-        )
+        return _export_scenario(session, trace, out, target)
     from demi.engine.loading.sources import read_source
     from demi.store.guarantees import load_tables
 
@@ -134,16 +133,22 @@ def export(
     return _write(session, to, text, out, trace)
 
 
-def _write_scenario(session: CommandSession, path: Path | None, target: str) -> str:
+def _export_scenario(session: CommandSession, path: Path | None, out: str, target: str) -> int:
     from demi.engine.clusters.scenarios import export_scenario
     from demi.export.regression import write_title
     from demi.trace.masking import mask_trace
 
     trace = session.read(path)
     with session.load_recorded_target(trace, target)[1] as subject:
-        source = export_scenario(subject, trace)
+        source, doubt = export_scenario(subject, trace)
     usage = "To search with it, add target.scenario(scenario) to the target's file."
-    return f'"""{write_title(mask_trace(trace))}\n\n{usage}\n"""\n\nimport demi\n\n\n{source}'
+    text = f'"""{write_title(mask_trace(trace))}\n\n{usage}\n"""\n\nimport demi\n\n\n{source}'
+    code = _write(session, SCENARIO, text, out, session.resolve(path))
+    if not doubt:
+        return code
+    remedy = "demi minimize --emit-test writes a test that replays the failing run itself"
+    session.writer.note(notice("note", f"this scenario may never fail: {doubt}; {remedy}", "warn"))
+    return int(ExitCode.NOTHING)
 
 
 def _write(session: CommandSession, to: str, text: str, out: str, trace: Path) -> int:

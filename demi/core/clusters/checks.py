@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from math import inf
 from typing import Protocol, cast, runtime_checkable
 
 from demi.core.clusters.guarantees import Guarantees
 from demi.core.exercise import Exercise
-from demi.core.invariant import Invariant, View
+from demi.core.invariant import FAILOVER, HANG, Invariant, View, Violation
 
 
 @runtime_checkable
@@ -67,3 +68,14 @@ def limit_of(invariants: Iterable[Invariant], *names: str) -> float:
     """Return the seconds after which the slowest obligation with one of some names, or with any, fails."""
     chosen = (check for check in invariants if not names or check.name in names)
     return max((getattr(check, "limit_seconds", 0.0) for check in chosen), default=0.0)
+
+
+def count_confirmation_seconds(
+    invariants: Iterable[Invariant], violation: Violation
+) -> float | None:
+    """Return for how long a run has only waited for its verdict, or None if that came at once."""
+    if violation.invariant == FAILOVER:
+        return inf  # All that follows the last fault only shows the standstill.
+    if not violation.detail.key.endswith(HANG):
+        return None
+    return limit_of(invariants, violation.invariant)

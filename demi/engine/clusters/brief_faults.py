@@ -14,8 +14,9 @@ from demi.core.clusters.client_lines import FIRST_GIVEN_VALUE, FIRST_VALUE
 from demi.core.clusters.run_code import FindingCode, RunCode
 from demi.core.errors import DemiError
 from demi.core.invariant import Violation
-from demi.fuzzer.clusters.trials import Variation, read_failing_run, record_trial, run_trial
-from demi.scheduler.clusters.variations import with_brief_faults, with_brief_steps
+from demi.fuzzer.clusters.failing_run import read_forms
+from demi.fuzzer.clusters.trials import Variation, record_trial, run_trial
+from demi.scheduler.clusters.variations import with_brief_faults
 from demi.scheduler.execute import Subject, with_config
 from demi.scheduler.run_code import watch_trace
 from demi.store.finding_code import load_code, save_code
@@ -52,10 +53,8 @@ def _covers(larger: FindingCode, smaller: FindingCode) -> bool:
 def _watch_brief_run(subject: Subject, trace: Trace) -> RunCode | None:
     """Return the lines of a run with brief faults, if it fails in the same words, as by losing that value."""
     with with_config(subject, trace.header.config) as own:
-        source = read_failing_run(own, trace, own.config)
-        steps = source.reproducer and with_brief_steps(source.reproducer)
-        brief = replace(source, plan=with_brief_faults(source.plan), reproducer=steps)
-        variation = Variation(brief, 0)
+        source = read_forms(own, trace, own.config).runs[0]
+        variation = Variation(replace(source, steps=with_brief_faults(source.steps)), 0)
         seen = run_trial(own, variation).violation
         recorded = trace.violation
         if seen is None or recorded is None or not _is_same_text(seen, recorded):

@@ -1,8 +1,8 @@
-"""Decide whether the finding of a cluster is gone, by running variations of its fault plan.
+"""Decide whether the finding of a cluster is gone, by running variations of its steps.
 
 Any run with the finding's violation means *still*. *Gone* needs all of this:
 
-- `PASSES` variations that put the plan to the test, and passed;
+- `PASSES` variations that put the steps to the test and passed, in forms that were seen to fail;
 - a run that waits far longer for the moment of the last fault, and for the damage;
 - a run with each other declared fault on the same victim;
 - the seeds of the finding's original runs, and some variations of those;
@@ -10,10 +10,10 @@ Any run with the finding's violation means *still*. *Gone* needs all of this:
 - variations that reach the unedited code which the failure ran (`idle_code.py`);
 - no other failure in any of these, and the evidence that a search needs to pass, with its control.
 
-The passes are evidence only if variations can fail, which `calibrate` finds out while the bug is still there.
-Otherwise the search must be `DISCOVERY_FACTOR` times as long as the one that found the bug, and must complete
-each of the target's scenarios. The numbers do not depend on the measured rate, since an edit can change that
-to anything.
+The passes are evidence only if variations can fail, which `calibration.py` finds out while the bug is still
+there. Otherwise the search must be `DISCOVERY_FACTOR` times as long as the one that found the bug, and must
+complete each of the target's scenarios. The numbers do not depend on the measured rate, since an edit can
+change that to anything.
 
 The likeliest runs to fail come first, and give an early answer that is no verdict.
 """
@@ -32,53 +32,55 @@ from statistics import fmean
 from zlib import crc32
 
 from demi.core.branching import share_start
-from demi.core.clusters.guarantees import REPLICAS_AGREE
-from demi.core.errors import DemiError
+from demi.core.errors import DemiError, TraceError
 from demi.core.events import Event
 from demi.core.exercise import SCENARIO
 from demi.core.formatting import plural
-from demi.core.invariant import AVAILABLE, HANG, Violation, worst_first
+from demi.core.invariant import HANG, Violation
+from demi.core.same_failure import is_milder, is_same_failure, is_same_violation
 from demi.core.target import configure_recorded, with_full_waits
 from demi.core.world import Step
 from demi.engine.clusters.trial_runner import TrialRunner, name_trial
 from demi.engine.rechecking.recheck_progress import SavedProgress
 from demi.engine.rechecking.recheck_request import (
-    CALIBRATION_FAILURES,
     UNKNOWN_DISCOVERY_RUNS,
     RecheckRequest,
 )
+from demi.engine.rechecking.reproduction import MORE_TIME, NEW_SEARCH, Reproduction
 from demi.engine.verdict import find_unexcused
-from demi.faults.clusters.points import find_point
+from demi.faults.recognize import is_repair
 from demi.fuzzer.clusters.conclusion import conclude_run, take_over
 from demi.fuzzer.clusters.control import weigh_chosen_runs
+from demi.fuzzer.clusters.failing_run import (
+    FailingRun,
+    StepForms,
+    find_undeclared,
+    list_triggers,
+    read_failing_run,
+    read_forms,
+)
 from demi.fuzzer.clusters.scenario_turns import first_scenario_seed
 from demi.fuzzer.clusters.trials import (
-    FailingRun,
     SearchRun,
     Trial,
     TrialResult,
     Variation,
-    find_undeclared,
-    list_cue_events,
-    read_failing_run,
+    list_variations,
     record_trial,
     run_trial,
 )
-from demi.fuzzer.driver import is_same_violation
-from demi.fuzzer.hangs import KNOWN_LOSS_SECONDS
 from demi.fuzzer.record import expect_replays
+from demi.history.clusters.calibration import Calibration
 from demi.scheduler.candidate import trace_to_candidate
-from demi.scheduler.clusters.variations import find_marked_fault, with_other_faults
+from demi.scheduler.clusters.variations import find_marked_fault, with_long_hold, with_other_faults
 from demi.scheduler.execute import Subject, execute, with_config
 from demi.scheduler.lenient import FollowRecorded
 from demi.scheduler.older_rules import has_older_rules
-from demi.scheduler.run_code import REACTION_SECONDS
 from demi.scheduler.strategies.long_faults import find_long_faults
 from demi.store.findings import GONE, STILL, UNCLEAR
-from demi.trace.clusters.explored import explored_order_of
 from demi.trace.clusters.failure_name import handlers_of, name_failure
 from demi.trace.codec import load
-from demi.trace.model import VARIATIONS, Trace, stored_in_footer, with_footer_key
+from demi.trace.model import Trace
 
 PASSES = 30
 """They miss a bug that shows in 15 % of the variations once in 130 checks."""
@@ -95,7 +97,6 @@ WATCHED_VARIATIONS = 8
 ATTEMPTS_PER_PASS = 4
 MAX_FLAWS_IN_A_ROW = 10
 """With either many attempts for too few passes, or so many in a row without one, a check gives up."""
-CALIBRATION_RUNS = 16
 MAX_CHANCE_OF_PASSES = 0.05
 """An unfinished check suggests a fix if the faulty program would pass its variations at most so often."""
 _PATIENT = "a run that waits for longer"
@@ -106,89 +107,13 @@ Progress = Callable[["ClusterRecheck"], bool]
 """Is given the evidence so far, and says whether time remains."""
 
 
-@dataclass(frozen=True, slots=True)
-class Calibration:
-    """How many variations were run on the faulty program, and the numbers of those that failed."""
-
-    runs: int = 0
-    failed: tuple[int, ...] = ()
-
-    @property
-    def can_fail(self) -> bool:
-        return len(self.failed) >= CALIBRATION_FAILURES
-
-    @property
-    def needs_timing(self) -> bool:
-        """Whether the variations can fail, but most of them have passed on the faulty program."""
-        return self.can_fail and 2 * len(self.failed) < self.runs
-
-    def __str__(self) -> str:
-        if not self.runs:
-            return "No variation is known to have failed before the change"
-        return f"Before the change, {len(self.failed)} of {self.runs} variations failed"
-
-
-def calibrate(
-    subject: Subject, trace: Trace, keep_going: Callable[[], bool], *, waits_in_full: bool = False
-) -> Trace:
-    """Vary the plan of a new finding until some runs fail, and return its trace with the counts."""
-    assert trace.violation is not None
-    if find_point(trace.entries) or explored_order_of(trace):  # See `recheck_faults`.
-        return trace
-    source = read_failing_run(subject, trace, subject.config)
-    known = trace.violation
-    waits = {} if waits_in_full else _choose_short_waits(subject, known)
-
-    def fails(number: int) -> bool:
-        variation = Variation(source, number, short_waits=waits)
-        seen = run_trial(subject, variation).violation
-        return seen is not None and is_same_failure(known, seen)
-
-    return with_footer_key(trace, VARIATIONS, count_failures(fails, keep_going))
-
-
-def count_failures(
-    fails: Callable[[int], bool], keep_going: Callable[[], bool] = lambda: True
-) -> Calibration:
-    """Make the runs 1, 2 and so on with the faulty program, until enough of them have failed."""
-    result = Calibration()
-    while result.runs < CALIBRATION_RUNS and not result.can_fail and keep_going():
-        number = result.runs + 1
-        result = Calibration(number, (*result.failed, number) if fails(number) else result.failed)
-    return result
-
-
-def _choose_short_waits(subject: Subject, known: Violation) -> dict[str, float]:
-    """Return for how long a variation awaits damaged data. An outage may just be a slow failover."""
-    clients = subject.target.profile(subject.config).steady_clients
-    if clients is not None and known.detail.key.startswith(clients.final_keys):
-        return {known.invariant: KNOWN_LOSS_SECONDS}
-    data_checks = REPLICAS_AGREE, *(clients.data_checks if clients else ())
-    is_of_data = known.invariant in data_checks and known.invariant != AVAILABLE
-    return {known.invariant: REACTION_SECONDS} if is_of_data else {}
-
-
-def _is_milder(recorded: Violation | None, seen: Violation) -> bool:
-    """Return whether a violation needs an assumption that the recorded one did not."""
-    if recorded is None:
-        return False
-    seen_severity, _ = worst_first(seen)
-    recorded_severity, _ = worst_first(recorded)
-    return seen_severity > recorded_severity
-
-
-def is_same_failure(recorded: Violation | None, seen: Violation) -> bool:
-    """Return whether a violation is the recorded one, and needs no further assumption."""
-    return is_same_violation(recorded, seen) and not _is_milder(recorded, seen)
-
-
 @dataclass(slots=True)
 class ClusterRecheck:
     """The evidence of one check.
 
     Attributes:
         runs: How many were made, whether they count or not.
-        passes: The variations of the finding's plan that count.
+        passes: The variations of the finding's steps that count.
         other_passes: All other runs that count.
         violation: The recorded one if it has occurred, and else the first other one.
         name: What `name_failure` calls it.
@@ -258,6 +183,32 @@ class ClusterRecheck:
             return f"{text}, but the time ran out before all {self.planned} runs were made"
         return f"{text}. {self.calibration}"
 
+    def conclude(self) -> Reproduction:
+        """Return the verdict with its evidence."""
+        counts = {
+            "variations": self.passes,
+            "other_runs": self.other_passes,
+            "variations_before": self.calibration.runs,
+            "failed_before": len(self.calibration.failed),
+        }
+        result = Reproduction(
+            self.verdict, self.describe(), counts=counts, remarks=tuple(self.list_remarks())
+        )
+        seen = self.violation
+        if self.is_still and seen is not None:
+            return replace(result, severity=seen.severity)
+        if self.is_complete:
+            other = self.name or (seen.fingerprint if seen else "")
+            return replace(result, other=other, is_sample=self.is_sample and seen is None)
+        if self.has_timed_out:
+            return replace(
+                result,
+                remedy=MORE_TIME,
+                suggests_fix=self.suggests_fix,
+                early_answer=self.early_answer,
+            )
+        return replace(result, remedy=NEW_SEARCH)
+
     def note_milder(self, seen: Violation) -> None:
         """Count a violation that needs an assumption which the finding does not."""
         self.milder[f"{seen.fingerprint} ({seen.severity.value})"] += 1
@@ -296,7 +247,7 @@ class _UntilAbsent(FollowRecorded):
 
 def is_repeatable(subject: Subject, trace: Trace) -> bool:
     """Return whether the recorded events of a cluster still lead to a violation or, for a trace without
-    one, to their end. Otherwise only its fault plan can test the program.
+    one, to their end. Otherwise only its list of steps can test the program.
     """
     follower = _UntilAbsent(trace_to_candidate(trace, subject.world.names), subject.world)
     share_start(subject.world, trace.header.shared_start)
@@ -347,7 +298,12 @@ def recheck_cluster(
     target = replace(recorded.target, is_recorded=False, shared_start=None)
     with ExitStack() as resources:
         subject = resources.enter_context(Subject(target, recorded.config))
-        check = _Check(subject, trace, request, progress, resources)
+        try:
+            forms = read_forms(subject, trace, subject.config)
+        except TraceError as error:
+            obstacle = f"the trace yields no steps to repeat, since {error.what}; {error.remedy}"
+            return ClusterRecheck(Calibration(), is_sample=False, obstacle=obstacle)
+        check = _Check(subject, trace, forms, request, progress, resources)
         with suppress(_StopCheck):
             check.gather_evidence()
         check.forget_flaws()
@@ -388,6 +344,7 @@ class _Check:
         self,
         subject: Subject,
         trace: Trace,
+        forms: StepForms,
         request: RecheckRequest,
         progress: Progress,
         resources: ExitStack,
@@ -398,8 +355,9 @@ class _Check:
         self._trace = trace
         self._recorded = trace.violation
         self._handlers = handlers_of(trace)
-        self._source = read_failing_run(subject, trace, subject.config)
-        calibration = stored_in_footer(trace.footer, VARIATIONS, Calibration) or Calibration()
+        self._forms = forms
+        self._source = forms.counting[0]
+        calibration = forms.calibration
         is_sample = request.variations > 0
         if trace.violation and has_older_rules(trace.header, subject.target, subject.world):
             # No exact replay stands behind a sample, so its variations must be known to have failed.
@@ -419,16 +377,17 @@ class _Check:
     def gather_evidence(self) -> None:
         source = self._source
         result = self.result
-        if undeclared := find_undeclared(self._subject, source.plan):
+        if undeclared := find_undeclared(self._subject, source.steps):
             self._give_up(f"the target no longer has {undeclared}, which the finding needs")
         # Those that have failed before are the likeliest to fail again.
-        first = [*dict.fromkeys((0, *result.calibration.failed))]
-        numbers = chain(first, (number for number in count(1) if number not in first))
-        variations = (Variation(source, number) for number in numbers)
+        first = [Variation(source, 0), *self._list_failed_variations()]
+        variations = chain(
+            first, list_variations(self._forms.counting, {*(one.number for one in first)})
+        )
         if result.is_sample:
             result.planned = self._request.variations
             self._collect(_Series(_OWN, variations, result.planned))
-            self._make_other_runs([(_PATIENT, Variation(source, 0, is_patient=True))])
+            self._make_other_runs(self._list_patient_runs())
             self._weigh_evidence()
             return
         own = _Series(_OWN, variations, PASSES)
@@ -451,6 +410,21 @@ class _Check:
             or self._find_idle_line()
         )
 
+    def _list_failed_variations(self) -> list[Variation]:
+        return [
+            Variation(self._forms.find(has_steady_clients=failed.has_steady_clients), failed.number)
+            for failed in self.result.calibration.failed
+            if failed.number is not None
+        ]
+
+    def _list_patient_runs(self) -> list[tuple[str, Trial]]:
+        """A line that marks the last fault may come later only while the steady clients work."""
+        sources = [self._source]
+        steady = self._forms.find(has_steady_clients=True)
+        if steady is not self._source and find_marked_fault(steady.steps):
+            sources.append(steady)
+        return [(_PATIENT, Variation(source, 0, is_patient=True)) for source in sources]
+
     def _answer_early(
         self, own: _Series, variations: int, seeds: Sequence[tuple[str, Trial]], search: _Series
     ) -> None:
@@ -458,12 +432,8 @@ class _Check:
         seed_runs = (trial for _, trial in seeds)
         self._runner.announce([*own.peek(variations), *seed_runs, *search.peek(EARLY_FRESH_RUNS)])
         self._collect(own, variations)
-        failed = result.calibration.failed
-        fixed = [
-            trial
-            for trial, found in self._results
-            if isinstance(trial, Variation) and trial.number in failed and _has_passed(found)
-        ]
+        failed = self._list_failed_variations()
+        fixed = [trial for trial, found in self._results if trial in failed and _has_passed(found)]
         answer = "a run with its faults now passes"
         if fixed:
             verb = "passes" if len(fixed) == 1 else "pass"
@@ -481,8 +451,9 @@ class _Check:
         from demi.engine.clusters import idle_code  # It needs Linux.
 
         subject = self._subject
-        trials = [Variation(self._source, number) for number in range(WATCHED_VARIATIONS)]
-        trials.insert(1, Variation(self._source, 0, is_patient=True))
+        variations = islice(list_variations(self._forms.runs), WATCHED_VARIATIONS - 1)
+        patient = (trial for _, trial in self._list_patient_runs())
+        trials = [Variation(self._source, 0), *patient, *variations]
 
         def watch(trial: Trial) -> list[tuple[str, int]]:
             def run() -> list[tuple[str, int]]:
@@ -496,8 +467,8 @@ class _Check:
 
     def _find_lost_cue(self) -> str:
         """Return a recorded trigger that variations have awaited and none has met, or ""."""
-        met = {event for _, found in self._results for event in found.met_cues}
-        for event in list_cue_events(self._source):
+        met = {event for _, found in self._results for event in found.met_events}
+        for event in list_triggers(self._source.steps):
             if self.result.missed_events[event] and event not in met:
                 return f"its faults have waited for {event}, which no longer comes"
         return ""
@@ -506,7 +477,7 @@ class _Check:
         """Return what the servers were doing at the last fault, if they still can but never did, or ""."""
         from demi.engine.clusters.idle_code import can_still_log  # It needs Linux.
 
-        fault = find_marked_fault(self._source.plan)
+        fault = find_marked_fault(self._source.steps)
         line = fault.last_line if fault else None
         if line is None or any(found.has_marker for _, found in self._results):
             return ""
@@ -557,16 +528,24 @@ class _Check:
     def _list_other_runs(self, originals: Sequence[FailingRun]) -> list[tuple[str, Trial]]:
         """Return the runs with the finding's other faults and those of its originals, each described."""
         subject = self._subject
-        source = self._source
-        runs: list[tuple[str, Trial]] = [(_PATIENT, Variation(source, 0, is_patient=True))]
+        runs = self._list_patient_runs()
+        steady = self._forms.find(has_steady_clients=True)
+        has_repair = any(is_repair(step.external) for step in steady.steps.injections)
+        if has_repair and steady not in self._forms.counting:
+            # A limit that an edit has raised may count writes, which a list of operations lacks.
+            held = replace(steady, steps=with_long_hold(steady.steps, 0))
+            runs.append(("a run that holds a fault for longer", Variation(held, 0)))
         declared = find_long_faults(
             subject.target.profile(subject.config).choices, subject.world.names
         )
-        for name, plan in with_other_faults(source.plan, declared):
-            varied = Variation(source.with_plan(plan), 0)
-            runs.append((f"a run with {name} in the place of its fault", varied))
+        is_calibrated = self.result.calibration.can_fail
+        for source in [self._source] if is_calibrated else self._forms.counting:
+            for name, steps in with_other_faults(source.steps, declared):
+                varied = Variation(replace(source, steps=steps), 0)
+                runs.append((f"a run with {name} in the place of its fault", varied))
         for original in originals:
-            if original.plan != source.plan and not find_undeclared(subject, original.plan):
+            is_other = repr(original.steps) != repr(self._source.steps)
+            if is_other and not find_undeclared(subject, original.steps):
                 varied_runs = (Variation(original, number) for number in range(ORIGINAL_VARIATIONS))
                 runs += (("a variation of its original run", run) for run in varied_runs)
         return runs
@@ -658,7 +637,7 @@ class _Check:
                 result.other_passes += 1
             return
         result.is_still = is_same_failure(recorded, seen)
-        if _is_milder(recorded, seen):
+        if is_milder(recorded, seen):
             result.note_milder(seen)
             return
         others = self._find_other_handlers(trial) if result.is_still else ()

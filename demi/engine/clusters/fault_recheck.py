@@ -19,7 +19,7 @@ from demi.trace.clusters.explored import explored_order_of
 from demi.trace.model import Trace
 
 
-def needs_fault_plan(subject: Subject, trace: Trace) -> bool:
+def needs_variations(subject: Subject, trace: Trace) -> bool:
     """Return whether a trace is that of a cluster, and its recorded events no longer settle anything."""
     return is_cluster(subject) and not is_repeatable(subject, trace)
 

@@ -17,6 +17,7 @@ from demi.core.errors import DivergenceError, UsageError
 from demi.core.invariant import CRASH, FAILOVER, HANG, Violation
 from demi.core.target import ASSUMES_FAILOVER
 from demi.core.world import now_of
+from demi.export.native.attempt import CALM_SECONDS
 from demi.export.native.events import OF_CLIENTS, WAITS
 from demi.export.native.faults import (
     TimedFault,
@@ -29,7 +30,11 @@ from demi.export.native.faults import (
 from demi.export.native.folder import Contents, write_nodes, write_plan
 from demi.export.native.likeness import describe_crash
 from demi.faults.clusters.point_remarks import ENDLESS_LOOP, NEVER_READY
+from demi.fuzzer.clusters.failing_run import read_forms
 from demi.fuzzer.clusters.wrong_reads import without_name
+from demi.history.clusters.operations_result import operations_result_of
+from demi.history.clusters.reader import with_times
+from demi.history.clusters.steps import StepList
 from demi.history.workloads.checker import Checker
 from demi.interpose.processes.programs.program import STARTED
 from demi.interpose.processes.world import ProcessWorld
@@ -85,7 +90,9 @@ def export_native(
     ledger = check.make_ledger()
     violation = mask_trace(trace).violation
     assert isinstance(ledger, Checker) and violation is not None
-    missed = list_missed_moments(mask_trace(trace))
+    timed = with_times(mask_trace(trace), times)
+    steps = _choose_form(subject, timed)
+    missed = list_missed_moments(timed, steps)
     finding = {
         "invariant": violation.invariant,
         "key": _key_in_ledger(violation),
@@ -101,7 +108,7 @@ def export_native(
         "agreements": list_agreements(subject),
         "missed_moments": missed,
     }
-    faults = timetable(mask_trace(trace), times)
+    faults = timetable(timed, steps)
     try:
         folder.parent.mkdir(parents=True, exist_ok=True)
         # The folder appears whole or not at all.
@@ -167,3 +174,14 @@ def _require_workload(subject: Subject, trace: Trace) -> Consistency:
             remedy="export a finding of the workload's own checks",
         )
     return check
+
+
+def _choose_form(subject: Subject, trace: Trace) -> StepList:
+    """Return the form of a trace's list that is the likeliest to fail on a real machine."""
+    forms = read_forms(subject, trace, subject.config, CALM_SECONDS)
+    result = operations_result_of(trace)
+    if (
+        result is not None and result.is_from_burst
+    ):  # Only a load makes the operations of a burst meet.
+        return forms.find(has_steady_clients=True).steps
+    return forms.counting[0].steps

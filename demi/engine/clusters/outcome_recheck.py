@@ -13,18 +13,15 @@ import msgspec
 from demi.core.errors import DemiError
 from demi.core.formatting import plural
 from demi.core.invariant import same_bug
+from demi.core.same_failure import is_same_failure
 from demi.dpor.tally import SearchEnd
-from demi.engine.clusters.cluster_recheck import (
-    Calibration,
-    ClusterRecheck,
-    Progress,
-    is_same_failure,
-)
+from demi.engine.clusters.cluster_recheck import ClusterRecheck, Progress
 from demi.engine.clusters.idle_code import describe_idle_line, find_idle_line, list_reached
 from demi.engine.clusters.outcome_exploration import OutcomeExploration, ScenarioOutcomes
 from demi.engine.explore import Procedure
 from demi.engine.rechecking.recheck_progress import SavedProgress
 from demi.engine.rechecking.recheck_request import RecheckRequest
+from demi.history.clusters.calibration import Calibration
 from demi.operation_orders.search import Method
 from demi.scheduler.clusters.new_lines import replay_under
 from demi.scheduler.execute import Subject

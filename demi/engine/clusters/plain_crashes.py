@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from dataclasses import replace
 
 from demi.core.errors import DemiError
-from demi.core.invariant import Severity, same_bug
+from demi.core.invariant import Severity
+from demi.core.same_failure import is_same_violation
 from demi.engine.clusters.wrong_reads import name_like
 from demi.faults.arguments import is_assumed
 from demi.faults.clusters.points import find_point
-from demi.fuzzer.clusters.trials import Variation, read_failing_run, record_trial, run_trial
+from demi.fuzzer.clusters.failing_run import read_failing_run
+from demi.fuzzer.clusters.trials import Variation, record_trial, run_trial
 from demi.scheduler.clusters.variations import with_plain_crashes
 from demi.scheduler.execute import Subject, with_config
 from demi.trace.model import Trace
@@ -24,10 +27,10 @@ def retry_with_crashes(subject: Subject, trace: Trace) -> Trace | None:
         return None
     with suppress(DemiError), with_config(subject, trace.header.config) as own:
         source = read_failing_run(own, trace, own.config)
-        variation = Variation(source.with_plan(with_plain_crashes(source.plan)), 0)
+        variation = Variation(replace(source, steps=with_plain_crashes(source.steps)), 0)
         seen = run_trial(own, variation).violation
         is_certain = seen is not None and seen.severity is Severity.FAILURE
-        if seen is not None and is_certain and same_bug(known.fingerprint, seen.fingerprint):
+        if seen is not None and is_certain and is_same_violation(known, seen):
             retried = record_trial(own, variation)
             return name_like(own, trace, retried) if retried.violation == seen else None
     return None

@@ -17,11 +17,8 @@ from demi.core.errors import DemiError
 from demi.core.formatting import plural
 from demi.core.invariant import worst_first
 from demi.core.locations import WORKLOAD_CLIENT
-from demi.engine.clusters.cluster_recheck import (
-    Calibration,
-    ClusterRecheck,
-    Progress,
-)
+from demi.core.same_failure import is_same_violation
+from demi.engine.clusters.cluster_recheck import ClusterRecheck, Progress
 from demi.engine.clusters.idle_code import find_idle_caller
 from demi.engine.clusters.points import PointSearch, Pool, start_workers
 from demi.engine.rechecking.recheck_progress import SavedProgress
@@ -34,7 +31,7 @@ from demi.fuzzer.clusters.points.causes import Cause, is_same_error
 from demi.fuzzer.clusters.points.point_trial import Group, PointTrial
 from demi.fuzzer.clusters.points.survey import Survey
 from demi.fuzzer.clusters.points.trial import PointResult, read_error, record_trial
-from demi.fuzzer.driver import is_same_violation
+from demi.history.clusters.calibration import Calibration
 from demi.linux.disk_calls import pattern_of
 from demi.scheduler.execute import Subject
 from demi.trace.clusters.failure_name import handlers_of, name_failure

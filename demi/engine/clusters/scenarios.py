@@ -7,88 +7,85 @@ import inspect
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
-from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
-from demi.core.errors import DemiError, UsageError
+from demi.core.errors import UsageError
 from demi.core.exercise import Exercise
 from demi.core.formatting import plural
-from demi.core.invariant import same_bug
 from demi.core.target import Config, Scenario, Target, configure, restrict_invariants
-from demi.engine.clusters.cluster_recheck import ATTEMPTS_PER_PASS, Calibration, count_failures
+from demi.engine.clusters.cluster_recheck import ATTEMPTS_PER_PASS
 from demi.engine.drivers import is_cluster
 from demi.engine.loading.confined import confined_call
 from demi.engine.loading.project import Project, make_subject
-from demi.engine.rechecking.recheck import Reproduction
 from demi.engine.rechecking.recheck_request import TEST_VARIATIONS
-from demi.export.scenario import SCENARIO, write_scenario, write_steps
-from demi.faults.clusters.points import find_point
+from demi.engine.rechecking.reproduction import Reproduction
+from demi.export.scenario import write_scenario
+from demi.faults.clusters.points import find_point, list_kills
 from demi.fuzzer.clusters.control import weigh_chosen_runs
-from demi.fuzzer.clusters.trials import PATIENT_WATCH_SECONDS, read_failing_run, run_scenario
-from demi.history.clusters.reproducer import reproducer_of
-from demi.scheduler.clusters.variations import find_marked_fault
+from demi.fuzzer.clusters.failing_run import read_forms
+from demi.fuzzer.clusters.trials import PATIENT_WATCH_SECONDS, run_scenario
+from demi.history.clusters.steps import InjectionStep, StepList
 from demi.scheduler.execute import Subject
 from demi.store.findings import STILL, UNCLEAR
 from demi.trace.masking import mask_trace
 from demi.trace.model import Trace
 
-
-def find_scenario_obstacle(trace: Trace) -> str:
-    """Return why a scenario with the steps of a trace would pass although the bug is there, or ""."""
-    if find_point(trace.entries):  # It would pass whenever its call does not come.
-        return "a scenario cannot have a fault point"
-    steps = reproducer_of(trace)
-    if steps is not None and steps.keeps_reading and not steps.has_confirmation:
-        return "a scenario cannot let the clients only read, and a write may end this failure"
-    return ""
+REFUTING_RUNS = 5
+"""If a third of its runs failed, a form would pass so many in a row once in eight times."""
 
 
-def export_scenario(subject: Subject, trace: Trace) -> str:
-    """Return the source of the scenario that has a trace's faults. Raise UsageError for other targets."""
+class ExportedScenario(NamedTuple):
+    """`doubt` says why it will probably pass although the bug is there, if demi has seen a reason."""
+
+    source: str
+    doubt: str = ""
+
+
+def export_scenario(subject: Subject, trace: Trace) -> ExportedScenario:
+    """Print the steps of a trace in a form that was seen to fail. Raises UsageError if none can be."""
     _require_cluster(subject)
-    if obstacle := find_scenario_obstacle(trace):
-        raise UsageError(obstacle, remedy="demi minimize --emit-test writes a test of this finding")
-    source = read_failing_run(subject, mask_trace(trace), subject.config)
+    remedy = "demi minimize --emit-test writes a test of this finding"
+    if find_point(trace.entries):  # It would pass whenever its call does not come.
+        raise UsageError("a scenario cannot have a fault point", remedy=remedy)
+    trace = mask_trace(trace)
+    forms = read_forms(subject, trace, subject.config)
+    own = forms.runs[0].steps
+    if own.keeps_reading and not own.has_confirmation:
+        what = "a scenario cannot let the clients only read, and a write may end this failure"
+        raise UsageError(what, remedy=remedy)
     # Only a burst lets messages overtake each other in a scenario.
-    if (steps := source.reproducer) and steps.operations and steps.overtaking is None:
-        return write_steps(steps, source.watch_seconds)
-    return write_scenario(source.plan, source.watch_seconds)
+    printable = (run for run in (*forms.counting, *forms.runs) if run.steps.overtaking is None)
+    run = next(printable)
+    try:
+        source = write_scenario(_with_aimed_kills(run.steps, trace), run.watch_seconds)
+    except UsageError as error:
+        raise UsageError(error.what, remedy=remedy) from None
+    tried = forms.calibration.count_runs(run.steps)
+    # The calibration ends as soon as one form has failed twice, and then says little about the other.
+    is_refuted = tried >= REFUTING_RUNS and not forms.calibration.has_failed(run.steps)
+    doubt = f"its steps have passed in all {tried} runs that demi made with the bug there"
+    return ExportedScenario(source, doubt if is_refuted else "")
 
 
-def export_patient_scenario(subject: Subject, trace: Trace) -> str:
-    """Return the function `patient`, whose last fault waits for its log line, or "" without such a line."""
-    source = read_failing_run(subject, mask_trace(trace), subject.config)
-    if (marked := find_marked_fault(source.plan)) is None:
-        return ""
-    _, _, body = write_scenario(source.plan, source.watch_seconds, marked).partition("\n")
-    return f'def patient(run):\n    """Allow for an edit that only puts the faulty code off."""\n{body}'
+def _with_aimed_kills(steps: StepList, trace: Trace) -> StepList:
+    """Name the two changes of files between which each kill has come, and drop those that never came."""
+    pairs = list_kills(trace.entries)
+
+    def aim(step: InjectionStep) -> InjectionStep:
+        if not (pair := pairs.get(step.external.id)):
+            return step
+        return replace(step, external=replace(step.external, args={"pair": pair}))
+
+    return steps.without([name for name, pair in pairs.items() if not pair]).changing(
+        InjectionStep, aim
+    )
 
 
 def _require_cluster(subject: Subject) -> None:
     if not is_cluster(subject):
         remedy = "for any other target, use demi minimize --emit-test"
         raise UsageError("only a cluster that is searched in episodes has scenarios", remedy=remedy)
-
-
-def calibrate_scenario(
-    target: Target, settings: Config, source: str, fingerprint: str
-) -> Calibration:
-    """Run an exported scenario with the seeds 1, 2 and so on, until some runs have shown its violation."""
-    names: dict[str, Any] = {}
-    exec(f"import demi\n{source}", names)  # All that a trace has put into it is quoted.
-    scenario = Scenario(SCENARIO, names[SCENARIO])
-    today = replace(target, is_recorded=False, shared_start=None)
-
-    def fails(subject: Subject, seed: int) -> bool:
-        seen = run_scenario(subject, scenario, seed).violation
-        return seen is not None and same_bug(fingerprint, seen.fingerprint)
-
-    try:
-        with make_subject(today, configure(today, "", settings)) as subject:
-            return count_failures(partial(fails, subject))
-    except DemiError:
-        return Calibration()
 
 
 @confined_call

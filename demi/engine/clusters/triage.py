@@ -18,7 +18,8 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from demi.core.clusters.run_code import FindingCode, RunCode, has_new_lines
 from demi.core.errors import DemiError
-from demi.core.invariant import Severity, Violation, same_bug
+from demi.core.invariant import Severity, Violation
+from demi.core.same_failure import is_same_violation
 from demi.engine.events import FindingMatch
 from demi.engine.hunt_store import HuntStore
 from demi.engine.prepare import PreparedHunt
@@ -192,10 +193,7 @@ def separate_from_known(
         if time.monotonic() > end:
             break
         seen = run_trial(subject, variation).violation
-        if (
-            not (seen and same_bug(wanted.fingerprint, seen.fingerprint))
-            or seen.severity is not wanted.severity
-        ):
+        if not (seen and is_same_violation(wanted, seen)) or seen.severity is not wanted.severity:
             continue
         with suppress(DemiError):
             varied = record_trial(subject, variation)
@@ -206,14 +204,15 @@ def separate_from_known(
 
 
 def _list_variations(subject: Subject, trace: Trace) -> Iterator[Variation]:
-    from demi.fuzzer.clusters.trials import Variation, read_failing_run
+    from demi.fuzzer.clusters.failing_run import read_failing_run
+    from demi.fuzzer.clusters.trials import Variation
     from demi.scheduler.clusters.variations import TIMED_INTERVAL, with_other_faults
     from demi.scheduler.strategies.long_faults import find_long_faults
 
     source = read_failing_run(subject, trace, subject.config)
     declared = find_long_faults(subject.target.profile(subject.config).choices, subject.world.names)
-    for _, plan in with_other_faults(source.plan, declared):
-        yield Variation(source.with_plan(plan), 0)
+    for _, steps in with_other_faults(source.steps, declared):
+        yield Variation(replace(source, steps=steps), 0)
     # Only these ignore the triggers, which would hit the moment of the known bug again.
     for number in islice(count(TIMED_INTERVAL, TIMED_INTERVAL), SEPARATING_VARIATIONS):
         # The store knows the run by its seed, so the variation keeps that.

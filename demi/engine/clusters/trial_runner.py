@@ -25,8 +25,9 @@ def name_trial(trial: Trial) -> str:
         name = f"seed {trial.seed}"
     else:
         source = trial.source
-        facts = sorted(source.config.items()), source.seed, source.plan, source.reproducer
-        name = f"{'patient ' * trial.is_patient}variation {trial.number}"
+        facts = sorted(source.config.items()), source.seed, source.steps
+        kind = "patient variation" if trial.is_patient else "variation"
+        name = f"{kind} {trial.number}"
     return f"{name} {blake2b(repr(facts).encode(), digest_size=8).hexdigest()}"
 
 

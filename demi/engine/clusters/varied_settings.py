@@ -1,7 +1,7 @@
 """Put those settings of a cluster's failing run back to their defaults that the failure does not need.
 
 A search draws the settings under `vary` at random, so most of their values have nothing to do with a failure.
-Another value changes every message, and is therefore tested with the run's fault plan and not by a replay.
+Another value changes every message, and is therefore tested with the run's steps and not by a replay.
 """
 
 from __future__ import annotations
@@ -9,10 +9,11 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import replace
 
-from demi.engine.clusters.cluster_recheck import is_same_failure
+from demi.core.same_failure import is_same_failure
 from demi.engine.clusters.wrong_reads import name_like
 from demi.faults.clusters.points import find_point
-from demi.fuzzer.clusters.trials import Variation, read_failing_run, record_trial, run_trial
+from demi.fuzzer.clusters.failing_run import read_failing_run
+from demi.fuzzer.clusters.trials import Variation, record_trial, run_trial
 from demi.fuzzer.clusters.wrong_reads import is_stale_read
 from demi.scheduler.execute import Subject, with_config
 from demi.trace.model import Trace

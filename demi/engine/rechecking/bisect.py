@@ -20,7 +20,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from demi.core.errors import UsageError, nearest
-from demi.engine.rechecking.recheck import Reproduction, recheck_finding
+from demi.engine.rechecking.recheck import recheck_finding
+from demi.engine.rechecking.reproduction import Reproduction
 from demi.store.findings import GONE, STILL, UNCLEAR
 
 INSTALL_SECONDS = 600.0

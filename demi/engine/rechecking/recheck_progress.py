@@ -21,7 +21,7 @@ from demi.scheduler.execute import Subject
 from demi.trace.codec import digest
 from demi.trace.model import Trace
 
-_FORMAT = 3
+_FORMAT = 4
 _DAMAGED = "their file is damaged"
 _NEWER_FORMAT = "a newer release of demi has written their file"
 _OTHER_RELEASE = "another release of demi has made them"

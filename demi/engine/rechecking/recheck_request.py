@@ -11,10 +11,8 @@ from demi.core.errors import UsageError
 
 UNKNOWN_DISCOVERY_RUNS = 30
 """Stands for the length of a discovery that was not recorded. It is a guess."""
-CALIBRATION_FAILURES = 2
-"""So many variations must have failed on the faulty program for later passes to be evidence."""
 TEST_VARIATIONS = 12
-"""So many variations of a cluster's plan make a regression test or a lenient replay."""
+"""So many variations of a cluster's steps make a regression test or a lenient replay."""
 
 
 class RecheckState(NamedTuple):
@@ -38,11 +36,10 @@ class RecheckRequest:
 
     Attributes:
         discovery: The runs that it took to find the violation, or 0 if that is unknown.
-        least_runs: So many other orders are needed if the replay proves nothing.
         is_patient: The time limit gives way to the runs that an answer needs.
         workers: The processes for the runs of a cluster.
         originals: The paths of a cluster's runs before they were minimized.
-        variations: If not 0, make only so many variations of a cluster's plan, and no other run.
+        variations: If not 0, make only so many variations of a cluster's steps, and no other run.
         saves: Write a new run that fails into the project's folder of traces.
         progress: The file in which the check of a cluster keeps its results for the next one, or "".
         known: The fingerprints of the stored findings. Any other failure is reported before these.
@@ -50,7 +47,6 @@ class RecheckRequest:
     """
 
     discovery: int = 0
-    least_runs: int = 0
     is_patient: bool = False
     workers: int = 1
     originals: tuple[str, ...] = ()

@@ -11,7 +11,8 @@ from math import inf
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-from demi.core.invariant import Violation, is_renamed, list_names_of_loss, list_names_of_read
+from demi.core.invariant import Violation, list_names_of_loss, list_names_of_read
+from demi.core.same_failure import is_renamed
 from demi.engine.clusters.triage import RUNS_PER_COMPARISON
 
 if TYPE_CHECKING:

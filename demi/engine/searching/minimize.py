@@ -18,15 +18,14 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace
 from math import inf
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
 
 from demi.core.atomic_write import remove
 from demi.core.branching import keep_few_checkpoints, recall_runs
 from demi.core.errors import DemiError, TraceError, UsageError, nearest
 from demi.core.formatting import plural
 from demi.core.identity import TESTS_PREFIX
-from demi.core.invariant import same_bug
-from demi.core.target import HANG_LIMIT
+from demi.core.same_failure import is_same_violation
 from demi.engine.drivers import is_cluster
 from demi.engine.events import (
     FirstStory,
@@ -175,7 +174,7 @@ class ResultFile:
         previous = self.previous
         if previous is None or previous.violation is None or trace.violation is None:
             return False
-        same = same_bug(previous.violation.fingerprint, trace.violation.fingerprint)
+        same = is_same_violation(previous.violation, trace.violation)
         return same and previous.header.parent == trace.header.parent
 
     def _previous_is_as_small(self, trace: Trace) -> bool:
@@ -485,72 +484,14 @@ def save_other_violations(report: Report, path: Path) -> dict[str, Path]:
     return written
 
 
-class RegressionTest(NamedTuple):
-    source: str
-    obstacle: str = ""
-    """Why the test of a cluster embeds the trace, and has no scenario."""
-
-
-def write_regression_test(
-    loaded: LoadedTarget, trace: Trace, folder: Path, subject: Subject | None = None
-) -> RegressionTest:
+def write_regression_test(loaded: LoadedTarget, trace: Trace, folder: Path) -> str:
     """Return a pytest module in `folder` for a minimized trace."""
     from demi.export.regression import Import, regression_test
-    from demi.scheduler.execute import with_config
 
     # The trace of a test command needs its name spelled out, since a trace alone may start no command.
     is_implied = loaded.spec == trace.header.target and not loaded.spec.startswith(TESTS_PREFIX)
     project = os.path.relpath(Path.cwd(), folder.resolve())
-    obstacle = ""
-    if subject and is_cluster(subject):
-        with with_config(subject, trace.header.config) as own:  # Minimizing may change settings.
-            source, obstacle = _write_scenario_test(loaded, own, trace, project)
-        if source:
-            return RegressionTest(source)
-    where = Import("" if is_implied else loaded.spec, folder=project)
-    return RegressionTest(regression_test(trace, where), obstacle)
-
-
-def _write_scenario_test(
-    loaded: LoadedTarget, subject: Subject, trace: Trace, project: str
-) -> RegressionTest:
-    """Return the test of a cluster's scenario, or only the obstacle to that."""
-    from demi.engine.clusters.scenarios import (
-        calibrate_scenario,
-        export_patient_scenario,
-        export_scenario,
-        find_scenario_obstacle,
-    )
-    from demi.engine.rechecking.recheck_request import TEST_VARIATIONS
-    from demi.export.regression import Import, scenario_test
-    from demi.trace.clusters.explored import explored_order_of
-
-    if obstacle := find_scenario_obstacle(trace):
-        return RegressionTest("", obstacle)
-    if (order := explored_order_of(trace)) is not None:
-        return RegressionTest("", f"it then explores all orders of the scenario {order.scenario}")
-    assert trace.violation is not None
-    defaults = loaded.target.defaults
-    scenario = export_scenario(subject, trace)
-    settings = {
-        name: value
-        for name, value in subject.config.items()
-        if name == HANG_LIMIT or value != defaults.get(name, value)
-    }
-    found = calibrate_scenario(loaded.target, settings, scenario, trace.violation.fingerprint)
-    if not found.runs:
-        return RegressionTest("", "its steps could not be run as a scenario")
-    if not found.can_fail:
-        runs = plural(found.runs, "run")
-        return RegressionTest("", f"its steps, as a scenario, did not fail in {runs}")
-    variations = max(TEST_VARIATIONS, 2 * found.runs)
-    arguments = {"settings": settings, "only": trace.header.judged, "variations": variations}
-    evidence = (
-        f"While the bug was there, {len(found.failed)} of the first {found.runs} variations failed."
-    )
-    where = Import(loaded.spec, folder=project)
-    patient = export_patient_scenario(subject, trace)
-    return RegressionTest(scenario_test(trace, where, scenario, arguments, evidence, patient))
+    return regression_test(trace, Import("" if is_implied else loaded.spec, folder=project))
 
 
 def minimized_path(path: Path) -> Path:

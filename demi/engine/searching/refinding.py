@@ -10,13 +10,15 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
+from itertools import islice
 
 from demi.core.branching import share_start, starting_cold
 from demi.core.errors import DemiError
+from demi.core.same_failure import is_same_violation
 from demi.engine.drivers import driver_for, is_cluster
 from demi.engine.rechecking.recheck_request import TEST_VARIATIONS, RecheckRequest
 from demi.faults.clusters.points import find_point
-from demi.fuzzer.driver import DefaultDriver, is_same_violation
+from demi.fuzzer.driver import DefaultDriver
 from demi.scheduler.execute import Recording, Subject, execute
 from demi.scheduler.older_rules import has_older_rules, make_unfollowed_error
 from demi.scheduler.outcome import Observers
@@ -134,7 +136,7 @@ def _make_attempts(subject: Subject, trace: Trace, progress: Progress) -> Iterat
             yield result.run if result.is_still else None
         else:
             limit = MAX_VARIATIONS if is_cluster(subject) else TEST_VARIATIONS
-            yield _vary_plan(subject, trace, limit, progress)
+            yield _vary_steps(subject, trace, limit, progress)
     if not is_cluster(subject):
         yield follow(subject, trace)[0]
         if not driver.recheck_replaces_replay:  # Such a recheck records no run.
@@ -143,24 +145,23 @@ def _make_attempts(subject: Subject, trace: Trace, progress: Progress) -> Iterat
             ).run
 
 
-def _vary_plan(subject: Subject, trace: Trace, limit: int, progress: Progress) -> Trace | None:
-    from demi.engine.clusters.cluster_recheck import Calibration, is_same_failure
+def _vary_steps(subject: Subject, trace: Trace, limit: int, progress: Progress) -> Trace | None:
+    from demi.core.same_failure import is_same_failure
+    from demi.fuzzer.clusters.failing_run import find_undeclared, read_forms
     from demi.fuzzer.clusters.trials import (
         SearchRun,
         Trial,
         Variation,
-        find_undeclared,
-        read_failing_run,
+        list_variations,
         record_trial,
     )
-    from demi.trace.model import VARIATIONS, stored_in_footer
 
-    source = read_failing_run(subject, trace, subject.config)
-    if find_undeclared(subject, source.plan):
+    forms = read_forms(subject, trace, subject.config)
+    source = forms.counting[0]
+    if find_undeclared(subject, source.steps):
         return None
-    calibration = stored_in_footer(trace.footer, VARIATIONS, Calibration) or Calibration()
-    numbers = dict.fromkeys((0, *calibration.failed, *range(limit)))
-    trials: list[Trial] = [Variation(source, number) for number in numbers]
+    first = [Variation(run, 0) for run in forms.runs]
+    trials: list[Trial] = [*first, *islice(list_variations(forms.counting), limit - len(first))]
     if is_cluster(subject) and is_older(subject, trace):
         seeds = range(source.seed, source.seed + MAX_SEARCH_RUNS)
         own, *others = (SearchRun(seed, source.config) for seed in seeds)

@@ -10,7 +10,7 @@ from typing import NamedTuple
 from demi.core.clusters.client_lines import FAILS, UNKNOWN
 from demi.core.clusters.effects import Effects
 from demi.core.clusters.operations import CallEvent, parse_events
-from demi.faults.clusters.plan_recorder import LeaderChange, StoredStep, find_leaders
+from demi.faults.clusters.leader_changes import LeaderChange, StoredStep, find_leaders
 from demi.faults.clusters.roles import ACCEPTS_WRITES, IS_USED, SHOWS_ROLE, ShownRoles
 from demi.faults.recognize import kind_of_entry
 

@@ -7,7 +7,7 @@ from demi.core.target import Profile
 from demi.fuzzer.clusters.cluster_run import ClusterRun
 from demi.fuzzer.clusters.opening import start_background
 from demi.fuzzer.clusters.scenario_faults import Mutation
-from demi.fuzzer.clusters.scenario_run import ScenarioFollower
+from demi.fuzzer.clusters.scenario_follower import ScenarioFollower
 from demi.fuzzer.clusters.scenario_turns import ScenarioTurn
 from demi.scheduler.clusters.orders import Orders
 

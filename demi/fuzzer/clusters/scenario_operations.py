@@ -28,11 +28,12 @@ MAX_CLIENTS = FIRST_REQUEST_CLIENT + REQUEST_CLIENTS
 
 
 class ClientStep(NamedTuple):
-    """An operation, a kind of message to delay, or else the step after which the steady clients rest."""
+    """An operation, a kind of message to delay, or else the beginning or the end of the clients' rest."""
 
     operation: ListedOperation | None = None
     waits: bool = True
     delayed: Message | None = None
+    ends_rest: bool = False
 
 
 class ScenarioOperations:
@@ -67,10 +68,6 @@ class ScenarioOperations:
         kinds = dict(clients.operations)
         if name not in kinds:
             raise TargetError(f"there is no operation {name!r}", remedy=nearest(str(name), kinds))
-        if server not in clients.endpoints:
-            raise TargetError(
-                f"{server!r} has no client", remedy=nearest(server, clients.endpoints)
-            )
         if type(client) is not int or not 1 <= client <= MAX_CLIENTS:
             raise TargetError(f"client={client!r}", remedy=f"give 1 to {MAX_CLIENTS}")
         usage = f"{name} takes ({', '.join(kinds[name])}), as JSON"
@@ -98,6 +95,9 @@ class ScenarioOperations:
         if step.delayed is not None:
             self._delayed.append(step.delayed)
             yield Inject(delay_messages(self._delayed))
+            return ""
+        if step.ends_rest:
+            yield from self.end_rest()
             return ""
         if (operation := step.operation) is None:
             self.is_resting = True

@@ -14,7 +14,7 @@ from demi.core.events import FIRST_EXTERNAL, Event
 from demi.core.invariant import FAILOVER, Violation
 from demi.core.locations import CodePoint, CodeWatch, LineQuery, SupportsCodeWatch, Suspension
 from demi.core.world import Step, World, supports
-from demi.faults.clusters.plan import NEVER, FaultPlan, Injection
+from demi.faults.clusters.run_recorder import Injection
 from demi.faults.in_force import kind_in_force
 from demi.scheduler.clusters.ending import end_run
 from demi.scheduler.clusters.executor import PlanExecutor
@@ -37,7 +37,7 @@ from demi.scheduler.strategies.deviate import Chosen
 WATCH_SECONDS = 3.0
 """A candidate passes no sooner than so long after its last event."""
 GAP_SECONDS = 2.0
-"""The least time between two episodes, and between the last one and the target's postfix."""
+"""The least time between two periods of faults, and between the last one and the target's postfix."""
 
 
 class ExecutedStep(NamedTuple):
@@ -47,8 +47,8 @@ class ExecutedStep(NamedTuple):
     """When it began."""
     event: Event
     log: Sequence[str]
-    episode: int
-    """The number of episodes that had begun."""
+    period: int
+    """How many periods of faults had begun; see `RunRecorder`."""
 
     @property
     def kind(self) -> int:
@@ -66,16 +66,18 @@ class ExecutedStep(NamedTuple):
 
 
 class RunSummary(NamedTuple):
-    """The fault plan that a candidate's run has had, and when its cluster was last healthy."""
+    """The injections that a candidate's run has had, and when its cluster was last healthy."""
 
-    plan: FaultPlan
+    injections: Sequence[Injection]
+    faults_end: float
+    """The time of the last injection, or at which its effect has ended by itself."""
     last_healthy: float
     """The last time at which no obligation was open."""
 
     @property
     def watch_seconds(self) -> float:
         """For how long similar runs must go on after their last event, since damage may show late."""
-        end = self.plan.episodes[-1].end if self.plan.episodes else self.last_healthy
+        end = self.faults_end if self.injections else self.last_healthy
         return max(WATCH_SECONDS, 1.25 * (self.last_healthy - end) + 0.5)
 
 
@@ -108,7 +110,7 @@ def injections_of(chosen: Iterable[Chosen]) -> list[Injection]:
 
 def repeat_to_end(injections: Iterable[Injection]) -> list[Order]:
     """Return the orders that repeat a failing run."""
-    return [*exactly(injections), Until(NEVER)]
+    return [*exactly(injections), Until(After(inf))]
 
 
 def repeat_without(
@@ -122,7 +124,7 @@ def repeat_without(
     before = [one for one in injections if one.moment < group[0].moment]
     after = [one for one in injections[len(before) :] if one.name not in gone]
     orders = [*exactly(before), Until(group[0].moment), Branch(), *exactly(after)]
-    return [*orders, Until(After(summary.plan.episodes[-1].end)), Recover(summary.watch_seconds)]
+    return [*orders, Until(After(summary.faults_end)), Recover(summary.watch_seconds)]
 
 
 class CandidateRun(Lenient):
@@ -190,8 +192,8 @@ class CandidateRun(Lenient):
         return tuple(self.positions)
 
     def summarize(self) -> RunSummary:
-        """Return the plan of the run that has just ended."""
-        return RunSummary(self._executor.recorder.plan(), self._executor.last_healthy)
+        recorder = self._executor.recorder
+        return RunSummary(recorder.injections, recorder.faults_end, self._executor.last_healthy)
 
     def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
         if last is not None:
@@ -212,7 +214,7 @@ class CandidateRun(Lenient):
             external = self._world.external(event)
             self.taken.append(Chosen(external.id, external, recorder.moment))
             self.positions.append(len(self.log))
-        self.log.append(ExecutedStep(recorder.moment, event, (), recorder.episode_count))
+        self.log.append(ExecutedStep(recorder.moment, event, (), recorder.period))
         if self._code_watch is not None:
             self._code_watch.begin_step(event)
         return event

@@ -13,12 +13,12 @@ from itertools import pairwise, product
 
 from demi.core.clusters.client_lines import is_for_requests, is_read_only
 from demi.faults.recognize import is_fault
-from demi.history.clusters.reproducer import (
+from demi.history.clusters.steps import (
     INSTANT_SECONDS,
     LONG_WAIT_SECONDS,
     InjectionStep,
-    Reproducer,
     Step,
+    StepList,
     WaitStep,
     measure_gap,
 )
@@ -51,7 +51,7 @@ SPARE_FILL_WRITES = 64
 """A fill that replaces several stops at the compaction, which lacks their reads and so may come later."""
 
 
-def list_in_place(run: Reproducer, cited: Collection[str]) -> Edits:
+def list_in_place(run: StepList, cited: Collection[str]) -> Edits:
     """Yield the edits that only take steps away, and leave the others at their times."""
     operations = [step.group for step in _list_first_steps(run.operations)]
     yield from list_removals(run, "operations", operations, cited)
@@ -70,14 +70,14 @@ def list_in_place(run: Reproducer, cited: Collection[str]) -> Edits:
         yield Edit(("end", tail.position), _end_before(run, tail), doubt=-1, rolls=1 / 3)
 
 
-def list_all(run: Reproducer, cited: Collection[str]) -> Edits:
+def list_all(run: StepList, cited: Collection[str]) -> Edits:
     yield from list_in_place(run, cited)
     yield from _list_waits(run)
     yield from list_windows(run, cited, may_end_early=False)
     yield from _list_splices(run, cited)
 
 
-def leave_out(run: Reproducer, groups: Collection[str]) -> Reproducer:
+def leave_out(run: StepList, groups: Collection[str]) -> StepList:
     """Return a list without some groups. The later steps do not wait for a fill that is gone."""
     rest = run.without([*groups])
     for fill in list_fills(run.steps):
@@ -95,14 +95,12 @@ def _list_first_steps(steps: Sequence[Step]) -> list[Step]:
 # ---- removals
 
 
-def list_faults(run: Reproducer) -> list[str]:
+def list_faults(run: StepList) -> list[str]:
     """Return the groups of a list that begin a fault."""
     return [*dict.fromkeys(step.group for step in run.injections if is_fault(step.external))]
 
 
-def list_removals(
-    run: Reproducer, sort: str, groups: Sequence[str], cited: Collection[str]
-) -> Edits:
+def list_removals(run: StepList, sort: str, groups: Sequence[str], cited: Collection[str]) -> Edits:
     """Leave out halves of the groups of one sort, then quarters and so on, down to single ones."""
     if len(groups) <= MAX_PARTS:
         for group in reversed(groups):
@@ -120,7 +118,7 @@ def list_removals(
         parts *= 2
 
 
-def _list_refusals(run: Reproducer, cited: Collection[str]) -> Edits:
+def _list_refusals(run: StepList, cited: Collection[str]) -> Edits:
     """Leave out the refused attempts of a round, as for a lock, since they tie it to that of the holder."""
     refused = [step for step in run.operations if step.call.result is False]
     for group in dict.fromkeys(step.group for step in refused if step.group not in cited):
@@ -128,7 +126,7 @@ def _list_refusals(run: Reproducer, cited: Collection[str]) -> Edits:
         yield Edit(("refused", group), replace(run, steps=steps))
 
 
-def _list_narrowings(run: Reproducer) -> Edits:
+def _list_narrowings(run: StepList) -> Edits:
     """Leave one server or link out of a fault that has several, once few faults are left."""
     groups = [step.group for step in _list_first_steps(run.injections)]
     for group in groups if len(groups) <= MAX_PARTS // 4 else ():
@@ -140,7 +138,7 @@ def _list_narrowings(run: Reproducer) -> Edits:
             yield Edit(("narrow", fault.position), replace(run, steps=steps), doubt=1)
 
 
-def _list_smaller_fills(run: Reproducer) -> Edits:
+def _list_smaller_fills(run: StepList) -> Edits:
     """Put one quick fill in the place of those that follow each other, with as many writes or fewer."""
     fills = list_fills(run.steps)
     for group in dict.fromkeys(fill.group for fill in fills):
@@ -158,7 +156,7 @@ def _list_smaller_fills(run: Reproducer) -> Edits:
                 yield Edit(("fill", group, count), _replace_fills(run, own, count))
 
 
-def _replace_fills(run: Reproducer, fills: Sequence[InjectionStep], writes: int) -> Reproducer:
+def _replace_fills(run: StepList, fills: Sequence[InjectionStep], writes: int) -> StepList:
     """Put one fill in the place of several. A run waits for it, so its time needs no estimate."""
     last = fills[-1]
     arguments = {**last.external.args, "writes": writes, "pause": 0.0}
@@ -176,7 +174,7 @@ def _replace_fills(run: Reproducer, fills: Sequence[InjectionStep], writes: int)
     return rest
 
 
-def _list_waits(run: Reproducer) -> Edits:
+def _list_waits(run: StepList) -> Edits:
     """Cut the long waits short, with or without the events that they await."""
     timed = [step for step in (run.start, *run.steps, run.end) if not isinstance(step, WaitStep)]
     at_once = run
@@ -203,7 +201,7 @@ def _list_waits(run: Reproducer) -> Edits:
 # ---- parts of a run, on a healthy cluster
 
 
-def _list_moves(run: Reproducer) -> list[Step]:
+def _list_moves(run: StepList) -> list[Step]:
     """Return the first step of each move. One message, which takes no time, may separate two of a chain."""
     cues = [step.position for step in run.steps if isinstance(step, WaitStep) and step.cue]
 
@@ -215,14 +213,14 @@ def _list_moves(run: Reproducer) -> list[Step]:
     return [step for before, step in pairs if step and (not before or is_new(before, step))]
 
 
-def _find_anchor(run: Reproducer, cited: Collection[str]) -> Step | None:
+def _find_anchor(run: StepList, cited: Collection[str]) -> Step | None:
     """Return the first cited step, or else the last move."""
     return next(
         (step for step in run.steps if step.group in cited), next(reversed(_list_moves(run)), None)
     )
 
 
-def _list_tails(run: Reproducer, cited: Collection[str]) -> list[Step]:
+def _list_tails(run: StepList, cited: Collection[str]) -> list[Step]:
     """Return the steps before which the damage may have been done. The clients may notice it much later."""
     if (anchor := _find_anchor(run, cited)) is None or not run.has_confirmation:
         return []
@@ -233,7 +231,7 @@ def _list_tails(run: Reproducer, cited: Collection[str]) -> list[Step]:
 
 
 def list_windows(
-    run: Reproducer, cited: Collection[str], *, may_end_early: bool, has_failed: bool = True
+    run: StepList, cited: Collection[str], *, may_end_early: bool, has_failed: bool = True
 ) -> Edits:
     """Keep only some moves before the cited steps or before the last move, and begin them at once.
 
@@ -274,8 +272,8 @@ def _list_heads(moves: Sequence[Step], anchor: Step) -> list[Step]:
 
 
 def cut_after_damage(
-    run: Reproducer, cited: Collection[str], is_damaged_before: Callable[[Step], bool]
-) -> Reproducer:
+    run: StepList, cited: Collection[str], is_damaged_before: Callable[[Step], bool]
+) -> StepList:
     """Leave out the moves of a chain that only let the clients notice the damage.
 
     That is mostly done soon after the cited steps, so the search takes growing strides from there.
@@ -300,14 +298,14 @@ def cut_after_damage(
     return _end_before(run, later[failing] if failing < len(later) else None)
 
 
-def _list_steady_work(run: Reproducer, cited: Collection[str]) -> dict[str, set[str]]:
+def _list_steady_work(run: StepList, cited: Collection[str]) -> dict[str, set[str]]:
     """Return the groups to leave out for less of the steady clients' work. A chain's requests were aimed."""
     steady = {step.group for step in run.operations if not is_for_requests(step.operation.client)}
     writes = {step.group for step in run.operations if not is_read_only(step.operation.name)}
     return {"none": steady - {*cited}, "writes": steady - {*cited, *writes}, "all": set()}
 
 
-def _begin_at(run: Reproducer, head: Step | None) -> Reproducer:
+def _begin_at(run: StepList, head: Step | None) -> StepList:
     """Drop the steps before `head`. The healthy cluster's leader takes the part of the one that led then."""
     if head is None:
         return run
@@ -316,7 +314,7 @@ def _begin_at(run: Reproducer, head: Step | None) -> Reproducer:
     return replace(rest, start=replace(run.start, seconds=head.seconds, leader=leader))
 
 
-def _end_before(run: Reproducer, tail: Step | None) -> Reproducer:
+def _end_before(run: StepList, tail: Step | None) -> StepList:
     """Drop the steps from `tail` on, except for the repairs of earlier faults."""
     if tail is None:
         return run
@@ -327,7 +325,7 @@ def _end_before(run: Reproducer, tail: Step | None) -> Reproducer:
     return replace(rest, end=replace(rest.end, seconds=min(seconds, rest.end.seconds)))
 
 
-def _list_splices(run: Reproducer, cited: Collection[str]) -> Edits:
+def _list_splices(run: StepList, cited: Collection[str]) -> Edits:
     """Let a move come in the place of one of the two before it, and answer the step that that one did."""
     moves = _list_moves(run)
     if len(moves) > MAX_PARTS or not run.follows_steps:

@@ -13,8 +13,9 @@ from dataclasses import replace
 from math import inf
 from typing import NamedTuple
 
-from demi.core.invariant import HANG, Violation, same_bug
+from demi.core.invariant import HANG, Violation
 from demi.core.locations import LineQuery
+from demi.core.same_failure import is_same_violation
 from demi.minimizer.clusters.candidate import CandidateRun, CandidateSettings
 from demi.minimizer.clusters.code_facts import CodeFacts
 from demi.minimizer.clusters.facts import Facts
@@ -112,7 +113,7 @@ class Experimenter:
         if violation is None and run.has_recovered:
             self.note_passing(run)
             return False
-        if violation is None or not same_bug(self._violation.fingerprint, violation.fingerprint):
+        if violation is None or not is_same_violation(self._violation, violation):
             return None
         self._facts.note_failing(run.log, violation.detail)
         if self._code is not None:

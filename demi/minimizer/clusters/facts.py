@@ -1,6 +1,6 @@
 """Compare what the servers log in the experiments on one failure.
 
-A *fact* is a kind of line that the healthy cluster does not log, in one episode, or a line with a value that
+A *fact* is a kind of line that the healthy cluster does not log, in one period, or a line with a value that
 the violation cites. Which node logs it does not matter, since roles change. Every experiment that still
 fails refutes the facts that it lacks.
 """
@@ -19,11 +19,11 @@ from demi.minimizer.clusters.candidate import ExecutedStep
 KIND_WORDS = 8
 """Later words of a line are mostly its arguments."""
 CITED = -1
-"""In place of an episode: the line has a value that the violation cites."""
+"""In place of a period: the line has a value that the violation cites."""
 
 
 class Fact(NamedTuple):
-    episode: int
+    period: int
     kind: str
 
 
@@ -70,14 +70,14 @@ class Facts:
     def note_failing(self, log: Sequence[ExecutedStep], violation: Detail) -> None:
         """Refute the facts that another failing run lacks."""
         facts = {occurrence.fact for occurrence in self._read(log, violation)}
-        # A step that was withheld comes late, and a freeze may join two episodes or add one.
-        kinds = {fact.kind for fact in facts if fact.episode != CITED}
-        has_same_episodes = log[-1].episode == self._log[-1].episode
+        # A step that was withheld comes late, and a freeze may join two periods or add one.
+        kinds = {fact.kind for fact in facts if fact.period != CITED}
+        has_same_periods = log[-1].period == self._log[-1].period
         self._unrefuted = {
             fact
             for fact in self._unrefuted
             if fact in facts
-            or (fact.episode != CITED and not has_same_episodes and fact.kind in kinds)
+            or (fact.period != CITED and not has_same_periods and fact.kind in kinds)
         }
         self.failing_runs += 1
 
@@ -104,11 +104,11 @@ class Facts:
                 if any(value in line for value in cited):
                     fact = Fact(CITED, kind)
                 elif (
-                    step.episode
+                    step.period
                     and self._names[node] != WORKLOAD_CLIENT
                     and kind not in self.routine
                 ):
-                    fact = Fact(step.episode, kind)
+                    fact = Fact(step.period, kind)
                 else:
                     continue
                 found.setdefault((node, fact), Occurrence(fact, position, number))

@@ -13,13 +13,7 @@ from demi.core.clusters.client_lines import OK, is_read_only, server_of
 from demi.faults.clusters.load import make_fill
 from demi.faults.kinds import CRASH, DISK_POINT
 from demi.faults.recognize import kind_of
-from demi.history.clusters.reproducer import (
-    InjectionStep,
-    OperationStep,
-    Reproducer,
-    Step,
-    WaitStep,
-)
+from demi.history.clusters.steps import InjectionStep, OperationStep, Step, StepList, WaitStep
 from demi.minimizer.clusters.edits import (
     MAX_PARTS,
     MAX_ROLLS,
@@ -37,7 +31,7 @@ MISSES_BEFORE_FILL = 2
 failures need no compaction. Larger fills follow at the rate of two for each further miss."""
 
 
-def spell_out_fills(run: Reproducer, source: Reproducer) -> Reproducer:
+def spell_out_fills(run: StepList, source: StepList) -> StepList:
     """Put unused writes of the source in the place of each tiny fill.
 
     A fill is one event, so the story could name neither its values nor the code that the servers run for it.
@@ -70,7 +64,7 @@ def spell_out_fills(run: Reproducer, source: Reproducer) -> Reproducer:
     return run
 
 
-def list_loads(run: Reproducer, cited: Collection[str]) -> Edits:
+def list_loads(run: StepList, cited: Collection[str]) -> Edits:
     """Replace a *load*, which is a longer sequence of uncited operations, by one fill.
 
     Some failures need many operations only to reach a threshold, such as the length of the log at which
@@ -101,7 +95,7 @@ def list_loads(run: Reproducer, cited: Collection[str]) -> Edits:
         place = first.seconds, first.position, f"load {first.position}", first.leader
         return InjectionStep(*place, fill, writes=len(load))
 
-    def replace_loads(replaced: Sequence[Sequence[Step]]) -> Reproducer:
+    def replace_loads(replaced: Sequence[Sequence[Step]]) -> StepList:
         """The time of each load stays as a wait, since the servers may have needed that too."""
         fills = {load[0].group: make_fill_step(load) for load in replaced}
         gone = {step.group for load in replaced for step in load} - fills.keys()
@@ -121,9 +115,7 @@ def list_loads(run: Reproducer, cited: Collection[str]) -> Edits:
         yield Edit(("load", load[0].position), replace_loads([load]), doubt=-0.5)
 
 
-def list_filled_windows(
-    run: Reproducer, cited: Collection[str], *, has_failed: bool = True
-) -> Edits:
+def list_filled_windows(run: StepList, cited: Collection[str], *, has_failed: bool = True) -> Edits:
     """Let a fill stand in for some or all of the writes that precede a window of a chain.
 
     A compaction may have to happen within the window. How many earlier writes that takes is unknown, so
@@ -151,8 +143,8 @@ def list_filled_windows(
 
 
 def erase_copies(
-    run: Reproducer, window: Reproducer, may_go_on: Callable[[Reproducer], bool], *, can_fill: bool
-) -> Iterator[Reproducer]:
+    run: StepList, window: StepList, may_go_on: Callable[[StepList], bool], *, can_fill: bool
+) -> Iterator[StepList]:
     """Let a window be followed by the loss of the last copies of a value that some servers still have.
 
     The whole run has lost them by chance. A restart clears what is only in a server's memory, and a server
@@ -178,7 +170,7 @@ def erase_copies(
         window = longer if may_go_on(longer) else window
 
 
-def _append(run: Reproducer, injections: Sequence[tuple[float, InjectionStep]]) -> Reproducer:
+def _append(run: StepList, injections: Sequence[tuple[float, InjectionStep]]) -> StepList:
     """Add injections, each so many seconds after the end of a list."""
     first = max(step.position for step in (*run.steps, run.end)) + 1
     added = []

@@ -11,7 +11,7 @@ from demi.core.invariant import Violation
 from demi.faults.clusters.load import ListedOperation
 from demi.faults.clusters.roles import Message
 from demi.history.clusters.late_messages import find_late_messages
-from demi.history.clusters.reproducer import OperationStep, Reproducer, Step, WaitStep
+from demi.history.clusters.steps import OperationStep, Step, StepList, WaitStep
 from demi.minimizer.clusters.shrink import Edit, Edits
 from demi.trace.clusters.calls import find_cited, find_evidence, read_history
 from demi.trace.model import Trace
@@ -27,7 +27,7 @@ REREAD_SHARES = 0.3, 0.6, 1.0
 """A lost value is read at these shares of a chain's longest wait, which has had room for an election."""
 
 
-def list_cited(trace: Trace, violation: Violation, source: Reproducer) -> list[OperationStep]:
+def list_cited(trace: Trace, violation: Violation, source: StepList) -> list[OperationStep]:
     """Return the operations that prove a violation, and the first that has read each value at issue."""
     calls = read_history(trace)
     evidence = find_evidence(violation, calls)
@@ -45,7 +45,7 @@ def list_cited(trace: Trace, violation: Violation, source: Reproducer) -> list[O
     return [step for step in source.operations if step.call.began in places]
 
 
-def repeat_wrong_read(trace: Trace, chain: Reproducer, servers: Sequence[str]) -> Reproducer | None:
+def repeat_wrong_read(trace: Trace, chain: StepList, servers: Sequence[str]) -> StepList | None:
     """Return a list that only asks each server for what a chain has lost, if a read can show that."""
     evidence = trace.violation.detail.evidence if trace.violation else None
     if not (chain.has_confirmation and evidence and evidence.symptom == MISSING):
@@ -60,18 +60,18 @@ def repeat_wrong_read(trace: Trace, chain: Reproducer, servers: Sequence[str]) -
         for share in REREAD_SHARES
         for server in servers
     )
-    return Reproducer(Step(0.0, 0, "", ""), steps, steps[-1], has_confirmation=False)
+    return StepList(Step(0.0, 0, "", ""), steps, steps[-1], has_confirmation=False)
 
 
 def list_guesses(
-    trace: Trace, source: Reproducer, cited: Sequence[OperationStep], *, is_order_varied: bool
+    trace: Trace, source: StepList, cited: Sequence[OperationStep], *, is_order_varied: bool
 ) -> Edits:
     """Yield lists with all faults in place, and ever more of the operations."""
     operations = source.operations
     # A refused attempt, as for a lock, would tie its round to that of another client.
     refused = [step for step in operations if step.call.result is False and step not in cited]
 
-    def keep(kept: Iterable[OperationStep]) -> Reproducer:
+    def keep(kept: Iterable[OperationStep]) -> StepList:
         groups = {step.group for step in (*cited, *kept)}
         gone = {id(step) for step in operations if step.group not in groups or step in refused}
         return replace(source, steps=tuple(step for step in source.steps if id(step) not in gone))
@@ -97,7 +97,7 @@ def list_guesses(
                 yield Edit((name, number), replace(steps, overtaking=number))
 
 
-def _list_related(source: Reproducer, cited: Sequence[OperationStep]) -> list[OperationStep]:
+def _list_related(source: StepList, cited: Sequence[OperationStep]) -> list[OperationStep]:
     """Return the rounds of some operations, and the first failure of each kind after each injection.
 
     Such an operation may take effect late, or only make its client connect again.

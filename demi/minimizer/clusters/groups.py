@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from demi.core.events import REST
-from demi.faults.clusters.plan import Injection
+from demi.faults.clusters.run_recorder import Injection
 from demi.minimizer.model import ShorterRun
 from demi.scheduler.strategies.deviate import Chosen
 

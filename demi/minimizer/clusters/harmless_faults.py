@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from demi.core.locations import WORKLOAD_CLIENT
 from demi.faults import kinds
-from demi.faults.clusters.plan import Episode
+from demi.faults.clusters.run_recorder import Injection
 from demi.faults.recognize import kind_of
 from demi.scheduler.clusters.orders import Inject, Order, Proceed, Recover
 from demi.scheduler.clusters.roles import Cluster
@@ -16,16 +16,17 @@ PATIENCE_SECONDS = 15.0
 
 
 def plan_harmless_faults(
-    episodes: Sequence[Episode], cluster: Cluster, *, clients_rest: bool = False
+    injections: Sequence[Injection], cluster: Cluster, *, clients_rest: bool = False
 ) -> list[Order]:
     """Return the restarts and cuts of a failing run, but without any duration, and sparing the leader.
 
     With `clients_rest`, a server has had time to save and copy all writes before it is restarted.
     """
-    least_busy_first = episodes[0].roles.rank()[::-1]
+    roles = injections[0].roles
+    least_busy_first = roles.rank()[::-1] if roles else []
     restarted: dict[str, None] = {}
     links: dict[tuple[str, ...], None] = {}
-    for external in (one.external for episode in episodes for one in episode.injections):
+    for external in (injection.external for injection in injections):
         kind = kind_of(external)
         nodes = external.nodes
         if kind is kinds.RESTART:

@@ -7,7 +7,7 @@ or the target has no workload, the same loop reduces a list of only the inputs a
 from __future__ import annotations
 
 from demi.core.target import EPISODES
-from demi.history.clusters.reproducer import OperationsResult
+from demi.history.clusters.operations_result import OperationsResult
 from demi.minimizer.clusters.best_run import (
     is_listed,
     is_reordered,

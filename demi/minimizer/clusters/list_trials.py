@@ -19,7 +19,7 @@ from demi.core.events import REST
 from demi.core.invariant import HANG, MISSING_ON_A_SERVER, Violation
 from demi.faults.clusters.load import make_client_order
 from demi.faults.recognize import is_fault, is_repair
-from demi.history.clusters.reproducer import Reproducer
+from demi.history.clusters.steps import StepList
 from demi.minimizer.clusters.best_run import choose_hang_seconds, profile_of
 from demi.minimizer.clusters.candidate import (
     WATCH_SECONDS,
@@ -88,11 +88,11 @@ class ListTrials:
             known_hangs=(problem.fingerprint, *losses),
             hold_seconds=LAST_SECONDS,
             # Steady clients go on writing, so their run may still lose something.
-            ends_if_intact=is_loss and not source.steps.has_only_faults,
+            ends_if_intact=is_loss and not source.steps.has_steady_clients,
         )
         self._has_new_clients = _ends_with_new_clients(problem.best)
         self._tested: dict[str, Tested] = {}
-        self.accepted: list[Reproducer] = []
+        self.accepted: list[StepList] = []
         self.hang_seconds = choose_hang_seconds(problem)
         self.steps = 0
         self._step_limit = inf
@@ -114,15 +114,15 @@ class ListTrials:
         finally:
             self._step_limit = outer
 
-    def find(self, steps: Reproducer) -> Tested | None:
+    def find(self, steps: StepList) -> Tested | None:
         return self._tested.get(repr(steps))
 
-    def recall(self, steps: Reproducer) -> Tested:
+    def recall(self, steps: StepList) -> Tested:
         """Return the result of a list that has been run."""
         return self._tested[repr(steps)]
 
     def try_in_turn(
-        self, candidates: Sequence[Reproducer], *, is_lenient: bool = False
+        self, candidates: Sequence[StepList], *, is_lenient: bool = False
     ) -> int | None:
         """Run candidates until one fails, and return its index.
 
@@ -147,11 +147,11 @@ class ListTrials:
                 return index
         return None
 
-    def fails(self, *candidates: Reproducer) -> bool:
+    def fails(self, *candidates: StepList) -> bool:
         """Return whether one of some lists fails, which then is the latest accepted one."""
         return self.try_in_turn(candidates) is not None
 
-    def has_other_loss(self, steps: Reproducer) -> bool:
+    def has_other_loss(self, steps: StepList) -> bool:
         """Return whether a list that has been run has lost data in another way than the best run."""
         trial, strategy = self.recall(steps)
         seen = trial.violation and trial.violation.detail.evidence
@@ -159,7 +159,7 @@ class ListTrials:
         is_other = trial.run is None and not strategy.steps_taken.has_read_no_loss
         return bool(is_other and seen and known and seen.symptom == known.symptom == MISSING)
 
-    def is_near_miss(self, steps: Reproducer) -> bool:
+    def is_near_miss(self, steps: StepList) -> bool:
         """Return whether a list has lost an acknowledged write, but in another way than the best run."""
         trial, strategy = self.recall(steps)
         evidence = trial.violation and trial.violation.detail.evidence
@@ -167,7 +167,7 @@ class ListTrials:
         is_owed = not any(value in strategy.steps_taken.unacknowledged for value in values)
         return is_owed and self.has_other_loss(steps)
 
-    def shows_loss(self, beginning: Sequence[Order], reads: Reproducer) -> bool:
+    def shows_loss(self, beginning: Sequence[Order], reads: StepList) -> bool:
         """Return whether some reads show a loss if they follow a part of the failing run."""
         # The next look mostly comes at a later move, and then goes on from this checkpoint.
         orders = [*beginning, Branch(), Branch(is_last=True), FollowSteps(reads)]
@@ -177,7 +177,7 @@ class ListTrials:
         checks = list_workload_checks(run.session.invariants)
         return any(check.sees_loss(run.session.view) for check in checks)
 
-    def confirm(self, steps: Reproducer) -> ShorterRun | None:
+    def confirm(self, steps: StepList) -> ShorterRun | None:
         """Return the run of a list with the full wait, if that fails."""
         tested = self.find(steps)
         if tested is None or (tested.trial.run is not None and tested.trial.run.waited_seconds):
@@ -190,16 +190,18 @@ class ListTrials:
         self.hang_seconds = inf
         self._tested = {key: tested for key, tested in self._tested.items() if not tested.trial.run}
 
-    def _make_strategy(self, steps: Reproducer, hang_seconds: float) -> CandidateRun:
+    def _make_strategy(self, steps: StepList, hang_seconds: float) -> CandidateRun:
         beginning, rest = self._source.split(steps)
         # A run with the full wait is recorded next, and must not be executed again for that.
         unshared = [Branch(is_last=True)] if hang_seconds < inf else []
         # The ending would else read all data twice, with the kept clients and with new ones.
-        renews_clients = self._has_new_clients and not steps.has_only_faults
+        renews_clients = self._has_new_clients and not steps.has_steady_clients
         follow = FollowSteps(rest, self._keeps_rounds, renews_clients)
         # Only a fill is worth the cost of remembering the steps around it.
         middle: list[Order] = [follow, *unshared] if list_fills(rest.steps) else [*unshared, follow]
-        if steps.has_only_faults:  # Nothing makes the servers show their damage at a known moment.
+        if (
+            steps.has_steady_clients
+        ):  # Nothing makes the servers show their damage at a known moment.
             ending = Recover(WATCH_SECONDS)
         elif not steps.has_confirmation:
             ending = Recover(LAST_SECONDS, 0.0)
@@ -213,7 +215,7 @@ class ListTrials:
         )
         return CandidateRun([*beginning, *middle, *self._source.postfix, ending], settings)
 
-    def _run(self, steps: Reproducer, strategy: CandidateRun) -> None:
+    def _run(self, steps: StepList, strategy: CandidateRun) -> None:
         trial = self._problem.evaluate(strategy)
         self.steps += len(strategy.log) - self._source.steps.start.position
         # The confirmation writes too, and its operations must not stand in for listed ones.
@@ -226,9 +228,9 @@ class ListTrials:
         self._tested[repr(steps)] = Tested(trial, strategy.copy_results())
 
 
-def _is_of_probes(violation: Violation, steps: Reproducer) -> bool:
+def _is_of_probes(violation: Violation, steps: StepList) -> bool:
     """Return whether only values that the confirmation has written are at issue."""
     values = violation.detail.evidence.values if violation.detail.evidence else ()
     listed = [*list_scalars([step.operation.arguments for step in steps.operations])]
     is_later = (value >= FIRST_LATER_VALUE and value not in listed for value in values)
-    return bool(values) and not steps.has_only_faults and all(is_later)
+    return bool(values) and not steps.has_steady_clients and all(is_later)

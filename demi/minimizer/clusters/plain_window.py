@@ -11,12 +11,12 @@ from dataclasses import replace
 from demi.core.clusters.cues import AtStep, StepKind
 from demi.faults.kinds import SLOW_DISK
 from demi.faults.recognize import kind_of
-from demi.history.clusters.reproducer import OperationStep, Reproducer, WaitStep
+from demi.history.clusters.steps import OperationStep, StepList, WaitStep
 
 _OF_ELECTIONS = StepKind.CAMPAIGNS, StepKind.VOTES, StepKind.TAKES_OVER
 
 
-def make_plain(window: Reproducer) -> Reproducer:
+def make_plain(window: StepList) -> StepList:
     """Return a window whose first fault hits the leader, and whose faults wait for no repeated election."""
     # Which sync hangs depends on the number of elections, too.
     slow_disks = [step.group for step in window.injections if kind_of(step.external) is SLOW_DISK]
@@ -32,7 +32,7 @@ def _await_first_election(step: WaitStep) -> WaitStep:
     return replace(step, cue=step.cue._replace(after=trigger, pause=0.0, earlier=()))
 
 
-def _hasten_operations(window: Reproducer) -> Reproducer:
+def _hasten_operations(window: StepList) -> StepList:
     """Drop the pause before an operation that precedes a cue, since the cue's event might come during it."""
     steps = [*window.steps]
     for index, step in enumerate(window.steps[1:], 1):

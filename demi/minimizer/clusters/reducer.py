@@ -19,16 +19,8 @@ from demi.core.clusters.cues import After
 from demi.core.clusters.evidence import MISSING, REVIVED
 from demi.core.clusters.operations import list_scalars
 from demi.core.events import BURST, QUIET
-from demi.faults.clusters.plan import Injection
-from demi.history.clusters.reproducer import (
-    InjectionStep,
-    OperationsResult,
-    OperationStep,
-    Reproducer,
-    Step,
-    may_depend_on_results,
-    measure_gap,
-)
+from demi.history.clusters.operations_result import OperationsResult, may_depend_on_results
+from demi.history.clusters.steps import OperationStep, Step, StepList, measure_gap
 from demi.minimizer.certificate import RemovalResult, summarize_removal
 from demi.minimizer.clusters import edits, fill_edits
 from demi.minimizer.clusters.best_run import (
@@ -56,7 +48,7 @@ from demi.minimizer.clusters.source import RARE_RACE, Source, record_run
 from demi.minimizer.model import BudgetSpent, ShorterRun
 from demi.minimizer.problem import Problem
 from demi.scheduler.clusters.orders import Order, Recover, Until, exactly
-from demi.scheduler.clusters.variations import as_plain_crash
+from demi.scheduler.clusters.variations import with_plain_crashes
 from demi.scheduler.strategies.long_faults import find_long_faults
 
 MAX_WAIT_CUTS = 12
@@ -88,7 +80,7 @@ OTHER_BUG = "with fewer, the run showed another bug that has this symptom"
 IDLING = "idle clients alone cause this symptom, as when they renew no lease"
 
 
-def _count_listed_faults(steps: Reproducer) -> int:
+def _count_listed_faults(steps: StepList) -> int:
     return len(edits.list_faults(steps))
 
 
@@ -96,13 +88,7 @@ def _group_by_round(step: OperationStep) -> OperationStep:
     return replace(step, group=f"round {step.round}")
 
 
-def _as_plain_crash(step: InjectionStep) -> InjectionStep:
-    """Put a crash in the place of an assumed power loss, since a failure then needs no assumption."""
-    crash = as_plain_crash(Injection(step.external, After(step.seconds)))
-    return replace(step, external=crash.external)
-
-
-def _with_fewer_clients(steps: Reproducer) -> Reproducer:
+def _with_fewer_clients(steps: StepList) -> StepList:
     """Return a list with as few clients as its overlapping calls allow."""
     last_ends: dict[str, float] = {}
     for step in steps.operations:
@@ -127,7 +113,7 @@ class Reducer:
     """Reduces the best run of a problem, which `source` has as a list."""
 
     def __init__(self, problem: Problem, settings: CandidateSettings, source: Source) -> None:
-        clients = None if source.steps.has_only_faults else profile_of(problem).steady_clients
+        clients = None if source.steps.has_steady_clients else profile_of(problem).steady_clients
         self._problem = problem
         self._settings = settings
         self._trace = source.trace
@@ -149,7 +135,7 @@ class Reducer:
         if is_listed(problem.best) and problem.earlier_operations is not None:
             self._result = replace(problem.earlier_operations, is_minimal=False)
         self._trials = ListTrials(problem, settings, source)
-        self._refuted: list[Reproducer] = []
+        self._refuted: list[StepList] = []
         """The failing lists of earlier rounds, from the longest to the shortest. A round is repeated under
         stricter rules if its result does not pass the full check, and these lists are its first guesses."""
         self._damaging_count = 0
@@ -167,7 +153,7 @@ class Reducer:
         self._is_loss = evidence is not None and evidence.symptom in (MISSING, REVIVED)
 
     @property
-    def _best(self) -> Reproducer:
+    def _best(self) -> StepList:
         return self._trials.accepted[-1]
 
     def reduce(self) -> str:
@@ -186,7 +172,7 @@ class Reducer:
         if run is not None:
             adopted = self._adopt_unless_slid(run)
             # Listed operations belong to the faults between which they came.
-            if adopted.has_only_faults:
+            if adopted.has_steady_clients:
                 self._replace_faults(adopted)
         has_first_story = problem.best is not self._unlisted
         if run is not None or was_listed or has_first_story:
@@ -233,7 +219,7 @@ class Reducer:
             self._adopt(self._best, run)
         return run is not None
 
-    def _tell_if_short(self, steps: Reproducer) -> None:
+    def _tell_if_short(self, steps: StepList) -> None:
         """Have the first short list of a long run told at once, if it passes the full check."""
         tell = self._problem.tell_first_story
         is_slow = self._trials.steps > SLOW_STEPS
@@ -249,7 +235,7 @@ class Reducer:
             tell()
         del accepted[count:]
 
-    def _list_edits(self, steps: Reproducer) -> Edits:
+    def _list_edits(self, steps: StepList) -> Edits:
         self._tell_if_short(steps)
         cited = self._list_cited(steps)
         yield from edits.list_all(steps, cited)
@@ -296,7 +282,7 @@ class Reducer:
             while not trials.accepted and (steps := next(longer, None)):
                 trials.fails(steps)
 
-    def _try_windows(self, windows: Sequence[Reproducer]) -> int | None:
+    def _try_windows(self, windows: Sequence[StepList]) -> int | None:
         if self._damaging_count and self._trials.steps > VAIN_CHAIN_STEPS:
             self._keep_beginning(self._damaging_count)
             self._damaging_count = 0
@@ -326,7 +312,7 @@ class Reducer:
         source = self._source
         for number, steps in enumerate(self._refuted):
             yield Edit(("refuted", number), self._with_present_rules(steps))
-        if source.has_only_faults or (is_listed(self._steady) and not self._was_reordered):
+        if source.has_steady_clients or (is_listed(self._steady) and not self._was_reordered):
             yield Edit("all", source)
             return
         is_order_varied = self._result.is_from_burst or self._was_reordered
@@ -341,14 +327,14 @@ class Reducer:
             if self._can_fill and not self._keeps_rounds:
                 yield from fill_edits.list_filled_windows(source, cited, has_failed=False)
 
-    def _is_lost_before(self, reads: Reproducer, move: Step) -> bool:
+    def _is_lost_before(self, reads: StepList, move: Step) -> bool:
         """Read before a move of the failing run itself, since a list would meet other elections."""
         count = bisect_left(self._steady.chosen or (), move.position - 1)
         if is_lost := self._trials.shows_loss(self._repeat_beginning(count), reads):
             self._damaging_count = count
         return is_lost
 
-    def _list_cited(self, steps: Reproducer) -> set[str]:
+    def _list_cited(self, steps: StepList) -> set[str]:
         """Return the groups of the operations at issue. A smaller run may have lost another value."""
         tested = self._trials.find(steps)
         violation = tested.trial.violation if tested else None
@@ -376,7 +362,7 @@ class Reducer:
         # An owner of a lock, for example, cannot stand in for another.
         if not self._keeps_rounds and (fewer := _with_fewer_clients(self._best)) != self._best:
             trials.fails(fewer)
-        if (crashes := self._best.changing(InjectionStep, _as_plain_crash)) != self._best:
+        if (crashes := with_plain_crashes(self._best)) != self._best:
             trials.fails(crashes)
 
     def _end_with_damage(self) -> None:
@@ -415,7 +401,7 @@ class Reducer:
         needed = ADOPTION_RUNS * self._run_seconds
         return self._problem.elapsed() + needed <= self._problem.seconds_limit
 
-    def _find_stricter_source(self) -> Reproducer | None:
+    def _find_stricter_source(self) -> StepList | None:
         """Check the best list under stricter rules, and return the source with any rule that it breaks.
 
         Each rule costs time in every candidate, and seldom matters, so the first reduction goes without.
@@ -477,11 +463,11 @@ class Reducer:
             self._trials.accepted.pop()
         return has_failed
 
-    def _with_present_rules(self, steps: Reproducer) -> Reproducer:
+    def _with_present_rules(self, steps: StepList) -> StepList:
         source = self._source
         return replace(steps, keeps_reading=source.keeps_reading, rereads=source.rereads)
 
-    def _as_reduced(self, reproducer: Reproducer) -> Reproducer:
+    def _as_reduced(self, reproducer: StepList) -> StepList:
         """Return a list with the confirmation that the candidates have had."""
         return replace(reproducer, rereads=self._source.rereads)
 
@@ -500,7 +486,7 @@ class Reducer:
         orders = [*exactly(others), Until(After(self._source.end.seconds)), Recover(WATCH_SECONDS)]
         return self._problem.evaluate(CandidateRun(orders, self._settings)).run is None
 
-    def _adopt_unless_slid(self, run: ShorterRun) -> Reproducer:
+    def _adopt_unless_slid(self, run: ShorterRun) -> StepList:
         """Adopt and return the best list, unless it has lost faults by moving them and runs other code.
 
         Its rival is the smallest failing list whose steps have kept their times. Finding that takes many
@@ -518,13 +504,13 @@ class Reducer:
         if self._source.follows_steps or not (least and has_gained):
             return best
 
-        def list_fewer_faults(steps: Reproducer) -> Edits:
+        def list_fewer_faults(steps: StepList) -> Edits:
             if len(faults := edits.list_faults(steps)) > least:
                 others = [group for group in faults if group not in kept]
                 yield Edit(("others", *others), edits.leave_out(steps, others), doubt=-1)
                 yield from edits.list_removals(steps, "faults", faults, kept)
 
-        def list_fewer_steps(steps: Reproducer) -> Edits:
+        def list_fewer_steps(steps: StepList) -> Edits:
             if _count_listed_faults(steps) > least:
                 yield from edits.list_in_place(steps, self._list_cited(steps))
 
@@ -542,13 +528,13 @@ class Reducer:
         self._adopt(rival, larger)
         return rival
 
-    def _replace_faults(self, adopted: Reproducer) -> None:
+    def _replace_faults(self, adopted: StepList) -> None:
         """Go on with long faults in the place of the run's own, unless those are few and run other code."""
         problem = self._problem
         trials = self._trials
         declared = find_long_faults(profile_of(problem).choices, problem.subject.world.names)
 
-        def list_edits(steps: Reproducer) -> Edits:
+        def list_edits(steps: StepList) -> Edits:
             yield from list_replacements(steps, declared, self._settings.least_fault_seconds)
             if steps is not adopted:
                 yield from edits.list_all(steps, ())
@@ -565,17 +551,17 @@ class Reducer:
     def _is_another_cause(self, larger: ShorterRun, smaller: ShorterRun) -> bool:
         return is_another_cause(self._problem.subject, self._problem.seed, larger, smaller)
 
-    def _find_removal(self, steps: Reproducer, group: str) -> Tested | None:
+    def _find_removal(self, steps: StepList, group: str) -> Tested | None:
         """Return the run that has shown a group to be needed, if there was one."""
         tested = self._trials.find(self._as_reduced(edits.leave_out(steps, [group])))
         if tested is None or tested.trial.run is not None:
             return None
         return tested if tested.trial.violation or tested.strategy.has_recovered else None
 
-    def _adopt(self, reproducer: Reproducer, run: ShorterRun) -> None:
+    def _adopt(self, reproducer: StepList, run: ShorterRun) -> None:
         known = self._problem.known
         is_first = self._problem.best is self._steady
-        if reproducer.has_only_faults and is_first and run.size >= self._steady.size:
+        if reproducer.has_steady_clients and is_first and run.size >= self._steady.size:
             return  # The run that it was read from needs no further recording.
         positions = self._trials.recall(reproducer).strategy.steps_taken.positions
         whys: list[RemovalResult | None] = [None] * len(run.plan)
@@ -590,7 +576,8 @@ class Reducer:
             elif tested is not None and run.plan[position].external is not None:
                 whys[position] = summarize_removal(tested.trial, (), False, {}, {})
                 removals[step.group] = tested.strategy
-        # The trace of a list no longer shows where its rounds begin.
+        performed = (reproducer.steps[index] for index in positions)
+        known.rounds = [step.round for step in performed if isinstance(step, OperationStep)]
         is_independent = self._result.is_independent or (
             self._keeps_rounds and not may_depend_on_results(reproducer.operations)
         )

@@ -12,7 +12,7 @@ from dataclasses import replace
 from itertools import product
 
 from demi.faults.recognize import is_fault, is_repair, kind_of
-from demi.history.clusters.reproducer import InjectionStep, Reproducer, Step
+from demi.history.clusters.steps import InjectionStep, Step, StepList
 from demi.minimizer.clusters.candidate import GAP_SECONDS, WATCH_SECONDS
 from demi.minimizer.clusters.edits import list_faults
 from demi.minimizer.clusters.shrink import Edit, Edits
@@ -22,12 +22,12 @@ HELD = "held#"
 """The group of a fault that the original did not have begins with this."""
 
 
-def has_replacement(run: Reproducer) -> bool:
+def has_replacement(run: StepList) -> bool:
     return any(step.group.startswith(HELD) for step in run.steps)
 
 
 def list_replacements(
-    run: Reproducer, declared: Mapping[str, Sequence[LongFault]], least_seconds: float
+    run: StepList, declared: Mapping[str, Sequence[LongFault]], least_seconds: float
 ) -> Edits:
     """Yield the shorter lists with long faults. A fault lasts at least so long if it replaces all others."""
     edits = [*_list_held_stretches(run, declared), *_list_joined_faults(run)]
@@ -37,7 +37,7 @@ def list_replacements(
     return (edit for edit in shorter if len(list_faults(edit.steps)) <= len(list_faults(run)))
 
 
-def _list_stretches(run: Reproducer) -> list[list[InjectionStep]]:
+def _list_stretches(run: StepList) -> list[list[InjectionStep]]:
     ends = {step.group: step.position for step in run.injections}
     stretches: list[list[InjectionStep]] = []
     end = 0
@@ -80,7 +80,7 @@ def _hold(fault: LongFault, first: Step, last: Step) -> list[Step]:
     ]
 
 
-def _list_held_stretches(run: Reproducer, declared: Mapping[str, Sequence[LongFault]]) -> Edits:
+def _list_held_stretches(run: StepList, declared: Mapping[str, Sequence[LongFault]]) -> Edits:
     """Hold one fault for as long as a stretch has lasted, and at least until its effect can show."""
     for stretch in _list_stretches(run):
         first, last = stretch[0], stretch[-1]
@@ -93,7 +93,7 @@ def _list_held_stretches(run: Reproducer, declared: Mapping[str, Sequence[LongFa
                 yield Edit(("hold", first.position, node), replace(rest, steps=tuple(steps)))
 
 
-def _list_joined_faults(run: Reproducer) -> Edits:
+def _list_joined_faults(run: StepList) -> Edits:
     """Leave out the repairs between the repetitions of a fault, together with those repetitions."""
     by_place: dict[object, list[InjectionStep]] = {}
     for step in run.injections:
@@ -111,12 +111,12 @@ def _list_joined_faults(run: Reproducer) -> Edits:
 
 
 def _list_plain_runs(
-    run: Reproducer, declared: Mapping[str, Sequence[LongFault]], seconds: float
+    run: StepList, declared: Mapping[str, Sequence[LongFault]], seconds: float
 ) -> Edits:
     """Replace all steps by one long fault, or by that and a second one on any server that may lead then."""
     first = run.injections[0]
 
-    def make_run(*faults: LongFault) -> Reproducer:
+    def make_run(*faults: LongFault) -> StepList:
         steps: list[Step] = []
         began = first.seconds
         for number, fault in enumerate(faults):

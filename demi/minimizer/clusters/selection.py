@@ -120,7 +120,7 @@ class _Selector:
         statements = set[object]()
         for occurrence in self._facts.find_unrefuted():
             statement = self._find_statement(occurrence.position, occurrence.line)
-            is_repeat = statement in statements and occurrence.fact.episode != CITED
+            is_repeat = statement in statements and occurrence.fact.period != CITED
             if not is_repeat and (rank := self._rank(occurrence)) is not None:
                 statements |= {statement} - {None}
                 # The same news from a further node comes after all other news.
@@ -133,15 +133,15 @@ class _Selector:
         }
 
     def _find_statement(self, position: int, line: int) -> object:
-        """Return what all lines have in common that one statement logs on one node in one episode."""
+        """Return what all lines have in common that one statement logs on one node in one period."""
         found = self._results.code and find_log_stack(self._results.code, position, line)
-        return found and (found, self._results.log[position].episode)
+        return found and (found, self._results.log[position].period)
 
     def count_folded(self, occurrences: Sequence[Occurrence]) -> int:
         """Return for how many lines of its statement a row's only line stands, if there are many."""
         first, *others = occurrences
         statement = self._find_statement(first.position, first.line)
-        if others or statement is None or first.fact.episode == CITED:
+        if others or statement is None or first.fact.period == CITED:
             return 0
         count = sum(
             self._find_statement(at, line) == statement
@@ -156,7 +156,7 @@ class _Selector:
         fact = occurrence.fact
         entry = self._entries[at]
         share = self._facts.passing_share(fact)
-        if fact.episode == CITED:
+        if fact.period == CITED:
             # The text of a crash only quotes the last lines, whatever their values.
             return None if fact.kind.endswith("begins") or self._entries[-1].fail else -2.0
         if _STALL_NOTE.match(entry.log[occurrence.line]):

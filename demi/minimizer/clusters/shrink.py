@@ -16,11 +16,9 @@ from typing import NamedTuple
 
 from demi.core.events import FILL
 from demi.faults.recognize import is_fault
-from demi.history.clusters.reproducer import LONG_WAIT_SECONDS, InjectionStep, Reproducer, Step
+from demi.history.clusters.steps import LONG_WAIT_SECONDS, InjectionStep, Step, StepList
+from demi.scheduler.clusters.variations import choose_offset
 
-OFFSET_SECONDS = 0.618
-"""Each roll begins at another multiple of this, which shares no period with the programs' timers."""
-LONGEST_OFFSET_SECONDS = 2.0
 GROUPS_PER_RUN = 3
 """An edit is given up at the price of one run of the present list for every so many of its steps."""
 BATCH = 8
@@ -46,14 +44,14 @@ class Edit(NamedTuple):
     """
 
     name: Hashable
-    steps: Reproducer
+    steps: StepList
     is_proof: bool = False
     doubt: float = 0
     rolls: float = 1
 
 
 Edits = Iterator[Edit]
-TryInTurn = Callable[[Sequence[Reproducer]], int | None]
+TryInTurn = Callable[[Sequence[StepList]], int | None]
 """Runs some lists until one fails, and returns its index."""
 
 
@@ -66,11 +64,11 @@ def count_writes(fill: InjectionStep) -> int:
     return min(int(fill.external.args["writes"]), fill.writes + 1)
 
 
-def count_groups(run: Reproducer) -> int:
+def count_groups(run: StepList) -> int:
     return len({step.group for step in (*run.injections, *run.operations)})
 
 
-def list_front(run: Reproducer) -> tuple[Step, ...]:
+def list_front(run: StepList) -> tuple[Step, ...]:
     """Return the steps up to the largest fill. A list that begins with them continues from a checkpoint."""
     fills = list_fills(run.steps)
     if not fills or run.follows_steps:  # The elections of a chain come before its fill.
@@ -80,7 +78,7 @@ def list_front(run: Reproducer) -> tuple[Step, ...]:
     return run.start, *run.steps[: run.steps.index(last) + 1]
 
 
-def estimate_cost(run: Reproducer, front: Sequence[Step] = ()) -> float:
+def estimate_cost(run: StepList, front: Sequence[Step] = ()) -> float:
     """`front` is that of a list which has been run."""
     steps = run.start, *run.steps
     later = steps[len(front) :] if steps[: len(front)] == tuple(front) else steps
@@ -89,7 +87,7 @@ def estimate_cost(run: Reproducer, front: Sequence[Step] = ()) -> float:
     return START_COST + len(later) + fill_cost + IDLE_SECOND_COST * seconds
 
 
-def roll(run: Reproducer, number: int) -> Reproducer:
+def roll(run: StepList, number: int) -> StepList:
     """Return a list that meets other timeouts, since it goes on from its front at another moment.
 
     No moment changes what a server draws after a restart, so a list without a front gets other draws too.
@@ -98,7 +96,7 @@ def roll(run: Reproducer, number: int) -> Reproducer:
     later = run.steps[max(0, len(front) - 1) :]
     if not (number and later):
         return run
-    offset = number * OFFSET_SECONDS % LONGEST_OFFSET_SECONDS
+    offset = choose_offset(number)
     lead = later[0].seconds - earlier.seconds
     # Rolls must not add up to a wait that the story would tell.
     is_short = not front and lead <= LONG_WAIT_SECONDS
@@ -115,7 +113,7 @@ class Shrinker:
         self._has_failed = False
 
     def shrink(
-        self, run: Reproducer, list_edits: Callable[[Reproducer], Edits], *, may_roll: bool = True
+        self, run: StepList, list_edits: Callable[[StepList], Edits], *, may_roll: bool = True
     ) -> None:
         """Try ever smaller lists, from one that fails. An edit that changes nothing would fail for ever."""
         while True:
@@ -125,8 +123,8 @@ class Shrinker:
             run = smaller
 
     def find_failing(
-        self, run: Reproducer, edits: Iterable[Edit], *, may_roll: bool = True
-    ) -> Reproducer | None:
+        self, run: StepList, edits: Iterable[Edit], *, may_roll: bool = True
+    ) -> StepList | None:
         """Return the first list that fails, in the order of the prices. `run` need not fail itself."""
         tries = self._order(run, edits, may_roll)
         while batch := [*islice(tries, BATCH)]:
@@ -137,7 +135,7 @@ class Shrinker:
                 return batch[found].steps
         return None
 
-    def _order(self, run: Reproducer, edits: Iterable[Edit], may_roll: bool) -> Edits:
+    def _order(self, run: StepList, edits: Iterable[Edit], may_roll: bool) -> Edits:
         """Yield the tries as they follow each other if all miss."""
         front = list_front(run) if self._has_failed else ()
         distinct = {repr(edit.steps): edit for edit in reversed([*edits])}

@@ -2,30 +2,21 @@
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
-from itertools import takewhile
-from math import inf
+from itertools import pairwise, takewhile
 from typing import NamedTuple
 
-from demi.core.clusters.checks import limit_of
+from demi.core.clusters.checks import count_confirmation_seconds
 from demi.core.clusters.client_lines import OK, is_read_only
 from demi.core.clusters.cues import After
 from demi.core.events import REST
-from demi.core.invariant import FAILOVER, HANG
+from demi.core.invariant import FAILOVER
 from demi.core.target import EPISODES
-from demi.faults.clusters.plan import Episode, Injection
 from demi.faults.clusters.points import list_kills
-from demi.faults.clusters.roles import Roles
-from demi.history.clusters.reproducer import (
-    InjectionStep,
-    Reproducer,
-    Step,
-    read_faults,
-    read_steady_run,
-    reproducer_of,
-)
+from demi.faults.clusters.run_recorder import Injection
+from demi.history.clusters.reader import listed_steps_of, read_faults, read_steady_run
+from demi.history.clusters.steps import InjectionStep, Step, StepList
 from demi.minimizer.clusters.best_run import profile_of
 from demi.minimizer.clusters.candidate import (
     GAP_SECONDS,
@@ -36,7 +27,16 @@ from demi.minimizer.clusters.candidate import (
 )
 from demi.minimizer.model import ShorterRun
 from demi.minimizer.problem import Problem
-from demi.scheduler.clusters.orders import AssignRoles, Branch, Order, Recover, Until, exactly
+from demi.scheduler.clusters.orders import (
+    ROUNDING_SECONDS,
+    Branch,
+    Inject,
+    Order,
+    Proceed,
+    Recover,
+    Until,
+    exactly,
+)
 from demi.scheduler.execute import record
 from demi.trace.clusters.calls import read_history
 from demi.trace.model import Trace
@@ -56,12 +56,12 @@ class Source(NamedTuple):
     """
 
     trace: Trace
-    steps: Reproducer
+    steps: StepList
     began: After
     injections: dict[int, Injection]
     postfix: Sequence[Order] = ()
 
-    def split(self, steps: Reproducer) -> tuple[list[Order], Reproducer]:
+    def split(self, steps: StepList) -> tuple[list[Order], StepList]:
         """Return the orders that repeat the run exactly as far as a list allows, and the rest of that list.
 
         A list with operations departs from the run at its start, and any other only at its first edit.
@@ -71,7 +71,7 @@ class Source(NamedTuple):
         )
         same = [step for step, _ in takewhile(lambda pair: pair[0] == pair[1], pairs)]
         injected = [step for step in same if isinstance(step, InjectionStep)]
-        if not (steps.has_only_faults and injected):
+        if not (steps.has_steady_clients and injected):
             earlier = (one for one in self.injections.values() if one.moment < self.began)
             return [*exactly(earlier), Until(self.began), Branch()], steps
         last = injected[-1]
@@ -104,7 +104,7 @@ def read_with_operations(problem: Problem, settings: CandidateSettings) -> Sourc
     orders = repeat_to_end(injections.values())
     steady = CandidateRun(orders, replace(settings, steps=steps_before_own + 1))
     problem.experiment(steady)
-    if steps := reproducer_of(trace):
+    if steps := listed_steps_of(trace):
         start = steps.start.position - 1
     else:
         started = steady.starting_steps
@@ -138,31 +138,29 @@ def read_only_faults(problem: Problem, settings: CandidateSettings) -> Source | 
     stop = len(trace)
     if late:
         stop = min(late) - 1
-        seconds = late[min(late)].seconds
-        # An episode without injections shifts the times of the postfix to the end of any list.
-        episode = Episode((), seconds, seconds, Roles("", Counter()))
-        postfix = [Recover(GAP_SECONDS), AssignRoles(episode), *exactly(late.values())]
+        postfix = [Recover(GAP_SECONDS), *_with_recorded_gaps([*late.values()])]
     waited = None if late else _count_confirmation_seconds(problem)
     steps = _without_idle_points(trace, read_faults(trace, first - 1, stop, waited))
     return Source(trace, steps, injections[first].moment, injections, postfix)
 
 
-def _without_idle_points(trace: Trace, steps: Reproducer) -> Reproducer:
+def _with_recorded_gaps(injections: Sequence[Injection]) -> Iterator[Order]:
+    """Repeat injections from now on, however long the list before them has taken."""
+    for earlier, injection in pairwise([injections[0], *injections]):
+        yield Proceed(injection.seconds - earlier.seconds - ROUNDING_SECONDS)
+        yield Inject(injection.external, is_recorded=True)
+
+
+def _without_idle_points(trace: Trace, steps: StepList) -> StepList:
     """A fault point that no server has reached has changed nothing."""
     return steps.without([name for name, pair in list_kills(trace.entries).items() if not pair])
 
 
 def _count_confirmation_seconds(problem: Problem) -> float | None:
-    """Return for how long the best run has only waited for its verdict, or None if that came at once."""
-    violation = problem.best.violation
-    if violation.invariant == FAILOVER:
-        return inf  # All that follows the last fault only shows the standstill.
-    if not violation.detail.key.endswith(HANG):
-        return None
-    return limit_of(problem.subject.invariants, violation.invariant)
+    return count_confirmation_seconds(problem.subject.invariants, problem.best.violation)
 
 
-def _as_standstill(problem: Problem, steps: Reproducer) -> Reproducer:
+def _as_standstill(problem: Problem, steps: StepList) -> StepList:
     """If only reads were seen to stand still, let no write follow the list, since that might end it."""
     violation = problem.best.violation
     clients = profile_of(problem).steady_clients

@@ -9,7 +9,7 @@ freezes the node at the same step for only a moment.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from itertools import pairwise, takewhile
 from math import inf
 from typing import NamedTuple
@@ -20,15 +20,16 @@ from demi.core.locations import UNUSUAL, WORKLOAD_CLIENT, CodePoint, LineQuery, 
 from demi.core.world import supports
 from demi.faults import kinds
 from demi.faults.arguments import duration_of
+from demi.faults.clusters.run_recorder import Injection
 from demi.faults.recognize import is_repair
-from demi.history.clusters.reproducer import reproducer_of
+from demi.history.clusters.reader import listed_steps_of, read_faults
+from demi.history.clusters.steps import Step, StepList
 from demi.minimizer.clusters.best_run import (
     is_too_long_to_test,
     make_candidate_settings,
     profile_of,
 )
 from demi.minimizer.clusters.candidate import (
-    GAP_SECONDS,
     WATCH_SECONDS,
     CandidateRun,
     ExecutedStep,
@@ -54,10 +55,9 @@ from demi.minimizer.clusters.handlers import (
 from demi.minimizer.clusters.harmless_faults import plan_harmless_faults
 from demi.minimizer.clusters.leads import Lead, rank_leads
 from demi.minimizer.clusters.observation import WatchedRecording
-from demi.minimizer.clusters.shrink import OFFSET_SECONDS, PROBES
+from demi.minimizer.clusters.shrink import PROBES
 from demi.minimizer.problem import Problem
 from demi.scheduler.clusters.orders import (
-    AssignRoles,
     Branch,
     FollowSteps,
     Inject,
@@ -67,6 +67,7 @@ from demi.scheduler.clusters.orders import (
     Until,
     exactly,
 )
+from demi.scheduler.clusters.variations import choose_offset, with_roles
 from demi.trace.clusters.sequence import Evidence
 from demi.trace.model import Trace
 
@@ -122,7 +123,7 @@ class _Gap(NamedTuple):
 
 
 class _Prefix(NamedTuple):
-    """The script up to the first episode or the list of steps, and the number of steps that it takes."""
+    """The script up to the first fault or the list of steps, and the number of steps that it takes."""
 
     script: list[Order]
     steps: int
@@ -141,7 +142,7 @@ class StepTester:
     def __init__(self, problem: Problem, results: StepResults, trace: Trace) -> None:
         """`trace` is that of the best run. `results` has the faults that its certificate has tested."""
         self._trace = trace
-        self._reproducer = reproducer_of(trace)
+        self._listed = listed_steps_of(trace)
         self._problem = problem
         self._results = results
         self._settings = make_candidate_settings(problem)
@@ -164,13 +165,11 @@ class StepTester:
             return
         self._log = results.log = control.log
         self._summary = control.summarize()
-        self._episodes, self._watch_seconds = (
-            self._summary.plan.episodes,
-            self._summary.watch_seconds,
-        )
+        self._own = self._summary.injections
+        self._watch_seconds = self._summary.watch_seconds
         names = self._problem.subject.world.names
         self._facts = results.facts = Facts(names, control.log, self._violation.detail)
-        if not self._episodes:
+        if not self._own:
             results.untested = "no step was tested, since the run needs no input or fault"
             self._watch_best_run(LineQuery(frozenset(), with_stacks=True), 0)
             return
@@ -197,7 +196,7 @@ class StepTester:
         """Return whether the steps that are left suffice for so many failing runs from a position on."""
         end = float(len(self._log))
         if self._experimenter.is_hang:
-            healthy_until = max(self._summary.last_healthy, self._episodes[-1].end)
+            healthy_until = max(self._summary.last_healthy, self._summary.faults_end)
             end -= (1 - LEAST_WAIT_SHARE) * sum(
                 step.moment.seconds > healthy_until for step in self._log
             )
@@ -206,9 +205,9 @@ class StepTester:
     # ---- the faults
 
     def _make_prefix(self) -> _Prefix:
-        start = self._episodes[0].injections[0].moment
-        if self._reproducer is not None:  # The runs for comparison keep their steady clients.
-            start = self._log[self._reproducer.start.position - 1].moment
+        start = self._own[0].moment
+        if self._listed is not None:  # The runs for comparison keep their steady clients.
+            start = self._log[self._listed.start.position - 1].moment
         script = [
             *exactly(injection for injection in self._injections if injection.moment < start),
             Until(start),
@@ -235,13 +234,12 @@ class StepTester:
 
     def _watch_harmless_faults(self) -> CandidateRun | None:
         """Return a run that only restarts or reconnects a server, unless even that fails."""
-        episodes = self._episodes
         cluster = self._settings.cluster
-        attempts = [plan_harmless_faults(episodes, cluster)]
+        attempts = [plan_harmless_faults(self._own, cluster)]
         if not attempts[0] or not supports(self._problem.subject.world, SupportsCodeWatch):
             return None
         if profile_of(self._problem).steady_clients is not None:
-            gentler = plan_harmless_faults(episodes, cluster, clients_rest=True)
+            gentler = plan_harmless_faults(self._own, cluster, clients_rest=True)
             attempts += [gentler] if gentler != attempts[0] else []
         for orders in attempts:
             script = [*self._make_prefix().script, Branch(is_last=True), *orders]
@@ -286,7 +284,7 @@ class StepTester:
             return
         results.code_limits = watched.limits
         # Without a fault, there is no healthy run that would tell which waits are ordinary.
-        waits = watched.waits if self._episodes else ()
+        waits = watched.waits if self._own else ()
         found = {
             at: [one for one in stacks if at >= start or one.kind != UNUSUAL]
             for at, stacks in watched.found.items()
@@ -300,8 +298,8 @@ class StepTester:
             for run in self._problem.known.removals:
                 if run.has_recovered:
                     experimenter.note_passing(run)
-        elif self._reproducer is None:
-            experimenter.run_series(map(self._leave_out, self._find_groups()))
+        elif self._listed is None:
+            experimenter.run_series(map(self._leave_out, groups_of(self._own)))
         if is_thorough:
             experimenter.run_series(variants)
             return
@@ -309,11 +307,6 @@ class StepTester:
             # The first repetition refutes most of the lines, so further ones have to be cheap.
             if self._can_afford(self._make_prefix().steps, VARIANTS if number else 1):
                 experimenter.run_series([variant])
-
-    def _find_groups(self) -> list[Group]:
-        return groups_of(
-            [injection for episode in self._episodes for injection in episode.injections]
-        )
 
     def _leave_out(self, group: Group) -> ExperimentSeries[None]:
         """Mark an input, or a fault and its repair, if the run does not fail without it."""
@@ -327,7 +320,7 @@ class StepTester:
     def _vary_moments(self) -> list[ExperimentSeries[None]]:
         if any(
             injection.name in self._settings.cluster.fixed
-            and injection.seconds >= self._episodes[0].start
+            and injection.seconds >= self._own[0].seconds
             for injection in self._injections
         ):
             return []  # The final reads cannot be moved with the faults.
@@ -336,14 +329,21 @@ class StepTester:
     def _repeat_later(self, attempt: int) -> ExperimentSeries[None]:
         script, shared = self._make_prefix()
         script.append(Branch(is_last=True))
-        if self._reproducer is not None:
-            later = self._reproducer.shifted(0, attempt * OFFSET_SECONDS)
-            yield Experiment([*script, FollowSteps(later), Recover(WATCH_SECONDS)], shared)
-            return
-        for episode in self._episodes:
-            gap = self._watch_seconds if episode is self._episodes[-1] else GAP_SECONDS
-            script += AssignRoles(episode, attempt), *exactly(episode.injections), Recover(gap)
-        yield Experiment(script, shared)
+        steps = self._listed
+        ending = Recover(WATCH_SECONDS)
+        if steps is None:
+            steps = with_roles(self._list_steps_from(self._own[0]), attempt, awaits_recovery=True)
+            ending = Recover(self._watch_seconds)
+        later = steps.shifted(0, choose_offset(attempt))
+        yield Experiment([*script, FollowSteps(later), ending], shared)
+
+    def _list_steps_from(self, first: Injection) -> StepList:
+        """Return the steps of the best run from an injection on."""
+        start = next(at for at, entry in enumerate(self._trace) if entry.id == first.name)
+        if self._listed is None:
+            return read_faults(self._trace, start, len(self._trace), inf)
+        later = tuple(step for step in self._listed.steps if step.position > start)
+        return replace(self._listed, start=Step(first.seconds, start, "", ""), steps=later, draws=0)
 
     # ---- the steps between them
 
@@ -390,7 +390,7 @@ class StepTester:
                 min(injection.seconds + later, end)
                 for injection in self._injections
                 if injection.external.label != REST
-                if injection.seconds >= self._episodes[0].start
+                if injection.seconds >= self._own[0].seconds
                 for later in (0.0, duration_of(injection.external) or 0.0)
             }
         )
@@ -403,7 +403,7 @@ class StepTester:
 
     def _find_steps(self, node: int, gap: _Gap) -> list[int]:
         """Return the deliveries and timers of a node in a gap, without the step of the violation."""
-        first = next(at for at, step in enumerate(self._log) if step.episode)
+        first = next(at for at, step in enumerate(self._log) if step.period)
         return [
             at
             for at, (step, following) in enumerate(pairwise(self._log))
@@ -467,18 +467,21 @@ class StepTester:
         return False
 
     def _list_probes(self, gap: _Gap) -> Sequence[int | None]:
-        """Return the attempts with which the last episode is tried after a freeze; None repeats it exactly.
+        """Return the attempts with which the last period of faults follows a freeze; None repeats it exactly.
 
-        A freeze before that episode may only change who leads when it begins, so it then gets new roles.
+        A freeze before that period may only change who leads when it begins, so it then gets new roles.
         """
-        is_earlier = gap.end < self._episodes[-1].start
+        is_earlier = gap.end < self._find_last_period().seconds
         is_movable = is_earlier and self._injections[-1].name not in self._settings.cluster.fixed
         return range(PROBES - 1) if is_movable else [None]
+
+    def _find_last_period(self) -> Injection:
+        """Return the last injection that has met a calm cluster."""
+        return next(one for one in reversed(self._own) if one.roles is not None)
 
     def _freeze(self, position: int, gap: _Gap, probe: int | None) -> Experiment:
         """Return the experiment in which a node is frozen from just before its step until a gap ends."""
         step = self._log[position]
-        last = self._episodes[-1]
         node = self._problem.subject.world.names[step.node]
         before = [injection for injection in self._injections if injection.moment < step.moment]
         after = self._injections[len(before) :]
@@ -498,10 +501,11 @@ class StepTester:
         if probe is None:
             script += exactly(after)
         else:
-            start = last.injections[0].moment
-            script += *exactly(one for one in after if one.moment < start), Until(start)
+            first = self._find_last_period()
             script += (
-                AssignRoles(last, probe),
-                *exactly(one for one in after if one.moment >= start),
+                *exactly(one for one in after if one.moment < first.moment),
+                Until(first.moment),
             )
+            steps = with_roles(self._list_steps_from(first), probe, awaits_recovery=False)
+            script.append(FollowSteps(steps.shifted(0, choose_offset(probe))))
         return Experiment([*script, Recover(self._watch_seconds)], position)

@@ -501,7 +501,7 @@ def _attempt(problem: Problem, first: int) -> Questioning[Whys | int]:
     ends: dict[int, End] = {}
     summary = whole.trial.run.course
     # A cluster never stops, but a script ends once it has recovered.
-    if direct and summary.plan.episodes:
+    if direct and summary.injections:
         removals = problem.known.removals = []
 
         def direct_and_keep(script: Sequence[Order]) -> CandidateRun:

@@ -77,7 +77,7 @@ def _list_repairs(executor: PlanExecutor) -> Iterator[External]:
             # The minimizer removes a fault together with the repair in its group.
             groups = [
                 event.group
-                for event in (one.external for one in executor.recorder.plan().injections)
+                for event in (one.external for one in executor.recorder.injections)
                 if event.nodes == fault.nodes and (kind := kind_of(event)) and kind.repair is repair
             ]
             yield repair.at(*fault.nodes, group=groups[-1] if groups else "")

@@ -1,4 +1,4 @@
-"""Carry out the orders for one run of a cluster, and record its fault plan."""
+"""Carry out the orders for one run of a cluster."""
 
 from __future__ import annotations
 
@@ -6,28 +6,24 @@ from collections import Counter, deque
 from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import replace
-from functools import partial
 from itertools import chain
 
 from demi.core.branching import leave_shared_path, mark_branch_point
 from demi.core.clusters.checks import limit_of
 from demi.core.clusters.client_lines import RENEW, RENEWAL_END
-from demi.core.clusters.cues import After, AtStep
+from demi.core.clusters.cues import After
 from demi.core.events import FILL, FIRST_EXTERNAL, Event, External, Kind, Program
 from demi.core.locations import WORKLOAD_CLIENT
 from demi.core.target import DEFAULT_HANG_SECONDS
 from demi.core.world import Step, World, due_of, now_of
 from demi.faults.clusters.actions import ActionTracker
 from demi.faults.clusters.load import make_client_order
-from demi.faults.clusters.plan_recorder import PlanRecorder, awaits_repair
 from demi.faults.clusters.points import is_under_way
 from demi.faults.clusters.roles import Message
-from demi.faults.clusters.upgrades import UpgradeOrder, changes_command
-from demi.faults.recognize import is_repair
+from demi.faults.clusters.run_recorder import RunRecorder, awaits_repair
+from demi.faults.clusters.upgrades import UpgradeOrder
 from demi.scheduler.clusters import wait_cost
 from demi.scheduler.clusters.orders import (
-    AssignRoles,
-    AwaitEvent,
     Branch,
     FollowItems,
     FollowSteps,
@@ -39,10 +35,9 @@ from demi.scheduler.clusters.orders import (
     Renew,
     TakeSteps,
     Until,
-    await_cue,
 )
 from demi.scheduler.clusters.overdue import OverdueWatch
-from demi.scheduler.clusters.roles import Cluster, RoleMap, find_renamings, rename_nodes
+from demi.scheduler.clusters.roles import Cluster
 from demi.scheduler.clusters.step_runner import StepRunner, StepsTaken
 from demi.scheduler.clusters.triggers import TriggerWatch
 from demi.scheduler.outcome import Outcome
@@ -53,8 +48,6 @@ from demi.scheduler.strategies.deviate import OrdinaryOrder
 
 BRANCH_POINT_STEPS = 200
 """Fewer steps are repeated faster than a checkpoint is taken."""
-LEADER_SECONDS = 10.0
-"""For so long, an episode that knows a leader waits for the run to show one."""
 
 _Events = Generator[Event, None, bool]
 
@@ -69,7 +62,7 @@ class PlanExecutor:
     """Turns orders into the events of one run. `choose` is that of a strategy.
 
     Attributes:
-        recorder: Has the present moment, the leader and the plan so far.
+        recorder: Has the present moment, the leader and the injections so far.
         triggers: Recognizes the events that injections wait for, and records them as cues.
         last_step: The step that has just been executed.
         injected_steps: Those of the inputs and faults, since somebody has last emptied this list.
@@ -81,7 +74,6 @@ class PlanExecutor:
         is_finished: Whether all orders have been carried out.
         steps_taken: What has become of the order `FollowSteps`.
         overdue: Knows what a run that does not recover has shown so far.
-        missed_leader: The faults that were meant for the leader, and could not be aimed at it.
     """
 
     def __init__(self, session: Session, boot: Step, cluster: Cluster) -> None:
@@ -91,7 +83,7 @@ class PlanExecutor:
         self._world = world
         self._cluster = cluster
         self.clients = cluster.clients
-        self.recorder = PlanRecorder(
+        self.recorder = RunRecorder(
             {*world.names} - {WORKLOAD_CLIENT}, cluster.fixed, now_of(world), cluster.effects
         )
         _, _, output = session.log.read_since(None)
@@ -110,7 +102,6 @@ class PlanExecutor:
         self.steps_taken = StepsTaken()
         self.reads_payloads = False
         self.last_payload: object = None
-        self.missed_leader: list[External] = []
         self.obligations = [
             position
             for position, check in enumerate(session.invariants)
@@ -119,8 +110,6 @@ class PlanExecutor:
         self._order = OrdinaryOrder(world, boot)
         self._counts = Counter(name.rpartition("#")[0] for name in cluster.fixed)
         self.triggers = TriggerWatch(session, self.recorder)
-        self._roles = RoleMap(cluster, world.names)
-        self._shift = 0.0
         self._branched_at = -BRANCH_POINT_STEPS
         self._events: Iterator[Event] = iter(())
         self.overdue = OverdueWatch(session)
@@ -234,9 +223,7 @@ class PlanExecutor:
             self.last_message = Message(world.names[sender], world.names[node], world.label(event))
             self.last_payload = world.payload(event) if self.reads_payloads else None
             recorder.begin_message(self.last_message)
-        elif kind == Kind.TIMER:
-            recorder.begin_timer()
-        else:
+        elif kind != Kind.TIMER:
             recorder.begin_injection(external := world.external(event))
             self.actions.note_external(external)
             self.upgrades.note_external(external)
@@ -271,14 +258,10 @@ class PlanExecutor:
             case Inject():
                 return (yield from self._inject(order))
             case Until(moment, is_limit):
-                # A shifted time is rounded, and counts other events.
-                moment = After(moment.seconds + self._shift - 1e-9) if self._shift else moment
                 yield from self._advance(moment, is_limit=is_limit)
             case TakeSteps(count):
                 end = After(self.seconds, self.recorder.moment.events + count)
                 yield from self._advance(end, is_limit=True)
-            case AwaitEvent():
-                return (yield from self._await_event(order))
             case Recover(seconds, patience):
                 self.triggers.forget()
                 yield from self._wait(seconds)
@@ -287,8 +270,6 @@ class PlanExecutor:
                 return self.has_recovered()
             case Renew():
                 return (yield from self._renew_clients())
-            case AssignRoles():
-                yield from self._assign_roles(order)
             case FollowItems():
                 yield from self._follow_items(order)
             case FollowSteps():
@@ -371,7 +352,6 @@ class PlanExecutor:
         external = order.external
         is_fixed = order.is_recorded and external.id in self._cluster.fixed
         if not is_fixed:
-            external = self._rename(order) if order.is_recorded else external
             external = replace(external, nth=self._counts[external.stem] + 1)
         while self._must_wait(external) and (event := self._next_in_order()):
             yield event
@@ -394,69 +374,6 @@ class PlanExecutor:
         yield event
         return True
 
-    def _rename(self, order: Inject) -> External:
-        """Return a recorded injection for the servers that have its roles now."""
-        external = order.external
-        if not self._roles.knows_group(external.group):
-            if order.leader and not is_repair(external):
-                self._follow_leader(order)
-            if changes_command(external):
-                self._follow_upgrades(rename_nodes(external, self._roles.names))
-        return self._roles.rename(external)
-
-    def _follow_leader(self, order: Inject) -> None:
-        """Give the role of the leader to the server that has become it during the episode."""
-        cue = order.external.cue
-        if cue is not None and isinstance(cue.after, AtStep):
-            return  # The step has given the roles, and the last leader may be long deposed.
-        actual = self.recorder.tracker.leader_name
-        faulty = {node for fault in self.session.log.faults() for node in fault.nodes}
-        # The victims of faults keep their roles, or a second fault could meet the first.
-        if not faulty.isdisjoint((self._roles[order.leader], actual)):
-            return
-        if not self._roles.give(order.leader, actual) and order.leader in order.external.nodes:
-            self.missed_leader.append(order.external)
-
-    def _follow_upgrades(self, upgrade: External) -> None:
-        """Give the role of a server whose turn it is not to a replica whose turn it is."""
-        node = upgrade.nodes[0]
-        replicas = [name for name in self._world.names if self._cluster.can_swap(name, node)]
-        self._roles.swap(node, self.upgrades.choose_server(upgrade, replicas))
-
-    def _await_event(self, order: AwaitEvent) -> _Events:
-        for earlier in order.cue.earlier if order.cue else ():
-            yield from self._await_event(await_cue(earlier, order.seconds))
-        trigger = order.trigger
-        patience = self.triggers.extend_patience(trigger, order.patience)
-        self.triggers.begin_wait()
-        has_come = partial(self.triggers.has_come, trigger, self._roles)
-        was_triggered = yield from self._wait(patience, has_come)
-        if order.cue is not None and was_triggered:
-            seen = self.triggers.mark(trigger)
-            self._roles.follow_cue(order.cue, seen.actor, seen.source)
-        elif order.cue is not None:
-            self.triggers.mark_absent()
-        if was_triggered and trigger.delay.seconds:
-            yield from self._advance(After(self.seconds + trigger.delay.seconds - 1e-9))
-        elif was_triggered:
-            yield from self._execute(TakeSteps(trigger.delay.events))
-        self._shift = self.seconds - order.seconds
-        return was_triggered
-
-    def _assign_roles(self, order: AssignRoles) -> Iterator[Event]:
-        episode = order.episode
-        tracker = self.recorder.tracker
-        # Multiples of the golden ratio spread evenly, and share no period with the programs' timers.
-        yield from self._advance(After(self.seconds + order.attempt * 0.618 % 1 * 2))
-        if episode.roles.leader and tracker.leader is None:
-            end = After(self.seconds + LEADER_SECONDS)
-            yield from self._advance(end, lambda: tracker.leader is not None)
-        self._shift = self.seconds - episode.start
-        fitting = find_renamings(
-            self._cluster.replicas, episode.roles, tracker.roles(), self._roles.names
-        )
-        self._roles.assign(fitting[order.attempt % len(fitting)])
-
     def _follow_items(self, order: FollowItems) -> Iterator[Event]:
         session = self.session
         script = Script(Program(tuple(order.items)), self._world, order.target)
@@ -473,7 +390,7 @@ class PlanExecutor:
                 yield event
 
     def _follow_steps(self, order: FollowSteps) -> Iterator[Event]:
-        runner = StepRunner(self, self._cluster, order.reproducer)
+        runner = StepRunner(self, self._cluster, order.steps)
         self.steps_taken = runner.taken
         yield from self._execute_each(runner.follow(order))
 

@@ -6,11 +6,14 @@ from collections.abc import Callable, Generator, Iterable, Sequence
 from dataclasses import dataclass
 from math import inf
 
-from demi.core.clusters.cues import After, Cue, Trigger
+from demi.core.clusters.cues import After
 from demi.core.events import External, Item
 from demi.core.target import Target
-from demi.faults.clusters.plan import Episode, Injection
-from demi.history.clusters.reproducer import Reproducer
+from demi.faults.clusters.run_recorder import Injection
+from demi.history.clusters.steps import StepList
+
+ROUNDING_SECONDS = 2e-6
+"""A trace rounds its times, and a wait must not miss its timer by that."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -18,20 +21,18 @@ class Inject:
     """Inject an input or fault. It fails if that is impossible now.
 
     Attributes:
-        is_recorded: It comes from a plan, and so goes to the nodes that have its roles in this run.
-        leader: The name under which the plan knows the server that leads at this moment, if it matters.
+        is_recorded: It repeats an event of an earlier run. If the target prescribes that, it keeps its id.
         patience: For how many seconds the fault of a message waits until its sender has sent one.
     """
 
     external: External
     is_recorded: bool = False
-    leader: str = ""
     patience: float = 0.0
 
 
 @dataclass(frozen=True, slots=True)
 class Until:
-    """Go on until a recorded moment, shifted by the last `AssignRoles` or `AwaitEvent`."""
+    """Go on until a recorded moment."""
 
     moment: After
     is_limit: bool = False
@@ -59,20 +60,6 @@ class TakeSteps:
 
 
 @dataclass(frozen=True, slots=True)
-class AwaitEvent:
-    """Go on until a trigger's event and its delay. It fails if the event does not come within `patience`.
-
-    The moment at which it ends then stands for the recorded time `seconds`. If the trigger is that of a
-    `cue`, the servers of the event get the roles of the cue, and the next injections record theirs.
-    """
-
-    trigger: Trigger
-    patience: float
-    seconds: float
-    cue: Cue | None = None
-
-
-@dataclass(frozen=True, slots=True)
 class Recover:
     """Go on for at least so long, and then until the cluster has recovered or `patience` is used up.
 
@@ -89,15 +76,6 @@ class Renew:
 
 
 @dataclass(frozen=True, slots=True)
-class AssignRoles:
-    """Begin an episode: shift its times to now, and give its roles to the nodes that have them now."""
-
-    episode: Episode
-    attempt: int = 0
-    """Selects a delay of up to two seconds, and one of the assignments that fit."""
-
-
-@dataclass(frozen=True, slots=True)
 class FollowItems:
     """Execute the events and waits that a target prescribes, each event as soon as it is possible."""
 
@@ -107,12 +85,12 @@ class FollowItems:
 
 @dataclass(frozen=True, slots=True)
 class FollowSteps:
-    """Stop the steady clients, and follow a reproducer up to its confirmation.
+    """Follow a list of steps up to its confirmation.
 
     With `keeps_rounds`, the run notes if a result differs on which a later operation may depend.
     """
 
-    reproducer: Reproducer
+    steps: StepList
     keeps_rounds: bool = False
     renews_clients: bool = False
     """Whether the confirmation is made by new clients. They are renewed while they still rest, since a
@@ -127,27 +105,9 @@ class Branch:
     """No run will repeat what follows."""
 
 
-Order = (
-    Inject
-    | Until
-    | Proceed
-    | TakeSteps
-    | AwaitEvent
-    | Recover
-    | Renew
-    | AssignRoles
-    | FollowItems
-    | FollowSteps
-    | Branch
-)
+Order = Inject | Until | Proceed | TakeSteps | Recover | Renew | FollowItems | FollowSteps | Branch
 type Orders[Result] = Generator[Order, bool, Result]
 """A generator that reacts to its run. It is sent whether each order has succeeded."""
-
-
-def await_cue(cue: Cue, seconds: float, factor: float = 1.0) -> AwaitEvent:
-    """Return the wait for the cue of an injection at a recorded time, with its delay times a factor."""
-    delay = cue.after.delay._replace(seconds=cue.after.delay.seconds * factor)
-    return AwaitEvent(cue.after._replace(delay=delay), cue.patience, seconds, cue)
 
 
 def exactly(injections: Iterable[Injection]) -> list[Order]:

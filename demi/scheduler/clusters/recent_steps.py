@@ -12,8 +12,8 @@ from typing import NamedTuple
 
 from demi.core.clusters.cues import AtElection, AtStep, Cue
 from demi.core.log_lines import classify_line, has_line
-from demi.faults.clusters.plan_recorder import classify_message
 from demi.faults.clusters.roles import Message
+from demi.faults.clusters.run_recorder import classify_message
 from demi.faults.clusters.step_kinds import ServerStep
 
 MAX_STEPS = 20_000

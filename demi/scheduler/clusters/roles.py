@@ -1,4 +1,4 @@
-"""Give the roles of a plan to the servers of another run."""
+"""Give the roles of a recorded run to the servers of another run."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ MAX_RENAMINGS = 720
 """If there are more, only two nodes change places."""
 
 Renaming = Mapping[str, str]
-"""For each name in a plan, the node that has its role now."""
+"""For each recorded name, the node that has its role now."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,7 +1,8 @@
-"""Turn the steps of a reproducer into orders, in a run that may go differently than the recorded one.
+"""Run a list of steps, in a run that may go differently than the recorded one. This is its only runner.
 
 A step comes at its time, but after the operations that had succeeded before it. A wait moves all later steps
-to its event, and an election gives the recorded winner's steps to the actual one.
+to its event, and an election gives the recorded winner's steps to the actual one. `export/scenario.py` prints
+the same rules.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ from typing import Protocol
 from demi.core import world
 from demi.core.clusters.checks import list_workload_checks
 from demi.core.clusters.client_lines import LISTED, OK, PROBES, READS, REREADS
-from demi.core.clusters.cues import AtStep, Cue
+from demi.core.clusters.cues import AtEvent, AtStep, Cue
 from demi.core.clusters.operations import Call, list_scalars
 from demi.core.events import FILL, REST, External
 from demi.core.log_lines import classify_line, has_line
@@ -26,25 +27,38 @@ from demi.faults.clusters.load import (
     set_alarm,
     switch_load,
 )
-from demi.faults.clusters.plan_recorder import PlanRecorder
 from demi.faults.clusters.roles import Message
+from demi.faults.clusters.run_recorder import RunRecorder
+from demi.faults.clusters.upgrades import UpgradeOrder, changes_command
 from demi.faults.recognize import is_fault, is_repair
-from demi.history.clusters.reproducer import (
+from demi.history.clusters.steps import (
     INSTANT_SECONDS,
     InjectionStep,
     OperationStep,
-    Reproducer,
+    RoleStep,
     Step,
+    StepList,
     WaitStep,
     classify_event,
 )
 from demi.scheduler.clusters.given_calls import RESPONSE_SECONDS, GivenCall, GivenCalls
-from demi.scheduler.clusters.orders import Branch, FollowSteps, Inject, Orders, Proceed, Renew
-from demi.scheduler.clusters.roles import Cluster, RoleMap, rename_nodes
+from demi.scheduler.clusters.orders import (
+    Branch,
+    FollowSteps,
+    Inject,
+    Orders,
+    Proceed,
+    Recover,
+    Renew,
+    TakeSteps,
+)
+from demi.scheduler.clusters.roles import Cluster, RoleMap, find_renamings, rename_nodes
 from demi.scheduler.clusters.triggers import TriggerWatch
 from demi.scheduler.session import Session
 
 LEAST_ALARM_SECONDS = 1e-4
+LEADER_SECONDS = 10.0
+"""If a server led in the recorded run, the roles are assigned once one leads, or after so long."""
 LASTING_SECONDS = 2.0
 INTACT_SECONDS = 3.0
 MAX_REREADING_SECONDS = 60.0
@@ -55,13 +69,17 @@ class RunInProgress(Protocol):
     """What the runner reads of the `PlanExecutor` that carries out its orders."""
 
     session: Session
-    recorder: PlanRecorder
+    recorder: RunRecorder
     triggers: TriggerWatch
+    upgrades: UpgradeOrder
     last_step: world.Step
     last_message: Message | None
 
     @property
     def seconds(self) -> float: ...
+
+    @property
+    def patience(self) -> float: ...
 
     def has_delayed(self, kind: Message) -> bool: ...
 
@@ -70,12 +88,13 @@ class RunInProgress(Protocol):
 
 @dataclass(slots=True)
 class StepsTaken:
-    """How a run has followed a reproducer.
+    """How a run has followed a list.
 
     Attributes:
         positions: For the index of each step that has happened, the number of the run's steps before it.
-        missed: The events of cues that have not come.
+        missed: The triggers that have not come.
         vain_waits: The groups of the steps that have waited for those.
+        missed_leader: The faults that were meant for the leader, while none was recognized.
         unacknowledged: The arguments of the operations that had not succeeded when the list ended.
         has_other_course: The generator might never have chosen these operations, so a failure means nothing.
         has_read_no_loss: Reads alone have shown no loss, so any later one is due to the confirmation.
@@ -84,6 +103,7 @@ class StepsTaken:
     positions: dict[int, int] = field(default_factory=dict)
     missed: list[str] = field(default_factory=list)
     vain_waits: list[str] = field(default_factory=list)
+    missed_leader: list[External] = field(default_factory=list)
     unacknowledged: list[object] = field(default_factory=list)
     has_other_course: bool = False
     has_read_no_loss: bool = False
@@ -98,18 +118,22 @@ def _is_same_fault(earlier: Step, later: Step) -> bool:
 
 
 class StepRunner:
-    """Follows a reproducer in a cluster that is ready."""
+    """Follows a list in a cluster that is ready."""
 
-    def __init__(self, executor: RunInProgress, cluster: Cluster, reproducer: Reproducer) -> None:
+    def __init__(self, executor: RunInProgress, cluster: Cluster, steps: StepList) -> None:
         self._executor = executor
-        self._reproducer = reproducer
+        self._cluster = cluster
+        self._steps = steps
         self._tracker = executor.recorder.tracker
         self.taken = StepsTaken()
         self._roles = RoleMap(cluster, executor.session.world.names)
-        self._has_clients = cluster.clients is not None and not reproducer.has_only_faults
+        self._has_clients = cluster.clients is not None and not steps.has_steady_clients
         self._has_roles_from_steps = False
-        self._is_off_course = reproducer.hits_leader_first
-        self._shift = executor.seconds - reproducer.start.seconds
+        faults = (step for step in steps.injections if is_fault(step.external))
+        first = next(faults, None) if steps.hits_leader_first else None
+        self._fallback_victim = steps.find_victim(first.group) if first else ""
+        """The recorded server whose part the leader gets at the next fault."""
+        self._shift = executor.seconds - steps.start.seconds
         self._clients = GivenCalls(executor.session, cluster.effects)
         self._calls: dict[Call, GivenCall] = {}
         """What has become of each recorded call."""
@@ -123,27 +147,18 @@ class StepRunner:
 
     def follow(self, order: FollowSteps) -> Orders[None]:
         """Yield the orders up to the confirmation."""
-        reproducer = self._reproducer
-        # A repair whose fault has preceded the list belongs to that fault's servers, whoever leads later.
-        firsts = {step.group: step.external for step in reversed(reproducer.injections)}
-        for repair in filter(is_repair, firsts.values()):
-            self._roles.rename(repair)
-        self._swap(reproducer.start.leader, self._tracker.leader_name)
-        yield from self._inject(switch_load(LISTED))
-        if reproducer.draws:
-            yield from self._inject(redraw(reproducer.draws))
-        if reproducer.keeps_reading:
-            yield from self._inject(switch_load(READS))
-        if reproducer.overtaking is not None:
-            yield from self._inject(let_overtake(reproducer.overtaking))
-        yield from self._delay(reproducer.late)
-        for index, step in enumerate(reproducer.steps):
+        steps = self._steps
+        yield from self._begin()
+        for index, step in enumerate(steps.steps):
             if isinstance(step, WaitStep):
                 yield from self._wait(step)
                 continue
+            if isinstance(step, RoleStep):
+                yield from self._assign_roles(step)
+                continue
             if isinstance(step, InjectionStep):
                 yield Branch()
-            if not (index and _is_same_fault(reproducer.steps[index - 1], step)):
+            if not (index and _is_same_fault(steps.steps[index - 1], step)):
                 yield from self._reach(step)
             self.taken.has_other_course = order.keeps_rounds and self._has_other_course()
             self.taken.positions[index] = -1  # It stays so if the run fails in this very step.
@@ -152,7 +167,7 @@ class StepRunner:
             else:
                 del self.taken.positions[index]
             self._events.clear()
-        yield from self._reach(reproducer.end)
+        yield from self._reach(steps.end)
         yield from self._proceed(RESPONSE_SECONDS, lambda: all(map(self._has_ended, self._calls)))
         self._note_delays()
         calls = (given.call for given in self._calls.values())
@@ -160,13 +175,32 @@ class StepRunner:
         self.taken.unacknowledged = [*list_scalars(failed)]
         yield from self._delay(())
         self.taken.has_other_course = order.keeps_rounds and self._has_other_course()
-        if reproducer.has_confirmation:
+        if steps.has_confirmation:
             yield from self._begin_confirmation(order)
+
+    def _begin(self) -> Orders[None]:
+        steps = self._steps
+        # The steady clients still work, and so show who leads.
+        if isinstance(steps.start, RoleStep):
+            yield from self._assign_roles(steps.start)
+        # A repair whose fault has preceded the list belongs to that fault's servers, whoever leads later.
+        firsts = {step.group: step.external for step in reversed(steps.injections)}
+        for repair in filter(is_repair, firsts.values()):
+            self._roles.rename(repair)
+        self._swap(steps.start.leader, self._tracker.leader_name)
+        yield from self._inject(switch_load(LISTED))
+        if steps.draws:
+            yield from self._inject(redraw(steps.draws))
+        if steps.keeps_reading:
+            yield from self._inject(switch_load(READS))
+        if steps.overtaking is not None:
+            yield from self._inject(let_overtake(steps.overtaking))
+        yield from self._delay(steps.late)
 
     def _begin_confirmation(self, order: FollowSteps) -> Orders[None]:
         if order.renews_clients:
             yield Renew()
-        if self._reproducer.rereads:
+        if self._steps.rereads:
             self.taken.has_read_no_loss = not (yield from self._reread())
         yield from self._inject(switch_load(PROBES))
 
@@ -202,7 +236,7 @@ class StepRunner:
 
     def _has_other_course(self) -> bool:
         """Return whether a result differs after which the generator might have chosen other operations."""
-        operations = self._reproducer.operations
+        operations = self._steps.operations
         last_of_round = {step.round: step for step in operations}
         for step in operations:
             recorded = step.call
@@ -218,13 +252,47 @@ class StepRunner:
 
     # ---- performing
 
-    def _perform(self, step: Step) -> Orders[bool]:
+    def _assign_roles(self, step: RoleStep) -> Orders[None]:
+        executor = self._executor
+        tracker = self._tracker
+        if step.awaits_recovery:
+            yield Recover(max(0.0, self._seconds_until(step)), executor.patience)
+            self._read_output()
+        else:
+            yield from self._sleep(self._seconds_until(step))
+        if step.roles.leader:
+            yield from self._proceed(LEADER_SECONDS, lambda: tracker.leader is not None)
+        self._catch_up_with(step)
+        replicas = self._cluster.replicas
+        fitting = find_renamings(replicas, step.roles, tracker.roles(), self._roles.names)
+        self._roles.assign(fitting[step.choice % len(fitting)])
+        self._has_roles_from_steps = False
+
+    def _follow_leader(self, step: Step) -> None:
+        """Give the part of the recorded leader to the server that leads now."""
+        if self._has_roles_from_steps:  # The last known leader may be long deposed.
+            return
         leader = self._tracker.leader
         # Without steady writes, only a log line can show that the leader has changed.
-        is_certain = leader and (leader.is_claimed or not self._has_had_fault())
-        if leader and is_certain and not self._has_roles_from_steps:
+        is_current = self._steps.has_steady_clients or not self._has_had_fault()
+        if leader and (leader.is_claimed or is_current):
             self._swap(step.leader, leader.node)
-        yield from self._delay(self._reproducer.late)
+        elif is_current and isinstance(step, InjectionStep) and is_fault(step.external):
+            is_first = not self._roles.knows_group(step.group) and not self._find_victims()
+            if is_first and step.leader in step.external.nodes and not self._tracker.leader_name:
+                self.taken.missed_leader.append(step.external)
+
+    def _follow_upgrades(self, upgrade: External) -> None:
+        """Give the part of a server whose turn it is not to a replica whose turn it is."""
+        renamed = rename_nodes(upgrade, self._roles.names)
+        node = renamed.nodes[0]
+        names = self._executor.session.world.names
+        replicas = [name for name in names if self._cluster.can_swap(name, node)]
+        self._roles.swap(node, self._executor.upgrades.choose_server(renamed, replicas))
+
+    def _perform(self, step: Step) -> Orders[bool]:
+        self._follow_leader(step)
+        yield from self._delay(self._steps.late)
         if isinstance(step, OperationStep):
             operation = step.operation.renamed(self._roles.names)
             if (given := self._clients.give(operation)) is None:
@@ -235,7 +303,9 @@ class StepRunner:
         self._lines.clear()
         if is_fault(step.external):
             self._elections.clear()
-            self._return_to_course(step)
+            self._aim_at_leader()
+        if changes_command(step.external) and not self._roles.knows_group(step.group):
+            self._follow_upgrades(step.external)
         if step.backlog is not None:
             links = ((self._roles[sender], self._roles[node]) for sender, node in step.backlog)
             yield from self._inject(order_backlog(links))
@@ -249,16 +319,10 @@ class StepRunner:
         yield Branch()
         return has_happened
 
-    def _return_to_course(self, fault: InjectionStep) -> None:
-        """Aim a fault at the present leader if the event for which it has waited has not come.
-
-        The cluster has settled meanwhile. A fault of a follower would cause no election, and all later
-        moves would wait in vain too.
-        """
-        victim = self._reproducer.find_victim(fault.group) if self._is_off_course else ""
-        if victim and (leader := self._tracker.leader):
-            self._has_roles_from_steps |= self._roles.give(victim, leader.node)
-        self._is_off_course = False
+    def _aim_at_leader(self) -> None:
+        if self._fallback_victim and (leader := self._tracker.leader):
+            self._has_roles_from_steps |= self._roles.give(self._fallback_victim, leader.node)
+        self._fallback_victim = ""
 
     def _delay(self, kinds: Sequence[Message]) -> Orders[None]:
         """Delay some kinds of messages between the servers that have their roles now."""
@@ -327,6 +391,10 @@ class StepRunner:
             yield from self._sleep(self._seconds_until(step))
         earlier = [one for one in self._calls if one.status == OK and one.step <= step.position]
         yield from self._proceed(RESPONSE_SECONDS, lambda: all(map(self._has_ended, earlier)))
+        self._catch_up_with(step)
+
+    def _catch_up_with(self, step: Step) -> None:
+        """If a step comes late, let all later ones keep their distance from it."""
         if (late := -self._seconds_until(step)) > INSTANT_SECONDS:
             self._shift += late
 
@@ -336,8 +404,13 @@ class StepRunner:
         for earlier in cue.earlier:
             yield from self._await_trigger(earlier, earlier.patience)
             yield from self._sleep(earlier.after.delay.seconds)
-        if not (yield from self._await_trigger(cue, step.patience)):
+        was_met = yield from self._await_trigger(cue, step.patience)
+        self._fallback_victim = "" if was_met else self._steps.find_fallback_victim(step)
+        if not was_met:
             self.taken.vain_waits.append(step.group)
+        elif isinstance(cue.after, AtEvent) and cue.after.delay.events:
+            yield TakeSteps(cue.after.delay.events)
+            self._read_output()
         self._shift = self._executor.seconds - step.seconds
 
     def _await_trigger(self, cue: Cue, seconds: float) -> Orders[bool]:
@@ -351,7 +424,6 @@ class StepRunner:
 
         patience = triggers.extend_patience(cue.after, seconds)
         was_met = yield from self._proceed(patience, has_come)
-        self._is_off_course = not was_met and isinstance(cue.after, AtStep)
         if was_met:
             seen = triggers.mark(cue.after)
             self._roles.follow_cue(cue, seen.actor, seen.source)

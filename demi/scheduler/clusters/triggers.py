@@ -12,8 +12,8 @@ from demi.core.locations import WORKLOAD_CLIENT
 from demi.core.log_lines import classify_line, has_line
 from demi.core.world import Step
 from demi.faults.clusters.load import read_listed
-from demi.faults.clusters.plan_recorder import PlanRecorder, classify_message
 from demi.faults.clusters.roles import Message
+from demi.faults.clusters.run_recorder import RunRecorder, classify_message
 from demi.faults.clusters.step_kinds import (
     ElectionCount,
     Output,
@@ -55,7 +55,7 @@ class TriggerWatch:
         met_events: The events of all waits that have come.
     """
 
-    def __init__(self, session: Session, recorder: PlanRecorder) -> None:
+    def __init__(self, session: Session, recorder: RunRecorder) -> None:
         self._session = session
         self._world = session.world
         self._recorder = recorder

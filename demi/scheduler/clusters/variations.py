@@ -1,63 +1,225 @@
-"""Vary a fault plan, so that it meets its bug again in a program whose timing has changed.
+"""Edit the steps of a finding, so that they meet its bug again in a program whose timing has changed.
 
-Variation 0 keeps the recorded times. The others draw every delay anew, and most of them let each injection
-wait for its trigger, since a rare bug depends on an event such as an election, whose time varies by seconds.
-An injection with a cue waits for that. A kind of step has no usual time, and so is awaited in all of them.
-Some hold a fault for much longer, which shows a limit that an edit has merely raised.
+Each function returns a list that `step_runner.py` runs like any other. A numbered *variation* begins later,
+may have other gaps, and gives the recorded roles to other servers. Some hold a fault for much longer, which
+shows a limit that an edit has merely raised.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from itertools import pairwise
 
-from demi.core.clusters.client_lines import GENERATED
-from demi.core.clusters.cues import After, AtStep, Cue
+from demi.core.clusters.cues import AtEvent, AtStep, Cue
+from demi.core.events import External
 from demi.faults import kinds
 from demi.faults.arguments import is_assumed
-from demi.faults.clusters.load import switch_load
-from demi.faults.clusters.plan import Episode, FaultPlan, Injection
+from demi.faults.clusters.roles import Roles
 from demi.faults.recognize import is_fault, is_repair, kind_of
-from demi.history.clusters.reproducer import InjectionStep, Reproducer
-from demi.scheduler.clusters.orders import (
-    AssignRoles,
-    AwaitEvent,
-    FollowSteps,
-    Inject,
-    Order,
-    Proceed,
-    Recover,
-    TakeSteps,
-    Until,
-    await_cue,
+from demi.history.clusters.steps import (
+    INSTANT_SECONDS,
+    InjectionStep,
+    RoleStep,
+    Step,
+    StepList,
+    WaitStep,
+    measure_gap,
 )
 from demi.scheduler.strategies.base import Draws
 from demi.scheduler.strategies.long_faults import LONG_SECONDS, LongFault
 
-DELAY_FACTORS = 0.25, 2.0
+STEADY_FACTORS = 0.25, 2.0
+LISTED_FACTORS = 1.0, 2.0
+"""A gap is multiplied by a number in between. The minimizer has made those between listed operations as short
+as they can be, so they only grow."""
+OFFSET_SECONDS = 0.618
+LONGEST_OFFSET_SECONDS = 2.0
+"""Runs begin at multiples of the golden ratio, which spread evenly and share no period with any timer."""
 FIRST_TRIGGER_SECONDS = 6.0
-"""For so long, the first injection of an episode waits for its message."""
+"""For so long, a fault that meets a calm cluster waits for its message."""
 TIMED_INTERVAL = 4
-STRETCH_INTERVAL = 5
-"""One variation in so many ignores the triggers, and one in so many stretches a fault."""
-LISTED_INTERVAL = 3
-"""One in so many performs only the minimized operations. The steady clients of the others hit more often."""
-STRETCH_SECONDS = 30.0, 10.0, 120.0, 20.0, 60.0, 15.0
-"""What those add, in turn. The longest is that of the search's outages."""
-ROUNDING_SECONDS = 2e-6
-"""A trace rounds its times, and a wait must not miss its timer by that."""
+LONG_HOLD_INTERVAL = 5
+"""Beside steady clients, one variation in so many ignores the triggers. One in so many has a long hold."""
+LONG_HOLD_SECONDS = 30.0, 10.0, 120.0, 20.0, 60.0, 15.0
+"""What those holds add, in turn. The longest is that of the search's outages."""
 TOGETHER_SECONDS = 0.001
 """Injections that were so close stay together."""
 MARKED_SECONDS = 5.0
-MARKER_PATIENCE_SECONDS = 120.0
+PATIENT_SECONDS = 120.0
 """A line can mark the moment of a fault that follows within so long, and is awaited for so long. Guesses."""
 
 
-def find_marked_fault(plan: FaultPlan) -> Injection | None:
-    """Return the last fault of a plan, if a log line tells what the servers were doing when it came."""
-    faults = [one for one in plan.injections if is_fault(one.external)]
+def vary(steps: StepList, number: int, first_roles: Roles) -> StepList:
+    """Return a variation. Number 0 keeps the recorded times. `first_roles` are those at the start."""
+    if steps.has_steady_clients:
+        varied = _vary_beside_clients(steps, number)
+    else:
+        varied = _vary_operations(steps, number, first_roles)
+    turn, rest = divmod(number, LONG_HOLD_INTERVAL)
+    return with_long_hold(varied, turn - 1) if turn and not rest else varied
+
+
+def _vary_beside_clients(steps: StepList, number: int) -> StepList:
+    if not number:
+        return with_roles(steps, 0, awaits_recovery=False)
+    steps = _with_scaled_gaps(steps, Draws(number), STEADY_FACTORS)
+    # A trigger may mislead after an edit, and programs that work from their start may be done after a delay.
+    if number % TIMED_INTERVAL == 0:
+        return with_roles(_without_triggers(steps), 0, awaits_recovery=False)
+    # A line or a message may come only once, and a later beginning would miss it.
+    if not begins_with_event(steps):
+        steps = steps.shifted(0, choose_offset(number))
+    return with_guessed_triggers(with_roles(steps, number, awaits_recovery=True))
+
+
+def _vary_operations(steps: StepList, number: int, roles: Roles) -> StepList:
+    """Every other variation keeps the gaps and the followers' parts, which are known to fail."""
+    is_scaled = number > 0 and number % 2 == 0
+    if is_scaled:
+        steps = _with_scaled_gaps(steps, Draws(number), LISTED_FACTORS)
+    if steps.overtaking is not None:
+        steps = replace(steps, overtaking=steps.overtaking + number)
+    start = steps.start
+    choice = number // 2 if is_scaled else 0
+    start = RoleStep(start.seconds, start.position, "", start.leader, roles, choice)
+    return replace(steps.shifted(0, choose_offset(number)), start=start)
+
+
+def choose_offset(number: int) -> float:
+    return number * OFFSET_SECONDS % LONGEST_OFFSET_SECONDS
+
+
+def begins_with_event(steps: StepList) -> bool:
+    """Return whether the first step is a recorded wait for a log line or a message."""
+    first = next((step for step in steps.steps if not isinstance(step, RoleStep)), None)
+    if not (isinstance(first, WaitStep) and first.cue is not None):
+        return False
+    return first.event is not None and first.cue.step > 0
+
+
+# ---- other timing
+
+
+def _with_gaps(steps: StepList, add: Callable[[Step, float], float]) -> StepList:
+    """Lengthen the gap before each step by what `add` returns for the step and that gap."""
+    shift = 0.0
+    moved: list[Step] = []
+    for earlier, step in pairwise([steps.start, *steps.steps, steps.end]):
+        shift += add(step, measure_gap(earlier, step))
+        moved.append(replace(step, seconds=step.seconds + shift))
+    return replace(steps, steps=tuple(moved[:-1]), end=moved[-1])
+
+
+def _with_scaled_gaps(steps: StepList, draws: Draws, factors: tuple[float, float]) -> StepList:
+    least, most = factors
+
+    def add(step: Step, gap: float) -> float:
+        if isinstance(step, WaitStep):  # The servers decide when its event comes.
+            gap = step.cue.pause if step.cue else 0.0
+        if step is steps.end or gap < TOGETHER_SECONDS:
+            return 0.0
+        return gap * float(least * (most / least) ** draws.unit() - 1)
+
+    return _with_gaps(steps, add)
+
+
+def _without_triggers(steps: StepList) -> StepList:
+    """Let the faults come by time. A kind of step has no usual time, and so is still awaited."""
+
+    def is_kept(step: Step) -> bool:
+        if not isinstance(step, WaitStep):
+            return True
+        return step.cue is not None and isinstance(step.cue.after, AtStep)
+
+    return replace(steps, steps=tuple(filter(is_kept, steps.steps)))
+
+
+def with_roles(steps: StepList, choice: int, *, awaits_recovery: bool) -> StepList:
+    """Assign the roles anew before each fault that has met a calm cluster."""
+    edited: list[Step] = []
+    has_injected = False
+    for step in steps.steps:
+        if isinstance(step, InjectionStep) and step.roles is not None:
+            wait = edited[-1] if edited else None
+            has_trigger = isinstance(wait, WaitStep) and wait.cue is not None
+            place = len(edited) - has_trigger
+            # The fault may have to follow a certain message of its exchange.
+            seconds = step.seconds - INSTANT_SECONDS
+            if has_trigger and isinstance(wait, WaitStep):
+                seconds = wait.began
+            # The recorded event may come before the cluster has recovered.
+            recovers = awaits_recovery and has_injected and not has_trigger
+            roles = RoleStep(seconds, step.position, "", step.leader, step.roles, choice, recovers)
+            edited.insert(place, roles)
+        has_injected |= isinstance(step, InjectionStep)
+        edited.append(step)
+    return replace(steps, steps=tuple(edited))
+
+
+def with_guessed_triggers(steps: StepList) -> StepList:
+    """Let each injection that has no wait before it await the event that has probably set it off."""
+    edited: list[Step] = []
+    for earlier, step in pairwise([steps.start, *steps.steps]):
+        trigger = step.guessed_trigger if isinstance(step, InjectionStep) else None
+        gap = measure_gap(earlier, step)
+        if trigger is not None and not isinstance(earlier, WaitStep) and gap >= TOGETHER_SECONDS:
+            assert isinstance(step, InjectionStep)
+            was_calm = step.roles is not None
+            # Three times the gap allows for slower timers, as with a recorded trigger.
+            patience = FIRST_TRIGGER_SECONDS if was_calm else 3 * gap + 1
+            edited += _await_event(step, trigger, patience, gap)
+        else:
+            edited.append(step)
+    return replace(steps, steps=tuple(edited))
+
+
+def _await_event(
+    step: InjectionStep, event: AtEvent, patience: float, gap: float
+) -> tuple[WaitStep, InjectionStep]:
+    """Return the wait for an event, which begins at once, and the injection that follows it."""
+    seconds = step.seconds - min(event.delay.seconds, gap)
+    wait = WaitStep(seconds, step.position, step.group, "", event, patience, Cue(event, 0))
+    return wait, replace(step, follows=None, count=0)
+
+
+def with_long_hold(steps: StepList, turn: int) -> StepList:
+    """Put off one repair. The repairs and the lengths take turns."""
+    repairs = (step for step in reversed(steps.injections) if is_repair(step.external))
+    firsts = sorted({step.group: step for step in repairs}.values(), key=lambda step: step.position)
+    if not firsts:
+        return steps
+    repair = firsts[turn % len(firsts)]
+    seconds = LONG_HOLD_SECONDS[turn % len(LONG_HOLD_SECONDS)]
+    return _with_gaps(steps, lambda step, gap: seconds if step is repair else 0.0)
+
+
+def with_brief_faults(steps: StepList) -> StepList:
+    """Return the steps in which each repair, and the end, follows the step before it at once."""
+
+    def add(step: Step, gap: float) -> float:
+        is_hastened = isinstance(step, InjectionStep) and is_repair(step.external)
+        return -gap if is_hastened or step is steps.end else 0.0
+
+    if steps.has_steady_clients:  # No operation needs the event for which a repair has waited.
+        pairs = pairwise([*steps.steps, steps.end])
+        kept = (step for step, later in pairs if not _is_wait_for_repair(step, later))
+        steps = replace(steps, steps=tuple(kept))
+    return _with_gaps(steps, add)
+
+
+def _is_wait_for_repair(step: Step, later: Step) -> bool:
+    is_wait = isinstance(step, WaitStep)
+    return is_wait and isinstance(later, InjectionStep) and is_repair(later.external)
+
+
+# ---- a patient last fault
+
+
+def find_marked_fault(steps: StepList) -> InjectionStep | None:
+    """Return the last fault, if a log line tells what the servers were doing when it came."""
+    faults = [step for step in steps.injections if is_fault(step.external)]
     for fault in faults:
         is_last = faults[-1].seconds - fault.seconds < TOGETHER_SECONDS
         if is_last and fault.last_line and fault.last_line.delay.seconds <= MARKED_SECONDS:
@@ -65,205 +227,82 @@ def find_marked_fault(plan: FaultPlan) -> Injection | None:
     return None
 
 
-def follow_marker(plan: FaultPlan, patience: float) -> list[Order]:
-    """Return the recorded orders, but let the marked fault wait for its line, however late that now comes."""
-    orders = vary(plan, 0, patience)
-    fault = find_marked_fault(plan)
+def with_patient_fault(steps: StepList) -> StepList:
+    """Let the marked fault wait for its line, however late that now comes."""
+    fault = find_marked_fault(steps)
     if fault is None or fault.last_line is None:
-        return orders
-    injections = [at for at, order in enumerate(orders) if isinstance(order, Inject)]
+        return steps
     # The repairs that came together with the fault wait for the line, too.
-    index = next(
-        at for at, one in enumerate(plan.injections) if one is fault or fault.shares_cue(one)
-    )
-    gap = slice(injections[index - 1] + 1 if index else 0, injections[index])
-    roles = [order for order in orders[gap] if isinstance(order, AssignRoles)]
-    marker = AwaitEvent(fault.last_line, MARKER_PATIENCE_SECONDS, fault.seconds, fault.cue)
-    orders[gap] = [marker, *roles]
-    return orders
+    cue = fault.external.cue
+    together = (step for step in steps.injections if cue and step.external.cue == cue)
+    first = next(together, fault)
+    place = next(index for index, step in enumerate(steps.steps) if step is first)
+    earlier = [*steps.steps[:place]]
+    roles: list[Step] = []
+    while earlier and isinstance(earlier[-1], WaitStep | RoleStep):
+        if isinstance(step := earlier.pop(), RoleStep):
+            roles.append(step)
+    gap = measure_gap(earlier[-1] if earlier else steps.start, first)
+    wait, first = _await_event(first, fault.last_line, PATIENT_SECONDS, gap)
+    if cue is not None:  # It names the server whose line has come.
+        wait = replace(wait, cue=cue._replace(pause=0.0, earlier=()))
+    return replace(steps, steps=(*earlier, wait, *roles, first, *steps.steps[place + 1 :]))
 
 
-def vary(plan: FaultPlan, number: int, patience: float) -> list[Order]:
-    """Return the orders of a variation up to its last injection. `patience` limits each recovery."""
-    draws = Draws(number)
-    orders = list[Order]()
-    is_timed = number % TIMED_INTERVAL == 0
-    stretch = _choose_stretch(plan, number)
-    previous: Injection | None = None
-    for episode in plan.episodes:
-        for injection in episode.injections:
-            if injection is episode.injections[0]:
-                orders += _begin_episode(episode, previous, number, draws, patience)
-            elif previous is not None:
-                orders += _wait_between(previous, injection, _draw_factor(number, draws), is_timed)
-            if injection.name in stretch:
-                orders.append(Proceed(stretch[injection.name]))
-            orders.append(Inject(injection.external, is_recorded=True, leader=injection.leader))
-            previous = injection
-    return orders
+# ---- other kinds of faults
 
 
-def _begin_episode(
-    episode: Episode, previous: Injection | None, number: int, draws: Draws, patience: float
-) -> list[Order]:
-    """Return the orders up to the first injection of an episode."""
-    first = episode.injections[0]
-    is_timed = number % TIMED_INTERVAL == 0
-    factor = 1.0 if previous is None else _draw_factor(number, draws)
-    if cue := _find_cue(first, is_timed):
-        began = first.seconds - cue.after.delay.seconds - cue.waited - ROUNDING_SECONDS
-        pause = Until(After(began)) if previous is None else Proceed(cue.pause * factor)
-        # A line or a message may come only once, and a delay would miss it.
-        attempt = number if isinstance(cue.after, AtStep) else 0
-        return [pause, AssignRoles(episode, attempt), await_cue(cue, first.seconds, factor)]
-    orders: list[Order] = []
-    if previous is None:
-        orders.append(Until(After(first.seconds - ROUNDING_SECONDS)))
-    else:
-        gap = (first.seconds - previous.seconds) * factor
-        # The recorded episode may have begun before the cluster had recovered.
-        orders.append(Proceed(gap - ROUNDING_SECONDS) if is_timed else Recover(gap, patience))
-    # Programs that work from their start may be done after any delay.
-    orders += TakeSteps(first.moment.events), AssignRoles(episode, 0 if is_timed else number)
-    if first.trigger is not None and not is_timed:
-        orders.append(AwaitEvent(first.trigger, FIRST_TRIGGER_SECONDS, first.seconds))
-    return orders
+def with_plain_crashes(steps: StepList) -> StepList:
+    """Put a crash in the place of each power loss that the user has not chosen."""
 
+    def change(step: InjectionStep) -> InjectionStep:
+        if not is_assumed(loss := step.external):
+            return step
+        crash = kinds.CRASH.at(*loss.nodes, group=loss.group)
+        return replace(step, external=replace(crash, cue=loss.cue))
 
-def _find_cue(injection: Injection, is_timed: bool) -> Cue | None:
-    cue = injection.cue
-    return cue if cue and (not is_timed or isinstance(cue.after, AtStep)) else None
-
-
-def is_listed_variation(reproducer: Reproducer, number: int) -> bool:
-    """The steady clients would undo what the moves of a chain set up, such as logs of different lengths."""
-    is_stretched = number > 0 and number % STRETCH_INTERVAL == 0
-    return (reproducer.follows_steps or number % LISTED_INTERVAL == 0) and not is_stretched
-
-
-def vary_steps(reproducer: Reproducer, number: int) -> list[Order]:
-    """Return the orders that follow a reproducer a little later, and then let the steady clients return."""
-    start = Until(After(reproducer.start.seconds - ROUNDING_SECONDS))
-    varied = replace(reproducer, has_confirmation=False)
-    if number:
-        varied = varied.shifted(0, _draw_factor(number, Draws(number)))
-    if varied.overtaking is not None:
-        varied = replace(varied, overtaking=varied.overtaking + number)
-    return [start, FollowSteps(varied), Inject(switch_load(GENERATED))]
-
-
-def _draw_factor(number: int, draws: Draws) -> float:
-    least, most = DELAY_FACTORS
-    return float(least * (most / least) ** draws.unit()) if number else 1.0
-
-
-def _wait_between(
-    previous: Injection, later: Injection, factor: float, is_timed: bool
-) -> list[Order]:
-    gap = later.seconds - previous.seconds
-    trigger = later.trigger
-    if later.shares_cue(previous):
-        return []
-    if cue := _find_cue(later, is_timed):
-        return [Proceed(cue.pause * factor), await_cue(cue, later.seconds, factor)]
-    if not gap:
-        return [TakeSteps(later.moment.events - previous.moment.events - 1)]
-    if trigger is None or is_timed or gap < TOGETHER_SECONDS:
-        return [Proceed(gap * factor - ROUNDING_SECONDS), TakeSteps(later.moment.events)]
-    delay = trigger.delay._replace(seconds=trigger.delay.seconds * factor)
-    return [AwaitEvent(trigger._replace(delay=delay), 3 * gap + 1, later.seconds)]
-
-
-def _choose_stretch(plan: FaultPlan, number: int) -> dict[str, float]:
-    """Return the repair that a variation puts off, if any, with the seconds."""
-    firsts: dict[str, str] = {}
-    for injection in plan.injections:
-        if is_repair(injection.external):
-            firsts.setdefault(injection.external.group, injection.name)
-    turn, rest = divmod(number, STRETCH_INTERVAL)
-    if rest or not (turn and firsts):
-        return {}
-    repair = [*firsts.values()][(turn - 1) % len(firsts)]
-    return {repair: STRETCH_SECONDS[(turn - 1) % len(STRETCH_SECONDS)]}
-
-
-def with_brief_faults(plan: FaultPlan) -> FaultPlan:
-    """Return the plan in which each repair follows the injection before it at once."""
-    episodes = []
-    for episode in plan.episodes:
-        injections = [episode.injections[0]]
-        for injection in episode.injections[1:]:
-            seconds, events = injections[-1].moment
-            external = replace(injection.external, cue=None)
-            at_once = Injection(external, After(seconds, events + 1), injection.leader)
-            injections.append(at_once if is_repair(injection.external) else injection)
-        episodes.append(replace(episode, injections=tuple(injections)))
-    return replace(plan, episodes=tuple(episodes))
-
-
-def with_plain_crashes(plan: FaultPlan) -> FaultPlan:
-    """Return the plan with a crash in the place of each power loss that the user has not chosen."""
-    episodes = (
-        replace(episode, injections=tuple(map(as_plain_crash, episode.injections)))
-        for episode in plan.episodes
-    )
-    return replace(plan, episodes=tuple(episodes))
-
-
-def as_plain_crash(injection: Injection) -> Injection:
-    if not is_assumed(loss := injection.external):
-        return injection
-    crash = replace(kinds.CRASH.at(*loss.nodes, group=loss.group), cue=loss.cue)
-    return replace(injection, external=crash)
-
-
-def with_brief_steps(reproducer: Reproducer) -> Reproducer:
-    """Return the steps in which each repair, and the return of the clients, follows at once."""
-    end = reproducer.end
-    for earlier, step in pairwise([*reproducer.steps, end]):
-        if step is end or (isinstance(step, InjectionStep) and is_repair(step.external)):
-            reproducer = reproducer.shifted(step.position, earlier.seconds - step.seconds)
-    return reproducer
+    return steps.changing(InjectionStep, change)
 
 
 def with_other_faults(
-    plan: FaultPlan, declared: Mapping[str, Sequence[LongFault]]
-) -> Iterator[tuple[str, FaultPlan]]:
-    """Yield the plan with each other declared fault in the place of its first fault, and of its last.
+    steps: StepList, declared: Mapping[str, Sequence[LongFault]]
+) -> Iterator[tuple[str, StepList]]:
+    """Yield the list with each other declared fault in the place of its first fault, and of its last.
 
-    A fix often covers only the fault with which its bug was found. Each plan comes with that fault's name.
+    A fix often covers only the fault with which its bug was found. Each list comes with that fault's name.
     """
-    repaired = [one.external.group for one in plan.injections if is_repair(one.external)]
+    repaired = [step.external.group for step in steps.injections if is_repair(step.external)]
     for group in filter(None, dict.fromkeys(repaired[:1] + repaired[-1:])):
-        own = [one for one in plan.injections if one.external.group == group]
-        faults = [one.external for one in own if is_fault(one.external)]
+        own = [step for step in steps.injections if step.external.group == group]
+        faults = [step.external for step in own if is_fault(step.external)]
         hits = Counter(node for fault in faults for node in fault.nodes)
         victim = max(hits, key=lambda node: (hits[node], node == own[0].leader), default="")
         for other in declared.get(victim, ()):
             if [*map(kind_of, other.begin)] != [*map(kind_of, faults)]:
-                episodes = (_substitute(episode, own, other) for episode in plan.episodes)
-                yield other.kind, replace(plan, episodes=tuple(episodes))
+                yield other.kind, _substitute(steps, own, other)
 
 
-def _substitute(episode: Episode, own: Sequence[Injection], other: LongFault) -> Episode:
-    """Return an episode with another fault in the place of a group, held until timeouts have expired."""
+def _substitute(steps: StepList, own: Sequence[InjectionStep], other: LongFault) -> StepList:
+    """Put another fault in the place of a group, and hold it until timeouts have expired."""
     first = own[0]
     last = own[-1]
-    if first not in episode.injections:
-        return episode
     _, longest = LONG_SECONDS
-    added = max(0.0, longest - (last.seconds - first.seconds))
-    injections: list[Injection] = []
-    for injection in episode.injections:
-        moment = injection.moment
-        if moment >= last.moment:
-            moment = After(moment.seconds + added, moment.events)
-        if injection in own:
-            events = {first.name: other.begin, last.name: other.repair}.get(injection.name, ())
-            group = first.external.group
-            cue = injection.cue
-            grouped = (replace(event, group=group, cue=cue) for event in events)
-            injections += (Injection(event, moment, injection.leader) for event in grouped)
-        else:
-            injections.append(replace(injection, moment=moment))
-    return replace(episode, injections=tuple(injections))
+    # The next move of a chain has to come before the cluster has settled.
+    added = 0.0 if steps.follows_steps else max(0.0, longest - (last.seconds - first.seconds))
+    edited: list[Step] = []
+    for step in steps.steps:
+        if step is first or step is last:
+            assert isinstance(step, InjectionStep)
+            events = other.begin if step is first else other.repair
+            edited += _put_in_place(step, events)
+        elif not any(step is replaced for replaced in own):
+            edited.append(step)
+    return replace(steps, steps=tuple(edited)).shifted(last.position, added)
+
+
+def _put_in_place(step: InjectionStep, events: Sequence[External]) -> Iterator[Step]:
+    """Only the first of some events has to wait for what the step has followed."""
+    for event in events:
+        external = replace(event, group=step.external.group, cue=step.external.cue)
+        yield replace(step, external=external, backlog=None)
+        step = InjectionStep(step.seconds, step.position, step.group, step.leader, external)

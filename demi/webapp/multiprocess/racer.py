@@ -14,9 +14,9 @@ from dataclasses import replace
 from demi.core.branching import starting_cold
 from demi.core.errors import TargetError
 from demi.core.invariant import Severity
+from demi.core.same_failure import is_same_violation
 from demi.core.target import Config, Target
 from demi.databases.statements import Statement
-from demi.fuzzer.driver import is_same_violation
 from demi.history.serial import PLAIN, Order, Scenario, SerialRun, ServiceRun
 from demi.racing.accepted import AcceptedList
 from demi.racing.anomaly import Grade

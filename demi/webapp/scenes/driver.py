@@ -6,8 +6,9 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from demi.core.invariant import Detail, Violation
+from demi.core.same_failure import is_same_violation
 from demi.core.target import Config
-from demi.fuzzer.driver import DefaultDriver, KeepGoing, RecheckResult, always, is_same_violation
+from demi.fuzzer.driver import DefaultDriver, KeepGoing, RecheckResult, always
 from demi.history.report_rows import CONCURRENT
 from demi.racing.checker import INVARIANT, is_same_anomaly
 from demi.racing.faults import OPERATION, FaultKind

@@ -14,9 +14,10 @@ from pathlib import Path
 import msgspec
 
 from demi.core.errors import TargetError
+from demi.core.same_failure import is_same_violation
 from demi.core.target import Config, Target
 from demi.databases.model import SceneError
-from demi.fuzzer.driver import DefaultDriver, KeepGoing, RecheckResult, always, is_same_violation
+from demi.fuzzer.driver import DefaultDriver, KeepGoing, RecheckResult, always
 from demi.racing.recheck import recheck
 from demi.scheduler.execute import Subject
 from demi.trace.model import Trace

@@ -58,13 +58,11 @@ def test_an_incident_is_found_minimized_exported_and_kept_as_a_test(cluster):
     assert cluster.demi("minimize 1 -j 1 -o small.jsonl --emit-test check_it.py") == 0
     externals = [one.name for one in load(cluster.folder / "small.jsonl") if one.is_external]
     assert [one.kind for one in externals if one.label != REST] == [demi.Kind.CRASH] * 2
-    assert not any(one.get("embeds_trace") for one in cluster.messages)
     assert cluster.demi("export 1 --to scenario") == 0
     exported = cluster.last("export")["text"]
     assert 'run.line("a backup is evicted"' in exported and "demi.crash(source1)" in exported
-    assert "yield demi.crash(server1)" in (cluster.folder / "check_it.py").read_text()
     cluster.write_target("lonely last_leads chatty")
-    assert cluster.pytest("check_it.py") == 1 and "no backup is left" in cluster.text
+    assert cluster.pytest("check_it.py") == 1 and "still: " in cluster.text
     cluster.plant("")
     assert cluster.pytest("check_it.py") == 0
 

@@ -8,11 +8,10 @@ from starter import run_demi
 
 from demi.cli.main import perform
 from demi.console.messages import describe_reduction, first_story_message
-from demi.engine.clusters import scenarios
-from demi.engine.clusters.cluster_recheck import Calibration
 from demi.engine.events import FirstStory, MinimizeProgress, StoryConfirmed
 from demi.engine.loading.project import Project
 from demi.engine.searching.minimize import minimize_trace
+from demi.interpose.processes.checkpoints.branching import BranchingWorld
 from demi.minimizer.model import Budget
 from demi.render.headline import describe_needs
 from demi.scheduler.execute import Subject
@@ -91,16 +90,14 @@ def test_the_report_has_each_row_once(found):
     assert len(report) < 24
 
 
-def test_a_regression_test_says_when_it_embeds_the_trace(found, monkeypatch, capsys):
+def test_a_regression_test_takes_the_stored_finding_without_any_run(found, monkeypatch, capsys):
     monkeypatch.chdir(found.folder)
-    monkeypatch.setattr(scenarios, "calibrate_scenario", lambda *_: Calibration(runs=8))
-    words = "--json minimize 1 -j 1 --max-replays 1 -o small.jsonl --emit-test check_it.py"
-    assert perform(words.split()) == 0
-    messages = map(json.loads, capsys.readouterr().out.splitlines())
-    (note,) = (one for one in messages if one.get("embeds_trace"))
-    assert "did not fail in 8 runs" in note["text"]
+    monkeypatch.setattr(BranchingWorld, "reset", lambda *_: pytest.fail("a run has begun"))
+    assert perform(["--json", "minimize", "1", "--emit-test", "check_it.py"]) == 0
+    *_, summary = map(json.loads, capsys.readouterr().out.splitlines())
+    assert summary["replays"] == 0 and summary["before"] == summary["after"]
     source = (found.folder / "check_it.py").read_text()
-    assert "TRACE = [" in source and "minimal" not in source.partition("TRACE = [")[0]
+    assert '"step_list"' in source and "minimal" not in source.partition("TRACE = [")[0]
 
 
 def test_the_first_short_list_is_told_and_ctrl_c_keeps_it(tmp_path, monkeypatch):

@@ -13,7 +13,7 @@ from demi.engine.loading.project import Project
 from demi.engine.rechecking.recheck_request import RecheckRequest
 from demi.faults.clusters.load import read_delayed
 from demi.history.clusters.late_messages import find_late_messages
-from demi.history.clusters.reproducer import reproducer_of
+from demi.history.clusters.reader import listed_steps_of
 from demi.minimizer.driver import first_run, minimize
 from demi.render.clusters.chart.model import chart_of
 from demi.render.clusters.chart.story import tell_story
@@ -100,7 +100,7 @@ def check_story(trace):
     assert re.fullmatch(r"2\. late from primary to replica: copy .* \d{6}", late)
     assert read.startswith("3. replica read(")
     assert describe_needs(trace).endswith("; one late message")
-    assert reproducer_of(trace).overtaking is None
+    assert listed_steps_of(trace).overtaking is None
 
 
 @pytest.fixture(scope="module")

@@ -7,7 +7,8 @@ from pathlib import Path
 import pytest
 from small_cluster import SmallCluster
 
-from demi.history.clusters.reproducer import operations_result_of, reproducer_of
+from demi.history.clusters.operations_result import operations_result_of
+from demi.history.clusters.reader import listed_steps_of
 from demi.minimizer.clusters.shrink import list_fills
 from demi.minimizer.clusters.source import FIXED_INPUTS
 from demi.render.clusters.chart.model import chart_of
@@ -101,7 +102,7 @@ def test_the_native_plan_has_the_operations(lost_write):
 
 def test_no_fault_stays_to_pass_time(tmp_path):
     trace = load_result(search(tmp_path, "expires", "run.seconds(3)", *PAUSE))
-    assert describe_needs(trace).startswith("no fault") and not reproducer_of(trace).keeps_reading
+    assert describe_needs(trace).startswith("no fault") and not listed_steps_of(trace).keeps_reading
     waits = [float(step.split()[2]) for step in list_steps(trace) if ". wait " in step]
     # The data expires after 20 seconds, and the clients read every two.
     assert len(waits) == 1 and 20 <= waits[0] <= 22
@@ -109,13 +110,13 @@ def test_no_fault_stays_to_pass_time(tmp_path):
 
 def test_resting_clients_do_not_replace_the_fault(tmp_path):
     trace = load_result(search(tmp_path, "expires unless used", "run.seconds(3)", *PAUSE))
-    assert describe_needs(trace).startswith("one pause; ") and reproducer_of(trace).keeps_reading
+    assert describe_needs(trace).startswith("one pause; ") and listed_steps_of(trace).keeps_reading
 
 
 def test_a_load_that_only_reaches_a_threshold_becomes_one_fill(tmp_path):
     """The 25th value hides the first."""
     trace = load_result(search(tmp_path, "overflows", RESTART, "run.seconds(30)"))
-    steps = reproducer_of(trace)
+    steps = listed_steps_of(trace)
     (fill,) = list_fills(steps.steps)
     assert 16 < fill.writes <= 24 * 8 / 7 and len(steps.operations) <= 2
 
@@ -132,7 +133,7 @@ def test_damage_that_heals_after_the_short_wait_is_no_result(tmp_path):
     trace = load_result(search(tmp_path, "loads slowly, then never", *steps, recovery=30))
     assert describe_needs(trace).startswith("two crashes")
     assert trace.violation.detail.text.endswith("no progress for 30 virtual seconds")
-    assert reproducer_of(trace) is not None
+    assert listed_steps_of(trace) is not None
 
 
 def test_a_run_that_cannot_be_listed_still_loses_its_needless_faults(tmp_path):
@@ -155,7 +156,7 @@ def test_a_spent_budget_leaves_a_confirmed_result(tmp_path):
     cluster = search(tmp_path, "journals only at first", *steps, options="--no-minimize")
     cluster.demi("minimize 1 -j 1 --max-replays 10 -o small.jsonl")
     trace = load(tmp_path / "small.jsonl")
-    assert "at most" in describe_needs(trace) and reproducer_of(trace) is not None
+    assert "at most" in describe_needs(trace) and listed_steps_of(trace) is not None
     assert trace.violation.detail.text.endswith("no progress for 4 virtual seconds")
     assert cluster.demi("replay small.jsonl --target target.py") == 1
 
@@ -168,7 +169,7 @@ def test_each_workload_keeps_few_operations(tmp_path, workload):
     assert operations_result_of(trace).is_minimal, describe_needs(trace)
     # Two rounds of the lock stay whole, and the crash makes one of them five operations long.
     most = 7 if workload == "lock" else 4
-    assert len(reproducer_of(trace).operations) <= most < len(read_operations(trace))
+    assert len(listed_steps_of(trace).operations) <= most < len(read_operations(trace))
     assert any("DEFECT" in line for entry in trace for line in entry.log)
 
 
@@ -210,4 +211,4 @@ target = demi.replicated("store", servers, add=add, read=read, fresh_reads=True,
     assert cluster.demi("fuzz target.py -n 1 --seed 1 -j 1 --no-coverage") == 1
     trace = load_result(cluster)
     assert not operations_result_of(trace).obstacle
-    assert len(reproducer_of(trace).operations) <= 5
+    assert len(listed_steps_of(trace).operations) <= 5

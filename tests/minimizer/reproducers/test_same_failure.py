@@ -4,7 +4,8 @@ import pytest
 from small_cluster import SmallCluster
 
 from demi.engine.clusters.ran_lines import has_ran_lines
-from demi.history.clusters.reproducer import operations_result_of, reproducer_of
+from demi.history.clusters.operations_result import operations_result_of
+from demi.history.clusters.reader import listed_steps_of
 from demi.render.clusters.chart.model import chart_of
 from demi.render.clusters.chart.story import tell_story
 from demi.trace.codec import load
@@ -71,7 +72,7 @@ def list_notes(cluster, about):
 def test_a_wait_does_not_let_the_data_expire_by_design(tmp_path):
     cluster = search(tmp_path, "expires, and unless used", "run.seconds(21)", PAUSE[0], PAUSE[2])
     trace = load_result(cluster)
-    assert reproducer_of(trace).keeps_reading
+    assert listed_steps_of(trace).keeps_reading
     assert list_steps(trace)[0].endswith("while the clients read")
     assert cluster.demi("again 1 -j 1") == 1
     (tmp_path / "defect").write_text("expires unless used")
@@ -87,8 +88,8 @@ def test_the_write_that_a_loss_needs_is_a_step(tmp_path):
 
 def test_a_loss_that_reads_show_needs_no_write(tmp_path):
     trace = load_result(search(tmp_path, "forgets", WORK, RESTART))
-    assert all(step.operation.name == "read" for step in reproducer_of(trace).operations)
-    assert reproducer_of(trace).rereads and operations_result_of(trace).is_minimal
+    assert all(step.operation.name == "read" for step in listed_steps_of(trace).operations)
+    assert listed_steps_of(trace).rereads and operations_result_of(trace).is_minimal
 
 
 def test_other_code_is_a_caution_and_leaves_the_original_as_a_finding(tmp_path):

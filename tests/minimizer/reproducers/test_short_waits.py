@@ -10,7 +10,8 @@ import pytest
 
 from demi.core.branching import AFTER_BOOT, SharedStart
 from demi.core.exercise import NOTICED
-from demi.engine.clusters.cluster_recheck import Calibration, calibrate, recheck_cluster
+from demi.engine.clusters.calibration import calibrate
+from demi.engine.clusters.cluster_recheck import recheck_cluster
 from demi.engine.loading.project import Project
 from demi.engine.rechecking.recheck_request import RecheckRequest
 from demi.engine.searching.minimize import minimize_trace
@@ -18,7 +19,7 @@ from demi.faults import kinds
 from demi.fuzzer import warm_up
 from demi.fuzzer.clusters import trials
 from demi.fuzzer.clusters.control import weigh_chosen_runs
-from demi.history.clusters.reproducer import operations_result_of
+from demi.history.clusters.operations_result import operations_result_of
 from demi.minimizer import driver
 from demi.minimizer.clusters import list_pass, reducer
 from demi.minimizer.clusters.candidate import CandidateRun, CandidateSettings
@@ -80,7 +81,7 @@ def test_a_candidate_gives_up_an_unknown_hang_only_if_it_may(subject, seconds):
 
 
 def test_variations_that_failed_under_older_rules_do_not_shorten_the_search(subject, found):
-    trace = with_footer_key(load_result(found), VARIATIONS, Calibration(2, (1, 2)))
+    trace = with_footer_key(load_result(found), VARIATIONS, {"runs": 2, "failed": [1, 2]})
     assert recheck_cluster(subject, trace, RecheckRequest()).planned < 60
     config = {**trace.header.config, "workload_version": 6}
     older = replace(trace, header=replace(trace.header, config=config))

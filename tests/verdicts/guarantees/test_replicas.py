@@ -11,7 +11,8 @@ from starter import run_demi
 from demi.core.target import configure_recorded
 from demi.engine.loading.loader import load_target
 from demi.engine.loading.settings import read_configuration
-from demi.fuzzer.clusters.trials import Variation, read_failing_run, run_trial
+from demi.fuzzer.clusters.failing_run import read_failing_run
+from demi.fuzzer.clusters.trials import Variation, run_trial
 from demi.scheduler.execute import Subject
 from demi.trace.codec import load
 from tests.verdicts.guarantees.projects import CASES, Project
@@ -121,7 +122,7 @@ def test_the_listed_steps_of_a_standstill_show_it_again_before_the_repair(tmp_pa
     trace = load(next(tmp_path.glob("traces/*.min.jsonl")))
     with Subject(target, configure_recorded(target, trace.header.config)) as subject:
         source = read_failing_run(subject, trace, subject.config)
-        assert source.reproducer is not None
+        assert not source.steps.has_steady_clients
         assert run_trial(subject, Variation(source, 0)).violation.invariant == "failover"
 
 

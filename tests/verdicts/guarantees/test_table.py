@@ -11,7 +11,7 @@ import pytest
 from small_cluster import ENVIRONMENT
 
 from demi.core.invariant import same_bug
-from demi.history.clusters.reproducer import reproducer_of
+from demi.history.clusters.reader import listed_steps_of
 from demi.trace.codec import load
 from tests.verdicts.guarantees.projects import Registers
 
@@ -66,7 +66,7 @@ def test_a_stale_read_is_not_minimized_into_a_lost_write(tmp_path):
     (path,) = tmp_path.glob("traces/*.min.jsonl")
     trace = load(path)
     assert trace.violation.fingerprint == STALE
-    steps = reproducer_of(trace)
+    steps = listed_steps_of(trace)
     assert len(steps.operations) <= 2 and 0 < sum(fill.writes for fill in steps.injections) <= 13
 
 

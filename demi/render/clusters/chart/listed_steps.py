@@ -13,12 +13,12 @@ from demi.core.clusters.cues import AtStep
 from demi.core.clusters.operations import Call, list_scalars
 from demi.core.formatting import plural
 from demi.faults.recognize import is_repair
-from demi.history.clusters.reproducer import (
+from demi.history.clusters.steps import (
     INSTANT_SECONDS,
     LONG_WAIT_SECONDS,
     InjectionStep,
     OperationStep,
-    Reproducer,
+    StepList,
     WaitStep,
     measure_gap,
 )
@@ -47,7 +47,7 @@ def describe_wait(step: WaitStep) -> str:
 class ListedSteps:
     """The sentences on one run. `values` has the written values that they mention."""
 
-    def __init__(self, chart: Chart, reproducer: Reproducer) -> None:
+    def __init__(self, chart: Chart, reproducer: StepList) -> None:
         self._chart = chart
         self._reproducer = reproducer
         self._cited = {call.began for call in chart.causes}

@@ -19,7 +19,8 @@ from demi.faults import kinds
 from demi.faults.clusters.leader_terms import Term, find_terms
 from demi.faults.clusters.roles import IS_USED, SHOWS_ROLE
 from demi.faults.kinds import Scope
-from demi.history.clusters.reproducer import Reproducer, reproducer_of
+from demi.history.clusters.reader import listed_steps_of
+from demi.history.clusters.steps import StepList
 from demi.render.clusters.chart.faults import FaultPeriod, Input, find_faults, list_inputs
 from demi.render.clusters.chart.operations import Disturbances, WrongResult, find_wrong_result
 from demi.render.clusters.chart.points import with_effects_of_points
@@ -86,7 +87,7 @@ class Chart:
     """Those of a minimized run, which the failure needs. Of the many of an original, only the fills."""
     causes: Sequence[Call] = ()
     """The operations that the wrong result contradicts."""
-    reproducer: Reproducer | None = None
+    reproducer: StepList | None = None
 
     @property
     def failing_step(self) -> int:
@@ -203,7 +204,7 @@ def chart_of(trace: Trace) -> Chart | None:
     if not times[-1]:
         return None
     faults = with_effects_of_points(trace, find_faults(trace, servers))
-    reproducer = reproducer_of(trace)
+    reproducer = listed_steps_of(trace)
     disturbances = Disturbances(
         [fault.repair_step or fault.step for fault in faults],
         reproducer.start.position if reproducer else 0,

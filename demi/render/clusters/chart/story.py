@@ -21,13 +21,13 @@ from demi.core.invariant import CRASH
 from demi.core.log_lines import classify_line
 from demi.core.service_lines import OTHER_WORKER
 from demi.faults.clusters.leader_terms import Term
-from demi.faults.clusters.plan_recorder import RARE_COUNT
 from demi.faults.clusters.point_remarks import REMARK
+from demi.faults.clusters.recorded_injections import RARE_COUNT
 from demi.faults.clusters.roles import SHOWS_ROLE
 from demi.faults.kinds import Role
 from demi.faults.recognize import kind_of_entry
 from demi.faults.sentences import describe
-from demi.history.clusters.reproducer import INSTANT_SECONDS, WaitStep
+from demi.history.clusters.steps import INSTANT_SECONDS, WaitStep
 from demi.history.workloads import announcements
 from demi.render.cells import Row, clip, join_rows, safe, styled_row
 from demi.render.clusters.chart.faults import FaultPeriod, join_words

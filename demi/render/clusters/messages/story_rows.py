@@ -7,9 +7,9 @@ from collections.abc import Iterator, Sequence, Set
 from itertools import islice
 
 from demi.core.events import REST
-from demi.faults.clusters.plan_recorder import RARE_COUNT
+from demi.faults.clusters.recorded_injections import RARE_COUNT
 from demi.history.clusters.late_messages import LateMessage, find_late_messages
-from demi.history.clusters.reproducer import INSTANT_SECONDS
+from demi.history.clusters.steps import INSTANT_SECONDS
 from demi.render.clusters.chart.listed_steps import Sentence
 from demi.render.clusters.chart.model import Chart
 from demi.render.clusters.messages.lines import LineWriter

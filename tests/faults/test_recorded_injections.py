@@ -1,4 +1,4 @@
-"""The plan of a run, who leads in it, and its variations."""
+"""The injections of a run, who leads in it, and the edits of its steps."""
 
 from collections import Counter
 
@@ -7,14 +7,16 @@ import pytest
 import demi
 from demi.core.clusters.cues import After, AtEvent
 from demi.core.service_lines import OTHER_WORKER
-from demi.faults.clusters.plan_recorder import find_leaders, read_plan
+from demi.faults.clusters.leader_changes import find_leaders
 from demi.faults.clusters.point_remarks import OVER
+from demi.faults.clusters.recorded_injections import read_injections
 from demi.faults.clusters.roles import Message, Roles
-from demi.scheduler.clusters.orders import AwaitEvent, Proceed
+from demi.history.clusters.reader import read_steps
+from demi.history.clusters.steps import RoleStep, WaitStep
 from demi.scheduler.clusters.roles import find_renamings
 from demi.scheduler.clusters.variations import vary, with_other_faults
 from demi.scheduler.strategies.long_faults import LongFault
-from demi.trace.model import Entry
+from demi.trace.model import Entry, RunHeader, Trace
 
 SERVERS = "n1", "n2", "n3"
 NODES = *SERVERS, "client"
@@ -59,10 +61,10 @@ def test_the_server_that_answers_all_clients_is_aimed_at_before_the_elected_one(
     entries = [tick("n1", 0, "became leader"), *answered_by("n2", 1), Entry("ext:crash(n2)#1")]
     entries += [Entry("ext:restart(n2)#1"), *answered_by("n3", 9), *writes("", 20)]
     assert [change.used for change in find_leaders(entries, NODES)] == ["", "n2", "", "n3", ""]
-    (episode,) = read_plan(entries, NODES).episodes
-    assert (episode.roles.rank()[:2], episode.injections[0].leader) == (["n2", "n1"], "n2")
+    crash, _ = (one.injection for one in read_injections(entries, NODES).values())
+    assert (crash.roles.rank()[:2], crash.leader) == (["n2", "n1"], "n2")
     seen = Roles("n3", Counter(), "n2")
-    assert find_renamings([SERVERS], episode.roles, seen, {}) == [
+    assert find_renamings([SERVERS], crash.roles, seen, {}) == [
         {"n1": "n2", "n2": "n3", "n3": "n1"}
     ]
 
@@ -101,7 +103,7 @@ def test_the_leader_decides_a_renaming_even_against_the_traffic():
 
 
 @pytest.fixture
-def plan():
+def steps():
     entries = [
         *writes("n2", 1),
         Entry("ext:crash(n2)#1", group="first"),
@@ -113,43 +115,53 @@ def plan():
         Entry("ext:cut(n1,n3)#1", group="second"),
         tick("n1", 13),
     ]
-    return read_plan(entries, NODES)
+    return read_steps(Trace(RunHeader("store", {}, NODES), tuple(entries)))
 
 
-def test_an_injection_knows_its_leader_and_the_rare_event_before_it(plan):
-    (crash, restart), (cut,) = (episode.injections for episode in plan.episodes)
-    assert (crash.leader, crash.trigger) == ("n2", AtEvent("chunk", ("n3", "client")))
-    assert restart.trigger == AtEvent("term  has begun", (), After(1.0))
-    assert (cut.moment, cut.trigger) == (After(12.0), None)
+def test_an_injection_knows_its_leader_and_the_rare_event_before_it(steps):
+    crash, restart, cut = steps.injections
+    assert (crash.leader, crash.guessed_trigger) == ("n2", AtEvent("chunk", ("n3", "client")))
+    assert restart.guessed_trigger == AtEvent("term  has begun", (), After(1.0))
+    assert (cut.seconds, cut.guessed_trigger) == (12.0, None)
+    assert [step.roles is not None for step in steps.injections] == [True, False, True]
 
 
-def test_a_plan_that_ends_during_a_fault_gets_its_repair(plan):
-    *own, repair = plan.with_repairs(5).injections
-    assert own == plan.injections
-    assert (repair.name, repair.seconds, repair.external.group) == (
-        "ext:heal(n1,n3)#1",
-        18,
-        "second",
-    )
+def test_a_list_that_ends_during_a_fault_gets_its_repair(steps):
+    *own, repair = steps.with_repairs(18).injections
+    assert own == steps.injections
+    assert (repair.external.id, repair.seconds, repair.group) == ("ext:heal(n1,n3)#1", 18, "second")
 
 
-def test_variations_differ_and_some_hold_a_fault_for_long(plan):
-    variations = [vary(plan, number, 80) for number in range(30)]
+def test_variations_differ_and_some_hold_a_fault_for_long(steps):
+    variations = [vary(steps, number, Roles("", Counter())) for number in range(30)]
     assert len({*map(repr, variations)}) == 30
-    orders = [order for variation in variations for order in variation]
-    assert max(order.seconds for order in orders if isinstance(order, Proceed)) == 120
-    awaited = [
-        one.trigger for one in orders if isinstance(one, AwaitEvent) and not one.trigger.link
+    outages = [one.injections[1].seconds - one.injections[0].seconds for one in variations]
+    assert sum(seconds > 20 for seconds in outages) == 4 and 120 < max(outages) < 131
+    lines = [
+        step
+        for variation in variations
+        for step in variation.steps
+        if isinstance(step, WaitStep) and step.event and not step.event.link
     ]
-    assert 15 < len(awaited) < 30 and all(0.25 <= one.delay.seconds <= 2 for one in awaited)
+    assert 15 < len(lines) < 30
 
 
-def test_another_fault_takes_the_place_of_the_recorded_one(plan):
+def test_the_cluster_recovers_before_a_fault_that_has_met_it_calm(steps):
+    varied = vary(steps, 1, Roles("", Counter())).steps
+    assert [step.awaits_recovery for step in varied if isinstance(step, RoleStep)] == [False, True]
+
+
+def test_another_fault_takes_the_place_of_the_recorded_one(steps):
     crash = LongFault("crash", (demi.crash("n2"),), (demi.restart("n2"),))
     pause = LongFault("pause", (demi.pause("n2"),), (demi.resume("n2"),))
-    ((name, other),) = with_other_faults(plan, {"n2": [crash, pause]})
-    assert name == "pause"
-    assert [one.name for one in other.injections[:2]] == ["ext:pause(n2)#1", "ext:resume(n2)#1"]
+    ((name, other),) = with_other_faults(steps, {"n2": [crash, pause]})
+    begin, end, cut = other.injections
+    assert (name, begin.external.id, end.external.id) == (
+        "pause",
+        "ext:pause(n2)#1",
+        "ext:resume(n2)#1",
+    )
+    assert (end.seconds - begin.seconds, cut.seconds - end.seconds) == (12, 4)
 
 
 def test_responses_that_arrive_after_a_crash_give_the_stopped_server_no_role():
@@ -164,5 +176,5 @@ def test_responses_that_arrive_after_a_crash_give_the_stopped_server_no_role():
 @pytest.mark.parametrize("remark", [f"{OTHER_WORKER}: process 7", f"{OVER}n1 serves again"])
 def test_a_fault_waits_for_a_line_of_a_server_and_not_for_a_remark_of_demi(remark):
     entries = [Entry("ext:pause(n2)#1"), tick("n1", 1, "compacting"), tick("n1", 2, remark)]
-    _, crash = read_plan([*entries, Entry("ext:crash(n1)#1")], NODES).injections
+    _, crash = read_injections([*entries, Entry("ext:crash(n1)#1")], NODES).values()
     assert crash.last_line.kind == "compacting"
