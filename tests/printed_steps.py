@@ -15,7 +15,7 @@ from demi.engine.loading.project import Project, make_subject
 from demi.export.scenario import write_scenario
 from demi.faults.clusters.points import find_point
 from demi.fuzzer.clusters.failing_run import LEAST_WATCH_SECONDS
-from demi.fuzzer.clusters.trials import run_scenario
+from demi.fuzzer.clusters.recheck_runs import run_scenario
 from demi.history.clusters.operations_result import operations_result_of
 from demi.history.clusters.reader import listed_steps_of
 from demi.render.clusters.chart.model import chart_of

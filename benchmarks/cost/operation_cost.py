@@ -35,8 +35,8 @@ def measure(steps: int) -> tuple[float, int]:
     from measuring import cpu_seconds_of_tree
 
     from demi.core.target import configure
-    from demi.scheduler.clusters.executor import FixedOrders
-    from demi.scheduler.clusters.orders import Proceed
+    from demi.scheduler.clusters.executor import FixedInstructions
+    from demi.scheduler.clusters.instructions import Proceed
     from demi.scheduler.clusters.roles import Cluster
     from demi.scheduler.execute import Subject, execute
 
@@ -51,8 +51,8 @@ def measure(steps: int) -> tuple[float, int]:
                 )
             return session.steps == steps
 
-        orders = FixedOrders(session, Cluster(frozenset()), [Proceed(until=mark)])
-        execute(subject, orders, 1, steps=2 * steps, session=session)
+        instructions = FixedInstructions(session, Cluster(frozenset()), [Proceed(until=mark)])
+        execute(subject, instructions, 1, steps=2 * steps, session=session)
     (first, before), (last, after) = marks
     return last - first, after - before
 

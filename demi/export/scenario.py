@@ -14,8 +14,8 @@ from string import ascii_lowercase
 
 from demi.authoring import faults as constructors
 from demi.core.clusters.client_lines import FIRST_GIVEN_VALUE, FIRST_VALUE, OK, SECOND
-from demi.core.clusters.cues import AtElection, AtEvent, AtStep, Cue
 from demi.core.clusters.operations import list_scalars
+from demi.core.clusters.triggers import AtElection, AtEvent, AtStep, Trigger
 from demi.core.errors import UsageError
 from demi.core.events import ASSUMED, BURST, FILL, LOAD_INPUTS, REQUEST, External, Kind
 from demi.core.invariant import Fault
@@ -92,14 +92,14 @@ class _EventWriter:
             self._variables[event.nodes[0]] = name
             yield f"{name} = run.next_to_{declared_name(event)}({preferred})"
 
-    def _wait_for(self, trigger: AtEvent, within: float, *, is_required: bool = False) -> str:
-        arguments = [_quote(_write_pattern(trigger.kind))]
+    def _wait_for(self, awaited: AtEvent, within: float, *, is_required: bool = False) -> str:
+        arguments = [_quote(_write_pattern(awaited.kind))]
         # A server without a variable may have another role in the next run.
-        arguments += (self._variables.get(node, '""') for node in trigger.link)
+        arguments += (self._variables.get(node, '""') for node in awaited.link)
         arguments.append(f"within={within:.3g}")
         if not is_required:
             arguments.append("required=False")
-        return f"yield run.{'message' if trigger.link else 'line'}({', '.join(arguments)})"
+        return f"yield run.{'message' if awaited.link else 'line'}({', '.join(arguments)})"
 
     def _write_value(self, value: object) -> str:
         if isinstance(value, int) and value in self._values:
@@ -206,17 +206,17 @@ class _StepWriter(_EventWriter):
         yield from self._write_gap(measure_gap([start, *steps][-1], self._steps.end))
 
     def _write_wait(self, earlier: Step, step: WaitStep, later: Sequence[Step]) -> Iterator[str]:
-        is_recorded = step.cue is not None and step.cue.step > 0
-        if step.cue is None or not is_recorded:
+        is_recorded = step.trigger is not None and step.trigger.step > 0
+        if step.trigger is None or not is_recorded:
             gap = max(0.0, measure_gap(earlier, step))
             yield from self._write_event_wait(step, gap + step.patience)
             return
-        if step.cue.pause:
+        if step.trigger.pause:
             yield from self._write_gap(step.began - earlier.seconds)
-        for cue in step.cue.earlier:
-            yield from self._write_trigger(cue, cue.patience)
-            yield from self._write_gap(cue.after.delay.seconds)
-        yield from self._write_cue(step, step.cue, later)
+        for trigger in step.trigger.earlier:
+            yield from self._write_trigger(trigger, trigger.patience)
+            yield from self._write_gap(trigger.after.delay.seconds)
+        yield from self._write_recorded_wait(step, step.trigger, later)
 
     def _write_roles(self, step: RoleStep) -> Iterator[str]:
         if step.awaits_recovery:
@@ -267,25 +267,27 @@ class _StepWriter(_EventWriter):
 
     # ---- waits and injections
 
-    def _write_trigger(self, cue: Cue, patience: float) -> Iterator[str]:
-        trigger = cue.after
-        if isinstance(trigger, AtStep):
-            nth = f", {trigger.nth}" if trigger.nth > 1 else ""
+    def _write_trigger(self, trigger: Trigger, patience: float) -> Iterator[str]:
+        awaited = trigger.after
+        if isinstance(awaited, AtStep):
+            nth = f", {awaited.nth}" if awaited.nth > 1 else ""
             within = max(patience, STEP_PATIENCE_SECONDS)
-            yield f"yield run.step({_quote(trigger.kind)}{nth}, within={within:.3g}, required=False)"
+            yield f"yield run.step({_quote(awaited.kind)}{nth}, within={within:.3g}, required=False)"
             self._has_roles_from_steps = True
-        elif isinstance(trigger, AtEvent):
+        elif isinstance(awaited, AtEvent):
             within = max(patience, FIRST_TRIGGER_SECONDS)
-            yield self._wait_for(trigger, within, is_required=True)
+            yield self._wait_for(awaited, within, is_required=True)
         else:
-            yield from self._write_election(cue.actor, patience)
+            yield from self._write_election(trigger.actor, patience)
 
-    def _write_cue(self, step: WaitStep, cue: Cue, later: Sequence[Step]) -> Iterator[str]:
-        yield from self._write_trigger(cue, step.patience)
-        if isinstance(cue.after, AtElection):
+    def _write_recorded_wait(
+        self, step: WaitStep, trigger: Trigger, later: Sequence[Step]
+    ) -> Iterator[str]:
+        yield from self._write_trigger(trigger, step.patience)
+        if isinstance(trigger.after, AtElection):
             return
-        if cue.after.delay.events:
-            yield f"yield run.steps({cue.after.delay.events})"
+        if trigger.after.delay.events:
+            yield f"yield run.steps({trigger.after.delay.events})"
         if not (self._leader or self._has_roles_from_steps):
             return  # Without any roles, the servers keep their names.
         self._release()
@@ -293,13 +295,13 @@ class _StepWriter(_EventWriter):
         until_next = takewhile(lambda one: not isinstance(one, WaitStep), later)
         used = {server for one in until_next for server in _list_servers(one)} - {WORKLOAD_CLIENT}
         victim = self._steps.find_fallback_victim(step)
-        if used - {cue.source} or victim:  # The others are chosen apart from it.
-            yield self._assign(cue.actor, "actor", "run.actor()")
-        if cue.source in (*used, victim) and cue.source:
-            yield self._assign(cue.source, "source", "run.source()")
-        if victim not in ("", cue.actor):
+        if used - {trigger.source} or victim:  # The others are chosen apart from it.
+            yield self._assign(trigger.actor, "actor", "run.actor()")
+        if trigger.source in (*used, victim) and trigger.source:
+            yield self._assign(trigger.source, "source", "run.source()")
+        if victim not in ("", trigger.actor):
             yield from self._bind(victim)
-            actor, other = self._variables[cue.actor], self._variables[victim]
+            actor, other = self._variables[trigger.actor], self._variables[victim]
             yield "if run.has_missed():  # The cluster has settled, so the next fault hits its leader."
             yield f"    {actor}, {other} = {other}, {actor}"
 

@@ -48,7 +48,7 @@ from demi.scheduler.outcome import ExitReason, Outcome
 from demi.scheduler.record import Taken
 from demi.scheduler.replay import StepCallback, nondeterminism_error, nothing, replay, replay_cold
 from demi.scheduler.strategies.mixed import weights_in
-from demi.trace.clusters.stored_cues import cue_from_json, cue_to_json
+from demi.trace.clusters.stored_triggers import trigger_from_json, trigger_to_json
 from demi.trace.codec import decode, entry_line, header_line
 from demi.trace.model import WEIGHTS, Footer, Trace
 
@@ -371,7 +371,7 @@ def _report(pipe: Connection, parent: int, subject: Subject, plan: FuzzPlan, num
 
 
 def _with_stored_cue(choice: Taken) -> Taken:
-    """A trace rounds the times of a cue, and its replay finds only checkpoints behind the very same one."""
+    """A trace rounds the times of a trigger, and its replay finds only checkpoints behind the same one."""
     if isinstance(choice, External) and choice.cue is not None:
-        return replace(choice, cue=cue_from_json(cue_to_json(choice.cue)))
+        return replace(choice, cue=trigger_from_json(trigger_to_json(choice.cue)))
     return choice

@@ -19,7 +19,7 @@ from demi.fuzzer.clusters.scenario_operations import ClientStep
 from demi.fuzzer.clusters.scenario_run import Waiting
 from demi.fuzzer.clusters.strategy import ClusterStrategy
 from demi.fuzzer.warm_up import execute_from_start, start_of
-from demi.scheduler.clusters.orders import FollowItems, Orders, Proceed, Recover
+from demi.scheduler.clusters.instructions import FollowItems, Instructions, Proceed, Recover
 from demi.scheduler.execute import Choices, Subject
 from demi.scheduler.record import Taken
 
@@ -63,7 +63,7 @@ class _Rehearsal:
         self._follower: ScenarioFollower | None = None
         self.obstacle = "the step limit came first"
 
-    def follow(self, run: ClusterRun) -> Orders[None]:
+    def follow(self, run: ClusterRun) -> Instructions[None]:
         self._follower = ScenarioFollower(self._scenario, run)
         # A single server has no roles to show, and more work of the steady clients could fail by itself.
         clients = run.profile.steady_clients

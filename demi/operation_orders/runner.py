@@ -40,7 +40,7 @@ from demi.operation_orders.tree import (
     State,
     make_divergence_error,
 )
-from demi.scheduler.clusters.orders import Inject
+from demi.scheduler.clusters.instructions import Inject
 from demi.scheduler.execute import Choices, Subject, execute
 from demi.scheduler.outcome import ExitReason, Outcome
 from demi.scheduler.record import Taken

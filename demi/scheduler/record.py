@@ -38,7 +38,7 @@ from demi.core.world import (
 from demi.faults.recognize import has_label_of_fault
 from demi.history.report_rows import RACE
 from demi.interpose.payload import to_json
-from demi.trace.clusters.stored_cues import cue_to_json
+from demi.trace.clusters.stored_triggers import trigger_to_json
 from demi.trace.locations import LOCATIONS, SourceFiles
 from demi.trace.model import ALSO, CUE, DRAWN, IS_INPUT, TIME, UNSYNCED, Entry
 
@@ -338,7 +338,7 @@ class Recorder:
         if external.drawn is not None:
             extra[DRAWN] = _draws_to_json(external.drawn)
         if external.cue is not None:
-            extra[CUE] = cue_to_json(external.cue)
+            extra[CUE] = trigger_to_json(external.cue)
         if external.is_input is not None and has_label_of_fault(external):
             extra[IS_INPUT] = external.is_input
         if supports(self._world, SupportsLostWrites):

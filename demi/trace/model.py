@@ -25,7 +25,7 @@ from demi.core.fingerprint_migration import parse_release, translate
 from demi.core.invariant import Verdict, Violation, violation_from_json
 from demi.core.redaction import known_secrets
 from demi.core.text_files import SAVE_AS_UTF_8, find_wrong_encoding
-from demi.trace.clusters.stored_cues import cue_from_json
+from demi.trace.clusters.stored_triggers import trigger_from_json
 
 VERSION = 1
 
@@ -202,7 +202,7 @@ IS_INPUT = "is_input"
 """The entry key that tells an input from a fault, if the target has an input with the label of one."""
 
 CUE = "cue"
-"""The entry key for the event that an injection has waited for; see `core/clusters/cues.py`."""
+"""The entry key for the event that an injection has waited for; see `core/clusters/triggers.py`."""
 
 DRAWN = "drawn"
 """The entry key for the random choices behind a generated input."""
@@ -299,7 +299,7 @@ class Entry(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
         arguments = known_secrets().originals.data(self.msg)
         external = parse_external(self.id, arguments, self.group, behind)
         if CUE in self.extra:
-            external = replace(external, cue=cue_from_json(self.extra[CUE]))
+            external = replace(external, cue=trigger_from_json(self.extra[CUE]))
         is_input = self.extra.get(IS_INPUT)
         return replace(external, is_input=is_input) if isinstance(is_input, bool) else external
 

@@ -100,7 +100,7 @@ def test_ctrl_c_keeps_a_run_that_is_still_followed(demi):
     statement = "time.sleep(1); os.kill(os.getppid(), signal.SIGINT)"
     # By then the outage has been reported as unconfirmed.
     interrupting = signal_in(
-        demi, "demi.scheduler.clusters.executor", "PlanExecutor.judge", statement
+        demi, "demi.scheduler.clusters.executor", "ClusterExecutor.judge", statement
     )
     done = interrupting("fuzz", "odd.py", "--seed", 1, "-j", 1)
     (trace,) = demi.traces()

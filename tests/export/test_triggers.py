@@ -9,7 +9,7 @@ from small_cluster import SmallCluster
 
 from demi.core.target import Scenario, configure
 from demi.engine.loading.project import Project, make_subject
-from demi.fuzzer.clusters.trials import run_scenario
+from demi.fuzzer.clusters.recheck_runs import run_scenario
 
 CASES = Path(__file__).with_name("triggers")
 

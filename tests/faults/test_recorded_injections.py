@@ -5,7 +5,7 @@ from collections import Counter
 import pytest
 
 import demi
-from demi.core.clusters.cues import After, AtEvent
+from demi.core.clusters.triggers import After, AtEvent
 from demi.core.service_lines import OTHER_WORKER
 from demi.faults.clusters.leader_changes import find_leaders
 from demi.faults.clusters.point_remarks import OVER

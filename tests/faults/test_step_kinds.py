@@ -2,7 +2,7 @@
 
 import pytest
 
-from demi.core.clusters.cues import StepKind
+from demi.core.clusters.triggers import StepKind
 from demi.faults.clusters.step_kinds import ElectionCount, Output, ServerStep, StepClassifier
 
 SERVERS = "n1", "n2", "n3"

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from small_cluster import ENVIRONMENT, SmallCluster
 
-from demi.core.clusters.cues import AtStep, Cue, StepKind
+from demi.core.clusters.triggers import AtStep, StepKind, Trigger
 from demi.core.invariant import Severity
 from demi.core.target import configure, configure_recorded
 from demi.engine.loading.loader import load_target
@@ -21,11 +21,11 @@ from demi.fuzzer.run import one_run
 from demi.history.clusters.steps import InjectionStep, Step, StepList, WaitStep
 from demi.minimizer.clusters import reducer
 from demi.minimizer.clusters.candidate import CandidateRun, CandidateSettings, injections_of
-from demi.minimizer.clusters.list_trials import ListTrials
+from demi.minimizer.clusters.candidate_runs import CandidateRuns
 from demi.minimizer.driver import minimize
 from demi.render.clusters.chart.model import chart_of
 from demi.render.clusters.chart.story import tell_story
-from demi.scheduler.clusters.orders import FollowSteps, Proceed, exactly
+from demi.scheduler.clusters.instructions import FollowSteps, Proceed, exactly
 from demi.scheduler.clusters.roles import describe_cluster
 from demi.scheduler.execute import Scripted, Subject, execute
 from demi.scheduler.replay import replay
@@ -147,7 +147,7 @@ def test_a_chain_of_which_no_window_fails_is_cut_behind_its_damage(store, monkey
     def give_up(trials, windows, is_lenient):
         raise KeyboardInterrupt
 
-    monkeypatch.setattr(ListTrials, "try_in_turn", give_up)
+    monkeypatch.setattr(CandidateRuns, "try_in_turn", give_up)
     with Subject(target, configure_recorded(target, trace.header.config)) as subject:
         result = minimize(subject, trace, records_others=False).trace
     assert result.violation.fingerprint == trace.violation.fingerprint
@@ -164,7 +164,7 @@ def test_a_move_whose_step_does_not_come_hits_the_present_leader(store, monkeypa
         cluster = describe_cluster(target.profile(subject.config), subject.world.names)
         for recorded in "n1", "n2", "n3":
             # On a healthy cluster, nobody votes.
-            wait = WaitStep.for_cue(Cue(AtStep(StepKind.VOTES), 1, recorded), 0.0, 1)
+            wait = WaitStep.for_cue(Trigger(AtStep(StepKind.VOTES), 1, recorded), 0.0, 1)
             pause = InjectionStep(0.0, 2, "pause", "", kinds.PAUSE.at(recorded, group="pause"))
             steps = StepList(Step(0.0, 0, "", ""), (wait, pause), Step(0.1, 3, "", ""), False)
             run = CandidateRun([Proceed(3.0), FollowSteps(steps)], CandidateSettings(cluster, 5000))

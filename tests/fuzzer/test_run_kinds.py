@@ -10,7 +10,7 @@ import demi
 from demi.core.errors import UsageError
 from demi.fuzzer.clusters import run_kinds
 from demi.fuzzer.clusters.chains import Failover
-from demi.fuzzer.clusters.failover import NO_LEADER, TrialResult
+from demi.fuzzer.clusters.failover import NO_LEADER, ProbeResult
 from demi.fuzzer.clusters.relays.opening import FillPlan
 from demi.fuzzer.clusters.relays.pilot import Length
 from demi.fuzzer.clusters.run_kinds import KINDS, choose_cluster_run
@@ -18,7 +18,7 @@ from demi.fuzzer.plan import make_plan
 from demi.fuzzer.tactic_names import check_tactics
 
 SERVERS = dict.fromkeys(("n1", "n2", "n3"), "sleep 1")
-WITH_FAILOVER = TrialResult(Failover(1.0, 10.0, None))
+WITH_FAILOVER = ProbeResult(Failover(1.0, 10.0, None))
 
 
 @pytest.fixture
@@ -61,7 +61,7 @@ def test_each_possible_kind_gets_its_weight_and_is_spread_evenly(deal):
     ("trial", "present", "absent"),
     [
         (WITH_FAILOVER, "chain", "long_partition"),
-        (TrialResult(obstacle=NO_LEADER), "long_partition", "chain"),
+        (ProbeResult(obstacle=NO_LEADER), "long_partition", "chain"),
     ],
 )
 def test_the_trial_decides_between_chains_and_long_partitions(deal, trial, present, absent):

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 import demi
-from demi.core.clusters.cues import After
+from demi.core.clusters.triggers import After
 from demi.core.events import Kind
 from demi.core.log_lines import without_prefix
 from demi.core.target import configure_recorded

@@ -2,13 +2,13 @@
 
 from dataclasses import replace
 
-from demi.core.clusters.cues import After
+from demi.core.clusters.triggers import After
 from demi.faults import kinds
 from demi.faults.clusters.run_recorder import Injection
 from demi.minimizer.clusters.replacements import has_replacement, list_replacements
 from demi.minimizer.clusters.shrink import roll
 from demi.minimizer.clusters.source import Source
-from demi.scheduler.clusters.orders import Inject
+from demi.scheduler.clusters.instructions import Inject
 from demi.scheduler.strategies.long_faults import LongFault
 from tests.minimizer.test_shrink import make_list
 

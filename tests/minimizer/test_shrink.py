@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 
 from demi.core.clusters.client_lines import OK
-from demi.core.clusters.cues import AtStep, Cue, StepKind
+from demi.core.clusters.triggers import AtStep, StepKind, Trigger
 from demi.core.events import FILL, External, Kind
 from demi.faults import kinds
 from demi.faults.clusters.load import ListedOperation
@@ -139,7 +139,7 @@ def test_a_chain_is_cut_soon_after_its_damage_also_if_only_one_leader_shows_it(d
 def test_two_moves_of_a_chain_at_one_instant_are_told_apart_by_their_cues():
     steps = []
     for number, step in enumerate(make_list(make_pauses(4)).steps, 1):
-        cue = Cue(AtStep(StepKind.VOTES), number)
+        cue = Trigger(AtStep(StepKind.VOTES), number)
         steps += (
             WaitStep.for_cue(cue, 1.0, 10 * number - 1),
             replace(step, seconds=1.0, position=10 * number),
@@ -159,7 +159,9 @@ def make_plain_list(count):
 def make_chain(count):
     steps = []
     for number, step in enumerate(make_list(make_pauses(count)).steps, 1):
-        wait = WaitStep.for_cue(Cue(AtStep(StepKind.VOTES), number), step.seconds, 10 * number - 1)
+        wait = WaitStep.for_cue(
+            Trigger(AtStep(StepKind.VOTES), number), step.seconds, 10 * number - 1
+        )
         steps += wait, replace(step, position=10 * number)
     end = Step(count + 1, 10 * count + 10, "", "")
     return StepList(Step(0, 1, "", "n1"), tuple(steps), end, has_confirmation=True)
@@ -284,8 +286,8 @@ def test_a_window_is_also_tried_behind_some_of_the_writes_that_it_lacks():
 
 def test_a_plain_window_begins_with_the_leader_and_answers_the_first_election():
     done = SimpleNamespace(status=OK, result=None)
-    second_vote = Cue(AtStep(StepKind.VOTES, nth=2), 5, pause=0.3)
-    second_commit = Cue(AtStep(StepKind.CONFIRMS, nth=2), 7)
+    second_vote = Trigger(AtStep(StepKind.VOTES, nth=2), 5, pause=0.3)
+    second_commit = Trigger(AtStep(StepKind.CONFIRMS, nth=2), 7)
     steps = (
         InjectionStep(1.0, 2, "pause", "n1", kinds.PAUSE.at("n3", group="pause")),
         InjectionStep(1.0, 3, "slow", "n1", kinds.SLOW_DISK.at("n2", group="slow")),

@@ -2,15 +2,15 @@
 
 import pytest
 
-from demi.core.clusters.cues import (
+from demi.core.clusters.triggers import (
     After,
     AtElection,
     AtEvent,
     AtStep,
-    Cue,
     StepKind,
+    Trigger,
 )
-from demi.trace.clusters.stored_cues import cue_from_json, cue_to_json
+from demi.trace.clusters.stored_triggers import trigger_from_json, trigger_to_json
 
 
 @pytest.mark.parametrize(
@@ -23,8 +23,10 @@ from demi.trace.clusters.stored_cues import cue_from_json, cue_to_json
     ],
 )
 def test_a_stored_cue_is_read_as_it_was(trigger):
-    cue = Cue(trigger, 17, "n1", "n2", 0.5, 1.25, (Cue(AtEvent("ready", (), After(0.5)), 9, "n3"),))
-    read = cue_from_json(cue_to_json(cue))
+    cue = Trigger(
+        trigger, 17, "n1", "n2", 0.5, 1.25, (Trigger(AtEvent("ready", (), After(0.5)), 9, "n3"),)
+    )
+    read = trigger_from_json(trigger_to_json(cue))
     assert read == cue and type(read.after) is type(trigger)
 
 
@@ -42,9 +44,9 @@ def test_a_stored_cue_is_read_as_it_was(trigger):
     ],
 )
 def test_a_cue_that_cannot_be_used_is_left_out(data):
-    assert cue_from_json(data) is None
+    assert trigger_from_json(data) is None
 
 
 def test_renaming_reaches_the_link_and_the_roles():
-    cue = Cue(AtEvent("vote", ("n1", "n2")), 3, "n2", "n1").renamed({"n1": "n3"})
+    cue = Trigger(AtEvent("vote", ("n1", "n2")), 3, "n2", "n1").renamed({"n1": "n3"})
     assert (cue.after.link, cue.actor, cue.source) == (("n3", "n2"), "n2", "n3")

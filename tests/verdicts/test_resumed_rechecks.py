@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from demi.engine.clusters import cluster_recheck, trial_runner
+from demi.engine.clusters import cluster_recheck, recheck_runner
 from demi.engine.clusters.fault_recheck import recheck_faults
 from demi.engine.loading.project import Project
 from demi.engine.rechecking import recheck_progress
@@ -64,18 +64,18 @@ def recheck(file, progress):
 def test_five_interruptions_change_neither_the_runs_nor_the_verdict(project, monkeypatch):
     made = []
     answers = {}
-    run_trial = trial_runner.run_trial
+    make_run = recheck_runner.make_run
 
     def note_trial(subject, trial, observer):
-        result = run_trial(subject, trial, observer)
-        made.append((trial_runner.name_trial(trial), result.steps))
+        result = make_run(subject, trial, observer)
+        made.append((recheck_runner.name_run(trial), result.steps))
         return result
 
     def note_answer(so_far):
         answers.setdefault(so_far.early_answer, len(made))
         return True
 
-    monkeypatch.setattr(trial_runner, "run_trial", note_trial)
+    monkeypatch.setattr(recheck_runner, "make_run", note_trial)
     whole = recheck("", note_answer)
     expected = made.copy()
     assert whole.verdict == GONE

@@ -15,7 +15,7 @@ from demi.core.clusters.run_code import FindingCode, RunCode
 from demi.core.errors import DemiError
 from demi.core.invariant import Violation
 from demi.fuzzer.clusters.failing_run import read_forms
-from demi.fuzzer.clusters.trials import Variation, record_trial, run_trial
+from demi.fuzzer.clusters.recheck_runs import Variation, make_run, record_run_again
 from demi.scheduler.clusters.variations import with_brief_faults
 from demi.scheduler.execute import Subject, with_config
 from demi.scheduler.run_code import watch_trace
@@ -55,11 +55,11 @@ def _watch_brief_run(subject: Subject, trace: Trace) -> RunCode | None:
     with with_config(subject, trace.header.config) as own:
         source = read_forms(own, trace, own.config).runs[0]
         variation = Variation(replace(source, steps=with_brief_faults(source.steps)), 0)
-        seen = run_trial(own, variation).violation
+        seen = make_run(own, variation).violation
         recorded = trace.violation
         if seen is None or recorded is None or not _is_same_text(seen, recorded):
             return None
-        return watch_trace(own, record_trial(own, variation))
+        return watch_trace(own, record_run_again(own, variation))
 
 
 def _is_same_text(seen: Violation, recorded: Violation) -> bool:

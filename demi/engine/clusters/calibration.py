@@ -16,7 +16,7 @@ from demi.core.invariant import AVAILABLE, Violation
 from demi.core.same_failure import is_same_failure
 from demi.faults.clusters.points import find_point
 from demi.fuzzer.clusters.failing_run import FailingRun, read_forms
-from demi.fuzzer.clusters.trials import VARIATIONS_PER_START, Variation, run_trial
+from demi.fuzzer.clusters.recheck_runs import VARIATIONS_PER_START, Variation, make_run
 from demi.fuzzer.hangs import KNOWN_LOSS_SECONDS
 from demi.history.clusters.calibration import Calibration, TriedVariation, with_calibration
 from demi.minimizer.driver import Report
@@ -47,7 +47,7 @@ def calibrate(
     ):
         if result.can_fail or not keep_going():
             break
-        seen = run_trial(subject, variation._replace(short_waits=waits)).violation
+        seen = make_run(subject, variation._replace(short_waits=waits)).violation
         has_failed = seen is not None and is_same_failure(known, seen)
         has_steady_clients = variation.source.steps.has_steady_clients
         tried = TriedVariation(variation.number, has_steady_clients, has_failed)

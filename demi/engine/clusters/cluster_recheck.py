@@ -40,7 +40,7 @@ from demi.core.invariant import HANG, Violation
 from demi.core.same_failure import is_milder, is_same_failure, is_same_violation
 from demi.core.target import configure_recorded, with_full_waits
 from demi.core.world import Step
-from demi.engine.clusters.trial_runner import TrialRunner, name_trial
+from demi.engine.clusters.recheck_runner import RecheckRunner, name_run
 from demi.engine.rechecking.recheck_progress import SavedProgress
 from demi.engine.rechecking.recheck_request import (
     UNKNOWN_DISCOVERY_RUNS,
@@ -59,16 +59,16 @@ from demi.fuzzer.clusters.failing_run import (
     read_failing_run,
     read_forms,
 )
-from demi.fuzzer.clusters.scenario_turns import first_scenario_seed
-from demi.fuzzer.clusters.trials import (
+from demi.fuzzer.clusters.recheck_runs import (
+    RecheckRun,
+    RunResult,
     SearchRun,
-    Trial,
-    TrialResult,
     Variation,
     list_variations,
-    record_trial,
-    run_trial,
+    make_run,
+    record_run_again,
 )
+from demi.fuzzer.clusters.scenario_turns import first_scenario_seed
 from demi.fuzzer.record import expect_replays
 from demi.history.clusters.calibration import Calibration
 from demi.scheduler.candidate import trace_to_candidate
@@ -311,7 +311,7 @@ def recheck_cluster(
         shown = check.failing or (check.passing if records_pass else None)
         if shown is not None:
             with suppress(DemiError):  # The verdict stands without the trace.
-                result.run = record_trial(subject, shown)
+                result.run = record_run_again(subject, shown)
     return result
 
 
@@ -324,17 +324,17 @@ class _Series:
     """Runs of one kind, which are made until `wanted` of them count."""
 
     where: str
-    trials: Iterator[Trial]
+    planned_runs: Iterator[RecheckRun]
     wanted: int
     passes: int = 0
     flaws_in_a_row: int = 0
     flaws: Counter[str] = field(default_factory=Counter)
 
-    def peek(self, number: int) -> list[Trial]:
-        """Return the next trials, and leave them in the series."""
-        trials = [*islice(self.trials, min(number, self.wanted))]
-        self.trials = chain(trials, self.trials)
-        return trials
+    def peek(self, number: int) -> list[RecheckRun]:
+        """Return the next runs, and leave them in the series."""
+        planned_runs = [*islice(self.planned_runs, min(number, self.wanted))]
+        self.planned_runs = chain(planned_runs, self.planned_runs)
+        return planned_runs
 
 
 class _Check:
@@ -367,12 +367,12 @@ class _Check:
         self.result = ClusterRecheck(calibration, is_sample=is_sample)
         self._saved = SavedProgress(subject, trace, request)
         self.result.discarded = self._saved.remark
-        self._runner = TrialRunner(subject, self._saved, request.workers, resources, self._tick)
-        self._results: list[tuple[Trial, TrialResult]] = []
+        self._runner = RecheckRunner(subject, self._saved, request.workers, resources, self._tick)
+        self._results: list[tuple[RecheckRun, RunResult]] = []
         self._search_runs = 0
         """How many of the planned runs are those of a search, which take longer than a variation."""
-        self.failing: Trial | None = None
-        self.passing: Trial | None = None
+        self.failing: RecheckRun | None = None
+        self.passing: RecheckRun | None = None
 
     def gather_evidence(self) -> None:
         source = self._source
@@ -406,7 +406,7 @@ class _Check:
         result.obstacle = (
             result.find_lost_timing()
             or self._find_idle_code()
-            or self._find_lost_cue()
+            or self._find_lost_trigger()
             or self._find_idle_line()
         )
 
@@ -417,7 +417,7 @@ class _Check:
             if failed.number is not None
         ]
 
-    def _list_patient_runs(self) -> list[tuple[str, Trial]]:
+    def _list_patient_runs(self) -> list[tuple[str, RecheckRun]]:
         """A line that marks the last fault may come later only while the steady clients work."""
         sources = [self._source]
         steady = self._forms.find(has_steady_clients=True)
@@ -426,14 +426,20 @@ class _Check:
         return [(_PATIENT, Variation(source, 0, is_patient=True)) for source in sources]
 
     def _answer_early(
-        self, own: _Series, variations: int, seeds: Sequence[tuple[str, Trial]], search: _Series
+        self,
+        own: _Series,
+        variations: int,
+        seeds: Sequence[tuple[str, RecheckRun]],
+        search: _Series,
     ) -> None:
         result = self.result
-        seed_runs = (trial for _, trial in seeds)
+        seed_runs = (planned for _, planned in seeds)
         self._runner.announce([*own.peek(variations), *seed_runs, *search.peek(EARLY_FRESH_RUNS)])
         self._collect(own, variations)
         failed = self._list_failed_variations()
-        fixed = [trial for trial, found in self._results if trial in failed and _has_passed(found)]
+        fixed = [
+            planned for planned, found in self._results if planned in failed and _has_passed(found)
+        ]
         answer = "a run with its faults now passes"
         if fixed:
             verb = "passes" if len(fixed) == 1 else "pass"
@@ -452,20 +458,20 @@ class _Check:
 
         subject = self._subject
         variations = islice(list_variations(self._forms.runs), WATCHED_VARIATIONS - 1)
-        patient = (trial for _, trial in self._list_patient_runs())
-        trials = [Variation(self._source, 0), *patient, *variations]
+        patient = (planned for _, planned in self._list_patient_runs())
+        planned_runs = [Variation(self._source, 0), *patient, *variations]
 
-        def watch(trial: Trial) -> list[tuple[str, int]]:
+        def watch(planned: RecheckRun) -> list[tuple[str, int]]:
             def run() -> list[tuple[str, int]]:
                 self._tick()
-                return idle_code.list_reached(subject, partial(run_trial, subject, trial))
+                return idle_code.list_reached(subject, partial(make_run, subject, planned))
 
-            return self._saved.recall(f"lines of {name_trial(trial)}", list[tuple[str, int]], run)
+            return self._saved.recall(f"lines of {name_run(planned)}", list[tuple[str, int]], run)
 
-        line = idle_code.find_idle_line(subject, self._trace, map(watch, trials))
-        return line and idle_code.describe_idle_line(line, f"{len(trials)} variations")
+        line = idle_code.find_idle_line(subject, self._trace, map(watch, planned_runs))
+        return line and idle_code.describe_idle_line(line, f"{len(planned_runs)} variations")
 
-    def _find_lost_cue(self) -> str:
+    def _find_lost_trigger(self) -> str:
         """Return a recorded trigger that variations have awaited and none has met, or ""."""
         met = {event for _, found in self._results for event in found.met_events}
         for event in list_triggers(self._source.steps):
@@ -504,7 +510,7 @@ class _Check:
             self._give_up(f"{gap}. {calibration}")
 
     def _name_evidence(self) -> str:
-        names = " ".join(name_trial(trial) for trial, _ in self._results)
+        names = " ".join(name_run(planned) for planned, _ in self._results)
         return f"evidence of {crc32(names.encode())}"
 
     def forget_flaws(self) -> None:
@@ -522,10 +528,10 @@ class _Check:
         first = self._source.seed + FRESH_SEED_OFFSET
         if profile.scenarios:
             first = first_scenario_seed(profile, first)
-        trials = (SearchRun(seed, config) for seed in count(first))
-        return _Series(_FRESH, trials, max(runs, len(profile.scenarios)))
+        planned_runs = (SearchRun(seed, config) for seed in count(first))
+        return _Series(_FRESH, planned_runs, max(runs, len(profile.scenarios)))
 
-    def _list_other_runs(self, originals: Sequence[FailingRun]) -> list[tuple[str, Trial]]:
+    def _list_other_runs(self, originals: Sequence[FailingRun]) -> list[tuple[str, RecheckRun]]:
         """Return the runs with the finding's other faults and those of its originals, each described."""
         subject = self._subject
         runs = self._list_patient_runs()
@@ -556,12 +562,12 @@ class _Check:
         config = with_full_waits(target, configure_recorded(target, trace.header.config))
         return read_failing_run(self._subject, trace, config)
 
-    def _make_other_runs(self, runs: Sequence[tuple[str, Trial]]) -> None:
+    def _make_other_runs(self, runs: Sequence[tuple[str, RecheckRun]]) -> None:
         """Make each run, and once more with another start if it does not come to its end."""
-        for (where, trial), found in [*zip(runs, self._run_trials(runs), strict=True)]:
-            if found.is_complete or found.violation or not isinstance(trial, Variation):
+        for (where, planned), found in [*zip(runs, self._make_runs(runs), strict=True)]:
+            if found.is_complete or found.violation or not isinstance(planned, Variation):
                 continue
-            (second,) = self._run_trials([(where, trial._replace(number=trial.number + 1))])
+            (second,) = self._make_runs([(where, planned._replace(number=planned.number + 1))])
             if not (second.is_complete or second.violation):
                 self._give_up(f"{where} shows nothing: {second.flaw}")
 
@@ -569,8 +575,8 @@ class _Check:
         """Make runs until all that are wanted count, or at least `limit` of them."""
         wanted = series.wanted if limit is None else min(limit, series.wanted)
         while series.passes < wanted:
-            trials = islice(series.trials, wanted - series.passes)
-            for found in self._run_trials([(series.where, trial) for trial in trials]):
+            planned_runs = islice(series.planned_runs, wanted - series.passes)
+            for found in self._make_runs([(series.where, planned) for planned in planned_runs]):
                 if _has_passed(found):
                     series.passes += 1
                     series.flaws_in_a_row = 0
@@ -588,13 +594,13 @@ class _Check:
         self.result.obstacle = obstacle
         raise _StopCheck
 
-    def _run_trials(self, runs: Sequence[tuple[str, Trial]]) -> Iterator[TrialResult]:
+    def _make_runs(self, runs: Sequence[tuple[str, RecheckRun]]) -> Iterator[RunResult]:
         """Yield the results of some runs in their order, after adding each to the evidence."""
-        self._runner.announce(trial for _, trial in runs)
-        for where, trial in runs:
-            found = self._runner.run(trial)
-            self._results.append((trial, found))
-            self._record_result(where, trial, found)
+        self._runner.announce(planned for _, planned in runs)
+        for where, planned in runs:
+            found = self._runner.run(planned)
+            self._results.append((planned, found))
+            self._record_result(where, planned, found)
             self.result.work_left = self._estimate_steps_left() / (self._runner.steps or inf)
             yield found
 
@@ -603,7 +609,7 @@ class _Check:
         steps = 0.0
         variations = self.result.planned - self._search_runs
         for kind, planned in (SearchRun, self._search_runs), (Variation, variations):
-            made = [found for trial, found in self._results if isinstance(trial, kind)]
+            made = [found for planned, found in self._results if isinstance(planned, kind)]
             if planned and not made:
                 return 0.0
             if (left := planned - sum(map(_has_passed, made))) > 0:
@@ -615,7 +621,7 @@ class _Check:
             self.result.has_timed_out = True
             raise _StopCheck
 
-    def _record_result(self, where: str, trial: Trial, found: TrialResult) -> None:
+    def _record_result(self, where: str, planned: RecheckRun, found: RunResult) -> None:
         result = self.result
         seen = found.violation
         recorded = self._recorded
@@ -632,7 +638,7 @@ class _Check:
         if seen is None:
             if where == _OWN and not found.flaw:
                 result.passes = result.passes + 1
-                self.passing = self.passing or trial
+                self.passing = self.passing or planned
             elif not found.flaw:
                 result.other_passes += 1
             return
@@ -640,25 +646,25 @@ class _Check:
         if is_milder(recorded, seen):
             result.note_milder(seen)
             return
-        others = self._find_other_handlers(trial) if result.is_still else ()
+        others = self._find_other_handlers(planned) if result.is_still else ()
         name = name_failure(seen, others)
         result.is_still &= not others
         if result.is_still or result.violation is None or self._is_first_new_kind(name):
             result.violation = seen
             result.name = name
             result.where = where
-            self.failing = trial
+            self.failing = planned
         if result.is_still:
             raise _StopCheck
 
-    def _find_other_handlers(self, trial: Trial) -> Sequence[str]:
+    def _find_other_handlers(self, planned: RecheckRun) -> Sequence[str]:
         """Return the functions that a failing run interrupts, if it leaves out those of the finding."""
         if not self._handlers:
             return ()
         from demi.fuzzer.clusters.points.handlers import find_handlers  # It needs Linux.
 
         try:
-            run = record_trial(self._subject, trial)
+            run = record_run_again(self._subject, planned)
             with with_config(self._subject, run.header.config) as own:
                 handlers = find_handlers(own, run)
         except DemiError:
@@ -671,11 +677,11 @@ class _Check:
         return self.result.name in known and name not in known
 
 
-def _has_passed(found: TrialResult) -> bool:
+def _has_passed(found: RunResult) -> bool:
     return found.violation is None and not found.flaw
 
 
-def _list_seed_runs(failing: Sequence[FailingRun]) -> list[tuple[str, Trial]]:
+def _list_seed_runs(failing: Sequence[FailingRun]) -> list[tuple[str, RecheckRun]]:
     return [
         (f"the run of the seed {seed}", SearchRun(seed, run.config))
         for seed, run in {run.seed: run for run in failing}.items()

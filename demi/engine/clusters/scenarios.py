@@ -24,7 +24,7 @@ from demi.export.scenario import write_scenario
 from demi.faults.clusters.points import find_point, list_kills
 from demi.fuzzer.clusters.control import weigh_chosen_runs
 from demi.fuzzer.clusters.failing_run import read_forms
-from demi.fuzzer.clusters.trials import PATIENT_WATCH_SECONDS, run_scenario
+from demi.fuzzer.clusters.recheck_runs import PATIENT_WATCH_SECONDS, run_scenario
 from demi.history.clusters.steps import InjectionStep, StepList
 from demi.scheduler.execute import Subject
 from demi.store.findings import STILL, UNCLEAR

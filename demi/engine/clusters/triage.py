@@ -27,7 +27,7 @@ from demi.trace.clusters.failure_name import handlers_of
 from demi.trace.codec import load
 
 if TYPE_CHECKING:
-    from demi.fuzzer.clusters.trials import Variation
+    from demi.fuzzer.clusters.recheck_runs import Variation
     from demi.fuzzer.results import FoundRun
     from demi.scheduler.execute import Subject
     from demi.store.findings import Finding
@@ -176,7 +176,7 @@ def separate_from_known(
     minimizing would keep the one that needs fewer faults. So it is repeated with other faults and delays.
     """
     from demi.engine.clusters.wrong_reads import name_like
-    from demi.fuzzer.clusters.trials import record_trial, run_trial
+    from demi.fuzzer.clusters.recheck_runs import make_run, record_run_again
     from demi.scheduler.run_code import watch_trace
 
     def is_separate(run: RunCode) -> bool:
@@ -192,11 +192,11 @@ def separate_from_known(
     for variation in _list_variations(subject, trace):
         if time.monotonic() > end:
             break
-        seen = run_trial(subject, variation).violation
+        seen = make_run(subject, variation).violation
         if not (seen and is_same_violation(wanted, seen)) or seen.severity is not wanted.severity:
             continue
         with suppress(DemiError):
-            varied = record_trial(subject, variation)
+            varied = record_run_again(subject, variation)
             own = watch_trace(subject, varied) if varied.violation else None
             if own and lines.covers(own) and is_separate(own) and has_new_lines(own, known):
                 return name_like(subject, trace, varied)
@@ -205,7 +205,7 @@ def separate_from_known(
 
 def _list_variations(subject: Subject, trace: Trace) -> Iterator[Variation]:
     from demi.fuzzer.clusters.failing_run import read_failing_run
-    from demi.fuzzer.clusters.trials import Variation
+    from demi.fuzzer.clusters.recheck_runs import Variation
     from demi.scheduler.clusters.variations import TIMED_INTERVAL, with_other_faults
     from demi.scheduler.strategies.long_faults import find_long_faults
 

@@ -13,7 +13,7 @@ from demi.core.same_failure import is_same_failure
 from demi.engine.clusters.wrong_reads import name_like
 from demi.faults.clusters.points import find_point
 from demi.fuzzer.clusters.failing_run import read_failing_run
-from demi.fuzzer.clusters.trials import Variation, record_trial, run_trial
+from demi.fuzzer.clusters.recheck_runs import Variation, make_run, record_run_again
 from demi.fuzzer.clusters.wrong_reads import is_stale_read
 from demi.scheduler.execute import Subject, with_config
 from demi.trace.model import Trace
@@ -37,10 +37,10 @@ def reset_varied_settings(subject: Subject, trace: Trace, keep_going: Callable[[
                 if not keep_going():
                     return simplest
                 variation = Variation(candidate, number)
-                seen = run_trial(own, variation).violation
+                seen = make_run(own, variation).violation
                 if seen is None or not is_same_failure(trace.violation, seen):
                     continue
-                simpler = name_like(own, trace, record_trial(own, variation))
+                simpler = name_like(own, trace, record_run_again(own, variation))
                 if is_stale_read(simpler) or not is_stale_read(trace):
                     source = candidate
                     simplest = simpler

@@ -17,8 +17,8 @@ from demi.fuzzer.clusters.going_on import ContinuingSession
 from demi.fuzzer.clusters.wrong_reads import is_named, name_wrong_read, with_violation
 from demi.minimizer.driver import first_run
 from demi.scheduler.clusters.ending import read_again
-from demi.scheduler.clusters.executor import PlanExecutor
-from demi.scheduler.clusters.orders import Inject, Orders
+from demi.scheduler.clusters.executor import ClusterExecutor
+from demi.scheduler.clusters.instructions import Inject, Instructions
 from demi.scheduler.execute import Scripted, Subject, execute
 from demi.scheduler.record import Taken
 from demi.trace.model import Trace
@@ -54,7 +54,7 @@ def is_only_stale(subject: Subject, seed: int, choices: Sequence[Taken]) -> bool
     return any(name and name.detail.key.endswith(STALE_READ) for name in names)
 
 
-def _probe(executor: PlanExecutor, session: ContinuingSession) -> Orders[None]:
+def _probe(executor: ClusterExecutor, session: ContinuingSession) -> Instructions[None]:
     # A run with listed operations has no clients that would read again by themselves.
     yield Inject(switch_load(PROBES))
     yield from read_again(executor, session.is_wrong_read_explained)

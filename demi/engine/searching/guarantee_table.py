@@ -22,7 +22,7 @@ from demi.engine.events import FindingMatch
 from demi.faults import kinds
 from demi.faults.declared import list_events
 from demi.faults.recognize import is_disturbance, kind_of
-from demi.fuzzer.clusters.failover import TRIAL_SEEDS
+from demi.fuzzer.clusters.failover import PROBE_SEEDS
 from demi.fuzzer.clusters.relays.opening import ENDS_IN_FAILURE
 from demi.fuzzer.clusters.relays.pilot import MOST_WRITES
 from demi.fuzzer.clusters.run_guarantees import has_power_loss
@@ -88,7 +88,7 @@ def _collect_evidence(finished: HuntFinished, declared: Guarantees) -> dict[str,
     first_seed = finished.job.plan.seed
 
     def add(name: str, fingerprint: str, follows_compaction: bool, item: _Evidence) -> None:
-        if item.seed in TRIAL_SEEDS and item.seed < first_seed:
+        if item.seed in PROBE_SEEDS and item.seed < first_seed:
             item = item._replace(
                 seed=first_seed
             )  # That run has repeated the trial of the failover.

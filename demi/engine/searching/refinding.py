@@ -1,6 +1,6 @@
 """Find the failure of a trace again, on a host or in a program where that trace no longer replays.
 
-The recorded events are tried first. Then processes get variations of their fault plan or the trials around
+The recorded events are tried first. Then processes get variations of their steps or the runs around
 their fault point, and any target but a cluster gets other orders of its inputs.
 
 That also serves every trace which diverges under today's rules of demi; see `follow_older_trace`.
@@ -148,12 +148,12 @@ def _make_attempts(subject: Subject, trace: Trace, progress: Progress) -> Iterat
 def _vary_steps(subject: Subject, trace: Trace, limit: int, progress: Progress) -> Trace | None:
     from demi.core.same_failure import is_same_failure
     from demi.fuzzer.clusters.failing_run import find_undeclared, read_forms
-    from demi.fuzzer.clusters.trials import (
+    from demi.fuzzer.clusters.recheck_runs import (
+        RecheckRun,
         SearchRun,
-        Trial,
         Variation,
         list_variations,
-        record_trial,
+        record_run_again,
     )
 
     forms = read_forms(subject, trace, subject.config)
@@ -161,18 +161,21 @@ def _vary_steps(subject: Subject, trace: Trace, limit: int, progress: Progress) 
     if find_undeclared(subject, source.steps):
         return None
     first = [Variation(run, 0) for run in forms.runs]
-    trials: list[Trial] = [*first, *islice(list_variations(forms.counting), limit - len(first))]
+    planned_runs: list[RecheckRun] = [
+        *first,
+        *islice(list_variations(forms.counting), limit - len(first)),
+    ]
     if is_cluster(subject) and is_older(subject, trace):
         seeds = range(source.seed, source.seed + MAX_SEARCH_RUNS)
         own, *others = (SearchRun(seed, source.config) for seed in seeds)
-        trials.insert(1, own)  # It is often nearly the recorded run.
-        trials += others
+        planned_runs.insert(1, own)  # It is often nearly the recorded run.
+        planned_runs += others
     errors = 0
-    for runs, trial in enumerate(trials):
-        if not progress(runs, len(trials)):
+    for runs, planned in enumerate(planned_runs):
+        if not progress(runs, len(planned_runs)):
             break
         try:
-            run = record_trial(subject, trial)
+            run = record_run_again(subject, planned)
         except DemiError:
             errors += 1
             if errors == MAX_ERRORS:

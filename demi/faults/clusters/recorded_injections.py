@@ -10,8 +10,8 @@ from collections import Counter
 from collections.abc import Collection, Sequence
 from typing import NamedTuple
 
-from demi.core.clusters.cues import After, AtEvent
 from demi.core.clusters.effects import UNSTATED_EFFECTS, Effects
+from demi.core.clusters.triggers import After, AtEvent
 from demi.core.events import Kind
 from demi.core.locations import WORKLOAD_CLIENT
 from demi.core.log_lines import classify_line
@@ -115,8 +115,12 @@ class _TriggerFinder:
         self._rare_messages = RARE_MESSAGE_SHARE * len(messages)
 
     def guess(self, injection: Injection, preceding: _PrecedingEvents) -> RecordedInjection:
-        if (cue := injection.external.cue) is not None:
-            line = cue.after if isinstance(cue.after, AtEvent) and not cue.after.link else None
+        if (trigger := injection.external.cue) is not None:
+            line = (
+                trigger.after
+                if isinstance(trigger.after, AtEvent) and not trigger.after.link
+                else None
+            )
             return RecordedInjection(injection, None, line)
         line = self._find_line(injection.moment, preceding.lines)
         exchange = [*map(classify_message, preceding.messages)]

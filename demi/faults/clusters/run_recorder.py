@@ -6,8 +6,8 @@ from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass, field, replace
 from math import inf
 
-from demi.core.clusters.cues import After
 from demi.core.clusters.effects import UNSTATED_EFFECTS, Effects
+from demi.core.clusters.triggers import After
 from demi.core.events import FILL, REST, External
 from demi.core.invariant import Fault
 from demi.core.log_lines import kind_of_line

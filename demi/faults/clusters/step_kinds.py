@@ -28,7 +28,7 @@ from itertools import pairwise
 from math import inf
 from typing import NamedTuple
 
-from demi.core.clusters.cues import StepKind
+from demi.core.clusters.triggers import StepKind
 from demi.core.invariant import Fault
 from demi.faults import kinds
 from demi.faults.in_force import kind_in_force

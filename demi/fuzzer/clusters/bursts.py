@@ -8,7 +8,7 @@ from demi.core.clusters.client_lines import BURST_CLIENTS, BURST_END
 from demi.faults.clusters.load import BURST_ROUNDS, make_burst
 from demi.fuzzer.clusters.cluster_run import LAST_EPISODE_AT, ClusterRun
 from demi.fuzzer.deck import deal
-from demi.scheduler.clusters.orders import Inject, Orders
+from demi.scheduler.clusters.instructions import Inject, Instructions
 
 WEIGHTS_WITH_FAULTS = {0: 4, 1: 1}
 WEIGHTS_WITHOUT_FAULTS = {4: 7, 0: 1}
@@ -18,7 +18,7 @@ STEPS_PER_ROUND = 40
 PATIENCE_SECONDS = 60.0
 
 
-def run_bursts(run: ClusterRun, turn: int) -> Orders[bool]:
+def run_bursts(run: ClusterRun, turn: int) -> Instructions[bool]:
     """Return whether the run of a turn has had a burst. Half of those before faults go on into them."""
     has_begun = False
     for _ in range(_count_bursts(run, turn)):
@@ -35,7 +35,7 @@ def _count_bursts(run: ClusterRun, turn: int) -> int:
     return deal("bursts", weights, turn, opens=True)[0]
 
 
-def _run_burst(run: ClusterRun, *, waits: bool) -> Orders[bool]:
+def _run_burst(run: ClusterRun, *, waits: bool) -> Instructions[bool]:
     """Begin a burst, and go on to its end or only into it. Return whether the run had room for it."""
     room = int(LAST_EPISODE_AT * run.profile.steps) - run.session.steps
     rounds = (

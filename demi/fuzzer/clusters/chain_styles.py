@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from enum import Enum, auto
 from typing import NamedTuple
 
-from demi.core.clusters.cues import StepKind
+from demi.core.clusters.triggers import StepKind
 from demi.faults.clusters.load import READ, WRITE
 
 

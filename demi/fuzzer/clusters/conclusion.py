@@ -10,8 +10,8 @@ from demi.core.target import Profile
 from demi.core.world import Step
 from demi.fuzzer.clusters.idle_workers import is_due_to_idle_workers
 from demi.scheduler.clusters.ending import end_run
-from demi.scheduler.clusters.executor import FixedOrders, PlanStrategy
-from demi.scheduler.clusters.orders import Order
+from demi.scheduler.clusters.executor import FixedInstructions, InstructedStrategy
+from demi.scheduler.clusters.instructions import Instruction
 from demi.scheduler.clusters.roles import Cluster
 from demi.scheduler.execute import Subject, execute
 from demi.scheduler.outcome import ExitReason, Observer, Outcome
@@ -24,13 +24,13 @@ MAX_STEPS = 200_000
 class StepLimit:
     """Ends the orders of a strategy at the step limit, so that the strategy learns of the last step."""
 
-    def __init__(self, strategy: PlanStrategy | None, overtime: Callable[[], int]) -> None:
+    def __init__(self, strategy: InstructedStrategy | None, overtime: Callable[[], int]) -> None:
         self._strategy = strategy
         self._overtime = overtime
         self.is_reached = False
 
     @property
-    def strategy(self) -> PlanStrategy | None:
+    def strategy(self) -> InstructedStrategy | None:
         """The strategy, unless the run has ended before its turn."""
         return self._strategy if hasattr(self._strategy, "executor") else None
 
@@ -44,10 +44,10 @@ class StepLimit:
 
 
 def take_over(
-    session: Session, profile: Profile, orders: Sequence[Order], used: Iterable[str] = ()
-) -> FixedOrders:
+    session: Session, profile: Profile, orders: Sequence[Instruction], used: Iterable[str] = ()
+) -> FixedInstructions:
     """Return a strategy that continues the run of another, which has `used` some ids for its injections."""
-    strategy = FixedOrders(
+    strategy = FixedInstructions(
         session, Cluster(frozenset(used), clients=profile.steady_clients), orders
     )
     pending = Step((int(Kind.START), -1, -1, 0))
@@ -58,7 +58,7 @@ def take_over(
 
 def conclude_run(
     subject: Subject,
-    strategy: PlanStrategy,
+    strategy: InstructedStrategy,
     outcome: Outcome,
     observer: Observer | None = None,
     lease_seconds: float = 0.0,

@@ -24,8 +24,8 @@ from demi.history.clusters.calibration import Calibration, read_calibration
 from demi.history.clusters.forms import list_forms
 from demi.history.clusters.reader import read_steps, with_times
 from demi.history.clusters.steps import StepList, WaitStep
-from demi.scheduler.clusters.executor import FixedOrders
-from demi.scheduler.clusters.orders import FollowItems, Order, Proceed
+from demi.scheduler.clusters.executor import FixedInstructions
+from demi.scheduler.clusters.instructions import FollowItems, Instruction, Proceed
 from demi.scheduler.clusters.roles import Cluster, list_fixed
 from demi.scheduler.execute import Subject, execute
 from demi.scheduler.session import Session
@@ -122,8 +122,11 @@ def _estimate_times(subject: Subject, trace: Trace) -> list[float]:
     """Return the times of a trace's steps at the pace of a healthy cluster."""
     session = Session(subject.world, (), trace.header.seed)
     profile = subject.target.profile(subject.config)
-    orders: list[Order] = [FollowItems(number(profile.prefix), subject.target), Proceed()]
-    strategy = FixedOrders(session, Cluster(), orders)
+    instructions: list[Instruction] = [
+        FollowItems(number(profile.prefix), subject.target),
+        Proceed(),
+    ]
+    strategy = FixedInstructions(session, Cluster(), instructions)
     outcome = execute(subject, strategy, session.seed, steps=len(trace), session=session)
     pace = now_of(subject.world) / max(1, outcome.steps)
     now = 0.0
@@ -149,8 +152,10 @@ def name_actions(events: Iterable[External]) -> dict[str, External]:
 
 def list_triggers(steps: StepList) -> list[str]:
     """Return the events for which the recorded run has waited, and the messages that were late."""
-    cues = (step.cue for step in steps.steps if isinstance(step, WaitStep) and step.cue)
-    events = dict.fromkeys(str(one.after) for cue in cues for one in (*cue.earlier, cue))
+    triggers = (step.trigger for step in steps.steps if isinstance(step, WaitStep) and step.trigger)
+    events = dict.fromkeys(
+        str(one.after) for trigger in triggers for one in (*trigger.earlier, trigger)
+    )
     return [*events, *map(describe_delayed, steps.late)]
 
 

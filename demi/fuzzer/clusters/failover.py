@@ -1,11 +1,11 @@
-"""Find out in a trial run whether the servers of a cluster take over from each other, and how quickly.
+"""Find out in a probe whether the servers of a cluster take over from each other, and how quickly.
 
-The trial has fixed seeds, so its result depends only on the target and its settings. Each worker makes it
+The probe has fixed seeds, so its result depends only on the target and its settings. Each worker makes it
 before its first run. It decides which kinds of run are possible (`run_kinds.py`):
 
 - A cluster with a failover gets chains.
 - A cluster that needs no leader gets some long partitions.
-- If the trial itself has met a failure, a search repeats it as its first run.
+- If the probe itself has met a failure, a search repeats it as its first run.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from typing import NamedTuple
 from weakref import WeakKeyDictionary
 
 from demi.core.branching import count_system_calls
-from demi.core.clusters.cues import StepKind
+from demi.core.clusters.triggers import StepKind
 from demi.core.errors import DemiError
 from demi.core.events import Program
 from demi.core.invariant import FAILOVER
@@ -37,7 +37,7 @@ from demi.fuzzer.clusters.opening import waits_until_ready
 from demi.fuzzer.clusters.strategy import ClusterStrategy, follow_prefix
 from demi.fuzzer.hangs import session_with_hang_limit
 from demi.fuzzer.warm_up import execute_from_start, keeping_start_rule, start_of
-from demi.scheduler.clusters.orders import ONE_STEP, Orders
+from demi.scheduler.clusters.instructions import ONE_STEP, Instructions
 from demi.scheduler.execute import Subject
 from demi.scheduler.outcome import Observer
 
@@ -47,20 +47,20 @@ LEAST_SECONDS = 0.05
 MAX_SECONDS = 60.0
 """A cluster that serves sooner has not needed its leader. A later failover leaves no time for a chain."""
 LEADER_SECONDS = 5.0
-"""For so long, the trial waits for a sign of who leads."""
-TRIAL_SEEDS = 0, 32
-"""The second is for a trial that may have met a bug, and lets the leader crash. Servers that wait for ever
+"""For so long, the probe waits for a sign of who leads."""
+PROBE_SEEDS = 0, 32
+"""The second is for a probe that may have met a bug, and lets the leader crash. Servers that wait for ever
 for a silent peer may still take over from one that refuses their calls. The two have different starts."""
 NO_TAKEOVER = f"no server took over within {MAX_SECONDS:g} s while the leader was away"
 NO_LEADER = "the servers take writes without a leader"
 
 
-class TrialResult(NamedTuple):
-    """What the trials have shown.
+class ProbeResult(NamedTuple):
+    """What the probes have shown.
 
     Attributes:
         obstacle: Why a cluster that could have had chains gets none.
-        failing_seed: That of a trial which has shown a violation.
+        failing_seed: That of a probe which has shown a violation.
     """
 
     failover: Failover | None = None
@@ -68,56 +68,56 @@ class TrialResult(NamedTuple):
     failing_seed: int | None = None
 
 
-_results = WeakKeyDictionary[World, TrialResult]()
+_results = WeakKeyDictionary[World, ProbeResult]()
 
 
-def find_failover(subject: Subject, profile: Profile, observer: Observer | None) -> TrialResult:
-    """Return what the trials show. The first call makes them, and its `observer` sees them."""
+def find_failover(subject: Subject, profile: Profile, observer: Observer | None) -> ProbeResult:
+    """Return what the probes show. The first call makes them, and its `observer` sees them."""
     if subject.world not in _results:
-        _results[subject.world] = _make_trials(subject, profile, observer)
+        _results[subject.world] = _make_probes(subject, profile, observer)
     return _results[subject.world]
 
 
-def _make_trials(subject: Subject, profile: Profile, observer: Observer | None) -> TrialResult:
+def _make_probes(subject: Subject, profile: Profile, observer: Observer | None) -> ProbeResult:
     clients = profile.steady_clients
     servers = clients.servers if clients else subject.world.names
     has_processes = subject.world.capabilities.how == "processes"
     if not (has_processes and waits_until_ready(profile) and len(servers) >= LEAST_SERVERS):
-        return TrialResult()
+        return ProbeResult()
     failing_seed = assumed_seed = None
-    for seed in TRIAL_SEEDS:
+    for seed in PROBE_SEEDS:
         try:
-            trial, failures, has_ended_early = _make_trial(subject, profile, seed, observer)
+            probe, failures, has_ended_early = _make_probe(subject, profile, seed, observer)
         except DemiError:  # The search will meet the same error, and report it with its seed.
-            return TrialResult()
+            return ProbeResult()
         is_assumed = clients is not None and clients.failover_seconds is None
         if is_assumed and failures == [FAILOVER]:
             assumed_seed = seed
         elif failures and failing_seed is None:
             failing_seed = seed
-        if trial.failover is not None:
+        if probe.failover is not None:
             # A standstill counts without a promise only if a leader has been seen to be replaced.
-            assumed_seed = assumed_seed if trial.failover.has_leader else None
+            assumed_seed = assumed_seed if probe.failover.has_leader else None
             seed_to_repeat = assumed_seed if failing_seed is None else failing_seed
-            return TrialResult(trial.failover, failing_seed=seed_to_repeat)
-        if trial.obstacle != NO_TAKEOVER and not has_ended_early:
+            return ProbeResult(probe.failover, failing_seed=seed_to_repeat)
+        if probe.obstacle != NO_TAKEOVER and not has_ended_early:
             break
-    return TrialResult(None, trial.obstacle, failing_seed)
+    return ProbeResult(None, probe.obstacle, failing_seed)
 
 
-def _make_trial(
+def _make_probe(
     subject: Subject, profile: Profile, seed: int, observer: Observer | None
-) -> tuple[FailoverTrial, list[str], bool]:
-    """Return a trial, the invariants that it has violated, and whether one of those has ended it."""
+) -> tuple[FailoverProbe, list[str], bool]:
+    """Return a probe, the invariants that it has violated, and whether one of those has ended it."""
     with subject.with_checks({**subject.config, ASSUMES_FAILOVER: "true"}) as checked:
         session = session_with_hang_limit(checked, seed)
     if clients := profile.steady_clients:
         session = ContinuingSession(session, clients, subject.config, goes_past_all=True)
     start = start_of(subject, observer)
-    trial = FailoverTrial()
+    probe = FailoverProbe()
     profile = replace(profile, postfix=())
     opening = follow_prefix(subject.target, profile, start.prefix_items)
-    strategy = ClusterStrategy(session, subject.target, profile, opening, trial.follow)
+    strategy = ClusterStrategy(session, subject.target, profile, opening, probe.follow)
     with keeping_start_rule(subject.world), in_phase("measuring the failover"):
         last = execute_from_start(
             subject,
@@ -130,17 +130,17 @@ def _make_trial(
         ).violation
     passed = session.passed if isinstance(session, ContinuingSession) else []
     violations = *(failure.violation for failure in passed), last
-    return trial, [violation.invariant for violation in violations if violation], last is not None
+    return probe, [violation.invariant for violation in violations if violation], last is not None
 
 
-class FailoverTrial:
+class FailoverProbe:
     """Takes the leader away, and waits until another server has taken over."""
 
     def __init__(self) -> None:
         self.failover: Failover | None = None
         self.obstacle = ""
 
-    def follow(self, run: ClusterRun) -> Orders[None]:
+    def follow(self, run: ClusterRun) -> Instructions[None]:
         yield from run.recover()
         tracker = run.executor.recorder.tracker
         servers = list_members(run)
@@ -160,7 +160,7 @@ class FailoverTrial:
             return
         self.obstacle = NO_TAKEOVER
         crash = [kinds.CRASH.at(leader)]
-        may_crash = run.session.seed != TRIAL_SEEDS[0] and declared.allows(crash)
+        may_crash = run.session.seed != PROBE_SEEDS[0] and declared.allows(crash)
         faults = crash if may_crash else next(iter(ways.values()))
         yield from ChainFaults(run, declared, loses_power=False).begin(faults)
         if (seconds := (yield from self._await_takeover(run, leader, servers))) is not None:
@@ -169,7 +169,7 @@ class FailoverTrial:
 
     def _await_takeover(
         self, run: ClusterRun, leader: str, servers: list[str]
-    ) -> Orders[float | None]:
+    ) -> Instructions[float | None]:
         """Return the seconds until another server leads, or None if none does or none has to.
 
         Routine work can look like a takeover. So one counts only once its server says that it leads, or the

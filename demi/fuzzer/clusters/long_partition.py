@@ -8,14 +8,14 @@ from __future__ import annotations
 from demi.fuzzer.clusters.chain_faults import ChainFaults, DeclaredFaults
 from demi.fuzzer.clusters.chains import list_members
 from demi.fuzzer.clusters.cluster_run import ClusterRun
+from demi.scheduler.clusters.instructions import Instructions
 from demi.scheduler.clusters.leases import WORK_SECONDS, rest_clients
-from demi.scheduler.clusters.orders import Orders
 
 PARTITION_SECONDS = 100.0
 """HashiCorp's memberlist forgets a peer after about 40 s, and Erlang drops a connection after 75 s."""
 
 
-def hold_partition(run: ClusterRun) -> Orders[None]:
+def hold_partition(run: ClusterRun) -> Instructions[None]:
     """Yield the orders of one long partition, up to the recovery."""
     declared = DeclaredFaults(run.profile, run.world.names)
     members = list_members(run)

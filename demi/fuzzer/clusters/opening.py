@@ -14,7 +14,7 @@ from demi.fuzzer.goals import goals_of
 from demi.fuzzer.hangs import has_open_obligation
 from demi.fuzzer.warm_up import UNEVENTFUL_SECONDS
 from demi.fuzzer.work import WorkWatch
-from demi.scheduler.clusters.orders import ONE_STEP, Inject, Orders
+from demi.scheduler.clusters.instructions import ONE_STEP, Inject, Instructions
 
 BACKGROUND_SECONDS = 4.0
 """For so long, background operations work before the first fault."""
@@ -42,7 +42,7 @@ def works_by_itself(profile: Profile, names: Sequence[str]) -> bool:
     return not (is_driven or waits_until_ready(profile))
 
 
-def await_work(run: ClusterRun) -> Orders[None]:
+def await_work(run: ClusterRun) -> Instructions[None]:
     """Go on until the cluster has shown its roles or, if it could be done by then, is at its work."""
     if works_by_itself(run.profile, run.world.names) and run.draws.below(CALM_START_INTERVAL):
         yield from _enter_work(run)
@@ -50,7 +50,7 @@ def await_work(run: ClusterRun) -> Orders[None]:
         yield from run.recover()
 
 
-def _enter_work(run: ClusterRun) -> Orders[None]:
+def _enter_work(run: ClusterRun) -> Instructions[None]:
     """Go on until the work has begun, and then a random number of steps."""
     work = WorkWatch(run.session)
     began = run.now()
@@ -65,7 +65,7 @@ def _enter_work(run: ClusterRun) -> Orders[None]:
         yield ONE_STEP
 
 
-def start_background(run: ClusterRun) -> Orders[None]:
+def start_background(run: ClusterRun) -> Instructions[None]:
     """In half of the runs, start some background operations. One feature can hide another's bug."""
     clients = run.profile.steady_clients
     draws = run.draws

@@ -23,7 +23,7 @@ from demi.fuzzer.clusters.chain_faults import DeclaredFaults
 from demi.fuzzer.clusters.chains import Chain
 from demi.fuzzer.clusters.cluster_run import ClusterRun
 from demi.fuzzer.clusters.episodes import run_episodes
-from demi.fuzzer.clusters.failover import NO_LEADER, FailoverTrial, TrialResult, find_failover
+from demi.fuzzer.clusters.failover import NO_LEADER, FailoverProbe, ProbeResult, find_failover
 from demi.fuzzer.clusters.long_partition import hold_partition
 from demi.fuzzer.clusters.opening import (
     await_work,
@@ -42,7 +42,7 @@ from demi.fuzzer.clusters.script_run import ScriptRun
 from demi.fuzzer.deck import deal
 from demi.fuzzer.plan import FuzzPlan
 from demi.fuzzer.recipe import ClusterRecipe, RunRecipe
-from demi.scheduler.clusters.orders import Orders
+from demi.scheduler.clusters.instructions import Instructions
 from demi.scheduler.execute import Subject
 from demi.scheduler.outcome import Observer
 from demi.scheduler.strategies.long_faults import find_long_faults
@@ -81,7 +81,7 @@ class Means(NamedTuple):
     faults: scripts.Faults
     has_actions: bool
     has_upgrades: bool
-    trial: TrialResult
+    probe: ProbeResult
     course: Course | None = None
 
 
@@ -103,41 +103,41 @@ class RunKind(NamedTuple):
 
     weight: int
     is_possible: Callable[[Means], bool]
-    disturb: Callable[[ClusterRun, Turn], Orders[None]]
+    disturb: Callable[[ClusterRun, Turn], Instructions[None]]
     opens_itself: bool = False
 
 
-def _draw_episodes(run: ClusterRun, turn: Turn) -> Orders[None]:
+def _draw_episodes(run: ClusterRun, turn: Turn) -> Instructions[None]:
     yield from run_bursts(run, turn.of_all)
     yield from run_episodes(run, turn.number)
     # A script without parts may still isolate the server that clients use.
     yield from ScriptRun(run, [], turn.means.faults).follow()
 
 
-def _follow_chain(run: ClusterRun, turn: Turn) -> Orders[None]:
-    assert turn.means.trial.failover is not None
-    yield from run.overrun(Chain(run, turn.means.trial.failover, turn.number).follow())
+def _follow_chain(run: ClusterRun, turn: Turn) -> Instructions[None]:
+    assert turn.means.probe.failover is not None
+    yield from run.overrun(Chain(run, turn.means.probe.failover, turn.number).follow())
     run.tests_made.add(ELECTIONS)
 
 
-def _follow_relay(run: ClusterRun, turn: Turn) -> Orders[None]:
+def _follow_relay(run: ClusterRun, turn: Turn) -> Instructions[None]:
     assert turn.means.course is not None
     yield from run.overrun(Relay(run, turn.means.course, turn.fill, turn.number).follow())
 
 
-def _hold_partition(run: ClusterRun, turn: Turn) -> Orders[None]:
+def _hold_partition(run: ClusterRun, turn: Turn) -> Instructions[None]:
     yield from run.overrun(hold_partition(run))
 
 
-def _work_without_faults(run: ClusterRun, turn: Turn) -> Orders[None]:
+def _work_without_faults(run: ClusterRun, turn: Turn) -> Instructions[None]:
     has_had_burst = yield from run_bursts(run, turn.of_all)
     if run.profile.steady_clients and not has_had_burst:
         yield from run.work(FAULTLESS_SECONDS)
     yield from run.recover()
 
 
-def _as_script(write: scripts.Writer) -> Callable[[ClusterRun, Turn], Orders[None]]:
-    def follow(run: ClusterRun, turn: Turn) -> Orders[None]:
+def _as_script(write: scripts.Writer) -> Callable[[ClusterRun, Turn], Instructions[None]]:
+    def follow(run: ClusterRun, turn: Turn) -> Instructions[None]:
         faults = turn.means.faults
         material = scripts.Material(faults, [*run.episodes.actions], run.episodes.command_changes)
         yield from run_bursts(run, turn.of_all)
@@ -151,11 +151,11 @@ def _has_choices(means: Means) -> bool:
 
 
 def _has_failover(means: Means) -> bool:
-    return means.trial.failover is not None
+    return means.probe.failover is not None
 
 
 def _needs_no_leader(means: Means) -> bool:
-    return means.trial.obstacle == NO_LEADER
+    return means.probe.obstacle == NO_LEADER
 
 
 def _has_long_faults(means: Means) -> bool:
@@ -192,7 +192,7 @@ each of them and only their scripts are sure to. The other weights are guesses."
 def choose_cluster_run(
     subject: Subject, plan: FuzzPlan, seed: int, observer: Observer | None
 ) -> RunRecipe:
-    """Return the recipe of a cluster's run. `observer` sees the trial of the failover, if there is one."""
+    """Return the recipe of a cluster's run. `observer` sees the probe of the failover, if there is one."""
     profile = plan.profile
     turn = find_turn(profile, seed)
     selected = _select_kinds(plan.tactics)
@@ -204,15 +204,15 @@ def choose_cluster_run(
         attempt = ScenarioAttempt(turn)
         follow = partial(_follow_undealt, attempt.follow, needs_relay)
         return _make_recipe(seed, ClusterRecipe(SCENARIO, follow, attempt=attempt))
-    trial = TrialResult()
+    probe = ProbeResult()
     if not {CHAIN, LONG_PARTITION, RELAY}.isdisjoint(selected):
-        trial = find_failover(subject, profile, observer)
-    if trial.failing_seed is not None and _may_repeat_trial(plan, seed):
-        follow = partial(_follow_undealt, FailoverTrial().follow, needs_relay)
-        return _make_recipe(trial.failing_seed, ClusterRecipe(TRIAL, follow, assumes_failover=True))
-    means = find_means(profile, subject.world.names, seed, trial)
+        probe = find_failover(subject, profile, observer)
+    if probe.failing_seed is not None and _may_repeat_probe(plan, seed):
+        follow = partial(_follow_undealt, FailoverProbe().follow, needs_relay)
+        return _make_recipe(probe.failing_seed, ClusterRecipe(TRIAL, follow, assumes_failover=True))
+    means = find_means(profile, subject.world.names, seed, probe)
     if can_relay:
-        means = means._replace(course=Course.from_trial(declared, trial))
+        means = means._replace(course=Course.from_probe(declared, probe))
     weights = weigh_kinds(means, subject.world.names)
     # A selected kind that this target cannot have leaves the search as it is.
     weights = {name: weight for name, weight in weights.items() if name in selected} or weights
@@ -220,7 +220,7 @@ def choose_cluster_run(
     required = frozenset(test for kind, test in REQUIRED_KINDS.items() if kind in weights)
     dealt = Turn(means, number, turn.number, required=required)
     # Only these runs know that the cluster replaces a leader.
-    assumes_failover = name in (CHAIN, RELAY) and bool(trial.failover and trial.failover.has_leader)
+    assumes_failover = name in (CHAIN, RELAY) and bool(probe.failover and probe.failover.has_leader)
     if name == RELAY:
         assert means.course is not None
         pilot = Pilot(subject, profile, means.course, observer)
@@ -232,7 +232,7 @@ def choose_cluster_run(
     )
     # A relay adds one input to those of the pilot.
     shared_inputs = dealt.fill.inputs + 1 if name == RELAY else 0
-    recipe = ClusterRecipe(name, disturb, assumes_failover, trial.obstacle, None, shared_inputs)
+    recipe = ClusterRecipe(name, disturb, assumes_failover, probe.obstacle, None, shared_inputs)
     return _make_recipe(seed, recipe)
 
 
@@ -260,13 +260,13 @@ def _plan_fill(pilot: Pilot, plan: FuzzPlan, seed: int, number: int) -> FillPlan
     return fill
 
 
-def find_means(profile: Profile, names: Sequence[str], seed: int, trial: TrialResult) -> Means:
+def find_means(profile: Profile, names: Sequence[str], seed: int, probe: ProbeResult) -> Means:
     declared = {kind_of(event) for event in list_events(profile.choices, names)}
     # A script waits between its faults, and programs that nobody awaits may be done by then.
     is_awaited = waits_until_ready(profile)
     faults = find_long_faults(profile.choices, names, seed) if is_awaited else {}
     has_upgrades = is_awaited and not declared.isdisjoint(COMMAND_CHANGES)
-    return Means(profile, faults, ADMIN in declared, has_upgrades, trial)
+    return Means(profile, faults, ADMIN in declared, has_upgrades, probe)
 
 
 def weigh_kinds(means: Means, names: Sequence[str]) -> Mapping[str, int]:
@@ -283,8 +283,8 @@ def _select_kinds(words: Sequence[str]) -> list[str]:
     return [name for name in named or KINDS if f"-{name}" not in words]
 
 
-def _may_repeat_trial(plan: FuzzPlan, seed: int) -> bool:
-    """A trial that has met a failure becomes a finding by being the search's first run."""
+def _may_repeat_probe(plan: FuzzPlan, seed: int) -> bool:
+    """A probe that has met a failure becomes a finding by being the search's first run."""
     is_first = all(find_turn(plan.profile, lower).scenario for lower in range(plan.seed, seed))
     return is_first and f"-{TRIAL}" not in plan.tactics
 
@@ -294,15 +294,15 @@ def _make_recipe(seed: int, cluster: ClusterRecipe) -> RunRecipe:
 
 
 def _follow_undealt(
-    follow: Callable[[ClusterRun], Orders[None]], needs_relay: bool, run: ClusterRun
-) -> Orders[None]:
-    """Make a scenario's run or the trial, neither of which is enough to show that writes survive."""
+    follow: Callable[[ClusterRun], Instructions[None]], needs_relay: bool, run: ClusterRun
+) -> Instructions[None]:
+    """Make a scenario's run or the probe, neither of which is enough to show that writes survive."""
     if needs_relay:
         run.tests_required.add(OWN_COPIES)
     yield from follow(run)
 
 
-def _disturb(kind: RunKind, turn: Turn, loses_power: bool, run: ClusterRun) -> Orders[None]:
+def _disturb(kind: RunKind, turn: Turn, loses_power: bool, run: ClusterRun) -> Instructions[None]:
     run.tests_required |= turn.required
     if not kind.opens_itself:
         yield from await_work(run)

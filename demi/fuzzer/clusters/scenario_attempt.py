@@ -9,7 +9,7 @@ from demi.fuzzer.clusters.opening import start_background
 from demi.fuzzer.clusters.scenario_faults import Mutation
 from demi.fuzzer.clusters.scenario_follower import ScenarioFollower
 from demi.fuzzer.clusters.scenario_turns import ScenarioTurn
-from demi.scheduler.clusters.orders import Orders
+from demi.scheduler.clusters.instructions import Instructions
 
 
 class ScenarioAttempt:
@@ -27,7 +27,7 @@ class ScenarioAttempt:
         """Why the scenario was not completed, or ""."""
         return self._follower.failure if self._follower else "the cluster did not start"
 
-    def follow(self, run: ClusterRun) -> Orders[None]:
+    def follow(self, run: ClusterRun) -> Instructions[None]:
         turn = self._turn
         mutation = run.draws.choice([*Mutation]) if turn.is_mutated else None
         self._follower = ScenarioFollower(self._scenario, run, mutation, reorders=turn.is_reordered)
@@ -35,7 +35,7 @@ class ScenarioAttempt:
         yield from run.overrun(self._follower.follow())
         yield from run.recover()
 
-    def _prepare(self, run: ClusterRun) -> Orders[None]:
+    def _prepare(self, run: ClusterRun) -> Instructions[None]:
         yield from run.recover()
         if self._has_background:
             yield from start_background(run)

@@ -19,8 +19,8 @@ from demi.fuzzer.clusters.scenario_operations import ClientStep, ScenarioOperati
 from demi.fuzzer.clusters.scenario_outcomes import OperationOutcomes
 from demi.fuzzer.clusters.scenario_reordering import ScenarioReordering
 from demi.fuzzer.clusters.scenario_run import ScenarioRun, Waiting
+from demi.scheduler.clusters.instructions import Instructions, Proceed, Recover
 from demi.scheduler.clusters.leases import await_recovery
-from demi.scheduler.clusters.orders import Orders, Proceed, Recover
 from demi.scheduler.clusters.waits import approach, is_cut_short, wait
 
 SETTLING_SECONDS = 5.0
@@ -66,7 +66,7 @@ class ScenarioFollower:
         self._steps: GeneratorType[object, None, None] | None = None
         self._yielded: list[YieldedStep] = []
 
-    def follow(self) -> Orders[None]:
+    def follow(self) -> Instructions[None]:
         """Yield the orders of the scenario, and then those that repair the cluster."""
         failure = yield from self.take_steps()
         self.failure = failure or (self.failure if self._run.executor.actions.list_open() else "")
@@ -103,7 +103,7 @@ class ScenarioFollower:
                 steps.append(YieldedStep(step, self._given.place or _find_place(self._steps), None))
         return steps
 
-    def take_steps(self) -> Orders[str]:
+    def take_steps(self) -> Instructions[str]:
         """Yield the orders of the scenario alone, and return why it has not been completed, or ""."""
         self._run.executor.injected_steps.clear()
         steps = self._scenario.function(self._given)
@@ -138,7 +138,7 @@ class ScenarioFollower:
             if idle >= MAX_IDLE_STEPS:
                 return f"{place}: nothing happened in {idle} steps"
 
-    def _take(self, step: object, place: str) -> Orders[str]:
+    def _take(self, step: object, place: str) -> Instructions[str]:
         """Carry out a step, and return why that has failed, if it has."""
         if self._reordering is not None:
             yield from self._reordering.precede(step)
@@ -175,7 +175,7 @@ class ScenarioFollower:
         self._action_places |= dict.fromkeys(range(earlier, len(actions)), place)
         return failure
 
-    def _wait(self, step: Waiting) -> Orders[str]:
+    def _wait(self, step: Waiting) -> Instructions[str]:
         executor = self._run.executor
         if step.find_trigger is not None:
             executor.triggers.begin_wait()

@@ -21,7 +21,7 @@ from demi.faults.clusters.load import ListedOperation, delay_messages, switch_lo
 from demi.faults.clusters.roles import Message
 from demi.fuzzer.clusters.cluster_run import ClusterRun
 from demi.scheduler.clusters.given_calls import RESPONSE_SECONDS, GivenCall, GivenCalls
-from demi.scheduler.clusters.orders import Inject, Orders, Proceed
+from demi.scheduler.clusters.instructions import Inject, Instructions, Proceed
 
 MAX_CLIENTS = FIRST_REQUEST_CLIENT + REQUEST_CLIENTS
 """An exported scenario can name every client that a search has used on a server."""
@@ -90,7 +90,7 @@ class ScenarioOperations:
                 raise TargetError(f"{value!r} is not a new value"[:200], remedy=remedy)
             self._unwritten.remove(value)
 
-    def take(self, step: ClientStep) -> Orders[str]:
+    def take(self, step: ClientStep) -> Instructions[str]:
         """Carry out a step, and return why that has failed, if it has."""
         if step.delayed is not None:
             self._delayed.append(step.delayed)
@@ -120,7 +120,7 @@ class ScenarioOperations:
         self._calls.read_output()
         return self._last is None or self._last.has_ended
 
-    def end_rest(self) -> Orders[None]:
+    def end_rest(self) -> Instructions[None]:
         """End the delays, and let the steady clients return, since only they can show a recovery."""
         if self._delayed:
             self._delayed.clear()

@@ -11,7 +11,7 @@ from demi.faults.clusters.roles import Message
 from demi.faults.recognize import RELEASING_KINDS, kind_of
 from demi.fuzzer.clusters.cluster_run import ClusterRun
 from demi.fuzzer.clusters.scenario_operations import ClientStep, ScenarioOperations
-from demi.scheduler.clusters.orders import Inject, Orders, Proceed
+from demi.scheduler.clusters.instructions import Inject, Instructions, Proceed
 
 MAX_HEAD_START_STEPS = 8
 HEAD_START_SECONDS = 0.1
@@ -29,7 +29,7 @@ class ScenarioReordering:
         self._previous: ListedOperation | None = None
         self._is_reordering = self._shuffles_backlogs = False
 
-    def precede(self, step: object) -> Orders[None]:
+    def precede(self, step: object) -> Instructions[None]:
         previous = self._previous
         is_concurrent = isinstance(step, ClientStep) and not step.waits
         self._previous = step.operation if isinstance(step, ClientStep) and is_concurrent else None
@@ -41,7 +41,7 @@ class ScenarioReordering:
         events = step if isinstance(step, list | tuple) else [step]
         yield from self._shuffle_backlogs([one for one in events if isinstance(one, External)])
 
-    def _reorder_messages(self, server: str) -> Orders[None]:
+    def _reorder_messages(self, server: str) -> Instructions[None]:
         """Let the messages to one peer be late, or all overtake each other.
 
         The minimizer can repeat the second only in a run whose steady clients rest.
@@ -56,7 +56,7 @@ class ScenarioReordering:
             late = Message(server, self._draws.choice(peers), "")
             yield from self._operations.take(ClientStep(delayed=late))
 
-    def _give_head_start(self) -> Orders[None]:
+    def _give_head_start(self) -> Instructions[None]:
         session = self._run.session
         has_ended = self._operations.has_last_ended
         if session.log.faults():
@@ -69,7 +69,7 @@ class ScenarioReordering:
                 HEAD_START_SECONDS, lambda: session.steps >= end or has_ended(), is_limit=True
             )
 
-    def _shuffle_backlogs(self, events: Sequence[External]) -> Orders[None]:
+    def _shuffle_backlogs(self, events: Sequence[External]) -> Instructions[None]:
         if self._shuffles_backlogs or self._run.profile.steady_clients is None:
             return
         if any(kind_of(event) in RELEASING_KINDS for event in events):

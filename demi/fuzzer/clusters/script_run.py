@@ -24,10 +24,10 @@ from demi.fuzzer.clusters.plain_scripts import (
 )
 from demi.fuzzer.deck import deal
 from demi.machine.synced import WRITE_BACK_SECONDS
-from demi.scheduler.clusters.orders import (
+from demi.scheduler.clusters.instructions import (
     ONE_STEP,
     Inject,
-    Orders,
+    Instructions,
     Proceed,
 )
 from demi.scheduler.strategies.long_faults import LONG_SECONDS, LongFault
@@ -76,14 +76,14 @@ class ScriptRun:
         self._input_due = 0.0
         self._isolates_used, _ = deal("used server", USED_SERVER_WEIGHTS, run.session.seed)
 
-    def follow(self) -> Orders[None]:
+    def follow(self) -> Instructions[None]:
         """Yield the parts one after the other, each with its recovery."""
         self._add_isolation_of_used_server()
         while self._parts and self._has_room():
             yield from self._run.overrun(self._follow_part(self._parts.pop(0)))
             self._add_isolation_of_used_server()
 
-    def _follow_part(self, part: Part) -> Orders[None]:
+    def _follow_part(self, part: Part) -> Instructions[None]:
         match part:
             case ScriptedFault():
                 yield from self._run_scripted_fault(part)
@@ -112,7 +112,7 @@ class ScriptRun:
                 self._isolates_used = False
                 return
 
-    def _run_scripted_fault(self, scripted: ScriptedFault) -> Orders[None]:
+    def _run_scripted_fault(self, scripted: ScriptedFault) -> Instructions[None]:
         node = self._choose_node(scripted.hits_leader)
         fault = self._faults[node][scripted.fault % len(self._faults[node])]
         yield from self._age_before(fault)
@@ -142,7 +142,7 @@ class ScriptRun:
                 scripted.action, node if self._draw_bool() else other
             )
 
-    def _await_moved_traffic(self, node: str, repairs: Sequence[External]) -> Orders[None]:
+    def _await_moved_traffic(self, node: str, repairs: Sequence[External]) -> Instructions[None]:
         """Hold a fault of the used server until the clients use another, or a recovery would be overdue."""
         run = self._run
         tracker = self._run.executor.recorder.tracker
@@ -152,7 +152,7 @@ class ScriptRun:
             if run.now() < began + SETTLING_SECONDS:  # No step is left, or nothing can happen.
                 return
 
-    def _restart_each(self, kind: str) -> Orders[None]:
+    def _restart_each(self, kind: str) -> Instructions[None]:
         for fault in self._list_faults(kind):
             if self._has_room():
                 repairs = yield from self._begin_all([fault])
@@ -160,7 +160,7 @@ class ScriptRun:
                 yield from self._repair(repairs)
                 yield from self._run.recover()
 
-    def _upgrade_next(self, kind: kinds.FaultKind) -> Orders[None]:
+    def _upgrade_next(self, kind: kinds.FaultKind) -> Instructions[None]:
         run = self._run
         node = self._draws.choice(sorted(run.episodes.command_changes[kind]))
         repairs = yield from run.begin_action([kind.at(node), kinds.RESTART.at(node)], self._limit)
@@ -169,7 +169,7 @@ class ScriptRun:
         yield from run.recover()
         yield from self._work(self._draw(*LONG_SECONDS))
 
-    def _restart_all(self, kind: str) -> Orders[None]:
+    def _restart_all(self, kind: str) -> Instructions[None]:
         faults = self._list_faults(kind)
         yield from self._age_before(faults[0])
         stops = {event.stem: event for fault in faults for event in fault.begin}
@@ -185,7 +185,7 @@ class ScriptRun:
         yield from self._work(self._draw(*LONG_SECONDS), repairs)
         yield from self._repair([repair for repair in repairs if repair.nodes[0] in late])
 
-    def _leave_to_stale_majority(self, stop: str, loss: str) -> Orders[None]:
+    def _leave_to_stale_majority(self, stop: str, loss: str) -> Instructions[None]:
         losses = [one for one in self._list_faults(loss) if self._is_member(_victim_of(one))]
         if not losses:
             return
@@ -206,7 +206,7 @@ class ScriptRun:
 
     # ---- single steps
 
-    def _begin_all(self, faults: Sequence[LongFault]) -> Orders[list[External]]:
+    def _begin_all(self, faults: Sequence[LongFault]) -> Instructions[list[External]]:
         """Begin some faults, and return the events that will repair them."""
         repairs: list[External] = []
         for fault in faults:
@@ -214,14 +214,14 @@ class ScriptRun:
             repairs += own
         return repairs
 
-    def _begin_admin_action(self, action: str, node: str) -> Orders[None]:
+    def _begin_admin_action(self, action: str, node: str) -> Instructions[None]:
         yield from self._run.begin_action(self._run.episodes.aim_action(action, node), self._limit)
 
-    def _repair(self, repairs: Sequence[External]) -> Orders[None]:
+    def _repair(self, repairs: Sequence[External]) -> Instructions[None]:
         for repair in repairs:
             yield Inject(repair)
 
-    def _work(self, seconds: float, repairs: Sequence[External] = ()) -> Orders[None]:
+    def _work(self, seconds: float, repairs: Sequence[External] = ()) -> Instructions[None]:
         """Go on for so many seconds, with an input now and then."""
         run = self._run
         end = self._run.now() + seconds
@@ -234,7 +234,7 @@ class ScriptRun:
             elif not (yield ONE_STEP):
                 return
 
-    def _take_some_steps(self, server: str) -> Orders[None]:
+    def _take_some_steps(self, server: str) -> Instructions[None]:
         """Go on until a server has taken some steps, and mostly few."""
         least, most = NEAR_STEPS
         left = int(least * (most / least) ** self._draws.unit())
@@ -244,7 +244,7 @@ class ScriptRun:
         for _ in range(left):
             yield from run.work(end - run.now(), lambda: run.executor.last_step.event[1] == node)
 
-    def _age_before(self, fault: LongFault) -> Orders[None]:
+    def _age_before(self, fault: LongFault) -> Instructions[None]:
         """Before a power loss, go on until `AGED_SECONDS`, but no more than a run's usual steps.
 
         A young cluster loses its set-up, and that outage hides lost writes. Episodes cover it.

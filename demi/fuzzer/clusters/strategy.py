@@ -13,23 +13,23 @@ from demi.core.exercise import Exercise
 from demi.core.target import EPISODES, Profile, Target
 from demi.core.world import Step, World
 from demi.fuzzer.clusters.cluster_run import ClusterRun
-from demi.scheduler.clusters.executor import PlanStrategy
-from demi.scheduler.clusters.orders import FollowItems, Order, Orders, Proceed
+from demi.scheduler.clusters.executor import InstructedStrategy
+from demi.scheduler.clusters.instructions import FollowItems, Instruction, Instructions, Proceed
 from demi.scheduler.clusters.roles import Cluster, list_fixed, list_upgradable
 from demi.scheduler.outcome import Outcome
 from demi.scheduler.session import Session
 
-Disturbance = Callable[[ClusterRun], Orders[None]]
+Disturbance = Callable[[ClusterRun], Instructions[None]]
 """What a run does to a cluster that has started. It may leave faults in force for the ending."""
 
 
-def follow_prefix(target: Target, profile: Profile, done: int) -> list[Order]:
+def follow_prefix(target: Target, profile: Profile, done: int) -> list[Instruction]:
     """Return the opening of a run whose shared start has executed some items of the target's prefix."""
     fixed = number((*profile.prefix, *profile.postfix))
     return [FollowItems(fixed[done : len(profile.prefix)], target)]
 
 
-class ClusterStrategy(PlanStrategy):
+class ClusterStrategy(InstructedStrategy):
     """The strategy of each run that chooses its faults while it goes on.
 
     Args:
@@ -48,7 +48,7 @@ class ClusterStrategy(PlanStrategy):
         session: Session,
         target: Target,
         profile: Profile,
-        opening: Sequence[Order],
+        opening: Sequence[Instruction],
         disturb: Disturbance,
         final_seconds: float = inf,
     ) -> None:
@@ -91,7 +91,7 @@ class ClusterStrategy(PlanStrategy):
         assert self.run is not None
         return self.run.draws.below(bound)
 
-    def orders(self) -> Orders[None]:
+    def instructions(self) -> Instructions[None]:
         assert self.run is not None
         profile = self._profile
         yield from (order for order in self._opening)  # A list could not be sent their results.

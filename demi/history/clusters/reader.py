@@ -23,8 +23,8 @@ from demi.core.clusters.client_lines import (
     is_for_fills,
     list_compactors,
 )
-from demi.core.clusters.cues import Cue
 from demi.core.clusters.operations import Call
+from demi.core.clusters.triggers import Trigger
 from demi.core.errors import TraceError
 from demi.core.events import FILL, LOAD_INPUTS, REST, External, Kind
 from demi.faults import kinds
@@ -254,7 +254,7 @@ class _Reader:
                 steps.append(self.read_injection(position, previous))
         waits = [*self._list_waits([one for one in steps if isinstance(one, InjectionStep)], end)]
         ordered = sorted(
-            [*steps, *waits, *self._list_cues(start, end)], key=lambda step: step.position
+            [*steps, *waits, *self._list_triggers(start, end)], key=lambda step: step.position
         )
         last = Step(self.times[end], end + 1, "", "")
         found = StepList(self.read_start(start), tuple(ordered), last, has_confirmation)
@@ -267,14 +267,14 @@ class _Reader:
         place = self._place(call.first_step, f"operation {call.began}")
         return OperationStep(*place, ListedOperation.of(call), call, number)
 
-    def _list_cues(self, start: int, end: int) -> Iterator[WaitStep]:
+    def _list_triggers(self, start: int, end: int) -> Iterator[WaitStep]:
         """Yield one wait for the faults and operations that have come together."""
-        previous: Cue | None = None
+        previous: Trigger | None = None
         for position, entry in enumerate(self._entries[start:end], start + 1):
-            cue = entry.external().cue if entry.is_external else None
-            if cue is not None and (previous is None or cue.step != previous.step):
-                yield WaitStep.for_cue(cue, self.times[position - 1], position - 1)
-            previous = cue or previous
+            trigger = entry.external().cue if entry.is_external else None
+            if trigger is not None and (previous is None or trigger.step != previous.step):
+                yield WaitStep.for_trigger(trigger, self.times[position - 1], position - 1)
+            previous = trigger or previous
 
     def _place(self, position: int, group: str) -> tuple[float, int, str, str]:
         return self.times[position], position, group, self._find_leader(position)
@@ -335,7 +335,7 @@ class _Reader:
         for step, following in zip(injections, [*injections[1:], None], strict=False):
             fault = step if is_fault(step.external) else fault
             until = following.position if following else end
-            if any(self._has_cue(at) for at in range(step.position + 1, until + 1)):
+            if any(self._has_trigger(at) for at in range(step.position + 1, until + 1)):
                 continue
             elections = [
                 WaitStep(
@@ -356,7 +356,7 @@ class _Reader:
             if following is not None:
                 yield from self._find_trigger(step, following, bool(elections))
 
-    def _has_cue(self, position: int) -> bool:
+    def _has_trigger(self, position: int) -> bool:
         return CUE in self._entries[position - 1].extra
 
     def _find_trigger(

@@ -15,8 +15,8 @@ from dataclasses import dataclass, field, replace
 from itertools import pairwise
 
 from demi.core.clusters.client_lines import PROBES
-from demi.core.clusters.cues import AtEvent, AtStep, Cue
 from demi.core.clusters.operations import Call
+from demi.core.clusters.triggers import AtEvent, AtStep, Trigger
 from demi.core.events import External, Kind
 from demi.core.locations import WORKLOAD_CLIENT
 from demi.core.log_lines import kind_of_line
@@ -90,26 +90,28 @@ class InjectionStep(Step):
 
 @dataclass(frozen=True, slots=True)
 class WaitStep(Step):
-    """The wait for a `cue`, a guessed `event`, or else the election of `leader`.
+    """The wait for a `trigger`, a guessed `event`, or else the election of `leader`.
 
     It may be `patience` seconds late.
     """
 
     event: AtEvent | None
     patience: float
-    cue: Cue | None = None
+    trigger: Trigger | None = None
 
     @classmethod
-    def for_cue(cls, cue: Cue, injected_at: float, position: int) -> WaitStep:
+    def for_trigger(cls, trigger: Trigger, injected_at: float, position: int) -> WaitStep:
         """Return the wait that has preceded an injection. It is a group of its own."""
-        event = cue.after if isinstance(cue.after, AtEvent) else None
-        seconds = injected_at - cue.after.delay.seconds
-        return cls(seconds, position, f"cue {position}", cue.actor, event, cue.patience, cue)
+        event = trigger.after if isinstance(trigger.after, AtEvent) else None
+        seconds = injected_at - trigger.after.delay.seconds
+        return cls(
+            seconds, position, f"cue {position}", trigger.actor, event, trigger.patience, trigger
+        )
 
     @property
     def began(self) -> float:
         """When the wait for a recorded trigger has begun. `seconds` is the time of the event."""
-        return self.seconds - self.cue.waited if self.cue else self.seconds
+        return self.seconds - self.trigger.waited if self.trigger else self.seconds
 
 
 @dataclass(frozen=True, slots=True)
@@ -132,8 +134,8 @@ def measure_gap(earlier: Step, later: Step) -> float:
     return later.seconds - earlier.seconds - lasted
 
 
-def _is_cue(step: Step) -> bool:
-    return isinstance(step, WaitStep) and step.cue is not None
+def _is_trigger(step: Step) -> bool:
+    return isinstance(step, WaitStep) and step.trigger is not None
 
 
 @dataclass(frozen=True, slots=True)
@@ -176,14 +178,14 @@ class StepList:
     @property
     def follows_steps(self) -> bool:
         """Whether it waits for kinds of steps, as a chain does."""
-        cues = (step.cue for step in self.steps if isinstance(step, WaitStep))
-        return any(cue and isinstance(cue.after, AtStep) for cue in cues)
+        triggers = (step.trigger for step in self.steps if isinstance(step, WaitStep))
+        return any(trigger and isinstance(trigger.after, AtStep) for trigger in triggers)
 
     @property
-    def longest_cue_seconds(self) -> float:
-        """In a chain, the longest wait for a cue has had room for an election."""
+    def longest_trigger_seconds(self) -> float:
+        """In a chain, the longest wait for a trigger has had room for an election."""
         waits = (step for step in self.steps if isinstance(step, WaitStep))
-        return max((step.cue.waited for step in waits if step.cue), default=0.0)
+        return max((step.trigger.waited for step in waits if step.trigger), default=0.0)
 
     @property
     def has_long_wait(self) -> bool:
@@ -203,10 +205,10 @@ class StepList:
         The cluster has then settled. A fault of a follower would cause no election, and all later waits
         would be in vain too. So this is the victim of the next fault, unless another trigger precedes that.
         """
-        if wait.cue is None or not isinstance(wait.cue.after, AtStep):
+        if wait.trigger is None or not isinstance(wait.trigger.after, AtStep):
             return ""
         for step in self.steps[self.steps.index(wait) + 1 :]:
-            if _is_cue(step):
+            if _is_trigger(step):
                 break
             if isinstance(step, InjectionStep) and is_fault(step.external):
                 return self.find_victim(step.group)
@@ -215,13 +217,14 @@ class StepList:
     def without(self, groups: Sequence[str]) -> StepList:
         """Leave out some groups. The other steps keep their times, so no fault is needed as a wait.
 
-        A cue goes with the last step that waits for it, and the later cues close up.
+        A trigger goes with the last step that waits for it, and the later triggers close up.
         """
         kept = [one for one in self.steps if one.group not in groups]
         steps = (
             step
             for step, later in pairwise([*kept, None])
-            if step is not None and not (_is_cue(step) and (later is None or _is_cue(later)))
+            if step is not None
+            and not (_is_trigger(step) and (later is None or _is_trigger(later)))
         )
         return replace(self, steps=tuple(steps))
 

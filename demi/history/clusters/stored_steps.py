@@ -11,13 +11,13 @@ from typing import Protocol
 
 import msgspec
 
-from demi.core.clusters.cues import AtEvent
 from demi.core.clusters.operations import Call
+from demi.core.clusters.triggers import AtEvent
 from demi.core.conversion import convert
 from demi.core.errors import TraceError
 from demi.faults.clusters.roles import Message
 from demi.history.clusters.steps import InjectionStep, OperationStep, Step, StepList, WaitStep
-from demi.trace.clusters.stored_cues import MAX_SECONDS, cue_from_json, cue_to_json
+from demi.trace.clusters.stored_triggers import MAX_SECONDS, trigger_from_json, trigger_to_json
 from demi.trace.model import Trace, with_footer_key
 
 STEP_LIST = "step_list"
@@ -58,7 +58,7 @@ class _Wait(msgspec.Struct, tag="wait", omit_defaults=True):
     group: str = ""
     leader: str = ""
     line: AtEvent | None = None
-    cue: object = None
+    trigger: object = None
 
 
 class _List(msgspec.Struct, omit_defaults=True):
@@ -93,9 +93,9 @@ def _store_step(step: Step) -> _Operation | _Injection | _Wait:
         return _Operation(step.call.began, step.round)
     if not isinstance(step, WaitStep):
         return _Injection(step.position)
-    cue = step.cue and cue_to_json(step.cue)
+    trigger = step.trigger and trigger_to_json(step.trigger)
     return _Wait(
-        step.position, step.seconds, step.patience, step.group, step.leader, step.event, cue
+        step.position, step.seconds, step.patience, step.group, step.leader, step.event, trigger
     )
 
 
@@ -128,9 +128,9 @@ def _restore(stored: _List, events: int, reader: EventReader) -> StepList:
     for step in stored.steps:
         match step:
             case _Wait():
-                cue = cue_from_json(step.cue)
+                trigger = trigger_from_json(step.trigger)
                 place = step.seconds, step.event, step.group, step.leader
-                steps.append(WaitStep(*place, step.line, step.patience, cue))
+                steps.append(WaitStep(*place, step.line, step.patience, trigger))
                 continue
             case _Operation(call, number) if call in calls:
                 steps.append(reader.read_operation(calls[call], number))

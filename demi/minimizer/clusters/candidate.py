@@ -9,7 +9,7 @@ from math import inf
 from typing import Any, NamedTuple
 
 from demi.core.clusters.checks import list_workload_checks
-from demi.core.clusters.cues import After
+from demi.core.clusters.triggers import After
 from demi.core.events import FIRST_EXTERNAL, Event
 from demi.core.invariant import FAILOVER, Violation
 from demi.core.locations import CodePoint, CodeWatch, LineQuery, SupportsCodeWatch, Suspension
@@ -17,12 +17,12 @@ from demi.core.world import Step, World, supports
 from demi.faults.clusters.run_recorder import Injection
 from demi.faults.in_force import kind_in_force
 from demi.scheduler.clusters.ending import end_run
-from demi.scheduler.clusters.executor import PlanExecutor
-from demi.scheduler.clusters.orders import (
+from demi.scheduler.clusters.executor import ClusterExecutor
+from demi.scheduler.clusters.instructions import (
     Branch,
     Inject,
-    Order,
-    Orders,
+    Instruction,
+    Instructions,
     Proceed,
     Recover,
     Until,
@@ -108,14 +108,14 @@ def injections_of(chosen: Iterable[Chosen]) -> list[Injection]:
     return [Injection(one.external, After(*one.moment)) for one in chosen if one.external]
 
 
-def repeat_to_end(injections: Iterable[Injection]) -> list[Order]:
+def repeat_to_end(injections: Iterable[Injection]) -> list[Instruction]:
     """Return the orders that repeat a failing run."""
     return [*exactly(injections), Until(After(inf))]
 
 
 def repeat_without(
     injections: Sequence[Injection], group: Sequence[Injection], summary: RunSummary
-) -> list[Order]:
+) -> list[Instruction]:
     """Return the orders that leave some injections out of a failing run.
 
     They go on beyond the moment at which that run was last healthy, and then until it has recovered.
@@ -137,7 +137,7 @@ class CandidateRun(Lenient):
             up `hang_share` of its limit.
         waited_seconds: For how long that hang has lasted.
         starting_steps: The steps before the clients had seen every server serve.
-        steps_taken: See `PlanExecutor`.
+        steps_taken: See `ClusterExecutor`.
         has_recovered: Whether all orders were carried out.
         lines: The lines of `query` that the servers have run since the last `Branch`.
         waits: With a `query`, where they wait in the end.
@@ -154,7 +154,7 @@ class CandidateRun(Lenient):
 
     def __init__(
         self,
-        orders: Sequence[Order],
+        orders: Sequence[Instruction],
         settings: CandidateSettings,
         hang_share: float = inf,
         query: LineQuery | None = None,
@@ -183,7 +183,7 @@ class CandidateRun(Lenient):
 
     def begin(self, world: World, seed: int, boot: Step) -> bool:
         self._forget_run()
-        self._executor = PlanExecutor(self.session, boot, self._settings.cluster)
+        self._executor = ClusterExecutor(self.session, boot, self._settings.cluster)
         self._executor.follow(self._yield_orders())
         return super().begin(world, seed, boot)
 
@@ -264,7 +264,7 @@ class CandidateRun(Lenient):
                     self.hang = hang
                     self.waited_seconds = stall.seconds
 
-    def _yield_orders(self) -> Orders[None]:
+    def _yield_orders(self) -> Instructions[None]:
         for order in self._orders:
             if isinstance(order, Recover) and self._settings.standstill_seconds:
                 self.has_recovered = yield from self._await_service()
@@ -283,7 +283,7 @@ class CandidateRun(Lenient):
             yield from end_run(self._executor)
         self.has_recovered = True
 
-    def _await_service(self) -> Orders[bool]:
+    def _await_service(self) -> Instructions[bool]:
         """Return whether a standstill is refuted. One that lasts for `hang_seconds` is to be expected."""
         settings = self._settings
         view = self.session.view
@@ -301,7 +301,7 @@ class CandidateRun(Lenient):
             return (yield Proceed(settings.standstill_seconds, is_served))
         return False
 
-    def _end_faults(self, seconds: float) -> Orders[None]:
+    def _end_faults(self, seconds: float) -> Instructions[None]:
         """End the faults, other than crashes, whose repair the candidate lacks, and await timed ones."""
         executor = self._executor
         if executor.awaits_repair():

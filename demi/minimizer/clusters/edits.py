@@ -203,10 +203,10 @@ def _list_waits(run: StepList) -> Edits:
 
 def _list_moves(run: StepList) -> list[Step]:
     """Return the first step of each move. One message, which takes no time, may separate two of a chain."""
-    cues = [step.position for step in run.steps if isinstance(step, WaitStep) and step.cue]
+    triggers = [step.position for step in run.steps if isinstance(step, WaitStep) and step.trigger]
 
     def is_new(before: Step, step: Step) -> bool:
-        has_waited = any(before.position <= position < step.position for position in cues)
+        has_waited = any(before.position <= position < step.position for position in triggers)
         return has_waited or step.seconds - before.seconds > INSTANT_SECONDS
 
     pairs = pairwise([None, *_list_first_steps(run.injections)])
@@ -340,17 +340,17 @@ def _list_splices(run: StepList, cited: Collection[str]) -> Edits:
             # Without its first moves the list is a window, which may have been run already.
             yield Edit((later.position, None, "none"), _begin_at(run, later))
             continue
-        old = _find_cue(before, first)
-        new = _find_cue(between, later)
-        if old and old.cue and new and new.cue:
-            cue = old.cue._replace(actor=new.cue.actor, source=new.cue.source)
-            before[before.index(old)] = replace(old, cue=cue)
+        old = _find_trigger(before, first)
+        new = _find_trigger(between, later)
+        if old and old.trigger and new and new.trigger:
+            trigger = old.trigger._replace(actor=new.trigger.actor, source=new.trigger.source)
+            before[before.index(old)] = replace(old, trigger=trigger)
         rest = (step for step in run.steps[len(before) :] if step.group not in gone)
         spliced = replace(run, steps=(*before, *rest))
         name = "splice", first.position, later.position
         yield Edit(name, spliced.shifted(later.position, first.seconds - later.seconds))
 
 
-def _find_cue(earlier: Sequence[Step], move: Step) -> WaitStep | None:
-    waits = (step for step in reversed(earlier) if isinstance(step, WaitStep) and step.cue)
+def _find_trigger(earlier: Sequence[Step], move: Step) -> WaitStep | None:
+    waits = (step for step in reversed(earlier) if isinstance(step, WaitStep) and step.trigger)
     return next((step for step in waits if move.seconds - step.seconds < INSTANT_SECONDS), None)

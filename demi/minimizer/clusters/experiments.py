@@ -20,7 +20,7 @@ from demi.minimizer.clusters.candidate import CandidateRun, CandidateSettings
 from demi.minimizer.clusters.code_facts import CodeFacts
 from demi.minimizer.clusters.facts import Facts
 from demi.minimizer.problem import Problem
-from demi.scheduler.clusters.orders import Order
+from demi.scheduler.clusters.instructions import Instruction
 
 LEAST_WAIT_SHARE = 0.25
 """Without `waits_full_limit`, a hang counts after this share of its limit, or twice the longest
@@ -30,7 +30,7 @@ recovery so far."""
 class Experiment(NamedTuple):
     """A script that may or may not fail like the best run."""
 
-    script: Sequence[Order]
+    script: Sequence[Instruction]
     shared_steps: int
     """The number of steps that it has in common with that run."""
     waits_full_limit: bool = False

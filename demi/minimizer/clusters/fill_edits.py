@@ -161,7 +161,7 @@ def erase_copies(
     yield (longer := _append(window, [(0.0, step) for pair in outages.values() for step in pair]))
     servers = [*outages] if can_fill and may_go_on(longer) else []
     writes = sum(not is_read_only(step.operation.name) for step in run.operations)
-    seconds = run.longest_cue_seconds
+    seconds = run.longest_trigger_seconds
     # A fill may fail, or the snapshot may come from a server that has the value, so each gets a second turn.
     for server, other in pairwise([*servers, *servers, *servers[:1]]):
         crash, restart = outages[server]

@@ -54,7 +54,7 @@ def repeat_wrong_read(trace: Trace, chain: StepList, servers: Sequence[str]) -> 
     if not (reads and is_read_only(reads[0].name)):
         return None
     read = ListedOperation.of(reads[0])
-    longest = chain.longest_cue_seconds
+    longest = chain.longest_trigger_seconds
     steps = tuple(
         OperationStep(share * longest, 0, "", "", read._replace(client=server), reads[0])
         for share in REREAD_SHARES

@@ -8,7 +8,7 @@ from demi.core.locations import WORKLOAD_CLIENT
 from demi.faults import kinds
 from demi.faults.clusters.run_recorder import Injection
 from demi.faults.recognize import kind_of
-from demi.scheduler.clusters.orders import Inject, Order, Proceed, Recover
+from demi.scheduler.clusters.instructions import Inject, Instruction, Proceed, Recover
 from demi.scheduler.clusters.roles import Cluster
 
 SETTLING_SECONDS = 3.0
@@ -17,7 +17,7 @@ PATIENCE_SECONDS = 15.0
 
 def plan_harmless_faults(
     injections: Sequence[Injection], cluster: Cluster, *, clients_rest: bool = False
-) -> list[Order]:
+) -> list[Instruction]:
     """Return the restarts and cuts of a failing run, but without any duration, and sparing the leader.
 
     With `clients_rest`, a server has had time to save and copy all writes before it is restarted.
@@ -35,7 +35,7 @@ def plan_harmless_faults(
         elif kind is not None and kind.family is kinds.CUT and WORKLOAD_CLIENT not in nodes:
             links[nodes] = None
     recover = Recover(SETTLING_SECONDS, PATIENCE_SECONDS)
-    orders: list[Order] = []
+    orders: list[Instruction] = []
     for link in [*links][:1]:
         orders += Inject(kinds.CUT.at(*link)), Inject(kinds.HEAL.at(*link)), recover
     for node in restarted:

@@ -21,7 +21,7 @@ from demi.minimizer.clusters.reducer import Reducer
 from demi.minimizer.clusters.source import RARE_RACE, read_only_faults, read_with_operations
 from demi.minimizer.model import ShorterRun
 from demi.minimizer.problem import Problem
-from demi.scheduler.clusters.orders import Recover, exactly
+from demi.scheduler.clusters.instructions import Recover, exactly
 
 OUT_OF_ORDER = "it needs a particular order of messages, timers or threads"
 STOPPED = "the minimizer was stopped"

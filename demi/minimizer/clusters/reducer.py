@@ -15,9 +15,9 @@ from math import inf
 
 from demi.core.branching import estimate_cold_seconds
 from demi.core.clusters.client_lines import SECOND, is_read_only, server_of
-from demi.core.clusters.cues import After
 from demi.core.clusters.evidence import MISSING, REVIVED
 from demi.core.clusters.operations import list_scalars
+from demi.core.clusters.triggers import After
 from demi.core.events import BURST, QUIET
 from demi.history.clusters.operations_result import OperationsResult, may_depend_on_results
 from demi.history.clusters.steps import OperationStep, Step, StepList, measure_gap
@@ -34,20 +34,20 @@ from demi.minimizer.clusters.candidate import (
     CandidateSettings,
     injections_of,
 )
+from demi.minimizer.clusters.candidate_runs import CandidateRuns, Tested
 from demi.minimizer.clusters.first_guesses import (
     guess_late_kinds,
     list_cited,
     list_guesses,
     repeat_wrong_read,
 )
-from demi.minimizer.clusters.list_trials import ListTrials, Tested
 from demi.minimizer.clusters.replacements import has_replacement, list_replacements
 from demi.minimizer.clusters.same_cause import MAX_READABLE_FAULTS, is_another_cause
 from demi.minimizer.clusters.shrink import PROBES, Edit, Edits, Shrinker, count_groups, roll
 from demi.minimizer.clusters.source import RARE_RACE, Source, record_run
 from demi.minimizer.model import BudgetSpent, ShorterRun
 from demi.minimizer.problem import Problem
-from demi.scheduler.clusters.orders import Order, Recover, Until, exactly
+from demi.scheduler.clusters.instructions import Instruction, Recover, Until, exactly
 from demi.scheduler.clusters.variations import with_plain_crashes
 from demi.scheduler.strategies.long_faults import find_long_faults
 
@@ -134,7 +134,7 @@ class Reducer:
         )
         if is_listed(problem.best) and problem.earlier_operations is not None:
             self._result = replace(problem.earlier_operations, is_minimal=False)
-        self._trials = ListTrials(problem, settings, source)
+        self._candidates = CandidateRuns(problem, settings, source)
         self._refuted: list[StepList] = []
         """The failing lists of earlier rounds, from the longest to the shortest. A round is repeated under
         stricter rules if its result does not pass the full check, and these lists are its first guesses."""
@@ -154,18 +154,18 @@ class Reducer:
 
     @property
     def _best(self) -> StepList:
-        return self._trials.accepted[-1]
+        return self._candidates.accepted[-1]
 
     def reduce(self) -> str:
         """Make the shortest failing list of steps the best run. Return "", or why no list could be used."""
         problem = self._problem
-        trials = self._trials
+        candidates = self._candidates
         if was_listed := is_listed(self._steady) and not self._was_reordered:
             problem.known.operations = self._result
         try:
             run = self._find_confirmed()
         except BudgetSpent, KeyboardInterrupt:
-            if trials.accepted and self._has_time_to_adopt():
+            if candidates.accepted and self._has_time_to_adopt():
                 with problem.without_budget():
                     self._adopt_if_sound()
             raise
@@ -177,23 +177,23 @@ class Reducer:
         has_first_story = problem.best is not self._unlisted
         if run is not None or was_listed or has_first_story:
             return ""
-        if trials.has_met_other_bug:
+        if candidates.has_met_other_bug:
             return OTHER_BUG
         return IDLING if self._has_idled else RARE_RACE
 
     def _find_confirmed(self) -> ShorterRun | None:
         """Reduce lists until the best one passes its full check, and return its run."""
-        trials = self._trials
+        candidates = self._candidates
         while True:
-            self._refuted += trials.accepted
-            trials.accepted.clear()
-            shrinker = Shrinker(trials.try_in_turn)
-            with trials.limiting_steps():
+            self._refuted += candidates.accepted
+            candidates.accepted.clear()
+            shrinker = Shrinker(candidates.try_in_turn)
+            with candidates.limiting_steps():
                 self._find_first(shrinker)
-            if not trials.accepted:
+            if not candidates.accepted:
                 return None
             # The first failing list may have taken all steps of its search, and be as long as the run.
-            with trials.limiting_steps():
+            with candidates.limiting_steps():
                 self._shrink(shrinker)
             if not self._has_time_to_adopt():
                 raise BudgetSpent
@@ -204,32 +204,32 @@ class Reducer:
                 if self._fails_by_idling():
                     self._has_idled = True
                     return None
-                run = trials.confirm(self._best)
-            if run is not None or trials.hang_seconds == inf:
+                run = candidates.confirm(self._best)
+            if run is not None or candidates.hang_seconds == inf:
                 return run
             # The damage has healed after the short wait, which therefore proves nothing here.
             self._problem.has_slow_recovery = True
-            trials.wait_in_full()
+            candidates.wait_in_full()
 
     def _adopt_if_sound(self) -> bool:
         """Give the best list the full check before the search has ended, and return whether it passes."""
         if self._find_stricter_source() or self._fails_by_idling():
             return False
-        if (run := self._trials.confirm(self._best)) is not None:
+        if (run := self._candidates.confirm(self._best)) is not None:
             self._adopt(self._best, run)
         return run is not None
 
     def _tell_if_short(self, steps: StepList) -> None:
         """Have the first short list of a long run told at once, if it passes the full check."""
         tell = self._problem.tell_first_story
-        is_slow = self._trials.steps > SLOW_STEPS
+        is_slow = self._candidates.steps > SLOW_STEPS
         was_long = is_slow or _count_listed_faults(self._source) > SHORT_STORY_FAULTS
         has_few_faults = _count_listed_faults(steps) <= SHORT_STORY_FAULTS
         is_short = has_few_faults and len(steps.operations) <= SHORT_STORY_OPERATIONS
         if not (was_long and is_short) or self._has_checked_short:
             return
         self._has_checked_short = True
-        accepted = self._trials.accepted
+        accepted = self._candidates.accepted
         count = len(accepted)
         if count_groups(steps) > QUICK_GROUPS and self._adopt_if_sound() and tell:
             tell()
@@ -255,9 +255,9 @@ class Reducer:
             self._tell_if_short(self._best)
         self._simplify_order()
         count = 0
-        while count < len(self._trials.accepted):
+        while count < len(self._candidates.accepted):
             shrinker.shrink(self._best, self._list_edits)
-            count = len(self._trials.accepted)
+            count = len(self._candidates.accepted)
             self._tidy()
 
     def _find_part_of_chain(self) -> None:
@@ -266,27 +266,27 @@ class Reducer:
         A window often loses a value on fewer servers than the whole chain, which is another failure. Such a
         near miss is made short first, since that is cheaper, and then gets the faults that it lacks.
         """
-        trials = self._trials
+        candidates = self._candidates
         find = Shrinker(self._try_windows).find_failing
         guesses = [*self._list_guesses()]
-        while not trials.accepted and (near := find(self._source, guesses)):
-            with trials.limiting_steps(NEAR_MISS_SHARE):
-                while not trials.accepted and _count_listed_faults(near) >= SHORT_STORY_FAULTS:
+        while not candidates.accepted and (near := find(self._source, guesses)):
+            with candidates.limiting_steps(NEAR_MISS_SHARE):
+                while not candidates.accepted and _count_listed_faults(near) >= SHORT_STORY_FAULTS:
                     shorter = edits.list_all(near, self._list_cited(near))
                     if not (smaller := find(near, shorter, may_roll=False)):
                         break
                     near = smaller
             longer = fill_edits.erase_copies(
-                self._source, near, trials.is_near_miss, can_fill=self._can_fill
+                self._source, near, candidates.is_near_miss, can_fill=self._can_fill
             )
-            while not trials.accepted and (steps := next(longer, None)):
-                trials.fails(steps)
+            while not candidates.accepted and (steps := next(longer, None)):
+                candidates.fails(steps)
 
     def _try_windows(self, windows: Sequence[StepList]) -> int | None:
-        if self._damaging_count and self._trials.steps > VAIN_CHAIN_STEPS:
+        if self._damaging_count and self._candidates.steps > VAIN_CHAIN_STEPS:
             self._keep_beginning(self._damaging_count)
             self._damaging_count = 0
-        return self._trials.try_in_turn(windows, is_lenient=True)
+        return self._candidates.try_in_turn(windows, is_lenient=True)
 
     def _keep_beginning(self, least: int) -> None:
         """Make a beginning of the chain the best run, which has at least so many injections.
@@ -304,7 +304,7 @@ class Reducer:
                 self._unlisted = problem.best
                 return
 
-    def _repeat_beginning(self, count: int) -> list[Order]:
+    def _repeat_beginning(self, count: int) -> list[Instruction]:
         injections = injections_of(self._steady.moments)
         return [*exactly(injections[:count]), Until(injections[count].moment)]
 
@@ -330,13 +330,13 @@ class Reducer:
     def _is_lost_before(self, reads: StepList, move: Step) -> bool:
         """Read before a move of the failing run itself, since a list would meet other elections."""
         count = bisect_left(self._steady.chosen or (), move.position - 1)
-        if is_lost := self._trials.shows_loss(self._repeat_beginning(count), reads):
+        if is_lost := self._candidates.shows_loss(self._repeat_beginning(count), reads):
             self._damaging_count = count
         return is_lost
 
     def _list_cited(self, steps: StepList) -> set[str]:
         """Return the groups of the operations at issue. A smaller run may have lost another value."""
-        tested = self._trials.find(steps)
+        tested = self._candidates.find(steps)
         violation = tested.trial.violation if tested else None
         values = violation.detail.evidence.values if violation and violation.detail.evidence else ()
         writes = (
@@ -350,50 +350,54 @@ class Reducer:
 
     def _tidy(self) -> None:
         """Try the changes that make the best list no shorter, but easier to read."""
-        trials = self._trials
+        candidates = self._candidates
         # A step that no longer comes would leave its whole patience in the story, as a wait.
-        if groups := trials.recall(self._best).strategy.steps_taken.vain_waits:
-            trials.fails(*(roll(self._best.without(groups), number) for number in range(PROBES)))
+        if groups := candidates.recall(self._best).strategy.steps_taken.vain_waits:
+            candidates.fails(
+                *(roll(self._best.without(groups), number) for number in range(PROBES))
+            )
         self._end_with_damage()
         self._simplify_order()
         spelled = fill_edits.spell_out_fills(self._best, self._source)
         if not self._keeps_rounds and spelled != self._best:
-            trials.fails(spelled)
+            candidates.fails(spelled)
         # An owner of a lock, for example, cannot stand in for another.
         if not self._keeps_rounds and (fewer := _with_fewer_clients(self._best)) != self._best:
-            trials.fails(fewer)
+            candidates.fails(fewer)
         if (crashes := with_plain_crashes(self._best)) != self._best:
-            trials.fails(crashes)
+            candidates.fails(crashes)
 
     def _end_with_damage(self) -> None:
         """If the confirmation has found the cluster healthy at first, try once to make that time a wait."""
         best = self._best
-        run = self._trials.recall(best).trial.run
+        run = self._candidates.recall(best).trial.run
         assert run is not None
         if best.has_confirmation and not self._has_moved_end:
             late = run.course.last_healthy - injections_of(run.moments)[-1].seconds
             if late > edits.SHORT_WAIT_SECONDS:
                 self._has_moved_end = True
-                self._trials.fails(best.shifted(best.end.position, late))
+                self._candidates.fails(best.shifted(best.end.position, late))
 
     def _simplify_order(self) -> None:
         """Let only those messages be late that have to be, in the place of a random order of all."""
-        trials = self._trials
+        candidates = self._candidates
         if not self._has_clients:  # The client is given the orders that delay messages.
             return
         if (best := self._best).overtaking is not None:
-            run = trials.recall(best).trial.run
+            run = candidates.recall(best).trial.run
             assert run is not None
             trace = record_run(self._problem, run)
             guesses = guess_late_kinds(trace, self._source.start.position, len(trace))
-            trials.fails(*(replace(best, overtaking=None, late=kinds) for kinds in [(), *guesses]))
+            candidates.fails(
+                *(replace(best, overtaking=None, late=kinds) for kinds in [(), *guesses])
+            )
         for kind in self._best.late:
             others = tuple(other for other in self._best.late if other != kind)
-            trials.fails(replace(self._best, late=others))
+            candidates.fails(replace(self._best, late=others))
         positions = [step.position for step in self._best.injections if step.backlog]
-        if positions and not trials.fails(self._best.with_backlog_by_age(positions)):
+        if positions and not candidates.fails(self._best.with_backlog_by_age(positions)):
             for position in positions if len(self._best.injections) <= edits.MAX_PARTS else ():
-                trials.fails(self._best.with_backlog_by_age([position]))
+                candidates.fails(self._best.with_backlog_by_age([position]))
 
     # ---- the result
 
@@ -422,7 +426,7 @@ class Reducer:
         has_idled = was_quiet or is_listed(self._steady)
         if best.keeps_reading or has_idled or not best.has_long_wait:
             return False
-        accepted = self._trials.accepted
+        accepted = self._candidates.accepted
         count = len(accepted)
         if not _count_listed_faults(best):
             # Idling is a cause of its own if it fails sooner than the reading clients do.
@@ -431,7 +435,9 @@ class Reducer:
             return True  # A failure with reads would not show that both have one cause.
         reading = replace(self._best, keeps_reading=True)
         # The reads shift the random timeouts, so one passing run may be chance.
-        fails_with_reads = self._trials.fails(*(roll(reading, number) for number in range(PROBES)))
+        fails_with_reads = self._candidates.fails(
+            *(roll(reading, number) for number in range(PROBES))
+        )
         del accepted[count:]
         return not fails_with_reads
 
@@ -441,7 +447,7 @@ class Reducer:
             gaps = pairwise((best.start, *best.steps, best.end))
             seconds, position = max((measure_gap(*pair), pair[1].position) for pair in gaps)
             shorter = best.shifted(position, -min(edits.WAIT_CUT_SHARES) * seconds)
-            if not (best.has_long_wait and self._trials.fails(shorter)):
+            if not (best.has_long_wait and self._candidates.fails(shorter)):
                 return
 
     def _needs_confirming_writes(self) -> bool:
@@ -450,17 +456,17 @@ class Reducer:
         if best.rereads or not (self._is_loss and best.has_confirmation):
             return False
         rereading = replace(best, rereads=True)
-        if self._trials.confirm(rereading) is not None:
-            self._trials.accepted.append(rereading)
+        if self._candidates.confirm(rereading) is not None:
+            self._candidates.accepted.append(rereading)
             return False
         # Writes may spread a loss that reads have shown on one server, but then have not caused it.
-        is_unread = not self._trials.has_other_loss(rereading)
-        return is_unread and self._trials.confirm(best) is not None
+        is_unread = not self._candidates.has_other_loss(rereading)
+        return is_unread and self._candidates.confirm(best) is not None
 
     def _fails_without_faults(self) -> bool:
         groups = edits.list_faults(self._source)
-        if has_failed := self._trials.fails(self._as_reduced(self._best.without(groups))):
-            self._trials.accepted.pop()
+        if has_failed := self._candidates.fails(self._as_reduced(self._best.without(groups))):
+            self._candidates.accepted.pop()
         return has_failed
 
     def _with_present_rules(self, steps: StepList) -> StepList:
@@ -492,12 +498,12 @@ class Reducer:
         Its rival is the smallest failing list whose steps have kept their times. Finding that takes many
         runs. If those are stopped, the best list stays the result.
         """
-        trials = self._trials
+        candidates = self._candidates
         best = self._best
         self._adopt(best, run)
         least = _count_listed_faults(best)
         kept = {step.group for step in best.steps}
-        rival = self._with_present_rules((self._refuted or trials.accepted)[0])
+        rival = self._with_present_rules((self._refuted or candidates.accepted)[0])
         has_gained = least < min(_count_listed_faults(rival), MAX_READABLE_FAULTS)
         # Each move of a chain depends on those before it, so one can seldom be removed in place.
         # A failure that needs no fault hides all others anyway.
@@ -516,12 +522,12 @@ class Reducer:
 
         # The rival's needless steps may run other code too, but only then is it worth taking them away.
         for list_edits in list_fewer_faults, list_fewer_steps:
-            trials.accepted.append(rival)
-            with trials.limiting_steps():
-                Shrinker(trials.try_in_turn).shrink(rival, list_edits, may_roll=False)
+            candidates.accepted.append(rival)
+            with candidates.limiting_steps():
+                Shrinker(candidates.try_in_turn).shrink(rival, list_edits, may_roll=False)
             rival = self._best
             is_readable = least < _count_listed_faults(rival) <= MAX_READABLE_FAULTS
-            larger = trials.confirm(rival) if is_readable else None
+            larger = candidates.confirm(rival) if is_readable else None
             if larger is None or not self._is_another_cause(larger, run):
                 return best
         assert larger is not None
@@ -531,7 +537,7 @@ class Reducer:
     def _replace_faults(self, adopted: StepList) -> None:
         """Go on with long faults in the place of the run's own, unless those are few and run other code."""
         problem = self._problem
-        trials = self._trials
+        candidates = self._candidates
         declared = find_long_faults(profile_of(problem).choices, problem.subject.world.names)
 
         def list_edits(steps: StepList) -> Edits:
@@ -539,10 +545,10 @@ class Reducer:
             if steps is not adopted:
                 yield from edits.list_all(steps, ())
 
-        trials.accepted.append(adopted)
-        with trials.limiting_steps():
-            Shrinker(trials.try_in_turn).shrink(adopted, list_edits)
-        if self._best is adopted or (run := trials.confirm(self._best)) is None:
+        candidates.accepted.append(adopted)
+        with candidates.limiting_steps():
+            Shrinker(candidates.try_in_turn).shrink(adopted, list_edits)
+        if self._best is adopted or (run := candidates.confirm(self._best)) is None:
             return
         is_readable = _count_listed_faults(adopted) <= MAX_READABLE_FAULTS
         if not (is_readable and self._is_another_cause(problem.best, run)):
@@ -553,7 +559,7 @@ class Reducer:
 
     def _find_removal(self, steps: StepList, group: str) -> Tested | None:
         """Return the run that has shown a group to be needed, if there was one."""
-        tested = self._trials.find(self._as_reduced(edits.leave_out(steps, [group])))
+        tested = self._candidates.find(self._as_reduced(edits.leave_out(steps, [group])))
         if tested is None or tested.trial.run is not None:
             return None
         return tested if tested.trial.violation or tested.strategy.has_recovered else None
@@ -563,7 +569,7 @@ class Reducer:
         is_first = self._problem.best is self._steady
         if reproducer.has_steady_clients and is_first and run.size >= self._steady.size:
             return  # The run that it was read from needs no further recording.
-        positions = self._trials.recall(reproducer).strategy.steps_taken.positions
+        positions = self._candidates.recall(reproducer).strategy.steps_taken.positions
         whys: list[RemovalResult | None] = [None] * len(run.plan)
         removals: dict[str, CandidateRun] = {}
         is_minimal = True

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from demi.core.clusters.checks import count_confirmation_seconds
 from demi.core.clusters.client_lines import OK, is_read_only
-from demi.core.clusters.cues import After
+from demi.core.clusters.triggers import After
 from demi.core.events import REST
 from demi.core.invariant import FAILOVER
 from demi.core.target import EPISODES
@@ -27,11 +27,11 @@ from demi.minimizer.clusters.candidate import (
 )
 from demi.minimizer.model import ShorterRun
 from demi.minimizer.problem import Problem
-from demi.scheduler.clusters.orders import (
+from demi.scheduler.clusters.instructions import (
     ROUNDING_SECONDS,
     Branch,
     Inject,
-    Order,
+    Instruction,
     Proceed,
     Recover,
     Until,
@@ -59,9 +59,9 @@ class Source(NamedTuple):
     steps: StepList
     began: After
     injections: dict[int, Injection]
-    postfix: Sequence[Order] = ()
+    postfix: Sequence[Instruction] = ()
 
-    def split(self, steps: StepList) -> tuple[list[Order], StepList]:
+    def split(self, steps: StepList) -> tuple[list[Instruction], StepList]:
         """Return the orders that repeat the run exactly as far as a list allows, and the rest of that list.
 
         A list with operations departs from the run at its start, and any other only at its first edit.
@@ -134,7 +134,7 @@ def read_only_faults(problem: Problem, settings: CandidateSettings) -> Source | 
         return None
     trace = record_run(problem, problem.best)
     late = {at: one for at, one in fixed.items() if at > first}
-    postfix: list[Order] = []
+    postfix: list[Instruction] = []
     stop = len(trace)
     if late:
         stop = min(late) - 1
@@ -144,7 +144,7 @@ def read_only_faults(problem: Problem, settings: CandidateSettings) -> Source | 
     return Source(trace, steps, injections[first].moment, injections, postfix)
 
 
-def _with_recorded_gaps(injections: Sequence[Injection]) -> Iterator[Order]:
+def _with_recorded_gaps(injections: Sequence[Injection]) -> Iterator[Instruction]:
     """Repeat injections from now on, however long the list before them has taken."""
     for earlier, injection in pairwise([injections[0], *injections]):
         yield Proceed(injection.seconds - earlier.seconds - ROUNDING_SECONDS)

@@ -14,7 +14,7 @@ from itertools import pairwise, takewhile
 from math import inf
 from typing import NamedTuple
 
-from demi.core.clusters.cues import After
+from demi.core.clusters.triggers import After
 from demi.core.events import REST, Kind
 from demi.core.locations import UNUSUAL, WORKLOAD_CLIENT, CodePoint, LineQuery, SupportsCodeWatch
 from demi.core.world import supports
@@ -57,11 +57,11 @@ from demi.minimizer.clusters.leads import Lead, rank_leads
 from demi.minimizer.clusters.observation import WatchedRecording
 from demi.minimizer.clusters.shrink import PROBES
 from demi.minimizer.problem import Problem
-from demi.scheduler.clusters.orders import (
+from demi.scheduler.clusters.instructions import (
     Branch,
     FollowSteps,
     Inject,
-    Order,
+    Instruction,
     Proceed,
     Recover,
     Until,
@@ -125,7 +125,7 @@ class _Gap(NamedTuple):
 class _Prefix(NamedTuple):
     """The script up to the first fault or the list of steps, and the number of steps that it takes."""
 
-    script: list[Order]
+    script: list[Instruction]
     steps: int
 
 

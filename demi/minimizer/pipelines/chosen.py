@@ -62,7 +62,7 @@ from demi.minimizer.passes.internals import remove_chunks
 from demi.minimizer.pipelines.default import Pipeline, Whys, certified
 from demi.minimizer.problem import Problem
 from demi.scheduler.candidate import RequestedEvent
-from demi.scheduler.clusters.orders import Order
+from demi.scheduler.clusters.instructions import Instruction
 from demi.scheduler.execute import Scripted, execute
 from demi.scheduler.lenient import Lenient
 from demi.scheduler.strategies.deviate import Chosen, Deviations, Scheduled
@@ -504,7 +504,7 @@ def _attempt(problem: Problem, first: int) -> Questioning[Whys | int]:
     if direct and summary.injections:
         removals = problem.known.removals = []
 
-        def direct_and_keep(script: Sequence[Order]) -> CandidateRun:
+        def direct_and_keep(script: Sequence[Instruction]) -> CandidateRun:
             removals.append(strategy := direct(script))
             return strategy
 

@@ -15,14 +15,14 @@ from demi.core.locations import WORKLOAD_CLIENT
 from demi.faults.clusters.load import quiet_clients
 from demi.faults.in_force import kind_in_force
 from demi.faults.recognize import kind_of
-from demi.scheduler.clusters.executor import PlanExecutor
+from demi.scheduler.clusters.executor import ClusterExecutor
+from demi.scheduler.clusters.instructions import Inject, Instructions, Proceed, Renew
 from demi.scheduler.clusters.leases import await_recovery, await_redelivery, resume_client
-from demi.scheduler.clusters.orders import Inject, Orders, Proceed, Renew
 from demi.scheduler.clusters.waits import wait
 from demi.scheduler.session import Session
 
 
-def end_run(executor: PlanExecutor, lease_seconds: float = 0.0) -> Orders[bool]:
+def end_run(executor: ClusterExecutor, lease_seconds: float = 0.0) -> Instructions[bool]:
     """Repair all faults, wait for the recovery, renew the clients and let them read again.
 
     Return whether the servers then owe nothing. `lease_seconds` is a lease that was measured.
@@ -53,7 +53,7 @@ def end_run(executor: PlanExecutor, lease_seconds: float = 0.0) -> Orders[bool]:
     return (yield from await_recovery(executor))
 
 
-def read_again(executor: PlanExecutor, is_explained: Callable[[], bool]) -> Orders[None]:
+def read_again(executor: ClusterExecutor, is_explained: Callable[[], bool]) -> Instructions[None]:
     """Repair all faults after a wrong read, and let the clients work until that read is explained."""
     executor.triggers.forget()
     yield from _repair(executor)
@@ -61,7 +61,7 @@ def read_again(executor: PlanExecutor, is_explained: Callable[[], bool]) -> Orde
         yield Proceed(executor.patience, is_explained)
 
 
-def _repair(executor: PlanExecutor) -> Orders[None]:
+def _repair(executor: ClusterExecutor) -> Instructions[None]:
     """End the faults that await a repair, and a break of the steady clients."""
     for repair in [*_list_repairs(executor)]:
         yield Inject(repair)
@@ -71,7 +71,7 @@ def _repair(executor: PlanExecutor) -> Orders[None]:
         yield Inject(quiet_clients(0))
 
 
-def _list_repairs(executor: PlanExecutor) -> Iterator[External]:
+def _list_repairs(executor: ClusterExecutor) -> Iterator[External]:
     for fault in executor.session.log.faults():
         if fault.until == inf and not fault.is_final and (repair := kind_in_force(fault).repair):
             # The minimizer removes a fault together with the repair in its group.

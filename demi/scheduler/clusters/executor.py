@@ -1,4 +1,4 @@
-"""Carry out the orders for one run of a cluster."""
+"""Carry out the instructions for one run of a cluster."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from itertools import chain
 from demi.core.branching import leave_shared_path, mark_branch_point
 from demi.core.clusters.checks import limit_of
 from demi.core.clusters.client_lines import RENEW, RENEWAL_END
-from demi.core.clusters.cues import After
+from demi.core.clusters.triggers import After
 from demi.core.events import FILL, FIRST_EXTERNAL, Event, External, Kind, Program
 from demi.core.locations import WORKLOAD_CLIENT
 from demi.core.target import DEFAULT_HANG_SECONDS
@@ -23,13 +23,13 @@ from demi.faults.clusters.roles import Message
 from demi.faults.clusters.run_recorder import RunRecorder, awaits_repair
 from demi.faults.clusters.upgrades import UpgradeOrder
 from demi.scheduler.clusters import wait_cost
-from demi.scheduler.clusters.orders import (
+from demi.scheduler.clusters.instructions import (
     Branch,
     FollowItems,
     FollowSteps,
     Inject,
-    Order,
-    Orders,
+    Instruction,
+    Instructions,
     Proceed,
     Recover,
     Renew,
@@ -58,12 +58,12 @@ def recovery_patience(session: Session) -> float:
     return max(2 * max(DEFAULT_HANG_SECONDS, limit_of(session.invariants)), *stated, 0.0)
 
 
-class PlanExecutor:
-    """Turns orders into the events of one run. `choose` is that of a strategy.
+class ClusterExecutor:
+    """Turns instructions into the events of one run. `choose` is that of a strategy.
 
     Attributes:
         recorder: Has the present moment, the leader and the injections so far.
-        triggers: Recognizes the events that injections wait for, and records them as cues.
+        triggers: Recognizes and records the events that injections wait for.
         last_step: The step that has just been executed.
         injected_steps: Those of the inputs and faults, since somebody has last emptied this list.
         last_message: What that step has delivered, if anything.
@@ -71,8 +71,8 @@ class PlanExecutor:
         last_healthy: The last time at which no obligation was open.
         last_disturbed: When a fault has last begun or ended, or else when this executor began.
         renewed_step: The step in which the clients have last been renewed, or -1.
-        is_finished: Whether all orders have been carried out.
-        steps_taken: What has become of the order `FollowSteps`.
+        is_finished: Whether all instructions have been carried out.
+        steps_taken: What has become of the instruction `FollowSteps`.
         overdue: Knows what a run that does not recover has shown so far.
     """
 
@@ -154,28 +154,28 @@ class PlanExecutor:
         has_workers = self.clients is not None and bool(self.clients.possible_workers)
         return has_workers and self.overdue.misses_unread_value
 
-    def follow(self, orders: Orders[object]) -> None:
-        """Make these the orders of the run."""
+    def follow(self, instructions: Instructions[object]) -> None:
+        """Make these the instructions of the run."""
         self._is_stopped = False
         self._costly_wait = ""
-        self._events = self._execute_all(orders)
+        self._events = self._execute_all(instructions)
 
-    def interrupt(self, orders: Orders[None]) -> None:
-        """Carry out these orders next, and then go on with the present ones."""
-        self._events = chain(self._execute_each(orders), self._events)
+    def interrupt(self, instructions: Instructions[None]) -> None:
+        """Carry out these instructions next, and then go on with the present ones."""
+        self._events = chain(self._execute_each(instructions), self._events)
 
     def cancel(self) -> None:
-        """Drop the remaining orders."""
+        """Drop the remaining instructions."""
         self._events = iter(())
         self.is_finished = True
 
     def give_up(self, verdict: Outcome) -> None:
-        """Carry out no further order, since the servers have had all the time that they get."""
+        """Carry out no further instruction, since the servers have had all the time that they get."""
         self._is_stopped = True
         self._verdict = verdict
 
     def can_end(self) -> bool:
-        """Return whether an ending could still show something, after the orders have ended."""
+        """Return whether an ending could still show something, after the instructions have ended."""
         if self._verdict is not None:
             return False
         if not self._costly_wait:
@@ -195,7 +195,7 @@ class PlanExecutor:
         return self.overdue.missed or outcome
 
     def choose(self, last: Step | None) -> Event | None:
-        """Note the last step, and return the next event, or None when the orders have ended."""
+        """Note the last step, and return the next event, or None when the instructions have ended."""
         world = self._world
         recorder = self.recorder
         if last is not None:
@@ -237,26 +237,26 @@ class PlanExecutor:
         """Return whether an event has to wait for a shutdown or an action."""
         return self.actions.holds_up(external) or awaits_shutdown(self.session, external)
 
-    # ---- the orders
+    # ---- the instructions
 
-    def _execute_all(self, orders: Orders[object]) -> Iterator[Event]:
-        yield from self._execute_each(orders)
+    def _execute_all(self, instructions: Instructions[object]) -> Iterator[Event]:
+        yield from self._execute_each(instructions)
         self.is_finished = True
 
-    def _execute_each(self, orders: Orders[object]) -> Iterator[Event]:
+    def _execute_each(self, instructions: Instructions[object]) -> Iterator[Event]:
         with suppress(StopIteration):
-            order = next(orders)
+            instruction = next(instructions)
             while not self._is_stopped:
-                has_succeeded = yield from self._execute(order)
+                has_succeeded = yield from self._execute(instruction)
                 if not self._is_stopped:
-                    order = orders.send(has_succeeded)
+                    instruction = instructions.send(has_succeeded)
 
-    def _execute(self, order: Order) -> _Events:
-        match order:
+    def _execute(self, instruction: Instruction) -> _Events:
+        match instruction:
             case Proceed(seconds, until, is_limit):
                 return (yield from self._wait(seconds, until, is_limit))
             case Inject():
-                return (yield from self._inject(order))
+                return (yield from self._inject(instruction))
             case Until(moment, is_limit):
                 yield from self._advance(moment, is_limit=is_limit)
             case TakeSteps(count):
@@ -271,9 +271,9 @@ class PlanExecutor:
             case Renew():
                 return (yield from self._renew_clients())
             case FollowItems():
-                yield from self._follow_items(order)
+                yield from self._follow_items(instruction)
             case FollowSteps():
-                yield from self._follow_steps(order)
+                yield from self._follow_steps(instruction)
             case Branch(is_last):
                 self._branch(is_last)
         return True
@@ -302,7 +302,7 @@ class PlanExecutor:
     def _wait(
         self, seconds: float, until: Callable[[], bool] = bool, is_limit: bool = False
     ) -> _Events:
-        """Do what `_advance` does for some seconds, and stop all orders if that becomes too costly."""
+        """Do what `_advance` does for some seconds, and stop all instructions if that becomes too costly."""
         cost = self._cost_of_series or wait_cost.WaitCost(self.session)
 
         def is_over() -> bool:
@@ -348,24 +348,24 @@ class PlanExecutor:
             self.renewed_step = self.session.steps
         return is_renewed()
 
-    def _inject(self, order: Inject) -> _Events:
-        external = order.external
-        is_fixed = order.is_recorded and external.id in self._cluster.fixed
+    def _inject(self, instruction: Inject) -> _Events:
+        external = instruction.external
+        is_fixed = instruction.is_recorded and external.id in self._cluster.fixed
         if not is_fixed:
             external = replace(external, nth=self._counts[external.stem] + 1)
         while self._must_wait(external) and (event := self._next_in_order()):
             yield event
         if not (is_fixed or self.upgrades.allows(external)):
             return False
-        end = After(self.seconds + order.patience)
+        end = After(self.seconds + instruction.patience)
         sender = external.nodes[:1]
 
         def has_sent() -> bool:
             step = self.last_step
             return bool(step.sent) and self._world.names[step.event[1]] in sender
 
-        while (event := self.session.offered(self.triggers.with_cue(external))) is None:
-            if not (order.patience and (yield from self._advance(end, has_sent))):
+        while (event := self.session.offered(self.triggers.with_trigger(external))) is None:
+            if not (instruction.patience and (yield from self._advance(end, has_sent))):
                 return False
         if not is_fixed:
             self._counts[external.stem] += 1
@@ -374,9 +374,9 @@ class PlanExecutor:
         yield event
         return True
 
-    def _follow_items(self, order: FollowItems) -> Iterator[Event]:
+    def _follow_items(self, instruction: FollowItems) -> Iterator[Event]:
         session = self.session
-        script = Script(Program(tuple(order.items)), self._world, order.target)
+        script = Script(Program(tuple(instruction.items)), self._world, instruction.target)
         while True:
             if session.steps >= script.due or (script.condition and script.condition(session.view)):
                 event = script.advance(session.steps)
@@ -389,10 +389,10 @@ class PlanExecutor:
             if event is not None:
                 yield event
 
-    def _follow_steps(self, order: FollowSteps) -> Iterator[Event]:
-        runner = StepRunner(self, self._cluster, order.steps)
+    def _follow_steps(self, instruction: FollowSteps) -> Iterator[Event]:
+        runner = StepRunner(self, self._cluster, instruction.steps)
         self.steps_taken = runner.taken
-        yield from self._execute_each(runner.follow(order))
+        yield from self._execute_each(runner.follow(instruction))
 
     def _branch(self, is_last: bool) -> None:
         if is_last:
@@ -402,24 +402,24 @@ class PlanExecutor:
             mark_branch_point(self._world)
 
 
-class PlanStrategy:
-    """The base of the strategies that give orders to an executor."""
+class InstructedStrategy:
+    """The base of the strategies that give instructions to an executor."""
 
     name = "plan"
     offers = True
-    executor: PlanExecutor
+    executor: ClusterExecutor
 
     def __init__(self, session: Session, cluster: Cluster) -> None:
         self._session = session
         self._cluster = cluster
 
-    def orders(self) -> Orders[None]:
-        """Yield the orders of the run."""
+    def instructions(self) -> Instructions[None]:
+        """Yield the instructions of the run."""
         raise NotImplementedError
 
     def begin(self, world: World, seed: int, boot: Step) -> bool:
-        self.executor = PlanExecutor(self._session, boot, self._cluster)
-        self.executor.follow(self.orders())
+        self.executor = ClusterExecutor(self._session, boot, self._cluster)
+        self.executor.follow(self.instructions())
         return True
 
     def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
@@ -429,15 +429,17 @@ class PlanStrategy:
         return 0
 
 
-class FixedOrders(PlanStrategy):
-    """Follows a list of orders for one run, and keeps those that have `failed` or are `unfinished`."""
+class FixedInstructions(InstructedStrategy):
+    """Follows a list of instructions for one run, and keeps those that have `failed` or are `unfinished`."""
 
-    def __init__(self, session: Session, cluster: Cluster, orders: Sequence[Order]) -> None:
+    def __init__(
+        self, session: Session, cluster: Cluster, instructions: Sequence[Instruction]
+    ) -> None:
         super().__init__(session, cluster)
-        self.unfinished = deque(orders)
-        self.failed: list[Order] = []
+        self.unfinished = deque(instructions)
+        self.failed: list[Instruction] = []
 
-    def orders(self) -> Orders[None]:
+    def instructions(self) -> Instructions[None]:
         while self.unfinished:
             if not (yield self.unfinished[0]):
                 self.failed.append(self.unfinished[0])

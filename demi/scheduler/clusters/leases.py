@@ -11,8 +11,8 @@ from demi.core.clusters.client_lines import WORKS
 from demi.core.events import External
 from demi.core.target import SteadyClients
 from demi.interpose.notices import add_notice
-from demi.scheduler.clusters.executor import PlanExecutor
-from demi.scheduler.clusters.orders import Inject, Orders, Proceed, Recover
+from demi.scheduler.clusters.executor import ClusterExecutor
+from demi.scheduler.clusters.instructions import Inject, Instructions, Proceed, Recover
 from demi.scheduler.clusters.waits import FINAL_SECONDS, LONGEST_SIMULATED_SECONDS, wait_for_lease
 
 WORK_SECONDS = 3.0
@@ -23,7 +23,7 @@ LONGEST_LEASE_SECONDS = 86_400.0
 """A job that is still missing gets so long while the nodes stand still. Some libraries lease for hours."""
 
 
-def rest_clients(executor: PlanExecutor, seconds: float) -> Orders[None]:
+def rest_clients(executor: ClusterExecutor, seconds: float) -> Instructions[None]:
     """Let so many seconds pass without operations, and then a few with them."""
     clients = executor.clients
     assert clients is not None
@@ -36,8 +36,8 @@ def rest_clients(executor: PlanExecutor, seconds: float) -> Orders[None]:
 
 
 def resume_client(
-    executor: PlanExecutor, server: str, resumption: External, patience: float
-) -> Orders[None]:
+    executor: ClusterExecutor, server: str, resumption: External, patience: float
+) -> Instructions[None]:
     def has_resumed() -> bool:
         return f"{server} {WORKS}" in executor.last_step.log
 
@@ -45,7 +45,7 @@ def resume_client(
         yield Proceed(patience, has_resumed)
 
 
-def await_recovery(executor: PlanExecutor, least_seconds: float = 0.0) -> Orders[bool]:
+def await_recovery(executor: ClusterExecutor, least_seconds: float = 0.0) -> Instructions[bool]:
     """Go on until the cluster has recovered, and return whether it has."""
     clients = executor.clients
     if clients is not None and clients.recovery_seconds > LONGEST_SIMULATED_SECONDS:
@@ -64,7 +64,7 @@ def await_recovery(executor: PlanExecutor, least_seconds: float = 0.0) -> Orders
     return executor.has_recovered()
 
 
-def _note_slow_recovery(executor: PlanExecutor) -> None:
+def _note_slow_recovery(executor: ClusterExecutor) -> None:
     add_notice(
         executor.session.world,
         f"recovering took about {round(executor.seconds - executor.last_disturbed, -1):g} virtual"
@@ -72,7 +72,7 @@ def _note_slow_recovery(executor: PlanExecutor) -> None:
     )
 
 
-def _await_job(executor: PlanExecutor, clients: SteadyClients) -> Orders[None]:
+def _await_job(executor: ClusterExecutor, clients: SteadyClients) -> Instructions[None]:
     """Look for a missing job for as long as the lenient limit allows, and then once more after a day."""
     seconds = executor.overdue.lenient_seconds - clients.recovery_seconds
     end = executor.seconds + seconds
@@ -86,8 +86,8 @@ def _await_job(executor: PlanExecutor, clients: SteadyClients) -> Orders[None]:
 
 
 def _await_stated_lease(
-    executor: PlanExecutor, clients: SteadyClients, least_seconds: float
-) -> Orders[bool]:
+    executor: ClusterExecutor, clients: SteadyClients, least_seconds: float
+) -> Instructions[bool]:
     """Under a limit of hours, a missing job may be waiting for its lease."""
     if (yield Recover(least_seconds, FINAL_SECONDS)) or executor.awaits_repair():
         return executor.has_recovered()
@@ -98,7 +98,7 @@ def _await_stated_lease(
     return (yield Recover(0.0, executor.patience))
 
 
-def await_redelivery(executor: PlanExecutor, lease_seconds: float = 0.0) -> Orders[None]:
+def await_redelivery(executor: ClusterExecutor, lease_seconds: float = 0.0) -> Instructions[None]:
     """Go on until a lease that began at the last fault has ended, if the target forbids duplicates."""
     clients = executor.clients
     if not (

@@ -1,4 +1,4 @@
-"""Check that the event of a recorded cue has come again in a run that repeats its injections by time.
+"""Check that the event of a recorded trigger has come again in a run that repeats its injections by time.
 
 Such a run may have departed from the recorded one. A story would then tell of an event that never happened.
 """
@@ -10,14 +10,14 @@ from collections.abc import Sequence
 from itertools import takewhile
 from typing import NamedTuple
 
-from demi.core.clusters.cues import AtElection, AtStep, Cue
+from demi.core.clusters.triggers import AtElection, AtStep, Trigger
 from demi.core.log_lines import classify_line, has_line
 from demi.faults.clusters.roles import Message
 from demi.faults.clusters.run_recorder import classify_message
 from demi.faults.clusters.step_kinds import ServerStep
 
 MAX_STEPS = 20_000
-"""A cue whose event lies further back is dropped, which leaves its injection to its time."""
+"""A trigger whose event lies further back is dropped, which leaves its injection to its time."""
 _ROUNDING_SECONDS = 1e-5
 
 
@@ -32,21 +32,21 @@ class SeenStep(NamedTuple):
     server_step: ServerStep | None
     elected: str
 
-    def is_event_of(self, cue: Cue) -> bool:
-        trigger = cue.after
+    def is_event_of(self, trigger: Trigger) -> bool:
+        awaited = trigger.after
         step = self.server_step
-        if isinstance(trigger, AtElection):
-            return self.elected == cue.actor
-        if self.actor != cue.actor:
+        if isinstance(awaited, AtElection):
+            return self.elected == trigger.actor
+        if self.actor != trigger.actor:
             return False
-        if isinstance(trigger, AtStep):
-            return step is not None and (step.kind, step.source) == (trigger.kind, cue.source)
-        if trigger.link:
+        if isinstance(awaited, AtStep):
+            return step is not None and (step.kind, step.source) == (awaited.kind, trigger.source)
+        if awaited.link:
             return self.message is not None and classify_message(self.message) == (
-                *trigger.link,
-                trigger.kind,
+                *awaited.link,
+                awaited.kind,
             )
-        return has_line(map(classify_line, self.log), trigger.kind)
+        return has_line(map(classify_line, self.log), awaited.kind)
 
 
 class RecentSteps:
@@ -54,26 +54,26 @@ class RecentSteps:
 
     def __init__(self) -> None:
         self._steps = deque[SeenStep](maxlen=MAX_STEPS)
-        self._confirmed: dict[Cue, Cue | None] = {}
-        """The results since the last step, which all injections of one cue share."""
+        self._confirmed: dict[Trigger, Trigger | None] = {}
+        """The results since the last step, which all injections of one trigger share."""
 
     def add(self, step: SeenStep) -> None:
         self._steps.append(step)
         self._confirmed.clear()
 
-    def confirm(self, cue: Cue, now: float) -> Cue | None:
-        """Return the cue of an injection with the number that its event has in this run, or None."""
-        if cue not in self._confirmed:
-            number = self._find_event(cue, now - cue.after.delay.seconds)
-            self._confirmed[cue] = None if number is None else cue._replace(step=number)
-        return self._confirmed[cue]
+    def confirm(self, trigger: Trigger, now: float) -> Trigger | None:
+        """Return the trigger of an injection with the number that its event has in this run, or None."""
+        if trigger not in self._confirmed:
+            number = self._find_event(trigger, now - trigger.after.delay.seconds)
+            self._confirmed[trigger] = None if number is None else trigger._replace(step=number)
+        return self._confirmed[trigger]
 
-    def _find_event(self, cue: Cue, seconds: float) -> int | None:
+    def _find_event(self, trigger: Trigger, seconds: float) -> int | None:
         since = takewhile(
             lambda one: one.seconds > seconds - _ROUNDING_SECONDS, reversed(self._steps)
         )
         steps = [one for one in since if one.seconds < seconds + _ROUNDING_SECONDS]
         # The same number at the same time shows that the run has not departed.
-        if any(one.number == cue.step for one in steps):
-            return cue.step
-        return next((one.number for one in steps if one.is_event_of(cue)), None)
+        if any(one.number == trigger.step for one in steps):
+            return trigger.step
+        return next((one.number for one in steps if one.is_event_of(trigger)), None)

@@ -7,8 +7,8 @@ from dataclasses import dataclass, replace
 from itertools import combinations, permutations, product
 from math import factorial, prod
 
-from demi.core.clusters.cues import Cue
 from demi.core.clusters.effects import UNSTATED_EFFECTS, Effects
+from demi.core.clusters.triggers import Trigger
 from demi.core.events import External, Kind, number
 from demi.core.target import Profile, SteadyClients
 from demi.faults.clusters.load import read_listed
@@ -79,10 +79,10 @@ class RoleMap:
         self.swap(assumed, actual)
         return True
 
-    def follow_cue(self, cue: Cue, actor: str, source: str) -> None:
-        """Give the roles of a cue to the servers of the event that has come in this run."""
-        self.give(cue.actor, actor)
-        self.give(cue.source, source, keeping=[actor])
+    def follow_trigger(self, trigger: Trigger, actor: str, source: str) -> None:
+        """Give the roles of a trigger to the servers of the event that has come in this run."""
+        self.give(trigger.actor, actor)
+        self.give(trigger.source, source, keeping=[actor])
 
     def knows_group(self, group: str) -> bool:
         return group in self._by_group

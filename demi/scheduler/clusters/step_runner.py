@@ -14,8 +14,8 @@ from typing import Protocol
 from demi.core import world
 from demi.core.clusters.checks import list_workload_checks
 from demi.core.clusters.client_lines import LISTED, OK, PROBES, READS, REREADS
-from demi.core.clusters.cues import AtEvent, AtStep, Cue
 from demi.core.clusters.operations import Call, list_scalars
+from demi.core.clusters.triggers import AtEvent, AtStep, Trigger
 from demi.core.events import FILL, REST, External
 from demi.core.log_lines import classify_line, has_line
 from demi.faults.clusters.load import (
@@ -42,11 +42,11 @@ from demi.history.clusters.steps import (
     classify_event,
 )
 from demi.scheduler.clusters.given_calls import RESPONSE_SECONDS, GivenCall, GivenCalls
-from demi.scheduler.clusters.orders import (
+from demi.scheduler.clusters.instructions import (
     Branch,
     FollowSteps,
     Inject,
-    Orders,
+    Instructions,
     Proceed,
     Recover,
     Renew,
@@ -66,7 +66,7 @@ MAX_REREADING_SECONDS = 60.0
 
 
 class RunInProgress(Protocol):
-    """What the runner reads of the `PlanExecutor` that carries out its orders."""
+    """What the runner reads of the `ClusterExecutor` that carries out its instructions."""
 
     session: Session
     recorder: RunRecorder
@@ -145,8 +145,8 @@ class StepRunner:
         self._lines: list[tuple[float, str]] = []
         self._events: list[tuple[float, Message | None]] = []
 
-    def follow(self, order: FollowSteps) -> Orders[None]:
-        """Yield the orders up to the confirmation."""
+    def follow(self, instruction: FollowSteps) -> Instructions[None]:
+        """Yield the instructions up to the confirmation."""
         steps = self._steps
         yield from self._begin()
         for index, step in enumerate(steps.steps):
@@ -160,7 +160,7 @@ class StepRunner:
                 yield Branch()
             if not (index and _is_same_fault(steps.steps[index - 1], step)):
                 yield from self._reach(step)
-            self.taken.has_other_course = order.keeps_rounds and self._has_other_course()
+            self.taken.has_other_course = instruction.keeps_rounds and self._has_other_course()
             self.taken.positions[index] = -1  # It stays so if the run fails in this very step.
             if (yield from self._perform(step)):
                 self.taken.positions[index] = self._executor.session.steps - 1
@@ -174,11 +174,11 @@ class StepRunner:
         failed = [call.arguments for call in calls if call and call.status != OK]
         self.taken.unacknowledged = [*list_scalars(failed)]
         yield from self._delay(())
-        self.taken.has_other_course = order.keeps_rounds and self._has_other_course()
+        self.taken.has_other_course = instruction.keeps_rounds and self._has_other_course()
         if steps.has_confirmation:
-            yield from self._begin_confirmation(order)
+            yield from self._begin_confirmation(instruction)
 
-    def _begin(self) -> Orders[None]:
+    def _begin(self) -> Instructions[None]:
         steps = self._steps
         # The steady clients still work, and so show who leads.
         if isinstance(steps.start, RoleStep):
@@ -197,14 +197,14 @@ class StepRunner:
             yield from self._inject(let_overtake(steps.overtaking))
         yield from self._delay(steps.late)
 
-    def _begin_confirmation(self, order: FollowSteps) -> Orders[None]:
-        if order.renews_clients:
+    def _begin_confirmation(self, instruction: FollowSteps) -> Instructions[None]:
+        if instruction.renews_clients:
             yield Renew()
         if self._steps.rereads:
             self.taken.has_read_no_loss = not (yield from self._reread())
         yield from self._inject(switch_load(PROBES))
 
-    def _reread(self) -> Orders[bool]:
+    def _reread(self) -> Instructions[bool]:
         """Let the clients only read, and return whether that shows a lasting loss."""
         session = self._executor.session
         checks = list_workload_checks(session.invariants)
@@ -223,7 +223,7 @@ class StepRunner:
 
     def _await_lasting(
         self, is_lost: Callable[[], bool], has_result: Callable[[], bool]
-    ) -> Orders[bool]:
+    ) -> Instructions[bool]:
         end = self._executor.seconds + MAX_REREADING_SECONDS
         while (left := end - self._executor.seconds) > 0:
             if not (yield from self._proceed(left, has_result)):
@@ -252,7 +252,7 @@ class StepRunner:
 
     # ---- performing
 
-    def _assign_roles(self, step: RoleStep) -> Orders[None]:
+    def _assign_roles(self, step: RoleStep) -> Instructions[None]:
         executor = self._executor
         tracker = self._tracker
         if step.awaits_recovery:
@@ -290,7 +290,7 @@ class StepRunner:
         replicas = [name for name in names if self._cluster.can_swap(name, node)]
         self._roles.swap(node, self._executor.upgrades.choose_server(renamed, replicas))
 
-    def _perform(self, step: Step) -> Orders[bool]:
+    def _perform(self, step: Step) -> Instructions[bool]:
         self._follow_leader(step)
         yield from self._delay(self._steps.late)
         if isinstance(step, OperationStep):
@@ -324,7 +324,7 @@ class StepRunner:
             self._has_roles_from_steps |= self._roles.give(self._fallback_victim, leader.node)
         self._fallback_victim = ""
 
-    def _delay(self, kinds: Sequence[Message]) -> Orders[None]:
+    def _delay(self, kinds: Sequence[Message]) -> Instructions[None]:
         """Delay some kinds of messages between the servers that have their roles now."""
         roles = self._roles
         renamed = [Message(roles[one.sender], roles[one.receiver], one.label) for one in kinds]
@@ -348,7 +348,7 @@ class StepRunner:
         faults = [{*fault.nodes} for fault in self._executor.session.log.faults()]
         return (set.intersection(*faults) or set.union(*faults)) if faults else set()
 
-    def _inject(self, external: External) -> Orders[bool]:
+    def _inject(self, external: External) -> Instructions[bool]:
         if external.label == REST and not self._has_clients:
             return False
         has_happened = yield Inject(external)
@@ -366,7 +366,7 @@ class StepRunner:
     def _seconds_until(self, step: Step) -> float:
         return step.seconds + self._shift - self._executor.seconds
 
-    def _reach(self, step: Step) -> Orders[None]:
+    def _reach(self, step: Step) -> Instructions[None]:
         """Go on until a step is due."""
         if isinstance(step, InjectionStep) and step.follows is not None:
             sender, node, label = step.follows
@@ -398,44 +398,44 @@ class StepRunner:
         if (late := -self._seconds_until(step)) > INSTANT_SECONDS:
             self._shift += late
 
-    def _await_cue(self, step: WaitStep, cue: Cue) -> Orders[None]:
-        if cue.pause:
-            yield from self._sleep(self._seconds_until(step) - cue.waited)
-        for earlier in cue.earlier:
+    def _await_recorded(self, step: WaitStep, trigger: Trigger) -> Instructions[None]:
+        if trigger.pause:
+            yield from self._sleep(self._seconds_until(step) - trigger.waited)
+        for earlier in trigger.earlier:
             yield from self._await_trigger(earlier, earlier.patience)
             yield from self._sleep(earlier.after.delay.seconds)
-        was_met = yield from self._await_trigger(cue, step.patience)
+        was_met = yield from self._await_trigger(trigger, step.patience)
         self._fallback_victim = "" if was_met else self._steps.find_fallback_victim(step)
         if not was_met:
             self.taken.vain_waits.append(step.group)
-        elif isinstance(cue.after, AtEvent) and cue.after.delay.events:
-            yield TakeSteps(cue.after.delay.events)
+        elif isinstance(trigger.after, AtEvent) and trigger.after.delay.events:
+            yield TakeSteps(trigger.after.delay.events)
             self._read_output()
         self._shift = self._executor.seconds - step.seconds
 
-    def _await_trigger(self, cue: Cue, seconds: float) -> Orders[bool]:
+    def _await_trigger(self, trigger: Trigger, seconds: float) -> Instructions[bool]:
         triggers = self._executor.triggers
         triggers.begin_wait()
         steps_before = self._executor.session.steps
 
         def has_come() -> bool:
             is_new = self._executor.session.steps > steps_before
-            return is_new and triggers.has_come(cue.after, self._roles)
+            return is_new and triggers.has_come(trigger.after, self._roles)
 
-        patience = triggers.extend_patience(cue.after, seconds)
+        patience = triggers.extend_patience(trigger.after, seconds)
         was_met = yield from self._proceed(patience, has_come)
         if was_met:
-            seen = triggers.mark(cue.after)
-            self._roles.follow_cue(cue, seen.actor, seen.source)
-            self._has_roles_from_steps |= isinstance(cue.after, AtStep)
+            seen = triggers.mark(trigger.after)
+            self._roles.follow_trigger(trigger, seen.actor, seen.source)
+            self._has_roles_from_steps |= isinstance(trigger.after, AtStep)
         else:
             triggers.mark_absent()
-            self.taken.missed.append(str(cue.after))
+            self.taken.missed.append(str(trigger.after))
         return was_met
 
-    def _wait(self, step: WaitStep) -> Orders[None]:
-        if step.cue is not None:
-            yield from self._await_cue(step, step.cue)
+    def _wait(self, step: WaitStep) -> Instructions[None]:
+        if step.trigger is not None:
+            yield from self._await_recorded(step, step.trigger)
             return
         patience = max(0.0, self._seconds_until(step)) + step.patience
         if (event := step.event) is None:
@@ -454,7 +454,7 @@ class StepRunner:
         if (yield from self._sleep(patience, is_logged)):
             self._shift = self._lines[0][0] - step.seconds
 
-    def _sleep(self, seconds: float, until: Callable[[], bool] = bool) -> Orders[bool]:
+    def _sleep(self, seconds: float, until: Callable[[], bool] = bool) -> Instructions[bool]:
         """Go on for exactly so long, even if no program has a timer then, or until a condition holds."""
         end = self._executor.seconds + seconds
         if seconds < LEAST_ALARM_SECONDS:
@@ -468,7 +468,7 @@ class StepRunner:
 
     def _proceed(
         self, seconds: float, until: Callable[[], bool], *, is_limit: bool = False
-    ) -> Orders[bool]:
+    ) -> Instructions[bool]:
         def note_step() -> bool:
             self._note_step()
             return until()

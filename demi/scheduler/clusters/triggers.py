@@ -1,4 +1,4 @@
-"""Recognize the triggers of a run as they happen, and make the cues of the injections that follow them."""
+"""Recognize awaited events as they happen, and make the triggers of the injections that follow them."""
 
 from __future__ import annotations
 
@@ -6,7 +6,15 @@ from collections import Counter
 from dataclasses import replace
 from typing import NamedTuple
 
-from demi.core.clusters.cues import After, AtElection, AtEvent, AtStep, Cue, StepKind, Trigger
+from demi.core.clusters.triggers import (
+    After,
+    AtElection,
+    AtEvent,
+    AtStep,
+    AwaitedEvent,
+    StepKind,
+    Trigger,
+)
 from demi.core.events import FIRST_EXTERNAL, REST, External
 from demi.core.locations import WORKLOAD_CLIENT
 from demi.core.log_lines import classify_line, has_line
@@ -29,7 +37,7 @@ from demi.scheduler.session import Session
 
 _WITHOUT_DATA = frozenset({ACCEPTED, FIN, REFUSED, RESET, ROOM})
 """A new connection is left out, since the message that has to wait for it was sent in the same step."""
-MAX_EARLIER_CUES = 64
+MAX_EARLIER_TRIGGERS = 64
 STEP_PATIENCE_SILENCES = 6
 """A kind of step may first need an election, and so is awaited for so many of a leader's silences more."""
 
@@ -37,12 +45,12 @@ STEP_PATIENCE_SILENCES = 6
 class _Fired(NamedTuple):
     """The trigger that has last been awaited, and when it came."""
 
-    cue: Cue | None
+    trigger: Trigger | None
     moment: After
 
 
 def _is_bookkeeping(external: External) -> bool:
-    """Return whether an input only steers the clients or the schedule, and so has no cue."""
+    """Return whether an input only steers the clients or the schedule, and so has no trigger."""
     return external.label == REST and read_listed(external) is None
 
 
@@ -51,7 +59,7 @@ class TriggerWatch:
 
     Attributes:
         server_step: The kind of the last step, if it has one and its server can reach another.
-        last_cue: That of the latest wait, if its event has come.
+        last_trigger: That of the latest wait, if its event has come.
         met_events: The events of all waits that have come.
     """
 
@@ -67,11 +75,11 @@ class TriggerWatch:
         self._step: Step | None = None
         self._message: Message | None = None
         self._injected_at = self._began = recorder.moment.seconds
-        self.last_cue: Cue | None = None
+        self.last_trigger: Trigger | None = None
         self.met_events: dict[str, None] = {}
         self.elections = ElectionCount()
         self._fired: _Fired | None = None
-        self._earlier: tuple[Cue, ...] = ()
+        self._earlier: tuple[Trigger, ...] = ()
         self._has_injected = False
         self._recent = RecentSteps()
 
@@ -134,77 +142,77 @@ class TriggerWatch:
         now = self._recorder.moment.seconds
         fired = self._fired
         self._earlier = ()
-        if fired is not None and fired.cue is not None and not self._has_injected:
+        if fired is not None and fired.trigger is not None and not self._has_injected:
             # One wait follows another, and the next injection needs both.
-            after = fired.cue.after._replace(delay=After(now - fired.moment.seconds))
-            latest = fired.cue._replace(after=after, earlier=())
-            self._earlier = (*fired.cue.earlier, latest)[-MAX_EARLIER_CUES:]
+            after = fired.trigger.after._replace(delay=After(now - fired.moment.seconds))
+            latest = fired.trigger._replace(after=after, earlier=())
+            self._earlier = (*fired.trigger.earlier, latest)[-MAX_EARLIER_TRIGGERS:]
         else:
             self._began = now
-        self.server_step = self.last_cue = None
+        self.server_step = self.last_trigger = None
         self._counts.clear()
 
-    def extend_patience(self, trigger: Trigger, seconds: float) -> float:
-        if isinstance(trigger, AtStep):
+    def extend_patience(self, awaited: AwaitedEvent, seconds: float) -> float:
+        if isinstance(awaited, AtStep):
             return seconds + STEP_PATIENCE_SILENCES * self.classifier.silence_seconds
         return seconds
 
-    def has_come(self, trigger: Trigger, roles: RoleMap) -> bool:
+    def has_come(self, awaited: AwaitedEvent, roles: RoleMap) -> bool:
         """Return whether the last step is the event of a trigger."""
-        if isinstance(trigger, AtStep):
-            return self.has_step(trigger)
-        if isinstance(trigger, AtElection):
+        if isinstance(awaited, AtStep):
+            return self.has_step(awaited)
+        if isinstance(awaited, AtElection):
             return self._leader != self._former_leader
-        if not trigger.link:
+        if not awaited.link:
             lines = self._step.log if self._step else ()
-            return has_line(map(classify_line, lines), trigger.kind)
-        sender, receiver = (roles[node] for node in trigger.link)
+            return has_line(map(classify_line, lines), awaited.kind)
+        sender, receiver = (roles[node] for node in awaited.link)
         message = self._message
-        return message is not None and classify_message(message) == (sender, receiver, trigger.kind)
+        return message is not None and classify_message(message) == (sender, receiver, awaited.kind)
 
-    def has_step(self, trigger: AtStep) -> bool:
+    def has_step(self, awaited: AtStep) -> bool:
         found = self.server_step
         return bool(
-            found and found.kind is trigger.kind and self._counts[found.kind] >= trigger.nth
+            found and found.kind is awaited.kind and self._counts[found.kind] >= awaited.nth
         )
 
-    def mark(self, trigger: Trigger) -> Cue:
-        """Note that the last step has ended the wait, and return the cue for the next injections."""
+    def mark(self, awaited: AwaitedEvent) -> Trigger:
+        """Note that the last step has ended the wait, and return the trigger for the next injections."""
         assert self._step is not None
-        self.met_events[str(trigger)] = None
+        self.met_events[str(awaited)] = None
         actor = self._world.names[self._step.event[1]]
         source = self._message.sender if self._message else ""
-        if isinstance(trigger, AtStep) and self.server_step is not None:
-            trigger = trigger._replace(nth=self._counts[trigger.kind])
+        if isinstance(awaited, AtStep) and self.server_step is not None:
+            awaited = awaited._replace(nth=self._counts[awaited.kind])
             source = self.server_step.source
-        elif isinstance(trigger, AtElection):
+        elif isinstance(awaited, AtElection):
             actor = self._leader
             source = ""
-        elif isinstance(trigger, AtEvent) and trigger.link:
-            trigger = trigger._replace(link=(source, actor))
+        elif isinstance(awaited, AtEvent) and awaited.link:
+            awaited = awaited._replace(link=(source, actor))
         now = self._recorder.moment
         began = max(self._began, self._injected_at)
         pause = began - self._injected_at
         waited = now.seconds - began
-        cue = Cue(trigger, self._session.steps, actor, source, pause, waited, self._earlier)
+        trigger = Trigger(awaited, self._session.steps, actor, source, pause, waited, self._earlier)
         self._earlier = ()
-        self._fired = _Fired(cue, now)
+        self._fired = _Fired(trigger, now)
         self._has_injected = False
-        self.last_cue = cue
-        return cue
+        self.last_trigger = trigger
+        return trigger
 
     def mark_absent(self) -> None:
-        """Note that the next injections come by time, since the event of their cue has not come."""
+        """Note that the next injections come by time, since the event of their trigger has not come."""
         self._fired = _Fired(None, self._recorder.moment)
         self._has_injected = False
 
     def forget(self) -> None:
         self._fired = None
 
-    def with_cue(self, external: External) -> External:
-        """Return an injection that is about to happen, with the cue of the wait that has preceded it.
+    def with_trigger(self, external: External) -> External:
+        """Return an injection that is about to happen, with the trigger of the wait that has preceded it.
 
-        One that is repeated by time keeps its recorded cue only if that event has come again.
+        One that is repeated by time keeps its recorded trigger only if that event has come again.
         """
         if _is_bookkeeping(external):
             return external
@@ -214,12 +222,12 @@ class TriggerWatch:
             return replace(
                 external, cue=self._recent.confirm(external.cue, self._recorder.moment.seconds)
             )
-        cue, moment = self._fired
-        if cue is not None and not self._has_injected:
+        trigger, moment = self._fired
+        if trigger is not None and not self._has_injected:
             now = self._recorder.moment
             seconds = now.seconds - moment.seconds
             delay = After(seconds) if seconds else After(0.0, now.events - moment.events)
-            cue = cue._replace(after=cue.after._replace(delay=delay))
-        self._fired = _Fired(cue, moment)
+            trigger = trigger._replace(after=trigger.after._replace(delay=delay))
+        self._fired = _Fired(trigger, moment)
         self._has_injected = True
-        return replace(external, cue=cue)
+        return replace(external, cue=trigger)

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from itertools import pairwise
 
-from demi.core.clusters.cues import AtEvent, AtStep, Cue
+from demi.core.clusters.triggers import AtEvent, AtStep, Trigger
 from demi.core.events import External
 from demi.faults import kinds
 from demi.faults.arguments import is_assumed
@@ -94,9 +94,9 @@ def choose_offset(number: int) -> float:
 def begins_with_event(steps: StepList) -> bool:
     """Return whether the first step is a recorded wait for a log line or a message."""
     first = next((step for step in steps.steps if not isinstance(step, RoleStep)), None)
-    if not (isinstance(first, WaitStep) and first.cue is not None):
+    if not (isinstance(first, WaitStep) and first.trigger is not None):
         return False
-    return first.event is not None and first.cue.step > 0
+    return first.event is not None and first.trigger.step > 0
 
 
 # ---- other timing
@@ -117,7 +117,7 @@ def _with_scaled_gaps(steps: StepList, draws: Draws, factors: tuple[float, float
 
     def add(step: Step, gap: float) -> float:
         if isinstance(step, WaitStep):  # The servers decide when its event comes.
-            gap = step.cue.pause if step.cue else 0.0
+            gap = step.trigger.pause if step.trigger else 0.0
         if step is steps.end or gap < TOGETHER_SECONDS:
             return 0.0
         return gap * float(least * (most / least) ** draws.unit() - 1)
@@ -131,7 +131,7 @@ def _without_triggers(steps: StepList) -> StepList:
     def is_kept(step: Step) -> bool:
         if not isinstance(step, WaitStep):
             return True
-        return step.cue is not None and isinstance(step.cue.after, AtStep)
+        return step.trigger is not None and isinstance(step.trigger.after, AtStep)
 
     return replace(steps, steps=tuple(filter(is_kept, steps.steps)))
 
@@ -143,7 +143,7 @@ def with_roles(steps: StepList, choice: int, *, awaits_recovery: bool) -> StepLi
     for step in steps.steps:
         if isinstance(step, InjectionStep) and step.roles is not None:
             wait = edited[-1] if edited else None
-            has_trigger = isinstance(wait, WaitStep) and wait.cue is not None
+            has_trigger = isinstance(wait, WaitStep) and wait.trigger is not None
             place = len(edited) - has_trigger
             # The fault may have to follow a certain message of its exchange.
             seconds = step.seconds - INSTANT_SECONDS
@@ -180,7 +180,7 @@ def _await_event(
 ) -> tuple[WaitStep, InjectionStep]:
     """Return the wait for an event, which begins at once, and the injection that follows it."""
     seconds = step.seconds - min(event.delay.seconds, gap)
-    wait = WaitStep(seconds, step.position, step.group, "", event, patience, Cue(event, 0))
+    wait = WaitStep(seconds, step.position, step.group, "", event, patience, Trigger(event, 0))
     return wait, replace(step, follows=None, count=0)
 
 
@@ -233,8 +233,8 @@ def with_patient_fault(steps: StepList) -> StepList:
     if fault is None or fault.last_line is None:
         return steps
     # The repairs that came together with the fault wait for the line, too.
-    cue = fault.external.cue
-    together = (step for step in steps.injections if cue and step.external.cue == cue)
+    trigger = fault.external.cue
+    together = (step for step in steps.injections if trigger and step.external.cue == trigger)
     first = next(together, fault)
     place = next(index for index, step in enumerate(steps.steps) if step is first)
     earlier = [*steps.steps[:place]]
@@ -244,8 +244,8 @@ def with_patient_fault(steps: StepList) -> StepList:
             roles.append(step)
     gap = measure_gap(earlier[-1] if earlier else steps.start, first)
     wait, first = _await_event(first, fault.last_line, PATIENT_SECONDS, gap)
-    if cue is not None:  # It names the server whose line has come.
-        wait = replace(wait, cue=cue._replace(pause=0.0, earlier=()))
+    if trigger is not None:  # It names the server whose line has come.
+        wait = replace(wait, trigger=trigger._replace(pause=0.0, earlier=()))
     return replace(steps, steps=(*earlier, wait, *roles, first, *steps.steps[place + 1 :]))
 
 

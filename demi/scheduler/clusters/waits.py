@@ -12,8 +12,8 @@ from math import inf
 
 from demi.faults import kinds
 from demi.faults.clusters.load import set_alarm
-from demi.scheduler.clusters.executor import PlanExecutor
-from demi.scheduler.clusters.orders import Inject, Orders, Proceed
+from demi.scheduler.clusters.executor import ClusterExecutor
+from demi.scheduler.clusters.instructions import Inject, Instructions, Proceed
 
 LONGEST_SIMULATED_SECONDS = 900.0
 """A longer lease mostly passes while all nodes stand still, since each poll would cost a step."""
@@ -28,7 +28,7 @@ _DELIVERY_SECONDS = 0.05
 _ROUNDING_SECONDS = 1e-5
 
 
-def wait(executor: PlanExecutor, order: Proceed) -> Orders[bool]:
+def wait(executor: ClusterExecutor, order: Proceed) -> Instructions[bool]:
     """Carry out an order to proceed, also while the nodes are idle. Return whether its condition was met."""
     end = executor.seconds + order.seconds
     woken_at = -inf
@@ -46,7 +46,7 @@ def wait(executor: PlanExecutor, order: Proceed) -> Orders[bool]:
     return True
 
 
-def approach(executor: PlanExecutor, end: float) -> Orders[None]:
+def approach(executor: ClusterExecutor, end: float) -> Instructions[None]:
     """Go on up to a time, and give the clock a timer there if the servers have none shortly before it.
 
     While the clients rest, a wait would else last until a server's next timer, and so always follow that.
@@ -56,22 +56,22 @@ def approach(executor: PlanExecutor, end: float) -> Orders[None]:
         yield Inject(set_alarm(left))
 
 
-def is_cut_short(executor: PlanExecutor, end: float) -> bool:
+def is_cut_short(executor: ClusterExecutor, end: float) -> bool:
     """Return whether a wait whose condition was not met has ended before its time."""
     return _has_idle_clock(executor) and executor.seconds < end - _ROUNDING_SECONDS < inf
 
 
-def _has_idle_clock(executor: PlanExecutor) -> bool:
+def _has_idle_clock(executor: ClusterExecutor) -> bool:
     return executor.session.world.capabilities.how == "processes"
 
 
-def _wake(executor: PlanExecutor, seconds: float) -> Orders[None]:
+def _wake(executor: ClusterExecutor, seconds: float) -> Instructions[None]:
     """End the silence, as any input does. An alarm also gives the clock a timer, and is part of no plan."""
     if executor.clients is None or not (yield Inject(set_alarm(seconds))):
         yield from _stand_still(executor, 0.0)
 
 
-def _stand_still(executor: PlanExecutor, seconds: float) -> Orders[bool]:
+def _stand_still(executor: ClusterExecutor, seconds: float) -> Instructions[bool]:
     for node in reversed(executor.session.world.names):
         if (yield Inject(kinds.TIME_PASSES.at(node, args={"seconds": round(seconds, 6)}))):
             return True
@@ -79,8 +79,8 @@ def _stand_still(executor: PlanExecutor, seconds: float) -> Orders[bool]:
 
 
 def wait_for_lease(
-    executor: PlanExecutor, seconds: float, until: Callable[[], bool] = bool
-) -> Orders[bool]:
+    executor: ClusterExecutor, seconds: float, until: Callable[[], bool] = bool
+) -> Instructions[bool]:
     """Do what `wait` does, for a time that may be hours."""
     end = executor.seconds + seconds
     if seconds > LONGEST_SIMULATED_SECONDS and _has_idle_clock(executor):

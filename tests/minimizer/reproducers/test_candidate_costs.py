@@ -4,8 +4,8 @@ import pytest
 
 from demi.engine.loading.project import Project
 from demi.engine.searching.minimize import minimize_trace
-from demi.minimizer.clusters import list_trials
-from demi.minimizer.clusters.list_trials import ListTrials
+from demi.minimizer.clusters import candidate_runs
+from demi.minimizer.clusters.candidate_runs import CandidateRuns
 from demi.minimizer.clusters.reducer import Reducer
 from demi.minimizer.model import Budget
 from demi.render.headline import describe_needs
@@ -39,18 +39,18 @@ def test_a_candidate_passes_once_all_data_are_read_and_the_loss_is_still_found(
     minimize, monkeypatch
 ):
     passing_steps = []
-    run = ListTrials._run
+    run = CandidateRuns._run
 
     def count_steps(trials, steps, strategy):
         run(trials, steps, strategy)
         if strategy.has_recovered:
             passing_steps.append(len(strategy.log))
 
-    monkeypatch.setattr(ListTrials, "_run", count_steps)
+    monkeypatch.setattr(CandidateRuns, "_run", count_steps)
     needs = describe_needs(minimize())
     early = passing_steps.copy()
     passing_steps.clear()
-    monkeypatch.setattr(list_trials.CandidateRun, "_is_intact", lambda run: False)
+    monkeypatch.setattr(candidate_runs.CandidateRun, "_is_intact", lambda run: False)
     assert describe_needs(minimize()) == needs and needs.startswith("five crashes")
     assert len(early) == len(passing_steps) and sum(early) < sum(passing_steps)
 
@@ -60,7 +60,7 @@ def test_a_list_is_shrunk_also_if_finding_it_has_taken_all_steps(minimize, monke
 
     def find_at_great_cost(reducer, shrinker):
         find_first(reducer, shrinker)
-        reducer._trials.steps += 10**9
+        reducer._candidates.steps += 10**9
 
     monkeypatch.setattr(Reducer, "_find_first", find_at_great_cost)
     assert describe_needs(minimize()).startswith("five crashes")
@@ -73,9 +73,9 @@ def test_a_share_of_the_steps_ends_its_block_and_leaves_the_rest_to_the_enclosin
     tried = []
 
     def spend_a_share_first(reducer, shrinker):
-        trials = reducer._trials
+        trials = reducer._candidates
         with trials.limiting_steps(0.25):
-            trials.steps += 0.3 * list_trials.LIMIT_OF_STEPS * trials._settings.steps
+            trials.steps += 0.3 * candidate_runs.LIMIT_OF_STEPS * trials._settings.steps
             find_first(reducer, shrinker)
             pytest.fail("the block has gone on beyond its share")
         tried.append(len(trials._tested))

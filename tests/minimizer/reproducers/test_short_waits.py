@@ -17,14 +17,14 @@ from demi.engine.rechecking.recheck_request import RecheckRequest
 from demi.engine.searching.minimize import minimize_trace
 from demi.faults import kinds
 from demi.fuzzer import warm_up
-from demi.fuzzer.clusters import trials
+from demi.fuzzer.clusters import recheck_runs
 from demi.fuzzer.clusters.control import weigh_chosen_runs
 from demi.history.clusters.operations_result import operations_result_of
 from demi.minimizer import driver
 from demi.minimizer.clusters import list_pass, reducer
 from demi.minimizer.clusters.candidate import CandidateRun, CandidateSettings
 from demi.minimizer.model import Budget
-from demi.scheduler.clusters.orders import Inject, Proceed, Recover
+from demi.scheduler.clusters.instructions import Inject, Proceed, Recover
 from demi.scheduler.clusters.roles import describe_cluster
 from demi.scheduler.execute import Subject, execute
 from demi.trace.model import VARIATIONS, with_footer_key
@@ -90,17 +90,17 @@ def test_variations_that_failed_under_older_rules_do_not_shorten_the_search(subj
 
 
 def test_the_control_ends_with_its_loss(subject):
-    scenario = trials.Scenario("work", work)
-    record = trials.run_scenario(subject, scenario, 1).record
+    scenario = recheck_runs.Scenario("work", work)
+    record = recheck_runs.run_scenario(subject, scenario, 1).record
     assert weigh_chosen_runs(subject, 1, [record]).control == NOTICED
     assert subject.world.now < 20
 
 
 @pytest.mark.parametrize("inputs", [AFTER_BOOT, 0])
 def test_the_runs_of_a_scenario_share_a_slow_start_and_still_differ(subject, monkeypatch, inputs):
-    monkeypatch.setattr(trials, "start_of", lambda _: warm_up.Start(SharedStart(0, inputs)))
-    scenario = trials.Scenario("work", work)
-    records = [trials.run_scenario(subject, scenario, seed).record for seed in range(4, 12)]
+    monkeypatch.setattr(recheck_runs, "start_of", lambda _: warm_up.Start(SharedStart(0, inputs)))
+    scenario = recheck_runs.Scenario("work", work)
+    records = [recheck_runs.run_scenario(subject, scenario, seed).record for seed in range(4, 12)]
     assert subject.world.cold_starts == 2
     assert len({digest for record in records for digest in record.passed}) > 4
 

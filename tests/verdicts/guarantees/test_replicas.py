@@ -12,7 +12,7 @@ from demi.core.target import configure_recorded
 from demi.engine.loading.loader import load_target
 from demi.engine.loading.settings import read_configuration
 from demi.fuzzer.clusters.failing_run import read_failing_run
-from demi.fuzzer.clusters.trials import Variation, run_trial
+from demi.fuzzer.clusters.recheck_runs import Variation, make_run
 from demi.scheduler.execute import Subject
 from demi.trace.codec import load
 from tests.verdicts.guarantees.projects import CASES, Project
@@ -123,7 +123,7 @@ def test_the_listed_steps_of_a_standstill_show_it_again_before_the_repair(tmp_pa
     with Subject(target, configure_recorded(target, trace.header.config)) as subject:
         source = read_failing_run(subject, trace, subject.config)
         assert not source.steps.has_steady_clients
-        assert run_trial(subject, Variation(source, 0)).violation.invariant == "failover"
+        assert make_run(subject, Variation(source, 0)).violation.invariant == "failover"
 
 
 @pytest.mark.parametrize(("mode", "code"), [("gives_up", 1), ("keeps_calling", 0)])

@@ -20,8 +20,8 @@ from demi.faults.recognize import kind_of_entry
 from demi.fuzzer.clusters.conclusion import MAX_STEPS
 from demi.fuzzer.clusters.points.request_log import RequestLog, RequestVisit
 from demi.interpose.processes.world import processes
-from demi.scheduler.clusters.executor import FixedOrders
-from demi.scheduler.clusters.orders import FollowItems, Proceed
+from demi.scheduler.clusters.executor import FixedInstructions
+from demi.scheduler.clusters.instructions import FollowItems, Proceed
 from demi.scheduler.clusters.roles import Cluster, list_fixed
 from demi.scheduler.execute import Subject, execute
 from demi.scheduler.outcome import Observer, Observers
@@ -90,7 +90,7 @@ def find_handlers(subject: Subject, trace: Trace) -> set[str]:
         share_start(subject.world, None)
         session = subject.session(seed)
         orders = FollowItems(number(profile.prefix), subject.target), Proceed(HEALTHY_SECONDS)
-        strategy = FixedOrders(
+        strategy = FixedInstructions(
             session, Cluster(list_fixed(profile), clients=profile.steady_clients), orders
         )
         healthy = _list_requests(subject, clients, session, strategy, MAX_STEPS)

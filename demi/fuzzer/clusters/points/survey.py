@@ -28,8 +28,8 @@ from demi.faults.recognize import kind_of
 from demi.fuzzer.clusters.conclusion import MAX_STEPS, conclude_run
 from demi.fuzzer.clusters.episode_draws import EpisodeDraws
 from demi.fuzzer.clusters.points.request_log import RequestLog, RequestVisit
+from demi.fuzzer.clusters.recheck_runs import find_failed_call
 from demi.fuzzer.clusters.run_verdict import judge_run
-from demi.fuzzer.clusters.trials import find_failed_call
 from demi.interpose.network.nodes import NodeSocket
 from demi.interpose.processes.faults.callers import CallerReader
 from demi.interpose.processes.kernel.node import ProcessNode
@@ -44,9 +44,9 @@ from demi.linux.disk_calls import (
     UNLINK,
     DiskCall,
 )
-from demi.scheduler.clusters.executor import PlanStrategy
+from demi.scheduler.clusters.executor import InstructedStrategy
+from demi.scheduler.clusters.instructions import FollowItems, Inject, Instructions, Proceed
 from demi.scheduler.clusters.leases import await_recovery
-from demi.scheduler.clusters.orders import FollowItems, Inject, Orders, Proceed
 from demi.scheduler.clusters.roles import Cluster, list_fixed
 from demi.scheduler.execute import Subject, execute
 from demi.scheduler.strategies.base import Draws
@@ -216,7 +216,7 @@ class _OutOfCalls(Exception):
     """The survey costs more than it may."""
 
 
-class _SurveyRun(PlanStrategy):
+class _SurveyRun(InstructedStrategy):
     def __init__(
         self, subject: Subject, seed: int, skipped: Mapping[str, str], max_calls: float
     ) -> None:
@@ -381,7 +381,7 @@ class _SurveyRun(PlanStrategy):
 
     # ---- the phases
 
-    def orders(self) -> Orders[None]:
+    def instructions(self) -> Instructions[None]:
         for phase, orders in self._list_phases():
             if phase in self._skipped:
                 continue
@@ -393,7 +393,7 @@ class _SurveyRun(PlanStrategy):
             self.survey.phases.append(phase)
         self._is_complete = True
 
-    def _list_phases(self) -> Iterator[tuple[str, Orders[None]]]:
+    def _list_phases(self) -> Iterator[tuple[str, Instructions[None]]]:
         """Yield each phase when its turn has come, since its victims depend on who leads then."""
         yield FIRST_START, self._start()
         yield STEADY_WORK, self._work_steadily()
@@ -417,7 +417,7 @@ class _SurveyRun(PlanStrategy):
         if has_upgrades:
             yield UPGRADE, self._upgrade()
 
-    def _upgrade(self) -> Orders[None]:
+    def _upgrade(self) -> Instructions[None]:
         """Upgrade one server after the other, in the order that the search keeps too."""
         declared = self.survey.declared
         waiting = [one for one in self._clients.servers if kinds.UPGRADE.name in declared[one]]
@@ -432,7 +432,7 @@ class _SurveyRun(PlanStrategy):
             if waiting:
                 yield from self._recover()
 
-    def _recover(self) -> Orders[bool]:
+    def _recover(self) -> Instructions[bool]:
         return await_recovery(self.executor, SETTLING_SECONDS)
 
     def _rank(self) -> list[str]:
@@ -447,10 +447,10 @@ class _SurveyRun(PlanStrategy):
     def _list_having(self, kind: FaultKind) -> list[str]:
         return [name for name in self._rank() if kind.name in self.survey.declared[name]]
 
-    def _start(self) -> Orders[None]:
+    def _start(self) -> Instructions[None]:
         yield FollowItems(number(self._profile.prefix), self._subject.target)
 
-    def _work_steadily(self) -> Orders[None]:
+    def _work_steadily(self) -> Instructions[None]:
         for name in self._clients.background:
             yield Inject(External(Kind.INJECT, (WORKLOAD_CLIENT,), BACKGROUND, {"name": name}))
         executor = self.executor
@@ -480,11 +480,11 @@ class _SurveyRun(PlanStrategy):
             if self.survey.is_saturated and not self.survey.list_growing_files():
                 return
 
-    def _begin_action(self, action: str, server: str) -> Orders[None]:
+    def _begin_action(self, action: str, server: str) -> Instructions[None]:
         for event in self._draws.aim_action(action, server):
             yield Inject(event)
 
-    def _administer(self, action: str) -> Orders[None]:
+    def _administer(self, action: str) -> Instructions[None]:
         """Perform an action on the leader and on a follower. A single server gets it twice."""
         servers = self._rank() or self._clients.servers
         for server in servers[0], servers[-1]:
@@ -493,7 +493,7 @@ class _SurveyRun(PlanStrategy):
         if flaw := find_failed_call(self._session, [action]):
             self.survey.left_out[self.phase] = flaw
 
-    def _crash_for_a_while(self, server: str, *, has_actions: bool) -> Orders[None]:
+    def _crash_for_a_while(self, server: str, *, has_actions: bool) -> Instructions[None]:
         group = f"fault#{len(self.survey.injections) + 1}"
         yield Inject(kinds.CRASH.at(server, group=group))
         yield Proceed(ABSENT_SECONDS)
@@ -504,7 +504,7 @@ class _SurveyRun(PlanStrategy):
                 yield Proceed(SETTLING_SECONDS)
         yield Inject(kinds.RESTART.at(server, group=group))
 
-    def _restart(self, stop: FaultKind, servers: Sequence[str]) -> Orders[None]:
+    def _restart(self, stop: FaultKind, servers: Sequence[str]) -> Instructions[None]:
         first = len(self.survey.injections) + 1
         for kind in stop, kinds.RESTART:
             for serial, server in enumerate(servers, first):

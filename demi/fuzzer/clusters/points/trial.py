@@ -35,9 +35,9 @@ from demi.fuzzer.clusters.conclusion import MAX_STEPS, conclude_run
 from demi.fuzzer.clusters.points.point_trial import PointTrial
 from demi.fuzzer.clusters.points.survey import BOOT, Injections, Survey, make_survey
 from demi.fuzzer.clusters.run_verdict import judge_run, judge_violation
-from demi.scheduler.clusters.executor import PlanStrategy
+from demi.scheduler.clusters.executor import InstructedStrategy
+from demi.scheduler.clusters.instructions import Branch, FollowItems, Inject, Instructions, Proceed
 from demi.scheduler.clusters.leases import await_recovery, rest_clients
-from demi.scheduler.clusters.orders import Branch, FollowItems, Inject, Orders, Proceed
 from demi.scheduler.clusters.roles import Cluster, list_fixed
 from demi.scheduler.execute import Recording, Subject, execute
 from demi.scheduler.outcome import Observer, Outcome
@@ -193,7 +193,7 @@ def _with_controls(subject: Subject, task: TrialTask, result: PointResult) -> Po
     return result
 
 
-class _TrialRun(PlanStrategy):
+class _TrialRun(InstructedStrategy):
     def __init__(self, subject: Subject, task: TrialTask) -> None:
         self._profile = profile = subject.target.profile(subject.config)
         super().__init__(
@@ -281,7 +281,7 @@ class _TrialRun(PlanStrategy):
         is_crash = violation.invariant == CRASH
         node = violation.detail.nodes[0] if is_crash else self._task.trial.node
 
-        def orders() -> Orders[None]:
+        def instructions() -> Instructions[None]:
             yield Inject(kinds.CRASH.at(node, group="again"))
             yield Inject(kinds.RESTART.at(node, group="again"))
             yield from self._repair()
@@ -293,7 +293,7 @@ class _TrialRun(PlanStrategy):
         session.invariants = self._subject.invariants
         self._deadline = time.monotonic() + self._task.seconds
         self.begin(world, session.seed, pending)
-        self.executor.follow(orders())
+        self.executor.follow(instructions())
         return self._execute().violation is None and self.executor.has_recovered()
 
     def choose(self, enabled: Sequence[Event], last: Step | None) -> Event | None:
@@ -303,7 +303,7 @@ class _TrialRun(PlanStrategy):
             self._is_reached = True
         return super().choose(enabled, last)
 
-    def orders(self) -> Orders[None]:
+    def instructions(self) -> Instructions[None]:
         if (trial := self._task.trial) is None:
             yield from self._repeat(0, MAX_STEPS)
             return
@@ -323,14 +323,14 @@ class _TrialRun(PlanStrategy):
         self._recovered_after = self.executor.seconds - self.executor.last_disturbed
         self._is_complete = trial.is_request or (yield from self._use_again(trial))
 
-    def _await_recovery(self) -> Orders[bool]:
+    def _await_recovery(self) -> Instructions[bool]:
         assert self._task.trial is not None
         # A rest suspends the deadlines, so only a pause has one under a limit that the user has stated.
         if self._task.lease_seconds or self._task.trial.is_pause_for_lease:
             yield from rest_clients(self.executor, self._lease_seconds)
         return (yield from self._recover())
 
-    def _repeat(self, first: int, end: int) -> Orders[None]:
+    def _repeat(self, first: int, end: int) -> Instructions[None]:
         """Repeat some steps of the survey."""
         session = self._session
         shift = session.steps - first
@@ -344,7 +344,7 @@ class _TrialRun(PlanStrategy):
             if not (yield Inject(event, is_recorded=True) if event else Proceed(until=is_due)):
                 raise TargetError("the run of the survey does not repeat; try demi check")
 
-    def _disturb(self, trial: PointTrial) -> Orders[bool]:
+    def _disturb(self, trial: PointTrial) -> Instructions[bool]:
         """Apply the point or the control. Return False if the point's call never came."""
         control = self._task.control
         point = trial.point
@@ -368,11 +368,11 @@ class _TrialRun(PlanStrategy):
             yield from self._crash(trial.node, "power", stop)
         return True
 
-    def _crash(self, node: str, group: str, stop: FaultKind = kinds.CRASH) -> Orders[None]:
+    def _crash(self, node: str, group: str, stop: FaultKind = kinds.CRASH) -> Instructions[None]:
         if (yield Inject(stop.at(node, group=group))):
             yield Inject(kinds.RESTART.at(node, group=group))
 
-    def _repair(self) -> Orders[None]:
+    def _repair(self) -> Instructions[None]:
         """End the survey's faults, and finish an interrupted start."""
         groups = {event.group for event in self._repeated}
         for event in self._pending.values():
@@ -384,10 +384,10 @@ class _TrialRun(PlanStrategy):
             rest = [one for one in items if not (isinstance(one, External) and one.id in done)]
             yield FollowItems(rest, self._subject.target)
 
-    def _recover(self) -> Orders[bool]:
+    def _recover(self) -> Instructions[bool]:
         return await_recovery(self.executor, WORK_SECONDS)
 
-    def _use_again(self, trial: PointTrial) -> Orders[bool]:
+    def _use_again(self, trial: PointTrial) -> Instructions[bool]:
         """Repeat an interrupted action, and restart once more. Return True if the cluster recovers.
 
         Leftovers may harm only the next use.

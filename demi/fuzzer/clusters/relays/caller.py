@@ -21,7 +21,7 @@ from demi.faults.clusters.load import make_fill, request_operation
 from demi.faults.clusters.point_remarks import REACHED, has_remark
 from demi.fuzzer.clusters.cluster_run import ClusterRun
 from demi.scheduler.clusters.ending import list_client_lines
-from demi.scheduler.clusters.orders import Inject, Orders
+from demi.scheduler.clusters.instructions import Inject, Instructions
 
 SILENT_SECONDS = 15.0
 """Beyond its timeout, a requested round may pause for so long between two calls. It is a guess."""
@@ -74,17 +74,17 @@ class Caller:
         self._mark, _, news = self._run.session.log.read_since(self._mark)
         return (line for node, lines, _ in news if node == self._client for line in lines)
 
-    def ask(self, server: str, kind: str) -> Orders[bool]:
+    def ask(self, server: str, kind: str) -> Instructions[bool]:
         """Request one round on a server, and return whether all its calls have succeeded."""
         yield from self.request(server, kind)
         return (yield from self.await_round())
 
-    def request(self, server: str, kind: str) -> Orders[None]:
+    def request(self, server: str, kind: str) -> Instructions[None]:
         self._mark = self._run.session.log.entry
         self._callee = server
         yield Inject(request_operation(server, kind))
 
-    def await_round(self) -> Orders[bool]:
+    def await_round(self) -> Instructions[bool]:
         """Go on until the latest request has ended, and return whether all its calls have succeeded."""
         run = self._run
         statuses: list[str] = []
@@ -106,12 +106,12 @@ class Caller:
             yield from run.work(self._timeout + SILENT_SECONDS, is_over)
         return statuses[-1:] == [OK]
 
-    def serve(self, kind: str, servers: Sequence[str], seconds: float) -> Orders[bool]:
+    def serve(self, kind: str, servers: Sequence[str], seconds: float) -> Instructions[bool]:
         """Ask some servers in turn for up to so long, and return whether one has served the request."""
         with self._run.executor.counting_as_one_wait():
             return (yield from self.ask_in_turn(kind, servers, seconds))
 
-    def ask_in_turn(self, kind: str, servers: Sequence[str], seconds: float) -> Orders[bool]:
+    def ask_in_turn(self, kind: str, servers: Sequence[str], seconds: float) -> Instructions[bool]:
         """Ask some servers in turn for up to so long, beginning with the one that has last served.
 
         Unlike `serve`, this opens no account for the cost of waiting. It is for a caller that repeats it
@@ -130,7 +130,7 @@ class Caller:
             if not (yield from run.work(max(self._failover_seconds / 2, POLL_SHARE * waited))):
                 return False
 
-    def fill(self, stretch: Stretch) -> Orders[Filled]:
+    def fill(self, stretch: Stretch) -> Instructions[Filled]:
         """Make the writes of a stretch on the present server, unless something ends them early."""
         run = self._run
         yield from self._await_earlier_fill()
@@ -143,7 +143,7 @@ class Caller:
         is_complete = writes == stretch.writes and FILL_OVER in lines and not compactors
         return Filled(writes, compactors, has_remark(lines, REACHED), is_complete and has_succeeded)
 
-    def _await_earlier_fill(self) -> Orders[None]:
+    def _await_earlier_fill(self) -> Instructions[None]:
         """Wait until the client of the previous fill has finished.
 
         If a fault point kills a server during a fill, the step of that fill ends at once, but its client

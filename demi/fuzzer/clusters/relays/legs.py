@@ -27,15 +27,15 @@ from demi.fuzzer.clusters.chains import (
     list_served_writes,
 )
 from demi.fuzzer.clusters.cluster_run import ClusterRun
-from demi.fuzzer.clusters.failover import NO_LEADER, TrialResult
+from demi.fuzzer.clusters.failover import NO_LEADER, ProbeResult
 from demi.fuzzer.clusters.relays.caller import Caller
 from demi.history.workloads.own_load import SECONDS_PER_MISSED_WRITE
-from demi.scheduler.clusters.orders import Inject, Orders, Proceed, Renew
+from demi.scheduler.clusters.instructions import Inject, Instructions, Proceed, Renew
 
 QUIET_SECONDS = 3600.0
 """The steady clients are quiet for the whole relay, since their writes would even out the servers' copies."""
 ASSUMED_FAILOVER_SECONDS = 1.0
-"""It paces the requests to a cluster in which the trial has seen no takeover."""
+"""It paces the requests to a cluster in which the probe has seen no takeover."""
 PATIENT_FAILOVERS = 8
 """Service that no promise covers is awaited for so many failover times, beside the clients' timeouts."""
 REQUESTS_SHARE, STEADY_SHARE = 0.5, 0.25
@@ -61,10 +61,10 @@ class Course(NamedTuple):
     has_leader: bool
 
     @classmethod
-    def from_trial(cls, declared: DeclaredFaults, trial: TrialResult) -> Course:
-        if (failover := trial.failover) is not None:
+    def from_probe(cls, declared: DeclaredFaults, probe: ProbeResult) -> Course:
+        if (failover := probe.failover) is not None:
             return cls(declared, failover.seconds, True, failover.has_leader)
-        return cls(declared, ASSUMED_FAILOVER_SECONDS, trial.obstacle == NO_LEADER, False)
+        return cls(declared, ASSUMED_FAILOVER_SECONDS, probe.obstacle == NO_LEADER, False)
 
 
 class Legs:
@@ -103,7 +103,7 @@ class Legs:
 
     # ---- the beginning and the end
 
-    def begin(self, *, sends_away: bool = True) -> Orders[bool]:
+    def begin(self, *, sends_away: bool = True) -> Instructions[bool]:
         """Send the last servers away if the others then take a write. Return whether any write succeeds."""
         yield Inject(quiet_clients(QUIET_SECONDS))
         # A server without a client may be a coordinator, and the only one with a client is needed.
@@ -120,7 +120,7 @@ class Legs:
         yield from self.gather()
         return (yield from self.serve(WRITE))
 
-    def finish(self) -> Orders[None]:
+    def finish(self) -> Instructions[None]:
         """Let all servers return, and the steady clients go on."""
         yield from self.gather()
         if not self.has_failed() and not self.sees_loss():
@@ -128,12 +128,12 @@ class Legs:
         yield Renew()  # Renewed now, the clients read the relay's many keys only once.
         yield Inject(quiet_clients(0))
 
-    def gather(self) -> Orders[None]:
+    def gather(self) -> Instructions[None]:
         yield from self._faults.repair()
         self.present += self.away
         self.away = []
 
-    def _send_away(self, servers: Sequence[str], *, prefers_cuts: bool) -> Orders[None]:
+    def _send_away(self, servers: Sequence[str], *, prefers_cuts: bool) -> Instructions[None]:
         declared = self.course.declared
         others = [one for one in (*self.present, *self.away) if one not in servers]
         ways = declared.list_isolations(servers, others)
@@ -144,7 +144,9 @@ class Legs:
         if self._is_cut_off or declared.allows(crashes):
             yield from self.keep_away(cuts if self._is_cut_off else crashes, servers)
 
-    def keep_away(self, faults: Sequence[External], servers: Sequence[str] = ()) -> Orders[None]:
+    def keep_away(
+        self, faults: Sequence[External], servers: Sequence[str] = ()
+    ) -> Instructions[None]:
         """Begin the faults by which some servers are away, or else those that the faults hit."""
         away = [*servers] or [fault.nodes[0] for fault in faults]
         self.present = [one for one in (*self.present, *self.away) if one not in away]
@@ -167,13 +169,13 @@ class Legs:
         endpoints = self._clients.endpoints
         return [one for one in self.present if one in endpoints] or [*endpoints]
 
-    def serve(self, kind: str) -> Orders[bool]:
+    def serve(self, kind: str) -> Instructions[bool]:
         """Request a round until it succeeds. Where service is owed, a standstill ends the run first."""
         # Each further wait would be allowed a multiple of what the earlier ones have already cost.
         with self.run.executor.counting_as_one_wait():
             return (yield from self._await_service(kind))
 
-    def _await_service(self, kind: str) -> Orders[bool]:
+    def _await_service(self, kind: str) -> Instructions[bool]:
         ask_in_turn = self.caller.ask_in_turn
         clients = self._clients
         seconds = PATIENT_FAILOVERS * self.course.failover_seconds
@@ -193,7 +195,7 @@ class Legs:
             seconds -= REQUESTS_SHARE * limit
         return (yield from ask_in_turn(kind, self.list_callees(), seconds))
 
-    def _await_steady_write(self, seconds: float) -> Orders[bool]:
+    def _await_steady_write(self, seconds: float) -> Instructions[bool]:
         """Let the steady clients work for up to so long, and return whether a write of theirs succeeds.
 
         A requested write needs a further connection, and for registers a new key. A store that has no room
@@ -212,13 +214,13 @@ class Legs:
         yield Inject(quiet_clients(QUIET_SECONDS))
         return bool(writers)
 
-    def takes_write(self) -> Orders[bool]:
+    def takes_write(self) -> Instructions[bool]:
         """Return whether the run has had no failure so far, and the present servers then serve a write."""
         if self.has_failed():
             return False
         return (yield from self.serve(WRITE))
 
-    def check(self) -> Orders[list[str]]:
+    def check(self) -> Instructions[list[str]]:
         """Read all data on each server that takes reads. Return those, or none if data stays missing."""
         if not (yield from self.serve(CHECK)):
             return []
@@ -234,7 +236,7 @@ class Legs:
                 yield from self.caller.ask(server, CHECK)
         return [] if self.has_failed() or self.sees_loss() else readers
 
-    def await_point(self) -> Orders[None]:
+    def await_point(self) -> Instructions[None]:
         """Go on until no server that a fault point has killed is still down."""
         view = self.run.session.view
         if is_under_way(view.faults):
@@ -242,7 +244,9 @@ class Legs:
 
     # ---- the end of a leg
 
-    def hand_on(self, *, restarts: bool, prefers_cuts: bool, strands: bool = False) -> Orders[None]:
+    def hand_on(
+        self, *, restarts: bool, prefers_cuts: bool, strands: bool = False
+    ) -> Instructions[None]:
         """Replace the carrier's companions by the servers that were away, which then carry next.
 
         With `strands`, a leader that is cut off gets writes, which its log has to give up at its return.
@@ -267,7 +271,7 @@ class Legs:
         self.caller.server = carrier
         yield from self.run.work(self.course.failover_seconds)
 
-    def restart(self, servers: Sequence[str]) -> Orders[None]:
+    def restart(self, servers: Sequence[str]) -> Instructions[None]:
         """Let those that are away return, and then restart some servers together."""
         yield from self.gather()
         faults = ChainFaults(self.run, self.course.declared, loses_power=self.loses_power)

@@ -15,7 +15,7 @@ from demi.fuzzer.clusters.cluster_run import ClusterRun
 from demi.fuzzer.clusters.opening import await_work
 from demi.fuzzer.clusters.relays.caller import Filled, Stretch
 from demi.fuzzer.clusters.relays.legs import Course, Legs
-from demi.scheduler.clusters.orders import Orders
+from demi.scheduler.clusters.instructions import Instructions
 
 ENDS_IN_FAILURE = "then the run ended in a failure"
 SPARE_WRITES = 1_200
@@ -90,7 +90,7 @@ SETTLING_SECONDS = 1.0
 """A server gets so long to finish a compaction that it has begun in the background."""
 
 
-def open_relay(run: ClusterRun, course: Course) -> Orders[tuple[Legs, bool]]:
+def open_relay(run: ClusterRun, course: Course) -> Instructions[tuple[Legs, bool]]:
     """Wait until the cluster works, and send a minority away.
 
     Return the record of who is away, and whether the other servers take writes.
@@ -100,7 +100,7 @@ def open_relay(run: ClusterRun, course: Course) -> Orders[tuple[Legs, bool]]:
     return legs, (yield from legs.begin())
 
 
-def fill(legs: Legs, stretches: Sequence[Stretch]) -> Orders[Filled]:
+def fill(legs: Legs, stretches: Sequence[Stretch]) -> Instructions[Filled]:
     """Make the writes of some stretches, up to a compaction, a fault point or a failure.
 
     A stretch whose write fails is continued once the servers take writes again. Return how the last stretch

@@ -31,7 +31,7 @@ from demi.fuzzer.clusters.relays.rehearsal import Rehearsal
 from demi.fuzzer.clusters.strategy import ClusterStrategy, follow_prefix
 from demi.fuzzer.hangs import session_with_hang_limit
 from demi.fuzzer.warm_up import execute_from_start, keeping_start_rule, start_of
-from demi.scheduler.clusters.orders import Orders
+from demi.scheduler.clusters.instructions import Instructions
 from demi.scheduler.execute import Subject
 from demi.scheduler.outcome import Observer
 
@@ -96,7 +96,7 @@ class _Flight:
         self.has_error = False
         self.has_crash = False
 
-    def follow(self, run: ClusterRun) -> Orders[None]:
+    def follow(self, run: ClusterRun) -> Instructions[None]:
         assert isinstance(run.session, ContinuingSession)
         legs, is_served = yield from open_relay(run, self._course)
         self.obstacle = "" if is_served else FAILED_WRITES

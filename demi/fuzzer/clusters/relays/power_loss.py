@@ -20,7 +20,7 @@ from demi.fuzzer.clusters.relays.caller import FEW_WRITES
 from demi.fuzzer.clusters.relays.legs import Course, Legs
 from demi.machine.synced import SYNC_WAITS
 from demi.scheduler.clusters.ending import end_run
-from demi.scheduler.clusters.orders import Inject, Orders, Proceed
+from demi.scheduler.clusters.instructions import Inject, Instructions, Proceed
 
 TORN_WRITE = RequiredTest(POWER_LOSS, "torn a write and tested that server's copy")
 LAST_POWER_LOSS = RequiredTest(POWER_LOSS, "cut the power right after an acknowledged write")
@@ -28,7 +28,7 @@ SYNC_SECONDS = 0.5
 """A server gets so long to begin the sync of a write. One that needs longer does not wait for its syncs."""
 
 
-def lose_power(run: ClusterRun, course: Course) -> Orders[None]:
+def lose_power(run: ClusterRun, course: Course) -> Instructions[None]:
     """Test the run's data once more, after a torn write and then after a power loss of all servers."""
     legs = Legs(run, course)
     losses = _list_losses(course.declared, legs.present)
@@ -62,7 +62,7 @@ def _list_losses(declared: DeclaredFaults, servers: Sequence[str]) -> list[Exter
     return [loss for loss in losses if declared.allows([loss])]
 
 
-def _cut_power(legs: Legs, losses: Sequence[External]) -> Orders[None]:
+def _cut_power(legs: Legs, losses: Sequence[External]) -> Instructions[None]:
     """Let the servers lose power just after a write, restart them, and read all data."""
     # The server that has taken the write returns last, since it may be the only one that has synced it.
     writer = (legs.caller.server,) if legs.can_hand_on else ()
@@ -92,7 +92,7 @@ def _list_tears(run: ClusterRun, course: Course, losses: list[External]) -> dict
     return tears
 
 
-def _tear_write(legs: Legs, tears: dict[str, External]) -> Orders[bool]:
+def _tear_write(legs: Legs, tears: dict[str, External]) -> Instructions[bool]:
     """Tear a write of one server, and test its copy. Return whether all are then back, and take writes.
 
     A server that skips a torn record but leaves it in its log loses what follows it at its next start.

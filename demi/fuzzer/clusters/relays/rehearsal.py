@@ -12,7 +12,7 @@ from demi.faults.clusters.points import IN_ONE_STEP, IN_TWO_STEPS, RISKY_PAIR, A
 from demi.fuzzer.clusters.relays.caller import FEW_WRITES, Stretch
 from demi.fuzzer.clusters.relays.legs import PATIENT_FAILOVERS, Legs
 from demi.fuzzer.clusters.relays.opening import SETTLING_SECONDS, FillPlan, Pair, RiskyPairs, fill
-from demi.scheduler.clusters.orders import Inject, Orders
+from demi.scheduler.clusters.instructions import Inject, Instructions
 
 MAX_PAIRS = 6
 """Only the first so many pairs of each list get a kill of their own, since each costs about one run."""
@@ -27,7 +27,7 @@ class Rehearsal:
         self._plan = plan
         self.pairs = RiskyPairs()
 
-    def follow(self, legs: Legs) -> Orders[None]:
+    def follow(self, legs: Legs) -> Instructions[None]:
         run = legs.run
         watched = [*filter(legs.can_restart, (*legs.present, *legs.away))]
         if not watched:
@@ -63,7 +63,7 @@ class Rehearsal:
         self.pairs = self.pairs._replace(catching_up=catching_up)
 
 
-def _compact(legs: Legs, stretches: Sequence[Stretch]) -> Orders[None]:
+def _compact(legs: Legs, stretches: Sequence[Stretch]) -> Instructions[None]:
     yield from fill(legs, stretches)
     yield from legs.run.work(SETTLING_SECONDS)
     yield from fill(legs, [FEW_WRITES])

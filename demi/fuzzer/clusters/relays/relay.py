@@ -30,7 +30,7 @@ from demi.fuzzer.clusters.relays.rounds import (
     list_required_tests,
     plan_legs,
 )
-from demi.scheduler.clusters.orders import Inject, Orders, Proceed
+from demi.scheduler.clusters.instructions import Inject, Instructions, Proceed
 
 OWN_COPIES = RequiredTest(DURABILITY, "tested each server's own copy")
 
@@ -54,7 +54,7 @@ class Relay:
         self._tests: set[RequiredTest] = set()
         """The tests that the legs so far have begun. They count only if the remaining legs pass too."""
 
-    def follow(self) -> Orders[None]:
+    def follow(self) -> Instructions[None]:
         """Yield the orders of the relay, up to the cluster's recovery."""
         run = self._run
         plan = self._plan
@@ -81,7 +81,7 @@ class Relay:
         yield from legs.finish()
         yield from run.recover()
 
-    def _run_legs(self) -> Orders[bool]:
+    def _run_legs(self) -> Instructions[bool]:
         """Carry out the planned legs, and return whether all data was read back after each of them."""
         legs = self._legs
         draws = self._run.draws
@@ -103,7 +103,7 @@ class Relay:
         yield from legs.restart(legs.present)
         return (yield from self._check(has_restarted=True))
 
-    def _run_leg(self, leg: Leg) -> Orders[bool]:
+    def _run_leg(self, leg: Leg) -> Instructions[bool]:
         """Carry out one leg. Return whether the servers have then returned all data, and take writes."""
         legs = self._legs
         self._tests.update(leg.list_tests(has_returning=bool(legs.away)))
@@ -120,12 +120,12 @@ class Relay:
         legs.loses_power = leg.end is End.POWER_LOSS
         return (yield from self._end_leg(leg))
 
-    def _set_point(self, point: AtDiskCall | None, server: str) -> Orders[None]:
+    def _set_point(self, point: AtDiskCall | None, server: str) -> Instructions[None]:
         """Arrange for a server to be killed at a fault point, if the target lets it crash."""
         if point is not None and self._legs.can_restart(server):
             yield Inject(point.at(server))
 
-    def _follow_kill(self, leg: Leg) -> Orders[bool]:
+    def _follow_kill(self, leg: Leg) -> Instructions[bool]:
         """Go on after the carrier has been killed, and return whether the leg can be ended."""
         legs = self._legs
         if leg.kill is not None and leg.kill.pair:
@@ -142,7 +142,7 @@ class Relay:
 
     # ---- writes
 
-    def _write(self, stretches: Sequence[Stretch]) -> Orders[None]:
+    def _write(self, stretches: Sequence[Stretch]) -> Instructions[None]:
         """Fill the servers that are present, unless the carrier has just been killed."""
         legs = self._legs
         if self._is_carrier_down():
@@ -171,7 +171,7 @@ class Relay:
 
     # ---- the end of a leg
 
-    def _end_leg(self, leg: Leg) -> Orders[bool]:
+    def _end_leg(self, leg: Leg) -> Instructions[bool]:
         """Test the carrier's copy. Return whether the servers have returned all data, and take writes."""
         legs = self._legs
         carrier = legs.carrier
@@ -188,7 +188,7 @@ class Relay:
             legs.choose_carrier(self._run.draws.choice(legs.present))
         return (yield from self._check(has_restarted=has_restarted))
 
-    def _check(self, *, has_restarted: bool) -> Orders[bool]:
+    def _check(self, *, has_restarted: bool) -> Instructions[bool]:
         """Read all data and make a write. Return whether both have succeeded, and note the rows they test.
 
         `has_restarted` says whether the carrier has had to load its copy from its files.

@@ -9,8 +9,8 @@ from itertools import groupby, pairwise
 from typing import NamedTuple
 
 from demi.core.clusters.client_lines import BEGINS, FAILS, FIRST_GIVEN_VALUE, OK, parse_ranges
-from demi.core.clusters.cues import AtStep
 from demi.core.clusters.operations import Call, list_scalars
+from demi.core.clusters.triggers import AtStep
 from demi.core.formatting import plural
 from demi.faults.recognize import is_repair
 from demi.history.clusters.steps import (
@@ -38,9 +38,12 @@ class Sentence(NamedTuple):
 
 def describe_wait(step: WaitStep) -> str:
     """Return the sentence on a wait for a log line or a message."""
-    cues = (*step.cue.earlier, step.cue) if step.cue else ()
+    triggers = (*step.trigger.earlier, step.trigger) if step.trigger else ()
     # The kind of a step is only a guess.
-    events = (f"{cue.actor} to act" if isinstance(cue.after, AtStep) else cue.after for cue in cues)
+    events = (
+        f"{trigger.actor} to act" if isinstance(trigger.after, AtStep) else trigger.after
+        for trigger in triggers
+    )
     return f"wait for {', and then for '.join(dict.fromkeys(map(str, events))) or step.event}"
 
 

@@ -11,10 +11,10 @@ from textwrap import wrap
 from typing import NamedTuple
 
 from demi.core.clusters.client_lines import FAILS, OK
-from demi.core.clusters.cues import AtStep
 from demi.core.clusters.effects import ACQUIRES
 from demi.core.clusters.evidence import ISOLATION, CitedCall, Evidence
 from demi.core.clusters.operations import Call
+from demi.core.clusters.triggers import AtStep
 from demi.core.error_lines import find_first_error
 from demi.core.formatting import plural
 from demi.core.invariant import CRASH
@@ -107,7 +107,7 @@ def tell_story(chart: Chart) -> list[StoryEvent]:
     ]
     if chart.trace.header.parent:
         events += _as_messages(describe_messages_before_faults(chart))
-        events += _describe_awaited_steps(chart, _list_cued_waits(chart), roles)
+        events += _describe_awaited_steps(chart, _list_triggered_waits(chart), roles)
         events += _as_messages(describe_lost_messages(chart))
         events += _describe_late_messages(chart)
     else:
@@ -173,14 +173,14 @@ def _describe_late_messages(chart: Chart) -> Iterator[StoryEvent]:
         yield StoryEvent(step, rank, text, subject_step=own_step)
 
 
-def _list_cued_waits(chart: Chart) -> Iterator[WaitStep]:
+def _list_triggered_waits(chart: Chart) -> Iterator[WaitStep]:
     """Yield the waits for a kind of step in a run without a list of steps."""
     previous = None
     for position, entry in enumerate(chart.trace.entries):
-        cue = entry.external().cue if entry.is_external else None
-        if cue is not None and isinstance(cue.after, AtStep) and cue.step != previous:
-            yield WaitStep.for_cue(cue, chart.times[position], position)
-            previous = cue.step
+        trigger = entry.external().cue if entry.is_external else None
+        if trigger is not None and isinstance(trigger.after, AtStep) and trigger.step != previous:
+            yield WaitStep.for_trigger(trigger, chart.times[position], position)
+            previous = trigger.step
 
 
 def _describe_awaited_steps(
@@ -190,11 +190,11 @@ def _describe_awaited_steps(
     told = {event.step: event for event in roles}
     claims = {term.first + 1 for term in chart.terms if _is_claimed(term)}
     waits = [wait for wait in waits if wait.event is None]
-    observed = ObservedSteps(chart) if any(wait.cue for wait in waits) else None
+    observed = ObservedSteps(chart) if any(wait.trigger for wait in waits) else None
     sent = []
     for wait in waits:
-        if observed and wait.cue and isinstance(wait.cue.after, AtStep):
-            step = find_awaited_step(chart, wait.cue, wait.position + 1)
+        if observed and wait.trigger and isinstance(wait.trigger.after, AtStep):
+            step = find_awaited_step(chart, wait.trigger, wait.position + 1)
             if step and not (step in claims and step in told):
                 first, *more = observed.describe(step)[:MAX_SENT_ROWS]
                 sent.append(StoryEvent(step, Rank.NEEDED, first, more))

@@ -1,6 +1,6 @@
 """Say what a server was seen to do in a step: whom it has sent what. No text is escaped yet.
 
-A cue also has the kind of its step, such as "votes". That is a guess from the step's shape, by which a
+A trigger also has the kind of its step, such as "votes". That is a guess from the step's shape, by which a
 refusal is a vote as well. It steers the search, and is never told.
 """
 
@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from demi.core.clusters.cues import Cue
 from demi.core.clusters.operations import Call, list_scalars
+from demi.core.clusters.triggers import Trigger
 from demi.core.events import Kind, parse_id
 from demi.core.locations import WORKLOAD_CLIENT
 from demi.machine.tcp import ACCEPTED, CONNECT, FIN, REFUSED, RESET, ROOM
@@ -38,20 +38,20 @@ class CallSteps(NamedTuple):
     answer: int
 
 
-def find_awaited_step(chart: Chart, cue: Cue, injection_step: int) -> int:
+def find_awaited_step(chart: Chart, trigger: Trigger, injection_step: int) -> int:
     """Return the step for which an injection has waited, or 0 if it is no longer in the run.
 
-    Minimizing may have removed earlier events, so the cue's own number can be outdated.
+    Minimizing may have removed earlier events, so the trigger's own number can be outdated.
     """
-    seconds = chart.times[injection_step] - cue.after.delay.seconds
+    seconds = chart.times[injection_step] - trigger.after.delay.seconds
     own = [
         step
         for step, entry in enumerate(chart.trace.entries[: injection_step - 1], 1)
-        if not entry.is_external and entry.name.node == cue.actor
+        if not entry.is_external and entry.name.node == trigger.actor
         if chart.times[step] <= seconds + _ROUNDING_SECONDS
     ]
-    if cue.step in own and chart.times[cue.step] >= seconds - _ROUNDING_SECONDS:
-        return cue.step
+    if trigger.step in own and chart.times[trigger.step] >= seconds - _ROUNDING_SECONDS:
+        return trigger.step
     return own[-1] if own else 0
 
 

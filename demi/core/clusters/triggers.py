@@ -1,7 +1,7 @@
-"""Define the cue: the event for which an injection has waited, and the servers that had a role in it.
+"""Define the trigger: the event for which an injection has waited, and the servers that had a role in it.
 
-A cue is recorded when its injection happens. It does not affect that run, and lets another run inject at the
-same point of the protocol, although the times and the servers differ.
+A trigger is recorded when its injection happens. It does not affect that run, and lets another run inject
+at the same point of the protocol, although the times and the servers differ.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 PATIENCE_FACTOR = 3.0
 LEAST_PATIENCE_SECONDS = 1.0
-"""A cue is awaited for so many times as long as in its run, and for so much longer. Both are guesses."""
+"""A trigger is awaited for so many times as long as in its run, and for so much longer. Both are guesses."""
 
 
 class After(NamedTuple):
@@ -71,10 +71,10 @@ class AtStep(NamedTuple):
         return f"the step in which a server {self.kind}"
 
 
-Trigger = AtEvent | AtElection | AtStep
+AwaitedEvent = AtEvent | AtElection | AtStep
 
 
-class Cue(NamedTuple):
+class Trigger(NamedTuple):
     """Why an injection has come when it has.
 
     Attributes:
@@ -87,20 +87,20 @@ class Cue(NamedTuple):
         earlier: The events that were awaited before it in that time, each with the delay until the next wait.
     """
 
-    after: Trigger
+    after: AwaitedEvent
     step: int
     actor: str = ""
     source: str = ""
     pause: float = 0.0
     waited: float = 0.0
-    earlier: tuple[Cue, ...] = ()
+    earlier: tuple[Trigger, ...] = ()
 
     @property
     def patience(self) -> float:
         """For how many seconds another run waits for the event."""
         return PATIENCE_FACTOR * self.waited + LEAST_PATIENCE_SECONDS
 
-    def renamed(self, names: Mapping[str, str]) -> Cue:
+    def renamed(self, names: Mapping[str, str]) -> Trigger:
         after = self.after
         if isinstance(after, AtEvent):
             after = after._replace(link=tuple(names.get(node, node) for node in after.link))

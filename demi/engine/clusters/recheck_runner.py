@@ -1,4 +1,4 @@
-"""Make the trials of a recheck, here or in workers, unless an earlier check has saved their results."""
+"""Make the runs of a recheck, here or in workers, unless an earlier check has saved their results."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from itertools import count
 from demi.core.events import Event
 from demi.core.world import Step
 from demi.engine.rechecking.recheck_progress import SavedProgress
-from demi.fuzzer.clusters.trials import SearchRun, Trial, TrialResult, run_trial
+from demi.fuzzer.clusters.recheck_runs import RecheckRun, RunResult, SearchRun, make_run
 from demi.scheduler.execute import Subject
 from demi.scheduler.workers import Killed, Workers
 
@@ -18,20 +18,20 @@ TICK_STEPS = 100
 TICK_SECONDS = 0.2
 
 
-def name_trial(trial: Trial) -> str:
+def name_run(planned: RecheckRun) -> str:
     """Return a name that is the same in each check of a finding, whatever the order of its runs."""
-    if isinstance(trial, SearchRun):
-        facts: object = sorted(trial.config.items())
-        name = f"seed {trial.seed}"
+    if isinstance(planned, SearchRun):
+        facts: object = sorted(planned.config.items())
+        name = f"seed {planned.seed}"
     else:
-        source = trial.source
+        source = planned.source
         facts = sorted(source.config.items()), source.seed, source.steps
-        kind = "patient variation" if trial.is_patient else "variation"
-        name = f"{kind} {trial.number}"
+        kind = "patient variation" if planned.is_patient else "variation"
+        name = f"{kind} {planned.number}"
     return f"{name} {blake2b(repr(facts).encode(), digest_size=8).hexdigest()}"
 
 
-class TrialRunner:
+class RecheckRunner:
     """Gives the same results for any number of workers. `tick` may raise an exception to end the check.
 
     Attributes:
@@ -50,31 +50,31 @@ class TrialRunner:
         self._subject = subject
         self._saved = saved
         self._tick = tick
-        self._results: dict[str, TrialResult] = {}
+        self._results: dict[str, RunResult] = {}
         self._submitted: set[str] = set()
         self.steps = 0
         self.flawed: set[str] = set()
-        self._pool: Workers[Trial, TrialResult] | None = None
+        self._pool: Workers[RecheckRun, RunResult] | None = None
         if workers > 1:
             self._pool = resources.enter_context(Workers(workers, self._begin_worker))
 
-    def announce(self, trials: Iterable[Trial]) -> None:
-        """Let the workers begin trials whose results will be asked for."""
+    def announce(self, planned_runs: Iterable[RecheckRun]) -> None:
+        """Let the workers begin runs whose results will be asked for."""
         if self._pool is None:
             return
-        for trial in trials:
-            name = name_trial(trial)
+        for planned in planned_runs:
+            name = name_run(planned)
             if name not in self._submitted and self._find(name) is None:
                 self._submitted.add(name)
-                self._pool.submit(trial)
+                self._pool.submit(planned)
 
-    def run(self, trial: Trial) -> TrialResult:
-        self.announce([trial])
-        name = name_trial(trial)
+    def run(self, planned: RecheckRun) -> RunResult:
+        self.announce([planned])
+        name = name_run(planned)
         while (result := self._find(name)) is None:
             self._tick()
             if self._pool is None:
-                self._keep(trial, run_trial(self._subject, trial, _Ticker(self._tick)))
+                self._keep(planned, make_run(self._subject, planned, _Ticker(self._tick)))
             else:
                 for task, answer in self._pool.answers(TICK_SECONDS):
                     self._keep(task, answer)
@@ -82,21 +82,21 @@ class TrialRunner:
             self.flawed.add(name)
         return result
 
-    def _find(self, name: str) -> TrialResult | None:
-        return self._results.get(name) or self._saved.get(name, TrialResult)
+    def _find(self, name: str) -> RunResult | None:
+        return self._results.get(name) or self._saved.get(name, RunResult)
 
-    def _keep(self, trial: Trial, answer: TrialResult | Killed) -> None:
-        name = name_trial(trial)
+    def _keep(self, planned: RecheckRun, answer: RunResult | Killed) -> None:
+        name = name_run(planned)
         if isinstance(answer, Killed):  # Ctrl-C may have done that, so it is not saved.
-            self._results[name] = TrialResult(flaw=f"its process ended with {answer.text}")
+            self._results[name] = RunResult(flaw=f"its process ended with {answer.text}")
             return
         self._results[name] = answer
         self.steps += answer.steps
         self._saved.put(name, answer)
 
-    def _begin_worker(self) -> Callable[[Trial], TrialResult]:
+    def _begin_worker(self) -> Callable[[RecheckRun], RunResult]:
         subject = Subject(self._subject.target, self._subject.config)
-        return lambda trial: run_trial(subject, trial)
+        return lambda planned: make_run(subject, planned)
 
 
 class _Ticker:

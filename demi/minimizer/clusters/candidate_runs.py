@@ -31,7 +31,7 @@ from demi.minimizer.clusters.shrink import list_fills
 from demi.minimizer.clusters.source import Source
 from demi.minimizer.model import ShorterRun, Trial
 from demi.minimizer.problem import Problem
-from demi.scheduler.clusters.orders import Branch, FollowSteps, Order, Recover
+from demi.scheduler.clusters.instructions import Branch, FollowSteps, Instruction, Recover
 from demi.scheduler.run_code import REACTION_SECONDS
 
 LAST_SECONDS = 1.0
@@ -47,7 +47,7 @@ class Tested(NamedTuple):
 
 
 class _OutOfSteps(Exception):
-    """Ends the block of `ListTrials.limiting_steps`."""
+    """Ends the block of `CandidateRuns.limiting_steps`."""
 
 
 def _ends_with_new_clients(run: ShorterRun) -> bool:
@@ -58,7 +58,7 @@ def _ends_with_new_clients(run: ShorterRun) -> bool:
     return False
 
 
-class ListTrials:
+class CandidateRuns:
     """Runs no list twice.
 
     Args:
@@ -167,7 +167,7 @@ class ListTrials:
         is_owed = not any(value in strategy.steps_taken.unacknowledged for value in values)
         return is_owed and self.has_other_loss(steps)
 
-    def shows_loss(self, beginning: Sequence[Order], reads: StepList) -> bool:
+    def shows_loss(self, beginning: Sequence[Instruction], reads: StepList) -> bool:
         """Return whether some reads show a loss if they follow a part of the failing run."""
         # The next look mostly comes at a later move, and then goes on from this checkpoint.
         orders = [*beginning, Branch(), Branch(is_last=True), FollowSteps(reads)]
@@ -198,7 +198,9 @@ class ListTrials:
         renews_clients = self._has_new_clients and not steps.has_steady_clients
         follow = FollowSteps(rest, self._keeps_rounds, renews_clients)
         # Only a fill is worth the cost of remembering the steps around it.
-        middle: list[Order] = [follow, *unshared] if list_fills(rest.steps) else [*unshared, follow]
+        middle: list[Instruction] = (
+            [follow, *unshared] if list_fills(rest.steps) else [*unshared, follow]
+        )
         if (
             steps.has_steady_clients
         ):  # Nothing makes the servers show their damage at a known moment.

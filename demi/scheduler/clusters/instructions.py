@@ -1,4 +1,4 @@
-"""Define the orders that `PlanExecutor` carries out. Between them, a run follows the default schedule."""
+"""Define the instructions of `ClusterExecutor`. Between them, a run follows the default schedule."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from collections.abc import Callable, Generator, Iterable, Sequence
 from dataclasses import dataclass
 from math import inf
 
-from demi.core.clusters.cues import After
+from demi.core.clusters.triggers import After
 from demi.core.events import External, Item
 from demi.core.target import Target
 from demi.faults.clusters.run_recorder import Injection
@@ -105,14 +105,16 @@ class Branch:
     """No run will repeat what follows."""
 
 
-Order = Inject | Until | Proceed | TakeSteps | Recover | Renew | FollowItems | FollowSteps | Branch
-type Orders[Result] = Generator[Order, bool, Result]
-"""A generator that reacts to its run. It is sent whether each order has succeeded."""
+Instruction = (
+    Inject | Until | Proceed | TakeSteps | Recover | Renew | FollowItems | FollowSteps | Branch
+)
+type Instructions[Result] = Generator[Instruction, bool, Result]
+"""A generator that reacts to its run. It is sent whether each instruction has succeeded."""
 
 
-def exactly(injections: Iterable[Injection]) -> list[Order]:
-    """Return the orders that repeat injections at their moments."""
-    orders: list[Order] = []
+def exactly(injections: Iterable[Injection]) -> list[Instruction]:
+    """Return the instructions that repeat injections at their moments."""
+    instructions: list[Instruction] = []
     for injection in injections:
-        orders += Until(injection.moment), Inject(injection.external, is_recorded=True)
-    return orders
+        instructions += Until(injection.moment), Inject(injection.external, is_recorded=True)
+    return instructions

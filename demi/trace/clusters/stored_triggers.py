@@ -1,14 +1,22 @@
-"""Convert a cue to the form in which a trace stores it, and back."""
+"""Convert a trigger to the form in which a trace stores it, and back."""
 
 from __future__ import annotations
 
 import msgspec
 
-from demi.core.clusters.cues import After, AtElection, AtEvent, AtStep, Cue, StepKind, Trigger
+from demi.core.clusters.triggers import (
+    After,
+    AtElection,
+    AtEvent,
+    AtStep,
+    AwaitedEvent,
+    StepKind,
+    Trigger,
+)
 
 
-class _StoredCue(msgspec.Struct, omit_defaults=True):
-    """A cue as a trace has it. Exactly one of `line`, `message`, `election` and `kind` is set."""
+class _StoredTrigger(msgspec.Struct, omit_defaults=True):
+    """A trigger as a trace has it. Exactly one of `line`, `message`, `election` and `kind` is set."""
 
     step: int
     line: str = ""
@@ -26,15 +34,15 @@ class _StoredCue(msgspec.Struct, omit_defaults=True):
 
 MAX_SECONDS = 1e9
 MAX_COUNT = 1_000_000
-"""A stored cue with a greater number is damaged, and would make a run wait for ever."""
+"""A stored trigger with a greater number is damaged, and would make a run wait for ever."""
 
 
-def cue_to_json(cue: Cue) -> object:
-    after = cue.after
-    stored = _StoredCue(cue.step, actor=cue.actor, source=cue.source)
-    stored.pause = round(cue.pause, 6)
-    stored.waited = round(cue.waited, 6)
-    stored.earlier = [*map(cue_to_json, cue.earlier)]
+def trigger_to_json(trigger: Trigger) -> object:
+    after = trigger.after
+    stored = _StoredTrigger(trigger.step, actor=trigger.actor, source=trigger.source)
+    stored.pause = round(trigger.pause, 6)
+    stored.waited = round(trigger.waited, 6)
+    stored.earlier = [*map(trigger_to_json, trigger.earlier)]
     if any(after.delay):
         stored.delay = round(after.delay.seconds, 6), after.delay.events
     if isinstance(after, AtStep):
@@ -49,17 +57,17 @@ def cue_to_json(cue: Cue) -> object:
     return msgspec.json.decode(msgspec.json.encode(stored))
 
 
-def cue_from_json(data: object) -> Cue | None:
-    """Return a stored cue, or None for one that this release cannot use. Its trigger is then guessed."""
+def trigger_from_json(data: object) -> Trigger | None:
+    """Return a stored trigger, or None for one that this release cannot use. Its trigger is then guessed."""
     try:
-        stored = msgspec.convert(data, _StoredCue)
+        stored = msgspec.convert(data, _StoredTrigger)
     except msgspec.ValidationError, UnicodeError:
         return None
     delay = After(*stored.delay)
     has_times = all(0 <= one < MAX_SECONDS for one in (stored.pause, stored.waited, delay.seconds))
     if not (has_times and 0 < stored.nth < MAX_COUNT and 0 <= delay.events < MAX_COUNT):
         return None
-    after: Trigger
+    after: AwaitedEvent
     if stored.kind is not None:
         after = AtStep(stored.kind, stored.nth, delay)
     elif stored.election:
@@ -71,7 +79,7 @@ def cue_from_json(data: object) -> Cue | None:
     else:
         return None
     flat = (one for one in stored.earlier if isinstance(one, dict) and "earlier" not in one)
-    earlier = tuple(filter(None, map(cue_from_json, flat)))
-    return Cue(
+    earlier = tuple(filter(None, map(trigger_from_json, flat)))
+    return Trigger(
         after, stored.step, stored.actor, stored.source, stored.pause, stored.waited, earlier
     )

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from demi.core.branching import AFTER_BOOT, SharedStart, share_start
 from demi.core.clusters.client_lines import GENERATED
-from demi.core.clusters.cues import After
+from demi.core.clusters.triggers import After
 from demi.core.errors import DemiError
 from demi.core.events import External, number
 from demi.core.exercise import Exercise
@@ -28,7 +28,7 @@ from demi.fuzzer.clusters.failing_run import (
     name_actions,
     name_event,
 )
-from demi.fuzzer.clusters.failover import TRIAL_SEEDS
+from demi.fuzzer.clusters.failover import PROBE_SEEDS
 from demi.fuzzer.clusters.run_kinds import TRIAL
 from demi.fuzzer.clusters.run_verdict import judge_run
 from demi.fuzzer.clusters.scenario_attempt import ScenarioAttempt
@@ -43,14 +43,14 @@ from demi.fuzzer.survey import prepare_run
 from demi.fuzzer.warm_up import keeping_start_rule, start_of
 from demi.history.clusters.steps import InjectionStep, StepList
 from demi.scheduler.clusters.ending import list_client_lines
-from demi.scheduler.clusters.executor import FixedOrders, recovery_patience
-from demi.scheduler.clusters.orders import (
+from demi.scheduler.clusters.executor import FixedInstructions, recovery_patience
+from demi.scheduler.clusters.instructions import (
     ROUNDING_SECONDS,
     Branch,
     FollowItems,
     FollowSteps,
     Inject,
-    Order,
+    Instruction,
     Proceed,
     Recover,
     Until,
@@ -93,11 +93,11 @@ class SearchRun(NamedTuple):
     config: Config
 
 
-Trial = Variation | SearchRun
+RecheckRun = Variation | SearchRun
 
 
-class TrialResult(NamedTuple):
-    """How a trial has ended.
+class RunResult(NamedTuple):
+    """How a run has ended.
 
     Attributes:
         flaw: Why the run is no pass, although it has no violation.
@@ -127,16 +127,16 @@ def list_variations(
             yield Variation(forms[index // 2 % len(forms)], index)
 
 
-def run_trial(subject: Subject, trial: Trial, observer: Observer | None = None) -> TrialResult:
+def make_run(subject: Subject, planned: RecheckRun, observer: Observer | None = None) -> RunResult:
     try:
-        with with_config(subject, _config_of(trial)) as own, keeping_start_rule(own.world):
-            if isinstance(trial, Variation):
-                return _check_variation(own, trial, observer)
-            with drawn(own, _plan_search(own, trial), 0) as (variant, plan):
+        with with_config(subject, _config_of(planned)) as own, keeping_start_rule(own.world):
+            if isinstance(planned, Variation):
+                return _check_variation(own, planned, observer)
+            with drawn(own, _plan_search(own, planned), 0) as (variant, plan):
                 recipe, terrain = prepare_run(variant, plan, 0)
                 outcome = execute_recipe(variant, recipe, terrain, observer, follows=True)
             flaw = next((reason for _, reason in outcome.stopped_checks), "")
-            return TrialResult(
+            return RunResult(
                 outcome.violation,
                 flaw,
                 is_complete=True,
@@ -144,10 +144,10 @@ def run_trial(subject: Subject, trial: Trial, observer: Observer | None = None) 
                 record=outcome.record,
             )
     except DemiError as error:
-        return TrialResult(flaw=error.what)
+        return RunResult(flaw=error.what)
 
 
-def run_scenario(subject: Subject, scenario: Scenario, seed: int) -> TrialResult:
+def run_scenario(subject: Subject, scenario: Scenario, seed: int) -> RunResult:
     """Follow a scenario with a seed. Raises DemiError."""
     profile = replace(subject.target.profile(subject.config), steps=MAX_STEPS)
     start = _narrow_start(start_of(subject).shared)
@@ -161,7 +161,7 @@ def run_scenario(subject: Subject, scenario: Scenario, seed: int) -> TrialResult
     outcome = execute(subject, strategy, seed, steps=MAX_STEPS, session=session)
     outcome = conclude_run(subject, strategy, outcome)
     if outcome.violation is not None:
-        return TrialResult(outcome.violation, steps=outcome.steps)
+        return RunResult(outcome.violation, steps=outcome.steps)
     flaw = (
         outcome.costly_wait
         or attempt.failure
@@ -169,26 +169,26 @@ def run_scenario(subject: Subject, scenario: Scenario, seed: int) -> TrialResult
     )
     actions = name_actions(one.external for one in strategy.executor.recorder.injections)
     flaw = flaw or find_failed_call(session, actions)
-    return TrialResult(None, flaw, steps=outcome.steps, record=judge_run(session, profile, outcome))
+    return RunResult(None, flaw, steps=outcome.steps, record=judge_run(session, profile, outcome))
 
 
-def record_trial(subject: Subject, trial: Trial) -> Trace:
+def record_run_again(subject: Subject, planned: RecheckRun) -> Trace:
     """Make a run once more, and return its trace."""
-    with with_config(subject, _config_of(trial)) as own, keeping_start_rule(own.world):
-        if isinstance(trial, SearchRun):
-            return record_run(own, _plan_search(own, trial), 0, confirms=False, locate=False)
+    with with_config(subject, _config_of(planned)) as own, keeping_start_rule(own.world):
+        if isinstance(planned, SearchRun):
+            return record_run(own, _plan_search(own, planned), 0, confirms=False, locate=False)
         recording = Recording(own, locate=False)
-        session, _, outcome = _run_variation(own, trial, _edit_steps(trial), recording)
+        session, _, outcome = _run_variation(own, planned, _edit_steps(planned), recording)
         return recording.trace(outcome, session.seed, EPISODES)
 
 
-def _config_of(trial: Trial) -> Config:
-    return trial.config if isinstance(trial, SearchRun) else trial.source.config
+def _config_of(planned: RecheckRun) -> Config:
+    return planned.config if isinstance(planned, SearchRun) else planned.source.config
 
 
 def _plan_search(subject: Subject, run: SearchRun) -> FuzzPlan:
     plan = make_plan(subject.target, subject.config, subject.config, "", 3, 0, seed=run.seed)
-    if run.seed in TRIAL_SEEDS:
+    if run.seed in PROBE_SEEDS:
         return plan
     # Each run has a plan of its own here, and so would be the first of its search.
     return replace(plan, tactics=(*plan.tactics, f"-{TRIAL}"))
@@ -205,7 +205,7 @@ def _edit_steps(variation: Variation) -> StepList:
 
 def _run_variation(
     subject: Subject, variation: Variation, steps: StepList, observer: Observer | None
-) -> tuple[Session, FixedOrders, Outcome]:
+) -> tuple[Session, FixedInstructions, Outcome]:
     source = variation.source
     profile = subject.target.profile(subject.config)
     start = _choose_start(profile, source) if variation.number else None
@@ -214,22 +214,24 @@ def _run_variation(
     session = Session(subject.world, checks, source.seed + variation.number)
     patience = recovery_patience(session)
     fixed = number((*profile.prefix, *profile.postfix))
-    orders = _open_run(subject, profile, start)
-    orders += Branch(is_last=True), Until(After(steps.start.seconds - ROUNDING_SECONDS))
-    orders.append(FollowSteps(steps))
+    instructions = _open_run(subject, profile, start)
+    instructions += Branch(is_last=True), Until(After(steps.start.seconds - ROUNDING_SECONDS))
+    instructions.append(FollowSteps(steps))
     if variation.is_patient:
         if not steps.has_steady_clients:  # Damage that was put off may need their work.
-            orders.append(Inject(switch_load(GENERATED)))
-        orders.append(Proceed(PATIENT_WATCH_SECONDS))
-    orders.append(Recover(source.watch_seconds + _count_held_seconds(steps), patience))
+            instructions.append(Inject(switch_load(GENERATED)))
+        instructions.append(Proceed(PATIENT_WATCH_SECONDS))
+    instructions.append(Recover(source.watch_seconds + _count_held_seconds(steps), patience))
     # An action that a fault has interrupted must be seen to work at all.
     for name, action in list_actions(steps).items():
         if name not in source.successes:
-            orders += Inject(action), Recover(LEAST_WATCH_SECONDS, patience)
+            instructions += Inject(action), Recover(LEAST_WATCH_SECONDS, patience)
     if profile.postfix:
-        orders.append(FollowItems(fixed[len(profile.prefix) :], subject.target))
-        orders.append(Recover(LEAST_WATCH_SECONDS, patience))
-    strategy = FixedOrders(session, describe_cluster(profile, subject.world.names), orders)
+        instructions.append(FollowItems(fixed[len(profile.prefix) :], subject.target))
+        instructions.append(Recover(LEAST_WATCH_SECONDS, patience))
+    strategy = FixedInstructions(
+        session, describe_cluster(profile, subject.world.names), instructions
+    )
     outcome = execute(
         subject, strategy, session.seed, steps=MAX_STEPS, observer=observer, session=session
     )
@@ -250,8 +252,8 @@ def _narrow_start(of_search: SharedStart | None) -> SharedStart | None:
     return of_search and SharedStart(VARIATIONS_PER_START, of_search.inputs)
 
 
-def _open_run(subject: Subject, profile: Profile, start: SharedStart | None) -> list[Order]:
-    """Return the orders for the target's prefix, with a checkpoint at the end of a shared start."""
+def _open_run(subject: Subject, profile: Profile, start: SharedStart | None) -> list[Instruction]:
+    """Return the instructions for the target's prefix, with a checkpoint at the end of a shared start."""
     prefix = FollowItems(number(profile.prefix), subject.target)
     if start is None:
         return [prefix]
@@ -271,15 +273,13 @@ def _count_held_seconds(steps: StepList) -> float:
 
 def _check_variation(
     subject: Subject, variation: Variation, observer: Observer | None
-) -> TrialResult:
+) -> RunResult:
     steps = _edit_steps(variation)
     session, strategy, outcome = _run_variation(subject, variation, steps, observer)
     profile = subject.target.profile(subject.config)
     missed = tuple(strategy.executor.steps_taken.missed)
     record = judge_run(session, profile, outcome)
-    result = TrialResult(
-        outcome.violation, missed_events=missed, steps=outcome.steps, record=record
-    )
+    result = RunResult(outcome.violation, missed_events=missed, steps=outcome.steps, record=record)
     if outcome.violation is not None:
         return result
     result = result._replace(met_events=tuple(strategy.executor.triggers.met_events))
@@ -289,7 +289,10 @@ def _check_variation(
         result = result._replace(has_marker=has_line(logged, fault.last_line.kind))
     if outcome.costly_wait:
         return result._replace(flaw=outcome.costly_wait)
-    if any(isinstance(order, Inject | FollowItems | FollowSteps) for order in strategy.unfinished):
+    if any(
+        isinstance(instruction, Inject | FollowItems | FollowSteps)
+        for instruction in strategy.unfinished
+    ):
         return result._replace(flaw="the run ended before its last fault or repair")
     if not (strategy.executor.is_finished and strategy.executor.has_recovered()):
         return result._replace(flaw="the cluster did not recover")
@@ -298,12 +301,16 @@ def _check_variation(
     )
 
 
-def _find_flaw(source: FailingRun, steps: StepList, session: Session, strategy: FixedOrders) -> str:
+def _find_flaw(
+    source: FailingRun, steps: StepList, session: Session, strategy: FixedInstructions
+) -> str:
     """Return why a run that has recovered did not put its steps to the test, or ""."""
     taken = strategy.executor.steps_taken
     skipped = (step for index, step in enumerate(steps.steps) if index not in taken.positions)
     impossible = [step.external for step in skipped if isinstance(step, InjectionStep)]
-    impossible += (order.external for order in strategy.failed if isinstance(order, Inject))
+    impossible += (
+        instruction.external for instruction in strategy.failed if isinstance(instruction, Inject)
+    )
     for event in impossible:
         # A repair is impossible if something else has ended its fault, and the recovery shows that.
         if is_request(event) or (is_disturbance(event) and not is_repair(event)):
