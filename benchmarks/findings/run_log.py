@@ -28,7 +28,14 @@ PURPOSES = {
     "calibration": ("calibration.py",),
     "lines": ("run_code.py", "new_lines.py", "handlers.py", "changes.py"),
     "leads": ("minimizer/clusters/steps.py",),
-    "repetition": ("record.py", "replay.py", "first_run", "_record_result", "record_run", "is_repeatable"),
+    "repetition": (
+        "record.py",
+        "replay.py",
+        "first_run",
+        "_record_result",
+        "record_run",
+        "is_repeatable",
+    ),
     "candidate": ("minimizer/",),
     "variation": ("_run_variation",),
 }
@@ -52,7 +59,9 @@ def list_callers() -> list[str]:
 
 def find_purpose(callers: list[str]) -> str:
     stack = " ".join(callers)
-    return next((name for name, marks in PURPOSES.items() if any(m in stack for m in marks)), "search")
+    return next(
+        (name for name, marks in PURPOSES.items() if any(m in stack for m in marks)), "search"
+    )
 
 
 def measure_runs(log: str) -> None:

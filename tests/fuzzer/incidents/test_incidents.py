@@ -7,7 +7,7 @@ import pytest
 from small_cluster import SERVERS, SmallCluster
 
 import demi
-from demi.core.events import REST
+from demi.core.events import BURST, FILL, LOAD_INPUTS, QUIET, REQUEST, REST
 from demi.core.target import Profile, Scenario
 from demi.fuzzer.clusters.scenario_turns import find_turn, first_scenario_seed
 from demi.servers.toml_scenarios import read_scenario
@@ -190,3 +190,32 @@ def test_a_toml_step_of_the_wrong_shape_is_named(step):
 def test_a_scenario_must_be_a_generator():
     with pytest.raises(demi.TargetError, match="has no yield"):
         demi.processes("one", {"a": "true"}).scenario(lambda run: [], name="incident")
+
+
+LOADS = """
+@target.scenario
+def loads(run):
+    yield run.pause_clients(1)
+    yield run.write_many(5, on="n1")
+    yield run.seconds(2)
+    yield run.request("write", on="n2")
+    yield run.burst()
+    yield run.seconds(2)
+    yield demi.crash("n1"), demi.crash("n2")
+    yield run.seconds(5)
+"""
+
+
+@pytest.mark.slow
+@on_processes
+def test_a_scenario_gives_the_clients_each_kind_of_load(cluster):
+    cluster.write_target("lonely", LOADS)
+    assert cluster.fuzz("--scenario loads -n 1 --no-minimize") == 1
+    trace = load(cluster.folder / cluster.last("violation")["saved"])
+    labels = [entry.name.label for entry in trace if entry.is_external]
+    assert [label for label in labels if label in (FILL, *LOAD_INPUTS)] == [
+        QUIET,
+        FILL,
+        REQUEST,
+        BURST,
+    ]
