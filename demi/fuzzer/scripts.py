@@ -43,7 +43,7 @@ def check_undisturbed_run(
             if is_hang
             else "run it by hand beside its server, and make it exit with 0 there"
         )
-        status = violation.detail.key.partition("@")[0]
+        status = violation.detail.error
         what = "does not end" if is_hang else f"fails ({status})"
         raise TargetError(
             f"the script {name} {what} without any fault or reordering",

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from demi.core.connection_effects import CONNECTION_FAULT
 from demi.core.events import Kind
-from demi.core.invariant import CRASH, SCRIPTS_END, Violation
+from demi.core.invariant import FATAL_LINE, SCRIPTS_END, Violation
 from demi.core.locations import RAISED
 from demi.faults import kinds
 from demi.faults.in_force import repairs
@@ -21,7 +20,6 @@ from demi.trace.model import Entry, Trace
 FAULTS_MAX = 3
 REQUESTS_MAX = 4
 LAST_MESSAGES_MAX = 3
-_PROGRAM_ENDED = re.compile(r"(exit \d+|a fatal line|SIG[A-Z]+)@")
 _ENDLESS_AWAIT = "an await of the script can never end"  # as demi's recorder in Node prints it
 _CONTROL = ("connect", "accepted", "refused", "fin", "reset", "room")
 
@@ -39,8 +37,9 @@ class Disturbance(NamedTuple):
 
 def is_client_failure(violation: Violation) -> bool:
     """Return whether a violation is the exit or the hang of a program."""
-    has_ended = violation.invariant == CRASH and _PROGRAM_ENDED.match(violation.detail.key)
-    return bool(has_ended) or violation.invariant == SCRIPTS_END
+    detail = violation.detail
+    has_ended = detail.has_exited or detail.has_signal or detail.error == FATAL_LINE
+    return has_ended or violation.invariant == SCRIPTS_END
 
 
 def has_connection_fault(trace: Trace) -> bool:
@@ -53,8 +52,8 @@ def describe_exit(trace: Trace, violation: Violation) -> str:
 
     The text of such a violation quotes the last lines of output, which are mostly parts of a stack.
     """
-    status = violation.detail.key.partition("@")[0]
-    if violation.invariant != CRASH or not status.startswith("exit ") or not trace.entries:
+    status = violation.detail.error
+    if not violation.detail.has_exited or not trace.entries:
         return ""
     locations = locations_in(trace.entries[-1].extra)
     # Where only the place of an exit is known, its location has the status instead of an error.

@@ -79,7 +79,7 @@ def stored_deciding_step(trace: Trace) -> DecidingStep | None:
 
 def choose_deciding_step(trace: Trace, sites: Sequence[Site]) -> DecidingStep | None:
     """Return the deciding step of a trace that has a violation and steps, given the sites of its cause."""
-    if trace.violation and trace.violation.detail.key.startswith((CLIENT_STUCK, CLIENT_STALE)):
+    if trace.violation and trace.violation.detail.kind in (CLIENT_STUCK, CLIENT_STALE):
         return None  # Only the servers' code is watched, and that has worked for a fresh client.
     rules: Sequence[Callable[[], DecidingStep | None]] = (
         lambda: _held_line(trace),
@@ -143,7 +143,6 @@ def _held_line(trace: Trace) -> DecidingStep | None:
 
 def _fault_point(trace: Trace) -> DecidingStep | None:
     """A fault has hit a call that changes a server's disk, or a request of a worker."""
-    advice = trace.violation.detail.advice if trace.violation else ""
     for step, entry in enumerate(trace.entries, 1):
         for said in (text.removeprefix(REACHED) for text in entry.log if text.startswith(REACHED)):
             recorded = {
@@ -151,7 +150,7 @@ def _fault_point(trace: Trace) -> DecidingStep | None:
                 for location in locations_in(entry.extra)
                 for frame in location.frames
             }
-            callers = read_callers(advice)
+            callers = read_callers(trace.violation)
             frames = tuple(recorded.get(caller[:2], SourceLine(*caller)) for caller in callers)
             return DecidingStep(step, entry.id, "disturbed", said, said.split()[0], frames)
     return None
@@ -246,7 +245,7 @@ def _failed_send(trace: Trace) -> DecidingStep | None:
     """A server had a value, could not connect to the one that lacks it, and has never sent it there."""
     assert trace.violation is not None
     # If the sender has lost the value too, its failed connection does not explain that.
-    if trace.violation.detail.key.startswith(LOST_EVERYWHERE):
+    if trace.violation.detail.kind in LOST_EVERYWHERE:
         return None
     lacking = trace.violation.detail.nodes
     values = sorted(cited_values(trace))
@@ -358,7 +357,7 @@ def _disturbed_request(trace: Trace, sites: Sequence[Site]) -> DecidingStep | No
     """A test's assertion fails after a fault of a connection, and so only shows the result of it."""
     assert trace.violation is not None
     detail = trace.violation.detail
-    if "AssertionError" not in detail.key or not has_connection_fault(trace):
+    if detail.error != "AssertionError" or not has_connection_fault(trace):
         return None
     for fault in reversed(disturbances(trace, detail.nodes)):
         for site in sites:

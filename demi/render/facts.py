@@ -10,7 +10,6 @@ from enum import Enum, IntEnum, auto
 from typing import NamedTuple
 
 from demi.core.invariant import Violation
-from demi.faults.clusters.points import read_fact
 from demi.history.report_rows import ANOMALY, RACE, REMARKS, REQUEST, Row
 
 
@@ -96,13 +95,13 @@ def list_remarks(violation: Violation) -> list[Fact]:
 
 def list_fault_point(violation: Violation) -> list[Fact]:
     """Return what a violation says about the call that a fault has hit."""
-    facts = map(read_fact, violation.detail.advice.splitlines())
-    return [Fact(*fact) for fact in facts if fact is not None]
+    point = violation.detail.point
+    return [Fact(*fact) for fact in point.describe()] if point else []
 
 
 def list_advice(violation: Violation) -> list[Fact]:
     """Return a violation's advice, and the commands that send its requests. Both are meant to be pasted."""
-    advice = [line for line in violation.detail.advice.splitlines() if read_fact(line) is None]
+    advice = violation.detail.advice.splitlines()
     commands = [text for label, text, _ in violation.detail.rows if label == REQUEST]
     return [*_list_lines("advice", advice), *_list_lines(REQUEST, commands)]
 

@@ -118,7 +118,7 @@ def find_last_progress(trace: Trace) -> DecidingStep | None:
     assert trace.violation is not None
     detail = trace.violation.detail
     sequence = sequence_of(trace)
-    if sequence is None or detail.key.rpartition("/")[2] != "hang":
+    if sequence is None or not detail.is_hang:
         return None
     rows = [row for row in sequence.rows if trace.entries[row.step - 1].name.node in detail.nodes]
     for step, fields in _judged_changes(trace):

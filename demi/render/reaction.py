@@ -50,7 +50,7 @@ def find_reacting_line(trace: Trace, sites: Sequence[Site]) -> DecidingStep | No
     detail = trace.violation.detail
     reaction = reaction_of(trace)
     function = leading_function(reaction) if reaction else None
-    is_result = detail.key.endswith("/hang") or "AssertionError" in detail.key
+    is_result = detail.is_hang or detail.error == "AssertionError"
     if function is None or not is_result or not (faults := disturbances(trace, detail.nodes)):
         return None
     requests = {site.step: site.statement for site in sites if site.statement}
@@ -72,7 +72,7 @@ def find_reacting_line(trace: Trace, sites: Sequence[Site]) -> DecidingStep | No
         prelude=tuple(
             f"step {one.step}: {text}" for one, text in zip(faults[:-1], told, strict=False)
         ),
-        sequel=_describe_hang(trace) if detail.key.endswith("/hang") else (),
+        sequel=_describe_hang(trace) if detail.is_hang else (),
         is_exact=True,
     )
 

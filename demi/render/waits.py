@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from demi.core.identity import TESTS_PREFIX
+from demi.core.invariant import Diagnosis
 from demi.core.locations import CANCELLED, DEADLOCKED, TIMED_OUT, WAITING
 from demi.render.sites import (
     Site,
@@ -37,7 +38,7 @@ def _endless_waits(trace: Trace, sites: Sequence[Site]) -> list[Location]:
     """
     assert trace.violation is not None
     detail = trace.violation.detail
-    if detail.key.rpartition("/")[2] != "deadlock":
+    if detail.diagnosis is not Diagnosis.DEADLOCK:
         return []
     waits = [location for _, location in _located(sites, WAITING)]
     waits = [wait for wait in waits if wait.node in detail.nodes] or waits

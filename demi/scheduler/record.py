@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
 from demi.core.events import FIRST_EXTERNAL, Drawn, Event, External, delivery_id, timer_id
-from demi.core.invariant import HANG, Violation
+from demi.core.invariant import HANG, Diagnosis, Violation
 from demi.core.locations import (
     CITED,
     DEADLOCKED,
@@ -361,9 +361,10 @@ class Recorder:
 def footer_locations(world: World, violation: Violation) -> list[object]:
     """Return where threads wait at a deadlock, hang or leak, and the lines that a violation cites."""
     names = world.names
-    key = violation.detail.key
+    detail = violation.detail
     unfinished = world.locate_unfinished() if supports(world, SupportsLocations) else ()
-    if key.rpartition("/")[2] not in ("deadlock", "livelock", HANG) and "/leak@" not in key:
+    is_stuck = detail.diagnosis in (Diagnosis.DEADLOCK, Diagnosis.LIVELOCK, HANG)
+    if not (is_stuck or detail.is_leak):
         unfinished = [suspension for suspension in unfinished if suspension.kind == DEADLOCKED]
     guilty_first = sorted(
         unfinished,

@@ -21,6 +21,7 @@ from demi.export.native import namespaces, run, stand_in
 from demi.export.native.attempt import choose_leader, find_busiest
 from demi.export.native.faults import require_native_faults, timetable
 from demi.export.native.likeness import describe_crash, is_same_crash
+from demi.history.clusters.reader import read_steps
 from demi.trace.codec import load
 from demi.trace.model import Entry
 from tests.verdicts.small_project import SmallProject
@@ -192,7 +193,7 @@ def test_clients_that_have_waited_for_ready_made_servers_start_with_them():
     recorded = load(Path(__file__).parents[2] / "traces" / "raft" / "raft-45.min.jsonl")
     trace = replace(recorded, entries=(Entry("ext:start(client)#1"), Entry("ext:crash(n1)#1")))
     require_native_faults(trace)
-    assert [fault.do for fault in timetable(trace, [1.0, 2.0])] == ["crash", "restart"]
+    assert [fault.do for fault in timetable(trace, read_steps(trace))] == ["crash", "restart"]
     with pytest.raises(UsageError, match="start"):
         require_native_faults(replace(recorded, entries=(Entry("ext:start(n1)#1"),)))
 
@@ -208,7 +209,7 @@ def test_a_narrow_lead_is_recorded_as_a_role(more, busiest):
     links = ["n1>n2", "n2>n3", "n3>n1"] * 5 + more
     messages = [Entry(f"{link}:ping#{nth}") for nth, link in enumerate(links, 1)]
     trace = replace(recorded, entries=(*messages, Entry("ext:crash(n2)#1")))
-    assert timetable(trace, [0.0] * len(trace))[0].busiest == busiest
+    assert timetable(trace, read_steps(trace))[0].busiest == busiest
 
 
 def test_an_unusable_folder_is_no_reproduction(tmp_path, monkeypatch):

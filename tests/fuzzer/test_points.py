@@ -246,7 +246,7 @@ def test_a_finding_is_gone_only_if_the_calls_around_it_pass(store):
     store.plant("action")
     store.select(ACTION, KILL, "write table")
     assert store.explore() == 1
-    assert "compact (store.py:" in store.only("violation")["advice"]
+    assert "compact (store.py:" in " ".join(store.only("violation")["point"]["callers"])
     assert store.demi("replay 1") == 1
     assert store.demi("export 1 --to scenario") == 2
     assert store.demi("debug 1 --do where") == 0 and "compact" in store.only("debug")["text"]
@@ -389,7 +389,7 @@ def test_brief_damage_is_still_there_when_the_program_is_slower(store):
     build()
     store.select(STEADY_WORK, NO_SPACE, "write draft")
     assert store.demi("explore store.py:error --no-minimize") == 1
-    assert "save (store.c:18)" in store.only("violation")["advice"]
+    assert "save (store.c:18)" in store.only("violation")["point"]["callers"]
     build("sendto(", "usleep(20000);\nsendto(")
     assert store.demi("again 1 -j 1") == 1, store.text
 

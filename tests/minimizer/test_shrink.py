@@ -141,7 +141,7 @@ def test_two_moves_of_a_chain_at_one_instant_are_told_apart_by_their_cues():
     for number, step in enumerate(make_list(make_pauses(4)).steps, 1):
         cue = Trigger(AtStep(StepKind.VOTES), number)
         steps += (
-            WaitStep.for_cue(cue, 1.0, 10 * number - 1),
+            WaitStep.for_trigger(cue, 1.0, 10 * number - 1),
             replace(step, seconds=1.0, position=10 * number),
         )
     whole = StepList(Step(0, 1, "", "n1"), tuple(steps), Step(2, 50, "", ""), True)
@@ -159,7 +159,7 @@ def make_plain_list(count):
 def make_chain(count):
     steps = []
     for number, step in enumerate(make_list(make_pauses(count)).steps, 1):
-        wait = WaitStep.for_cue(
+        wait = WaitStep.for_trigger(
             Trigger(AtStep(StepKind.VOTES), number), step.seconds, 10 * number - 1
         )
         steps += wait, replace(step, position=10 * number)
@@ -292,16 +292,16 @@ def test_a_plain_window_begins_with_the_leader_and_answers_the_first_election():
         InjectionStep(1.0, 2, "pause", "n1", kinds.PAUSE.at("n3", group="pause")),
         InjectionStep(1.0, 3, "slow", "n1", kinds.SLOW_DISK.at("n2", group="slow")),
         OperationStep(2.0, 4, "call", "n1", ListedOperation("n2", "add", (1,)), done),
-        WaitStep.for_cue(second_vote, 2.5, 5),
+        WaitStep.for_trigger(second_vote, 2.5, 5),
         InjectionStep(2.5, 6, "crash", "n2", kinds.CRASH.at("n2", group="crash")),
-        WaitStep.for_cue(second_commit, 3.0, 7),
+        WaitStep.for_trigger(second_commit, 3.0, 7),
         InjectionStep(3.0, 8, "pause", "n2", kinds.RESUME.at("n3", group="pause")),
     )
     plain = make_plain(StepList(Step(1.0, 1, "", "n1"), steps, Step(4.0, 9, "", ""), True))
     pause, write, vote, _, commit, _ = plain.steps
     assert plain.hits_leader_first and plain.find_victim("pause") == "n3"
     assert write.seconds == pause.seconds
-    assert (vote.cue.after.nth, vote.cue.pause, commit.cue.after.nth) == (1, 0, 2)
+    assert (vote.trigger.after.nth, vote.trigger.pause, commit.trigger.after.nth) == (1, 0, 2)
 
 
 def test_only_an_original_chain_gets_plain_windows_and_those_around_its_last_move():

@@ -37,7 +37,9 @@ def crash(tmp_path_factory):
 @pytest.fixture(scope="module")
 def point(tmp_path_factory):
     traces = find(tmp_path_factory, "explore at_once.toml")
-    return next(one for one in traces if "callers: compact" in one.violation.detail.advice)
+    return next(
+        one for one in traces if one.violation.detail.point.callers[0].startswith("compact")
+    )
 
 
 @pytest.fixture

@@ -8,7 +8,7 @@ from typing import Protocol, cast, runtime_checkable
 
 from demi.core.clusters.guarantees import Guarantees
 from demi.core.exercise import Exercise
-from demi.core.invariant import FAILOVER, HANG, Invariant, View, Violation
+from demi.core.invariant import FAILOVER, Invariant, View, Violation
 
 
 @runtime_checkable
@@ -76,6 +76,6 @@ def count_confirmation_seconds(
     """Return for how long a run has only waited for its verdict, or None if that came at once."""
     if violation.invariant == FAILOVER:
         return inf  # All that follows the last fault only shows the standstill.
-    if not violation.detail.key.endswith(HANG):
+    if not violation.detail.is_hang:
         return None
     return limit_of(invariants, violation.invariant)

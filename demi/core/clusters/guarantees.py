@@ -11,7 +11,6 @@ from demi.core.invariant import (
     AVAILABLE,
     CRASH,
     FAILOVER,
-    HANG,
     MISSING_ON_A_SERVER,
     STALE_READ,
     Violation,
@@ -113,23 +112,19 @@ class Guarantees(NamedTuple):
         invariant = violation.invariant
         # The node alone is no sign: an invariant that names none gets the node of the step in which it fails.
         has_ended = invariant in (CRASH, CLIENT_SURVIVES)
-        is_blamed = detail.key.startswith((CLIENT_STUCK, CLIENT_STALE))
+        is_blamed = detail.kind in (CLIENT_STUCK, CLIENT_STALE)
         if detail.nodes[:1] == (WORKLOAD_CLIENT,) and (has_ended or is_blamed):
             return CLIENTS
-        if invariant == CRASH or detail.key.startswith(CRASH_LOOP):
+        if invariant == CRASH or detail.kind == CRASH_LOOP:
             return RESTART
         if invariant in (AVAILABLE, FAILOVER):
             return RECOVERY if invariant == AVAILABLE else MAJORITY
         if invariant not in (self.result_check, self.loss_check):
             return invariant
-        if invariant == self.result_check and not (
-            detail.key.endswith(HANG) or detail.key in self.loss_keys
-        ):
+        if invariant == self.result_check and not (detail.is_hang or detail.key in self.loss_keys):
             return self._find_wrong_result(violation)
         symptom = detail.evidence.symptom if detail.evidence else ""
-        if symptom == DISAGREEMENT or detail.key.startswith(
-            (MISSING_ON_A_SERVER, SERVERS_DISAGREE)
-        ):
+        if symptom == DISAGREEMENT or detail.kind in (MISSING_ON_A_SERVER, SERVERS_DISAGREE):
             return REPLICAS_AGREE
         has_row = any(row.name == POWER_LOSS for row in self.rows)
         return POWER_LOSS if has_power_loss and has_row else DURABILITY
@@ -137,7 +132,7 @@ class Guarantees(NamedTuple):
     def _find_wrong_result(self, violation: Violation) -> str:
         """An old value is a stale read only if the newer one came back. Otherwise it may as well be lost."""
         evidence = violation.detail.evidence
-        if violation.detail.key.endswith(STALE_READ):
+        if violation.detail.diagnosis is STALE_READ:
             return FRESH_READS
         return STALE_OR_LOST if evidence and evidence.expected else RIGHT_RESULTS
 

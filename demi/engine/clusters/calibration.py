@@ -66,7 +66,7 @@ def _list_variations(forms: Sequence[FailingRun]) -> Iterator[Variation]:
 def _choose_short_waits(subject: Subject, known: Violation) -> dict[str, float]:
     """Return for how long a variation awaits damaged data. An outage may just be a slow failover."""
     clients = subject.target.profile(subject.config).steady_clients
-    if clients is not None and known.detail.key.startswith(clients.final_keys):
+    if clients is not None and known.detail.kind in clients.final_keys:
         return {known.invariant: KNOWN_LOSS_SECONDS}
     data_checks = REPLICAS_AGREE, *(clients.data_checks if clients else ())
     is_of_data = known.invariant in data_checks and known.invariant != AVAILABLE

@@ -36,7 +36,7 @@ from demi.core.errors import DemiError, TraceError
 from demi.core.events import Event
 from demi.core.exercise import SCENARIO
 from demi.core.formatting import plural
-from demi.core.invariant import HANG, Violation
+from demi.core.invariant import Violation
 from demi.core.same_failure import is_milder, is_same_failure, is_same_violation
 from demi.core.target import configure_recorded, with_full_waits
 from demi.core.world import Step
@@ -267,8 +267,8 @@ def is_repeatable(subject: Subject, trace: Trace) -> bool:
 def _ends_in_outage(subject: Subject, violation: Violation) -> bool:
     """Return whether a trace ends before the time is up that its cluster has for the recovery."""
     clients = subject.target.profile(subject.config).steady_clients
-    key = violation.detail.key
-    may_heal = clients is not None and key.endswith(HANG) and not key.startswith(clients.final_keys)
+    detail = violation.detail
+    may_heal = clients is not None and detail.is_hang and detail.kind not in clients.final_keys
     return may_heal and subject.config != with_full_waits(subject.target, subject.config)
 
 

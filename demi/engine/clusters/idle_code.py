@@ -13,7 +13,6 @@ from typing import NamedTuple
 from demi.core.locations import CodePoint
 from demi.engine.clusters.ran_lines import Place, has_ran_lines, list_owed_lines, with_ran_lines
 from demi.engine.clusters.source_files import COMPILED_SOURCES, SourceFiles
-from demi.faults.clusters.points import read_fact
 from demi.interpose.processes.faults.callers import MAX_FRAMES
 from demi.scheduler.clusters.new_lines import find_ran_code, watch_lines
 from demi.scheduler.execute import Subject
@@ -52,9 +51,8 @@ class _CallerLine(NamedTuple):
 
 def _list_callers(trace: Trace) -> list[str]:
     """Return the inner frames of a trace's fault point. A fix that adds calls pushes the others out."""
-    advice = trace.violation.detail.advice if trace.violation else ""
-    callers = dict(filter(None, map(read_fact, advice.splitlines()))).get("callers", "")
-    return callers.split(" < ")[: MAX_FRAMES // 2]
+    point = trace.violation.detail.point if trace.violation else None
+    return [*point.callers[: MAX_FRAMES // 2]] if point else []
 
 
 def with_caller_lines(subject: Subject, trace: Trace) -> Trace:

@@ -14,7 +14,7 @@ from demi.core.clusters.checks import limit_of
 from demi.core.clusters.going_past import list_passed
 from demi.core.clusters.guarantees import REPLICAS_AGREE
 from demi.core.errors import DivergenceError, UsageError
-from demi.core.invariant import CRASH, FAILOVER, HANG, Violation
+from demi.core.invariant import CRASH, FAILOVER
 from demi.core.target import ASSUMES_FAILOVER
 from demi.core.world import now_of
 from demi.export.native.attempt import CALM_SECONDS
@@ -31,7 +31,6 @@ from demi.export.native.folder import Contents, write_nodes, write_plan
 from demi.export.native.likeness import describe_crash
 from demi.faults.clusters.point_remarks import ENDLESS_LOOP, NEVER_READY
 from demi.fuzzer.clusters.failing_run import read_forms
-from demi.fuzzer.clusters.wrong_reads import without_name
 from demi.history.clusters.operations_result import operations_result_of
 from demi.history.clusters.reader import with_times
 from demi.history.clusters.steps import StepList
@@ -95,7 +94,7 @@ def export_native(
     missed = list_missed_moments(timed, steps)
     finding = {
         "invariant": violation.invariant,
-        "key": _key_in_ledger(violation),
+        "key": violation.detail.kind,
         "crash": describe_crash(violation.detail.text) if violation.invariant == CRASH else None,
         "text": violation.detail.text,
         "seconds": round(max(times, default=0.0), 3),
@@ -147,13 +146,6 @@ def _require_own_disks(world: ProcessWorld) -> list[str]:
     )
 
 
-def _key_in_ledger(violation: Violation) -> str:
-    """Return the key of a violation, without what an obligation or a search has added to it."""
-    key = without_name(violation).detail.key
-    is_hang = violation.invariant in _RECOVERIES or key.endswith(f"/{HANG}")
-    return key.rpartition("/")[0] if is_hang else key
-
-
 def _require_workload(subject: Subject, trace: Trace) -> Consistency:
     """Return the checker of a ready-made workload. Raises UsageError unless the finding is one of that."""
     checks = (one for one in subject.invariants if isinstance(one, Consistency))
@@ -163,7 +155,7 @@ def _require_workload(subject: Subject, trace: Trace) -> Consistency:
         raise UsageError("only findings of demi.replicated can run natively", remedy=remedy)
     if trace.violation is None:
         raise UsageError("this trace has no violation", remedy="export that of a finding")
-    if trace.violation.detail.key.startswith(ENDLESS_LOOP):
+    if trace.violation.detail.error == ENDLESS_LOOP:
         remedy = "share the output of demi report, which has the loop's stack"
         raise UsageError("only the simulation recognizes an endless loop", remedy=remedy)
     known = check.name, CRASH, FAILOVER, *_RECOVERIES, *list_agreements(subject)

@@ -51,7 +51,7 @@ def is_only_stale(subject: Subject, seed: int, choices: Sequence[Taken]) -> bool
     except DemiError:  # A run that cannot go on has shown nothing.
         return False
     names = (failure.violation for failure in session.list_failures(outcome))
-    return any(name and name.detail.key.endswith(STALE_READ) for name in names)
+    return any(name and name.detail.diagnosis is STALE_READ for name in names)
 
 
 def _probe(executor: ClusterExecutor, session: ContinuingSession) -> Instructions[None]:

@@ -13,7 +13,7 @@ from typing import ClassVar, Protocol
 
 from demi.core.errors import TargetError
 from demi.core.events import External
-from demi.core.invariant import Fault
+from demi.core.invariant import Fault, PointFacts, Violation
 from demi.faults import kinds
 from demi.faults.clusters.point_remarks import OVER, REACHED, has_remark
 from demi.faults.recognize import StoredEvent, kind_of, kind_of_entry
@@ -41,7 +41,6 @@ PAIR_SEPARATOR = "` and `"
 IN_ONE_STEP = "changes of files in one step: "
 IN_TWO_STEPS = "changes of files in two steps: "
 """These begin the lines of a point with `AtDiskCall.only_lists`. A pair follows."""
-FACT_LABELS = "point", "callers", "waiting", "follows", "precedes"
 AFTER_ERROR_SECONDS = 3.0
 """For so long a server goes on after an error, and may acknowledge writes that its restart will lose."""
 EARLY_STOP_SECONDS = 0.1
@@ -151,11 +150,9 @@ def _to_arguments(point: FaultPoint) -> dict[str, object]:
     return {key: one for key, one in fields.items() if one}
 
 
-def list_facts(point: FaultPoint, stack: Sequence[str], waiting: Sequence[str] = ()) -> list[str]:
-    """Return the lines, each with one of `FACT_LABELS`, that the advice of a violation gets."""
+def state_facts(point: FaultPoint, stack: Sequence[str], waiting: Sequence[str] = ()) -> PointFacts:
     call = f"{point.call}, during {point.phase}" if point.phase else point.call
-    texts = call, " < ".join(stack), *map("; ".join, (waiting, point.before, point.after))
-    return [f"{label}: {text}" for label, text in zip(FACT_LABELS, texts, strict=True) if text]
+    return PointFacts(call, (*stack,), (*waiting,), (*point.before,), (*point.after,))
 
 
 def parse_point(event: External) -> FaultPoint:
@@ -210,16 +207,11 @@ def read_pair(remark: str) -> str:
     return pattern_of(remark.partition("`")[2].rpartition("`")[0])
 
 
-def read_fact(line: str) -> tuple[str, str] | None:
-    """Return the label and the text of a line of advice, if it comes from `list_facts`."""
-    label, _, text = line.partition(": ")
-    return (label, text) if label in FACT_LABELS else None
-
-
-def read_callers(advice: str) -> list[tuple[str, int, str]]:
+def read_callers(violation: Violation | None) -> list[tuple[str, int, str]]:
     """Return the file, line and function of those callers of a point that have a line, innermost first."""
-    facts = dict(filter(None, map(read_fact, advice.splitlines())))
-    frames = re.findall(r"(\S+) \((\S+):(\d+)\)", facts.get("waiting") or facts.get("callers", ""))
+    facts = violation.detail.point if violation else None
+    stack = " ".join(facts.waiting or facts.callers) if facts else ""
+    frames = re.findall(r"(\S+) \((\S+):(\d+)\)", stack)
     return [(file, int(line), function) for function, file, line in frames]
 
 

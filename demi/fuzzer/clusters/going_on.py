@@ -22,7 +22,6 @@ from demi.core.events import FIRST_EXTERNAL, External
 from demi.core.invariant import (
     AVAILABLE,
     FAILOVER,
-    HANG,
     STALE_READ,
     Invariant,
     Violation,
@@ -102,7 +101,7 @@ class ContinuingSession(Session):
 
     def _find_passable(self, violation: Violation) -> int | None:
         """Return the position of the check that has failed, if the run is to go on without it."""
-        is_hang = violation.detail.key.endswith(HANG)
+        is_hang = violation.detail.is_hang
         for position, check in enumerate(self.invariants):
             is_twin = (
                 isinstance(check, WorkloadCheck) and is_hang
@@ -158,7 +157,7 @@ class ContinuingSession(Session):
     def report_unconfirmed(self, outage: Outcome) -> None:
         """Say what fails, long before the deadline has passed."""
         assert outage.violation is not None
-        is_final = outage.violation.detail.key.startswith(self._clients.final_keys)
+        is_final = outage.violation.detail.kind in self._clients.final_keys
         if ASSUMED_RECOVERY in outage.checks and not is_final:
             self._overdue[outage.violation.fingerprint] = self.with_checks(outage)
         if self._report is not None:
@@ -194,7 +193,7 @@ class ContinuingSession(Session):
         assert failure.violation is not None
         if self._workload is None or failure.violation.invariant != self._workload.name:
             return False
-        return not failure.violation.detail.key.endswith(HANG) and bool(self._follow_wrong_read())
+        return not failure.violation.detail.is_hang and bool(self._follow_wrong_read())
 
     def _name(self, failure: Outcome) -> Outcome:
         if failure.violation is None or not self._is_wrong_read(failure):

@@ -24,7 +24,7 @@ def has_idle_workers(session: Session, clients: SteadyClients) -> bool:
 
 def is_due_to_idle_workers(session: Session, clients: SteadyClients, violation: Violation) -> bool:
     """Return whether a violation is no loss. If the workers are only a guess, it stands with a hint."""
-    if not (violation.detail.key.startswith(NEVER_READ) and _has_read_nothing(session)):
+    if violation.detail.kind != NEVER_READ or not _has_read_nothing(session):
         return False
     if clients.workers and not clients.marked_workers:
         add_notice(

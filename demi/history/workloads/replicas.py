@@ -15,9 +15,7 @@ from demi.history.workloads.deadlines import Debt
 
 def count_states(violation: Violation) -> int:
     """Return how many different states the replicas have, or 0 if the violation is about something else."""
-    is_difference = violation.invariant == REPLICAS_AGREE and violation.detail.key.startswith(
-        "differ"
-    )
+    is_difference = violation.invariant == REPLICAS_AGREE and violation.detail.kind == "differ"
     return len({row[-1] for row in violation.detail.rows}) if is_difference else 0
 
 

@@ -16,7 +16,7 @@ from demi.confinement.scope import confine_target
 from demi.core.calls import CallTree
 from demi.core.errors import ContractError, TargetError
 from demi.core.events import Event, External, Kind
-from demi.core.invariant import CRASH, Severity, Violation
+from demi.core.invariant import Severity, Violation
 from demi.core.real_time import SLOWDOWN
 from demi.core.target import TRIED
 from demi.core.world import LOOP, Capabilities, LoopTurn, RunDiagnostics, Step, node_names
@@ -334,13 +334,11 @@ class AsyncioWorld(FaultyHosts, Reading, AsyncioInside):
         conditions = [self.timers.condition]
         if self._latency == TRIED and self.loop.has_waited:
             conditions.append("connecting, name lookups, executor jobs and start-up take time")
-        if self.loop.was_busy and not violation.detail.key.startswith("NeverRests"):
+        if self.loop.was_busy and violation.detail.error != "NeverRests":
             conditions.append("time passes while an event loop is busy")
         if not any(conditions):
             return violation
-        is_timeout = (
-            violation.invariant == CRASH and "Timeout" in violation.detail.key.split("@")[0]
-        )
+        is_timeout = "Timeout" in violation.detail.error
         if is_timeout and self.clocks[0].now <= self.timers.forced_at + TIMEOUT_ECHO_SECONDS:
             # That a timeout expires when the search makes it expire is no news.
             violation = replace(violation, detail=replace(violation.detail, severity=Severity.NOTE))

@@ -467,7 +467,7 @@ class ThreadsWorld(ThreadLifecycle, ThreadsInside):
         if any(host.collector and host.collector.has_finalized for host in hosts):
             yield _COLLECTED
         # A thread that loops for ever does so whether or not it is given time slices.
-        if violation.detail.key.startswith(StuckError.__name__):
+        if violation.detail.error == StuckError.__name__:
             yield _SLOWED if self._is_slowed else ""
         elif any(host.slices for host in hosts):
             yield _SLICED

@@ -34,7 +34,7 @@ def is_too_long_to_test(run: ShorterRun) -> bool:
 def choose_hang_seconds(problem: Problem) -> float:
     """Return after how many virtual seconds the hang of the best run ends a candidate."""
     clients = profile_of(problem).steady_clients
-    is_lasting = clients and problem.best.violation.detail.key.startswith(clients.final_keys)
+    is_lasting = clients and problem.best.violation.detail.kind in clients.final_keys
     if is_lasting and not problem.has_slow_recovery:
         return DAMAGE_SECONDS
     return REACTION_SECONDS  # That leaves enough of the hang for the comparison of causes.

@@ -13,7 +13,7 @@ from dataclasses import replace
 from math import inf
 from typing import NamedTuple
 
-from demi.core.invariant import HANG, Violation
+from demi.core.invariant import Violation
 from demi.core.locations import LineQuery
 from demi.core.same_failure import is_same_violation
 from demi.minimizer.clusters.candidate import CandidateRun, CandidateSettings
@@ -62,7 +62,7 @@ class Experimenter:
         self._facts = facts
         self._code = code
         self._violation = problem.best.violation
-        self.is_hang = self._violation.detail.key.endswith(HANG)
+        self.is_hang = self._violation.detail.is_hang
         self.steps_left = steps
         self._longest_recovery = 0.0
 

@@ -7,7 +7,6 @@ from collections.abc import Collection, Sequence
 from demi.core.branching import starting_cold
 from demi.core.errors import DemiError
 from demi.core.events import Event
-from demi.core.invariant import HANG
 from demi.core.locations import CodeWatch, LineQuery, SupportsCodeWatch, Suspension
 from demi.core.world import Step, supports
 from demi.minimizer.problem import Problem
@@ -40,7 +39,7 @@ class WatchedRecording(Recording):
         self._writing = writing
         self._watch: CodeWatch | None = None
         self._position = 0
-        self._is_hang = problem.best.violation.detail.key.endswith(HANG)
+        self._is_hang = problem.best.violation.detail.is_hang
         calm = max(problem.best.chosen or (0,))
         end = len(problem.best.plan)
         self._sampled = {int(calm + share * (end - calm)) for share in WAIT_SAMPLES}

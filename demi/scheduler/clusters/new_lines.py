@@ -10,7 +10,6 @@ from demi.core.branching import share_start, starting_cold
 from demi.core.clusters.checks import limit_of
 from demi.core.errors import DemiError
 from demi.core.events import Event
-from demi.core.invariant import HANG
 from demi.core.locations import (
     UNUSUAL,
     CodePoint,
@@ -130,7 +129,7 @@ def find_ran_code(subject: Subject, trace: Trace, has_source: Callable[[str], bo
 def _find_first_symptom(subject: Subject, trace: Trace) -> int:
     """Return the number of steps before the failing one, or before the wait that a hang has outlasted."""
     last = len(trace) - 1
-    if trace.violation is None or not trace.violation.detail.key.endswith(HANG):
+    if trace.violation is None or not trace.violation.detail.is_hang:
         return last
     began = (trace.entries[last].time or 0.0) - limit_of(
         subject.invariants, trace.violation.invariant

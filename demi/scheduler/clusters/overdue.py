@@ -107,7 +107,7 @@ class OverdueWatch:
     @property
     def misses_unread_value(self) -> bool:
         violation = self.missed.violation if self.missed else None
-        return violation is not None and violation.detail.key.startswith(NEVER_READ)
+        return violation is not None and violation.detail.kind == NEVER_READ
 
     def note_step(self) -> None:
         for deadline in self._early, self._usual:

@@ -19,7 +19,7 @@ from demi.core.clusters.evidence import (
     cite,
 )
 from demi.core.clusters.operations import Call, History, list_scalars, parse_events
-from demi.core.invariant import AVAILABLE, CRASH, FAILOVER, HANG, Violation
+from demi.core.invariant import AVAILABLE, CRASH, FAILOVER, Violation
 from demi.core.locations import WORKLOAD_CLIENT
 from demi.trace.model import Trace
 
@@ -88,7 +88,7 @@ def _infer_from_sentence(violation: Violation, operations: Sequence[Call]) -> Ev
     causes = [
         call for call in operations if any(one in values for one in list_scalars(call.arguments))
     ]
-    if detail.key.endswith(HANG):
+    if detail.is_hang:
         return cite(REVIVED if detail.key.startswith("removed") else MISSING, None, causes, values)
     holders = [call for label, call, _ in detail.rows if label == "holds"]
     grants = [call for call in operations if call.result is True]

@@ -17,7 +17,7 @@ import msgspec
 from demi.core.connection_effects import CONNECTION_FAULT, FAULT_IS_OVER, Effect
 from demi.core.errors import TargetError
 from demi.core.events import External, Kind
-from demi.core.invariant import CRASH, SCRIPTS_END, Violation
+from demi.core.invariant import SCRIPTS_END, Violation
 from demi.core.world import Step
 from demi.interpose.network.streams import WirePacket
 from demi.interpose.processes.faults.tcp_timers import TcpTimers
@@ -192,11 +192,8 @@ class ClientFaults:
             is_waiting = world.tcp_timers.has_half_open(world.kernel.hosts[self._client])
             return NO_TIMEOUT if self.has_forgotten and is_waiting else ""
         printed = find_printed_error(world.outputs[self._client].lines)
-        status = violation.detail.key.partition("@")[0]
         # Node exits with 13 if an await can never end.
-        has_exited = (
-            violation.invariant == CRASH and status.startswith("exit ") and status != "exit 13"
-        )
+        has_exited = violation.detail.has_exited and violation.detail.error != "exit 13"
         is_defect = printed is not None and DEFECTS.match(printed.text)
         return GIVES_UP if has_exited and self.is_unanswered and not is_defect else ""
 

@@ -11,7 +11,7 @@ from dataclasses import replace
 
 from demi.core.errors import EndlessStepError
 from demi.faults.clusters.point_remarks import CUT, REACHED
-from demi.faults.clusters.points import FIRST_START, KILL, NO_SPACE, AtDiskCall, list_facts
+from demi.faults.clusters.points import FIRST_START, KILL, NO_SPACE, AtDiskCall, state_facts
 from demi.interpose.processes.faults.callers import CallerReader
 from demi.interpose.processes.faults.change_pairs import ChangePairs
 from demi.interpose.processes.faults.points import FRAMES_SHOWN, NodePoint, Stage
@@ -99,7 +99,7 @@ class DiskPoint(NodePoint):
         point = replace(self._point, call=call.pattern)
         if self._pairs is not None:
             point = replace(point, before=(self._pairs.previous.pattern,))
-        self._facts = list_facts(point, stack[:FRAMES_SHOWN])
+        self._facts = state_facts(point, stack[:FRAMES_SHOWN])
         place = self._pairs.describe(call) if self._pairs is not None else str(call)
         remark = REACHED + self._point.describe(node.name, place)
         if node.on_disk_point is not None:

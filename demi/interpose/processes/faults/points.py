@@ -7,7 +7,7 @@ from dataclasses import replace
 from enum import Enum, auto
 
 from demi.core.clusters.membership import RESTART_SECONDS
-from demi.core.invariant import Violation
+from demi.core.invariant import PointFacts, Violation
 from demi.faults.clusters.point_remarks import OVER
 from demi.interpose.network.nodes import NodeSocket
 from demi.interpose.processes.faults.services import ServiceManager, kill_processes
@@ -39,7 +39,7 @@ class NodePoint:
         self._services = services
         self._stage = Stage.SET
         self._calls_left = nth
-        self._facts: list[str] = []
+        self._facts: PointFacts | None = None
 
     @property
     def watches_calls(self) -> bool:
@@ -86,6 +86,8 @@ class NodePoint:
         """Add the place of the point to a violation, and its assumption unless data is lost or wrong."""
         detail = violation.detail
         assumption = "" if violation.invariant in data_checks else self._state_assumption()
-        advice = "\n".join(filter(None, [detail.advice, *self._facts]))
         condition = detail.condition or assumption
-        return replace(violation, detail=replace(detail, advice=advice, condition=condition))
+        return replace(
+            violation,
+            detail=replace(detail, point=self._facts or detail.point, condition=condition),
+        )

@@ -13,7 +13,7 @@ from demi.core.events import Event
 from demi.core.locations import WORKLOAD_CLIENT
 from demi.core.world import Step
 from demi.faults.clusters.point_remarks import OVER, REACHED
-from demi.faults.clusters.points import KILL, LOST_RESPONSE, PAUSE, AtRequest, list_facts
+from demi.faults.clusters.points import KILL, LOST_RESPONSE, PAUSE, AtRequest, state_facts
 from demi.interpose.framing.request_names import UNKNOWN_REQUEST, name_request
 from demi.interpose.network.nodes import NodeSocket
 from demi.interpose.processes.faults.points import FRAMES_SHOWN, NodePoint, Stage
@@ -114,7 +114,7 @@ class RequestPoint(NodePoint):
         reader = RequestCallers(thread.process, with_lines=True)
         stack, own = reader.read(thread)
         waiting = () if own else reader.list_waiting(thread)
-        self._facts = list_facts(self._point, (own or stack)[:FRAMES_SHOWN], waiting)
+        self._facts = state_facts(self._point, (own or stack)[:FRAMES_SHOWN], waiting)
         node.stall_notes.append(remark := REACHED + self._point.describe(node.name))
         self._world.current.wide = True
         if node.debugger is not None:

@@ -9,7 +9,7 @@ from demi.core.clusters.membership import Standing
 from demi.core.error_lines import without_colours
 from demi.core.errors import EndlessStepError, TargetError
 from demi.core.events import Kind
-from demi.core.invariant import Failure
+from demi.core.invariant import FATAL_LINE, Failure
 from demi.core.redaction import known_secrets
 from demi.core.secrets import mask_text
 from demi.faults.clusters.point_remarks import ENDLESS_LOOP
@@ -29,7 +29,6 @@ from demi.interpose.processes.output.unsupported import UnsupportedFeatureError
 
 # values of `ProcessNode.ended`
 _SUCCESS = "code 0"
-FATAL_LINE = "a fatal line"
 
 _ABORTS = {
     f"signal {number}"

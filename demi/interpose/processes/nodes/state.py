@@ -16,7 +16,7 @@ from demi.core.events import (
     Kind,
 )
 from demi.core.exhaustion import find_met_limit, make_limit_error
-from demi.core.invariant import CRASH, HANG, View, Violation, is_quiescent
+from demi.core.invariant import View, Violation, is_quiescent
 from demi.core.redaction import known_secrets
 from demi.core.secrets import mask_text
 from demi.interpose.canonical import canonical
@@ -244,13 +244,12 @@ class ProcessState(ConnectedWorld):
             self._blame_limits(node)
         violation = super().qualify(violation)
         detail = violation.detail
-        has_exited = violation.invariant == CRASH and detail.key.startswith("exit ")
-        if has_exited and any(node in self.unrestarted_workers for node in detail.nodes):
+        if detail.has_exited and any(node in self.unrestarted_workers for node in detail.nodes):
             violation = replace(violation, detail=replace(detail, advice=_RESTART_ADVICE))
         for host in self.kernel.hosts:
             if host.point is not None and host.point.is_reached:
                 violation = host.point.qualify(violation, self.data_checks)
-        is_certain_hang = violation.detail.key.endswith(HANG) and not violation.detail.condition
+        is_certain_hang = violation.detail.is_hang and not violation.detail.condition
         if is_certain_hang and self._exchanges.has_slowed_flood:
             return violation.with_condition(FLOOD_CONDITION)
         doubt = "" if violation.detail.condition else self.client_faults.find_doubt(violation)

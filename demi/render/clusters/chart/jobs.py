@@ -19,7 +19,7 @@ JOB_ROWS = MAX_TAKINGS + 4
 def find_job(trace: Trace) -> int | None:
     """Return the value whose effect is double or missing, if that is the violation."""
     detail = trace.violation.detail if trace.violation else None
-    if detail and detail.evidence and detail.key.startswith((DUPLICATE, NEVER_READ)):
+    if detail and detail.evidence and detail.kind in (DUPLICATE, NEVER_READ):
         return next((one for one in detail.evidence.values if isinstance(one, int)), None)
     return None
 
@@ -33,7 +33,7 @@ def follow_job(chart: Chart) -> Iterator[tuple[int, str]]:
         # A program may also get a job in order to put it back, so this says no more than was seen.
         yield step, f"{worker} receives {job} from {server}{' again' if count else ''}"
     assert chart.trace.violation is not None
-    if len(takings) == 1 and chart.trace.violation.detail.key.startswith(NEVER_READ):
+    if len(takings) == 1 and chart.trace.violation.detail.kind == NEVER_READ:
         yield len(chart.trace), "nobody has received it again; for a longer lease, raise recovery="
 
 

@@ -176,7 +176,7 @@ def _find_lasting_difference(
     def has(read: Call, wanted: int = value) -> bool:
         return any(wanted in part for part in reads[read])
 
-    is_of_all = violation.detail.key.startswith(LOST_EVERYWHERE)
+    is_of_all = violation.detail.kind in LOST_EVERYWHERE
     is_removal = evidence.symptom == REVIVED
     judged = [one for one in reads if is_of_all or one.server in violation.detail.nodes]
     series = _final_series(

@@ -57,7 +57,7 @@ def _list_effects(trace: Trace, fault: FaultPeriod) -> Iterator[FaultPeriod]:
         if line.startswith(remark) and PAIR_SEPARATOR in line:
             fault = fault._replace(sentence=line.removeprefix(REACHED))
     if fault.kind is kinds.REQUEST_POINT and trace.violation is not None:
-        callers = read_callers(trace.violation.detail.advice)[:LINES_SHOWN]
+        callers = read_callers(trace.violation)[:LINES_SHOWN]
         lines = " < ".join(f"{file}:{line} in {function}" for file, line, function in callers)
         fault = fault._replace(remark=lines and f"at {lines}")
     if effect in (KILL, KILL_AFTER, PAUSE):
