@@ -201,8 +201,10 @@ def loads(run):
     yield run.request("write", on="n2")
     yield run.burst()
     yield run.seconds(2)
-    yield demi.crash("n1"), demi.crash("n2")
-    yield run.seconds(5)
+    yield demi.crash("n2")
+    yield run.line("evicted", "n1")
+    yield demi.crash("n3")
+    yield run.seconds(8)
 """
 
 

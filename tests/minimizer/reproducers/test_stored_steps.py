@@ -5,6 +5,7 @@ from dataclasses import replace
 import pytest
 
 from demi.core.errors import TraceError
+from demi.core.events import Kind
 from demi.engine.clusters.cluster_recheck import recheck_cluster
 from demi.engine.loading.project import Project
 from demi.engine.rechecking.recheck_request import RecheckRequest
@@ -17,6 +18,7 @@ from demi.history.clusters.calibration import (
 from demi.history.clusters.reader import derive_steps, read_steps
 from demi.history.clusters.stored_steps import STEP_LIST
 from demi.scheduler.execute import Subject
+from demi.store.findings import UNCLEAR
 from demi.trace.codec import save
 from demi.trace.model import VARIATIONS, with_footer_key
 from tests.minimizer.reproducers.journal_cluster import RESTART, WORK, load_result, search
@@ -40,7 +42,7 @@ def with_list(trace, **fields):
 
 def test_the_stored_list_has_the_steps_of_the_events(trace):
     steps = read_steps(trace)
-    assert [step.external.label for step in steps.injections] == ["crash", "restart"]
+    assert [step.external.kind for step in steps.injections] == [Kind.CRASH, Kind.RESTART]
     assert not steps.has_steady_clients
     assert steps.steps == derive_steps(trace).steps
 
@@ -66,7 +68,7 @@ def test_an_unusable_list_leaves_a_fixed_finding_unclear(found, trace, monkeypat
     target = Project().load("target.py").target
     with Subject(target, dict(target.defaults)) as subject:
         result = recheck_cluster(subject, damaged, RecheckRequest())
-    assert (result.verdict, result.runs) == ("unclear", 0)
+    assert (result.verdict, result.runs) == (UNCLEAR, 0)
     assert cause in result.describe()
 
 
@@ -87,5 +89,5 @@ def test_an_older_calibration_counts_for_the_form_that_has_failed(
 def test_a_scenario_whose_steps_never_failed_is_no_success(found, trace, has_failed, code):
     tried = (TriedVariation(number, False, has_failed) for number in range(1, 7))
     save(with_calibration(trace, Calibration(tuple(tried))), found.folder / "tried.jsonl")
-    assert found.demi("export tried.jsonl --format scenario -o exported.py") == code
+    assert found.demi(f"export tried.jsonl --to scenario -o exit_{code}.py") == code
     assert ("may never fail" in found.text) == (not has_failed)
