@@ -19,7 +19,7 @@ from functools import wraps
 from pathlib import Path
 from typing import Any
 
-sys.path[0] = str(Path(__file__).parents[1])
+sys.path.append(str(Path(__file__).parents[1]))
 
 from measuring import cpu_seconds_of_tree
 
