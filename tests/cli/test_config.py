@@ -57,7 +57,7 @@ def test_the_file_of_a_folder_above_counts(demi: Demi) -> None:
         ("[tool.demi]\nmax_time = '5 weeks'\n", "pyproject.toml:2", "a time such as"),
         ("[tool.demi]\nminimize = 3\n", "pyproject.toml:2", "true or false"),
         ("[tool.demi]\ntarget = {}\n", "pyproject.toml:2", "did you mean 'targets'?"),
-        ("[tool.demi\n", "pyproject.toml", "cannot be read"),
+        ("[tool.demi\n", "pyproject.toml:1", "not valid TOML"),
     ],
 )
 def test_what_is_not_known_is_refused(demi: Demi, text: str, place: str, said: str) -> None:

@@ -8,7 +8,7 @@ import pytest
 
 from demi.console.messages import violation_message
 from demi.console.writer import format_lines
-from demi.core.invariant import Detail, Verdict, Violation
+from demi.core.invariant import Detail, Verdict, Violation, violation_from_json, violation_to_json
 from demi.export.chart_svg import draw_chart
 from demi.export.report import report
 from demi.export.steps import Source
@@ -36,7 +36,8 @@ def run(steps, invariant="consistent", text="wrong", key="", nodes=("n1",), serv
         name, log = (step, ()) if step.startswith("ext:") else (f"{node}!clock", (line,))
         entries.append(Entry(f"{name}#{number}", log=log, extra={"time": number}))
     names = (*(f"n{number + 1}" for number in range(servers)), "client")
-    violation = Violation(invariant, Detail(nodes, text, key), len(entries) - 1)
+    stated = Violation(invariant, Detail(nodes, text, key), len(entries) - 1)
+    violation = violation_from_json(violation_to_json(stated))  # The reader takes the key apart.
     header = RunHeader("t", {}, names, strategy="episodes", parent="0")
     return Trace(header, tuple(entries), Footer(Verdict.VIOLATED, "", len(entries), violation))
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from demi.core.invariant import Detail, Verdict, Violation
+from demi.core.invariant import Detail, Diagnosis, Verdict, Violation
 from demi.render.cause import find_cause
 from demi.render.deciding import choose_deciding_step
 from demi.render.explanation import NO_BLAME, Explanation
@@ -32,7 +32,7 @@ def run(detail: Detail, *entries: Entry, end: dict[str, object] | None = None) -
 
 HANDLER = SourceLine("app.py", 5, "handle", "async with lock:")
 ACCEPTS = Location("waiting", "a", "serve", (SourceLine("app.py", 20, "serve"),))
-STUCK = Detail(("a",), "a request hangs", key="deadlock")
+STUCK = Detail(("a",), "a request hangs").with_diagnosis(Diagnosis.DEADLOCK)
 
 
 def hang_after(*cancelled: SourceLine) -> Trace:
@@ -86,7 +86,7 @@ def test_code_that_only_runs_in_the_last_step_is_not_blamed() -> None:
 def stalled(complaints: int) -> Trace:
     transport = Location("sent", "b", "", (SourceLine("example.com/raft/net.go", 4, "raft.send"),))
     trace = run(
-        Detail(("a",), "a is behind", key="hang", read=("a.index",)),
+        Detail(("a",), "a is behind", read=("a.index",)).with_diagnosis(Diagnosis.HANG),
         Entry("a>b:beat#1", out=("b>a:snapshot#1",)),
         Entry("b>a:snapshot#1", delta={"index": 9}, log=("installed",), extra=at(transport)),
         *(Entry(f"b>a:append#{n}", log=(f"refused entry {n}",)) for n in range(1, complaints + 1)),
