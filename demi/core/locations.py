@@ -172,6 +172,9 @@ class SupportsLostWrites(Protocol):
     def has_unsynced_writes(self, node: str) -> bool:
         """Return whether a power loss could take anything from a node's disk now."""
 
+    def has_unsynced_renames(self, node: str) -> bool:
+        """Return whether one with `loses_names` would undo a rename or a removal that a plain one keeps."""
+
 
 @runtime_checkable
 class SupportsMessageDetails(Protocol):

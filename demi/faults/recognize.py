@@ -139,6 +139,14 @@ def changes_disk(external: External) -> bool:
     return kind is not None and bool(kind.disk)
 
 
+def needs_syncs(external: External) -> bool:
+    """Return whether the effect of an event depends on what its node has synced, as for a failed sync."""
+    kind = kind_of(external)
+    if kind is kinds.DISK_POINT:
+        return isinstance(external.args, Mapping) and external.args.get("effect") == "EIO"
+    return kind is kinds.DISK_ERROR or changes_disk(external)
+
+
 # ---- stored events
 
 

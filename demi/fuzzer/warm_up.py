@@ -51,7 +51,8 @@ from demi.core.world import (
     now_of,
     supports,
 )
-from demi.faults.recognize import changes_disk, kind_of_choice
+from demi.faults.kinds import DISK_ERROR
+from demi.faults.recognize import kind_of_choice, needs_syncs
 from demi.fuzzer.addresses import find_address_mistake
 from demi.fuzzer.goals import goals_of
 from demi.fuzzer.hangs import is_hang_check
@@ -193,7 +194,7 @@ def _may_lose_power(profile: Profile) -> bool:
     declared = filter(None, map(kind_of_choice, profile.choices))
     if any(choice.name == "power_loss_all" for choice in profile.choices):
         return True
-    return any(map(changes_disk, fixed)) or any(kind.disk for kind in declared)
+    return any(map(needs_syncs, fixed)) or any(one.disk or one is DISK_ERROR for one in declared)
 
 
 @contextmanager

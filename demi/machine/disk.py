@@ -1,11 +1,4 @@
-"""Simulate a node's disk in memory: files, locks, and what survives each kind of crash.
-
-Each file keeps its synced content and the writes made since. The kinds of crash are:
-
-    process  every write survives, as in the page cache
-    power    only synced content survives; a name survives once its file or
-             directory was synced
-    torn     like power, plus a random prefix of each file's unsynced writes
+"""Simulate a node's disk in memory: its files and locks, under the rules of `durability.py`.
 
 `interpose/python/filesystem.py` has the functions that programs call, and `synced.py` does the same job
 for real files.
@@ -17,16 +10,19 @@ import errno
 import io
 import os
 import stat
-from collections.abc import Callable
+from collections.abc import Callable, Collection, Sequence
 from functools import cached_property
-from typing import Any, NamedTuple
+from typing import Any
 
-
-class Write(NamedTuple):
-    """One write since the last sync; if `data` is None, it truncates the file at offset `at`."""
-
-    at: int
-    data: bytes | None
+from demi.machine.durability import (
+    Content,
+    Draw,
+    DurableNames,
+    Entry,
+    Listing,
+    PowerLoss,
+    widen_to_pages,
+)
 
 
 class FileLock:
@@ -70,68 +66,112 @@ class File:
     """The content of one simulated file.
 
     Attributes:
-        since: The writes since the last sync.
+        attributes: Its extended attributes.
         number: Its inode number on its disk.
         changed: Its modification time, in seconds since 1970.
         lock: Its `flock` lock.
+        was_synced: Whether any of its data has reached the disk.
     """
 
-    __slots__ = ("changed", "data", "lock", "number", "since", "synced")
+    __slots__ = (
+        "_synced",
+        "_synced_attributes",
+        "_unchanged_bytes",
+        "attributes",
+        "changed",
+        "data",
+        "lock",
+        "number",
+        "was_synced",
+    )
 
     def __init__(self, number: int = 0, changed: float = 0.0) -> None:
         """Create an empty file with the inode number `number` and the modification time `changed`."""
         self.data = bytearray()
-        self.synced = bytearray()
-        self.since: list[Write] = []
+        self.attributes: dict[str, bytes] = {}
         self.number = number
         self.changed = changed
         self.lock = FileLock()
+        self.was_synced = False
+        self._synced = bytearray()
+        self._synced_attributes: tuple[tuple[str, bytes], ...] = ()
+        self._unchanged_bytes = 0
+        """So much of its beginning is synced, which saves copying a whole log for each new record."""
 
     def write(self, offset: int, data: bytes) -> None:
         """Write bytes at an offset, filling any gap with zeros."""
-        _apply(self.data, Write(offset, data))
-        self.since.append(Write(offset, data))
+        _write_at(self.data, offset, data)
+        self._unchanged_bytes = min(self._unchanged_bytes, offset)
 
     def cut(self, size: int) -> None:
         """Truncate or extend the file to `size` bytes."""
-        if size != len(self.data):
-            _apply(self.data, Write(size, None))
-            self.since.append(Write(size, None))
+        del self.data[size:]
+        self.write(size, b"")
 
     def sync(self) -> None:
-        """Make all writes durable, by applying them to the synced content instead of copying the file."""
-        for write in self.since:
-            _apply(self.synced, write)
-        self.since.clear()
+        self._synced[self._unchanged_bytes :] = self.data[self._unchanged_bytes :]
+        self._unchanged_bytes = len(self.data)
+        self._synced_attributes = tuple(self.attributes.items())
+        self.was_synced = True
+
+    def sync_range(self, start: int, end: int) -> None:
+        """Save only the pages that hold a range of bytes."""
+        start, end = widen_to_pages(start, end, len(self.data))
+        if start <= self._unchanged_bytes and end == len(self.data):
+            self.sync()
+        else:
+            _write_at(self._synced, start, self.data[start:end])
+            self.was_synced = True
 
     def begin(self, data: bytes | bytearray) -> None:
         """Set both the current and the synced content to `data`."""
         self.data = bytearray(data)
-        self.synced = bytearray(data)
-        self.since.clear()
+        self._unchanged_bytes = 0
+        self.sync()
 
-    def lose(self, kept: int, torn: int) -> None:
-        """Revert to the synced content plus the first `kept` writes, the last of them cut to `torn` bytes."""
-        data = bytearray(self.synced)
-        for number, write in enumerate(self.since[:kept]):
-            last = number == kept - 1 and write.data is not None
-            _apply(
-                data,
-                Write(write.at, write.data[:torn]) if last and write.data is not None else write,
-            )
-        self.begin(data)
+    def lose_power(self, loss: PowerLoss) -> None:
+        synced = _to_content(self._synced, self._synced_attributes)
+        left = loss.tear(synced, _to_content(self.data, tuple(self.attributes.items())))
+        self.attributes = dict(left.attributes)
+        self.begin(left.read(0, left.size))
 
 
-def _apply(data: bytearray, write: Write) -> None:
-    """Apply a write or truncation to a buffer in place."""
-    if write.data is None:
-        del data[write.at :]
-        data.extend(bytes(write.at - len(data)))
-        return
-    data.extend(bytes(max(0, write.at - len(data))))
-    data[write.at : write.at + len(write.data)] = write.data
+def _write_at(buffer: bytearray, offset: int, data: bytes | bytearray) -> None:
+    buffer.extend(bytes(max(0, offset - len(buffer))))
+    buffer[offset : offset + len(data)] = data
 
 
+def _to_content(data: bytearray, attributes: tuple[tuple[str, bytes], ...]) -> Content:
+    return Content(len(data), ((0, bytes(data)),), attributes=attributes)
+
+
+class _Tree:
+    """The names of a disk in memory at one moment, as a `LiveTree`."""
+
+    def __init__(self, listing: Listing) -> None:
+        self.listing = listing
+        self._entries = {
+            inode: Entry(directory, name, inode)
+            for directory, names in listing.items()
+            for name, inode in names.items()
+        }
+
+    def has_entry(self, entry: Entry) -> bool:
+        return self.listing.get(entry.directory, {}).get(entry.name) == entry.inode
+
+    def find_routes(self, inodes: Collection[int]) -> dict[int, Sequence[Entry]]:
+        return {inode: self.find_route(inode) for inode in inodes if inode in self._entries}
+
+    def find_route(self, inode: int) -> list[Entry]:
+        route = []
+        while entry := self._entries.get(inode):
+            route.append(entry)
+            inode = entry.directory
+        return route
+
+
+_ROOT = -1
+"""The inode of `/`. Folders have negative numbers, and files positive ones."""
 FILE = "file"
 FOLDER = "folder"
 SHARED = "/tmp", "/var/tmp", "/dev/shm", "/run"
@@ -145,7 +185,6 @@ class Disk:
     """A node's in-memory file system, overlaid on the real one, which is read but never changed.
 
     Attributes:
-        durable: The files, by name, that survive a power loss.
         hidden: The real paths that the node no longer sees, because it removed, renamed or changed
             them.
         now: Returns the time in seconds since 1970.
@@ -154,11 +193,16 @@ class Disk:
     def __init__(self, now: Callable[[], float] = float) -> None:
         self.files: dict[str, File] = {}
         self.dirs: set[str] = set()
-        self.durable: dict[str, File] = {}
         self.hidden: set[str] = set()
         self.locks: dict[str, FileLock] = {}  # of folders
         self.now = now
         self._made = 0
+        self._names = DurableNames()
+        self._saved_files: dict[int, File] = {}
+        """The files that a power loss may bring back, by inode."""
+        self._folders = {"/": _ROOT}
+        """The inodes of the folders. Each gets one when the rules first need it."""
+        self._last_folder = _ROOT
 
     @cached_property
     def _here(self) -> str:
@@ -167,9 +211,26 @@ class Disk:
 
     def create(self, path: str) -> File:
         """Create an empty file at `path`."""
-        self._made += 1
-        made = self.files[path] = File(self._made, self.now())
+        made = self.files[path] = self.create_unnamed()
         return made
+
+    def create_unnamed(self) -> File:
+        """Create an empty file without a name, as `O_TMPFILE` does."""
+        self._made += 1
+        return File(self._made, self.now())
+
+    def _number_folder(self, path: str) -> int:
+        """Return the inode of an existing folder. A real one has always been on the disk."""
+        if path not in self._folders:
+            self._last_folder -= 1
+            self._folders[path] = self._last_folder
+            if path not in self.dirs:
+                self._adopt(path, self._last_folder)
+        return self._folders[path]
+
+    def _adopt(self, path: str, inode: int) -> None:
+        above, name = _split(path)
+        self._names.adopt(Entry(self._number_folder(above), name, inode))
 
     def kind(self, path: str) -> str:
         """Return FILE or FOLDER for what exists at `path`, or "" if nothing does."""
@@ -221,7 +282,8 @@ class Disk:
                 with _real_open(path, "rb") as file:
                     found.begin(file.read())
             found.changed = min(state.st_mtime, found.changed)
-            self.durable[path] = found
+            self._saved_files[found.number] = found
+            self._adopt(path, found.number)
             self.hidden.add(path)
         return found
 
@@ -235,6 +297,7 @@ class Disk:
                 self.own_tree(inner)
             else:
                 self.own(inner)
+        self._number_folder(path)
         self.dirs.add(path)
         self.hidden.add(path)
 
@@ -253,6 +316,14 @@ class Disk:
         self.own(path)
         del self.files[path]
 
+    def remove_folder(self, path: str) -> None:
+        """Remove an empty folder, and hide the real folder of that name if there is one."""
+        self._number_folder(path)
+        del self._folders[path]
+        if self.is_real(path):
+            self.hidden.add(path)
+        self.dirs.discard(path)
+
     def move(self, path: str, to: str) -> None:
         """Rename a file or folder."""
         if self.kind(path) == FILE:
@@ -267,46 +338,98 @@ class Disk:
         for name in [name for name in self.dirs if f"{name}/".startswith(inside)]:
             self.dirs.discard(name)
             self.dirs.add(to + name[len(path) :])
+            if name in self._folders:
+                self._folders[to + name[len(path) :]] = self._folders.pop(name)
 
-    def sync(self, file: File) -> None:
-        """Make a file's content and its current names durable (`fsync`)."""
-        file.sync()
-        for name, other in tuple(self.durable.items()):
-            if other is file and self.files.get(name) is not file:
-                del self.durable[name]
-        for name, other in self.files.items():
-            if other is file:
-                self.durable[name] = file
+    def sync(self, file: File, written: range | None = None) -> None:
+        """Save a file and its name, as `fsync` does, or only the range that a synchronous write has hit."""
+        if written is None:
+            file.sync()
+        else:
+            file.sync_range(written.start, written.stop)
+        tree = self._list_names()
+        self._names.save_route(tree.find_route(file.number), tree)
+        self._commit(tree)
 
     def sync_dir(self, path: str) -> None:
-        """Make the names in a directory durable (`fsync` of a directory)."""
-        inside = path.rstrip("/") + "/"
-        for name in [n for n in self.durable if n.startswith(inside) and n not in self.files]:
-            del self.durable[name]
-        for name, file in self.files.items():
-            if name.startswith(inside) and "/" not in name[len(inside) :]:
-                self.durable[name] = file
+        """Save the names in a directory, and its own."""
+        if self.kind(path) != FOLDER:  # It has been removed since it was opened.
+            return
+        inode = self._number_folder(path)
+        tree = self._list_names()
+        self._names.save_directory(inode, tree.listing[inode], tree)
+        self._names.save_route(tree.find_route(inode), tree)
+        self._commit(tree)
+
+    def _list_names(self) -> _Tree:
+        paths = {path: file.number for path, file in self.files.items()}
+        for path in sorted(self.dirs.union(_split(path)[0] for path in (*self.dirs, *paths))):
+            self._number_folder(path)
+        listing: dict[int, dict[str, int]] = {inode: {} for inode in self._folders.values()}
+        for path, inode in (self._folders | paths).items():
+            if inode != _ROOT:
+                above, name = _split(path)
+                listing[self._folders[above]][name] = inode
+        return _Tree(listing)
+
+    def _commit(self, tree: _Tree) -> None:
+        files = {file.number: file for file in self.files.values()}
+        unsynced = {inode for inode, file in files.items() if file.data and not file.was_synced}
+        self._names.commit(tree.listing, lambda inode: inode not in unsynced)
+        earlier = self._saved_files.items()
+        self._saved_files = files | {
+            inode: file for inode, file in earlier if self._names.has_name(inode)
+        }
 
     def _order(self, name: str) -> str:
         """Return a sort key for a path that does not depend on the working directory."""
         return "/" + name[len(self._here) :] if name.startswith(self._here) else name
 
-    def crash(self, mode: str, draw: Callable[[int], int]) -> None:
-        """Apply a crash of kind `process`, `power` or `torn`; `draw(n)` returns a random number below n."""
+    def crash(self, loss: PowerLoss | None, draw: Draw) -> str:
+        """End the node's program, perhaps by a power loss. Return the condition that this needs, or ""."""
         for file in self.files.values():
             file.lock = FileLock()  # whoever had it is gone
-        if mode == "process":
-            return
-        if mode == "torn":
-            names = {n: f for n, f in self.files.items() if n in self.durable or draw(2)}
-        else:
-            names = dict(self.durable)
-        for file in dict.fromkeys(names[name] for name in sorted(names, key=self._order)):
-            kept = draw(len(file.since) + 1) if mode == "torn" else 0
-            last = file.since[kept - 1].data if kept else None
-            file.lose(kept, draw(len(last) + 1) if last is not None else 0)
-        self.files = {name: names[name] for name in sorted(names, key=self._order)}
-        self.durable = dict(self.files)
+        if loss is None:
+            return ""
+        names = self._names
+        condition = ""
+        # A search of processes asks for this loss when it can matter. Here only the disk knows that moment.
+        is_plain = not (loss.is_torn or loss.loses_names)
+        if is_plain and names.has_journal() and draw(2):
+            condition = names.undo_journal()
+        tree = self._list_names()
+        condition = names.lose_power(loss, lambda: tree.listing) or condition
+        paths = sorted(self.files, key=self._order)
+        for file in dict.fromkeys(self.files[path] for path in paths):
+            is_known = file.was_synced or names.has_name(file.number)
+            if loss.is_torn and (is_known or loss.keeps_new_file()):
+                self._saved_files[file.number] = file
+                names.save_route(tree.find_route(file.number), tree)
+        self._restore_names(names)
+        for file in dict.fromkeys(self.files.values()):
+            file.lock = FileLock()
+            file.lose_power(loss)
+        return condition
+
+    def _restore_names(self, names: DurableNames) -> None:
+        """Give the disk the names that have survived a power loss, all of which then count as synced."""
+        files = {}
+        self.dirs = set()
+        self._folders = {"/": _ROOT}
+        self._names = DurableNames()
+        left = [("", _ROOT)]
+        for above, directory in left:
+            for name, inode in sorted(names.entries.get(directory, {}).items()):
+                path = f"{above}/{name}"
+                self._names.adopt(Entry(directory, name, inode))
+                if inode > 0:
+                    files[path] = self._saved_files[inode]
+                    continue
+                self._folders[path] = inode
+                left.append((path, inode))
+                if not self.is_real(path):
+                    self.dirs.add(path)
+        self.files = {path: files[path] for path in sorted(files, key=self._order)}
 
     def save(self, folder: str) -> None:
         """Copy the files that the node has written into a real folder.
@@ -322,6 +445,11 @@ class Disk:
     def text(self) -> str:
         """Return the names and contents of all files as text, for state digests."""
         return repr(sorted((self._order(n), bytes(file.data)) for n, file in self.files.items()))
+
+
+def _split(path: str) -> tuple[str, str]:
+    above, _, name = path.rpartition("/")
+    return above or "/", name
 
 
 def os_error(code: int, *names: str) -> OSError:
@@ -364,15 +492,17 @@ class OpenFile:
         at: The file position.
         descriptors: The number of open descriptors.
         lock: The `flock` lock of its file or folder.
+        is_synchronous: Whether it has the flag `O_SYNC` or `O_DSYNC`.
     """
 
-    __slots__ = ("at", "descriptors", "lock")
+    __slots__ = ("at", "descriptors", "is_synchronous", "lock")
 
     def __init__(self, lock: FileLock, offset: int = 0) -> None:
         """Start at the file position `offset`, with no descriptors yet."""
         self.lock = lock
         self.at = offset
         self.descriptors = 0
+        self.is_synchronous = False
 
     def closed_once(self) -> None:
         """Count one descriptor as closed, and release the lock with the last one."""
@@ -497,6 +627,8 @@ class Raw(io.RawIOBase):
             self.opened.at = len(self.file.data)
         self.file.write(self.opened.at, data)
         self.file.changed = self.disk.now()
+        if self.opened.is_synchronous:
+            self.disk.sync(self.file, range(self.opened.at, self.opened.at + len(data)))
         self.opened.at += len(data)
         return len(data)
 

@@ -5,7 +5,8 @@ from __future__ import annotations
 import os
 from collections.abc import Collection
 
-from demi.machine.synced import Draw, SyncedFiles
+from demi.machine.durability import PowerLoss
+from demi.machine.synced import LostWrites, SyncedFiles
 
 
 class SharedVolume:
@@ -30,14 +31,14 @@ class SharedVolume:
         self._changed.setdefault(node, set()).add(path)
 
     def lose_power(
-        self, node: str, running: Collection[str], draw: Draw | None, now: float
-    ) -> list[str]:
-        """Undo the unsynced changes of a node, and describe the first files that are hit."""
+        self, node: str, running: Collection[str], loss: PowerLoss, now: float
+    ) -> LostWrites:
+        """Undo the unsynced changes of a node."""
         if not (own := self._changed.pop(node, None)):
-            return []
+            return LostWrites([], "")
         others = {path for name in running for path in self._changed.get(name, ())}
         lost = own.union(map(os.path.dirname, own)) - others.union(map(os.path.dirname, others))
         self.synced.sync_where(lambda path: path not in lost)
-        losses = self.synced.lose_power(draw, in_place=True)
+        losses = self.synced.lose_power(loss, in_place=True)
         self._track_syncs(now)
         return losses

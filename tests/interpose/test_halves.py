@@ -11,7 +11,6 @@ import demi
 from demi.core.calls import REQUEST, RESPONSE
 from demi.faults.recognize import kind_of
 from demi.interpose.network.service_faults import ServiceFaults
-from demi.machine.disk import File, Write
 
 
 class Faults(ServiceFaults):
@@ -56,23 +55,3 @@ def test_half_an_answer_overtakes_nothing(
         assert faults._victim(kind_of(fault), fault, (0, 1)) == halved
     fault = demi.fail_after("c", "s")
     assert faults._victim(kind_of(fault), fault, (0, 1)) == changed
-
-
-@pytest.mark.parametrize(
-    ("kept", "torn", "left"),
-    [
-        (0, 0, b"ab"),
-        (1, 0, b"ab"),
-        (1, 2, b"abcd"),
-        (1, 4, b"abcdef"),
-        (2, 1, b"Xbcdef"),
-        (2, 2, b"XYcdef"),
-    ],
-)
-def test_a_torn_write_is_torn(kept: int, torn: int, left: bytes) -> None:
-    """Of the writes since the last sync some survive, and of the last of them its beginning."""
-    file = File(1, 0.0)
-    file.begin(b"ab")
-    file.since += [Write(2, b"cdef"), Write(0, b"XY")]
-    file.lose(kept, torn)
-    assert bytes(file.data) == left

@@ -7,6 +7,7 @@ from random import Random
 import pytest
 
 from demi.machine.damage import damage_file
+from demi.machine.durability import LOSES_NAMES, PowerLoss
 from demi.machine.synced import SyncedFiles
 
 
@@ -19,7 +20,7 @@ def test_a_power_loss_names_what_it_has_taken(tmp_path):
     (folder / "log").write_text("new")
     (folder / "pid").write_text("7")
     (folder / "snapshot.tmp").rename(folder / "snapshot")
-    assert synced.lose_power(None) == [
+    assert synced.lose_power(PowerLoss()).descriptions == [
         "the last writes to log",
         "the file pid",
         "the new name snapshot",
@@ -38,8 +39,8 @@ def test_a_rotated_log_keeps_a_name_and_its_synced_part(tmp_path, loses_names):
     (folder / "log").rename(folder / "log.1")
     (folder / "log").write_text("new")
     synced.sync((folder / "log").stat().st_ino)
-    assert not (loses_names and synced.drop_unsafe_names())
-    assert synced.lose_power(None) == ["the last writes to log.1"]
+    lost = synced.lose_power(PowerLoss(loses_names=loses_names))
+    assert lost == (["the last writes to log.1"], "")
     assert tree_of(folder) == {"log": ["new"], "log.1": ["old"]}
 
 
@@ -50,8 +51,7 @@ def test_a_folder_that_is_lost_with_its_synced_files_is_named(tmp_path):
     (folder / "data/log").write_text("new")
     for path in "data/log", "data":
         synced.sync((folder / path).stat().st_ino)
-    assert synced.drop_unsafe_names()
-    assert synced.lose_power(None) == ["the new folder data"]
+    assert synced.lose_power(PowerLoss(loses_names=True)) == (["the new folder data"], LOSES_NAMES)
     assert tree_of(folder) == {}
 
 
@@ -59,7 +59,7 @@ def test_a_torn_write_may_keep_a_new_folder(tmp_path):
     (folder := tmp_path / "node").mkdir()
     synced = SyncedFiles(str(folder))
     (folder / "new").mkdir()
-    synced.lose_power(lambda bound: bound - 1)
+    synced.lose_power(PowerLoss(lambda bound: bound - 1))
     assert [path.name for path in folder.iterdir()] in ([], ["new"])
 
 
@@ -148,7 +148,7 @@ def test_random_operations_leave_what_was_synced(tmp_path, monkeypatch, seed, op
             for end in range(len(path)):
                 names = model.kept.setdefault(id(model.find(path[:end])), {})
                 names[path[end]] = model.find(path[: end + 1])
-    synced.lose_power(None)
+    synced.lose_power(PowerLoss())
     assert tree_of(folder) == model.survivors(model.root)
 
 
@@ -160,7 +160,7 @@ def test_hard_links_stay_one_file(tmp_path):
     synced = SyncedFiles(str(folder))
     (folder / "table").write_text("new")
     synced.sync((folder / "table").stat().st_ino)
-    synced.lose_power(None)
+    synced.lose_power(PowerLoss())
     assert tree_of(folder) == {"table": ["new"], "backup": ["new"]}
     assert (folder / "table").samefile(folder / "backup")
 
@@ -174,7 +174,7 @@ def test_old_data_is_written_back(tmp_path, seconds, left):
     synced.write_back(seconds)
     (folder / "log").write_text("new")
     synced.write_back(seconds + 0.5)
-    synced.lose_power(None)
+    synced.lose_power(PowerLoss())
     assert tree_of(folder) == left
 
 
@@ -206,6 +206,6 @@ def test_disks_keep_one_copy_of_a_program_and_of_an_unchanged_file(tmp_path):
     (tmp_path / "n2" / "server").write_bytes(data)
     disks[1].sync_all()
     for disk in disks:
-        disk.lose_power(None)
+        disk.lose_power(PowerLoss())
     assert (tmp_path / "n1" / "server").read_bytes() == program
     assert (tmp_path / "n2" / "server").read_bytes() == data

@@ -33,7 +33,7 @@ class HostFaults(ConnectionFaults):
 
     def _kill(self, node: int) -> None:
         """Crash a host's process, keeping what it has written to its files."""
-        self._world.stop(node, "process")
+        self._world.stop(node)
 
 
 class FaultyHosts(ServiceLifecycle):
@@ -67,7 +67,7 @@ class FaultyHosts(ServiceLifecycle):
         """Apply an external event to a host: a crash, a clock fault, an interruption or an input."""
         kind = kind_of(external)
         if kind is not None and kind.stops_node:
-            self.stop(node, kind.disk or "process")
+            self.stop(node, external)
             return
         host = self.hosts[node]
         assert host is not None  # a precondition
@@ -107,7 +107,7 @@ class FaultyHosts(ServiceLifecycle):
         if fails and host.unhandled is not None and self.current.failure is None:
             self.current.failure = host.unhandled
             self.timers.assume("an error that is only logged is a failure")
-            self.stop(host.index, "process")
+            self.stop(host.index)
 
     def nodes_with_errors(self, also_logged: bool) -> list[int]:
         """Return the idle hosts that have an error which nobody has retrieved, or which was only logged."""

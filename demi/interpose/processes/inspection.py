@@ -248,6 +248,9 @@ class ProcessInspection(ProcessLifecycle):
     def has_unsynced_writes(self, node: str) -> bool:
         return bool(self.kernel.hosts[self.names.index(node)].synced.has_unsynced_writes())
 
+    def has_unsynced_renames(self, node: str) -> bool:
+        return bool(self.kernel.hosts[self.names.index(node)].synced.has_unsynced_renames())
+
     def _script_sites(self, node: int) -> NodeSites | None:
         """Return the notes of a node's program, if that is a Node script which is running."""
         main = self.kernel.hosts[node].main

@@ -2,8 +2,8 @@
 
 A file that the node has not written is read from the real disk, so code, certificates and
 configuration are available. Nothing is ever written there: a file is copied before it is changed.
-Each Python runtime registers a function that finds its running node. `machine/disk.py` decides what a
-crash leaves behind. Symbolic links and memory maps cannot be created.
+Each Python runtime registers a function that finds its running node. `machine/durability.py` decides
+what a crash leaves behind. Symbolic links and memory maps cannot be created.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ import errno
 import fcntl
 import io
 import os
+import re
 import shutil
 import stat as modes
 import tempfile
@@ -94,6 +95,8 @@ def running() -> FileHost | None:
 
 
 REAL_OPEN = builtins.open
+_O_TMPFILE: int = getattr(os, "O_TMPFILE", -1)  # macOS lacks it, and no flags have all bits set.
+_DESCRIPTOR_LINK = re.compile(r"/proc/self/fd/(\d+)")
 
 
 def _path(path: Any) -> str:
@@ -198,19 +201,12 @@ def rename(host: FileHost, src: object, dst: object, **options: object) -> None:
             raise os_error(errno.EISDIR, name, to)
         if disk.names(to):
             raise os_error(errno.ENOTEMPTY, name, to)
-        _forget_folder(disk, to)
+        disk.remove_folder(to)
     elif there and kind == FOLDER:
         raise os_error(errno.ENOTDIR, name, to)
     elif there and disk.own(to) is disk.own(name):  # two names of one file: nothing happens
         return
     disk.move(name, to)
-
-
-def _forget_folder(disk: Disk, name: str) -> None:
-    """Remove a folder from the node's disk, hiding the real folder of that name if there is one."""
-    if disk.is_real(name):
-        disk.hidden.add(name)
-    disk.dirs.discard(name)
 
 
 def fsync(host: FileHost, fd: Any) -> None:
@@ -238,14 +234,17 @@ def low_open(host: FileHost, path: object, flags: int, mode: int = 0o777, **opti
     if not writes and not new and name not in disk.files:
         disk.find(name)
         return int(REAL["open"](path, flags, mode, **options))
-    file = prepare_for_writing(
-        disk, name, "x" if new and flags & os.O_EXCL else "a" if new else "r+"
-    )
+    if kind == FOLDER and flags & _O_TMPFILE == _O_TMPFILE:
+        file = disk.create_unnamed()
+    else:
+        how = "x" if new and flags & os.O_EXCL else "a" if new else "r+"
+        file = prepare_for_writing(disk, name, how)
     if flags & os.O_TRUNC:
         file.cut(0)
         file.changed = disk.now()
     text = "a" if writes and flags & os.O_APPEND else "w" if flags & os.O_WRONLY else "r"
     raw = Raw(disk, name, file, text + "+" * bool(flags & os.O_RDWR))
+    raw.opened.is_synchronous = bool(flags & os.O_DSYNC)
     raw.seek(0)
     return raw.fileno()
 
@@ -403,23 +402,69 @@ def change(host: FileHost, path: object, *args: object, **options: object) -> No
         stat(host, path)
 
 
+def _find_attributes(host: FileHost, path: object, *, changes: bool = False) -> dict[str, bytes]:
+    """Return the extended attributes of a file. Real files and folders count as having none."""
+    if isinstance(path, int):
+        opened_file = resolve_descriptor(path)[1]
+        if isinstance(opened_file, Raw):
+            return opened_file.file.attributes
+    else:
+        disk, name = on_disk(host, path)
+        if disk.find(name) == FILE and (changes or name in disk.files):
+            return disk.own(name).attributes
+    if changes:
+        raise os_error(errno.ENOTSUP)
+    return {}
+
+
 def list_attributes(host: FileHost, path: object = ".", **options: object) -> list[str]:
-    """Replace os.listxattr, which `shutil.copy2` calls. Extended attributes are not kept."""
-    change(host, path)
-    return []
+    """Implement `os.listxattr` on a node's simulated disk."""
+    return [*_find_attributes(host, path)]
 
 
-def link(host: FileHost, src: object, dst: object, **options: object) -> None:
-    """Implement `os.link` on a node's simulated disk."""
+def get_attribute(host: FileHost, path: object, attribute: Any, **options: object) -> bytes:
+    """Implement `os.getxattr` on a node's simulated disk."""
+    value = _find_attributes(host, path).get(os.fsdecode(attribute))
+    if value is None:
+        raise os_error(errno.ENODATA)
+    return value
+
+
+def set_attribute(
+    host: FileHost, path: object, attribute: Any, value: bytes, flags: int = 0, **options: object
+) -> None:
+    """Implement `os.setxattr` on a node's simulated disk."""
+    attributes = _find_attributes(host, path, changes=True)
+    name = os.fsdecode(attribute)
+    if flags & os.XATTR_CREATE and name in attributes:
+        raise os_error(errno.EEXIST)
+    if flags & os.XATTR_REPLACE and name not in attributes:
+        raise os_error(errno.ENODATA)
+    attributes[name] = bytes(value)
+
+
+def remove_attribute(host: FileHost, path: object, attribute: Any, **options: object) -> None:
+    """Implement `os.removexattr` on a node's simulated disk."""
+    if _find_attributes(host, path, changes=True).pop(os.fsdecode(attribute), None) is None:
+        raise os_error(errno.ENODATA)
+
+
+def link(
+    host: FileHost, src: object, dst: Any, *, dst_dir_fd: int | None = None, **options: object
+) -> None:
+    """Implement `os.link`. The source may be a descriptor in `/proc`, which names a file of `O_TMPFILE`."""
     disk, name = on_disk(host, src)
-    kind = disk.find(name)
-    to = _path(dst)
+    descriptor = _DESCRIPTOR_LINK.fullmatch(name)
+    opened_file = resolve_descriptor(int(descriptor[1]))[1] if descriptor else None
+    kind = FILE if isinstance(opened_file, Raw) else disk.find(name)
+    folder = None if dst_dir_fd is None else resolve_descriptor(dst_dir_fd)[1]
+    to = _path(os.path.join(folder, os.fsdecode(dst)) if isinstance(folder, str) else dst)
     disk.check_folder(to)
     if disk.kind(to):
         raise os_error(errno.EEXIST, name, to)
     if kind == FOLDER:
         raise os_error(errno.EPERM, name, to)
-    disk.files[to] = disk.own(name)
+    disk.files[to] = opened_file.file if isinstance(opened_file, Raw) else disk.own(name)
 
 
 HELD = {
@@ -448,6 +493,9 @@ HELD = {
     "pwrite": write_at,
     "dup": duplicate,
     "listxattr": list_attributes,
+    "getxattr": get_attribute,
+    "setxattr": set_attribute,
+    "removexattr": remove_attribute,
 }
 HELD = {
     name: simulated for name, simulated in HELD.items() if hasattr(os, name)
@@ -537,7 +585,7 @@ def rmdir(host: FileHost, path: object, **options: object) -> None:
         raise os_error(errno.ENOTDIR, name)
     if disk.names(name):
         raise os_error(errno.ENOTEMPTY, name)
-    _forget_folder(disk, name)
+    disk.remove_folder(name)
 
 
 HELD_FOLDERS = {"listdir": listdir, "scandir": scandir, "mkdir": mkdir, "rmdir": rmdir}
@@ -562,7 +610,7 @@ def remove_tree(
             remove_tree(host, inner)
         else:
             disk.remove(inner)
-    _forget_folder(disk, name)
+    disk.remove_folder(name)
 
 
 def _temporary_names(host: FileHost) -> Iterator[str]:

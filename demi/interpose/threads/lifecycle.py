@@ -33,6 +33,7 @@ from demi.interpose.canonical import canonical
 from demi.interpose.network.model import DELIVER, TIMER
 from demi.interpose.network.world import ConnectedWorld
 from demi.interpose.payload import Freezer
+from demi.interpose.power_losses import read_power_loss
 from demi.interpose.python.call_sites import failure_of, without_addresses
 from demi.interpose.threads.collector import LockedCollector, collects_in_locks
 from demi.interpose.threads.descriptors import unread_of
@@ -259,12 +260,15 @@ class ThreadLifecycle(ConnectedWorld):
         """Return the in-memory disk of a node, or None if it uses the real file system."""
         return self.kernel.hosts[node].disk
 
-    def stop(self, node: int, disk: str = "process") -> None:
-        """Crash a node and reset its connections. `disk` says which of its writes survive."""
+    def stop(self, node: int, fault: External | None = None) -> None:
+        """Crash a node and reset its connections. The fault says whether it also loses power."""
         host = self.kernel.hosts[node]
-        host.past.append(f"stop {disk}")
+        loss = read_power_loss(fault, host.random.randrange) if fault else None
+        kind = kind_of(fault) if fault else None
+        host.past.append(f"stop {kind.disk if kind and loss else 'process'}")
         if host.disk is not None:
-            host.disk.crash(disk, host.random.randrange)
+            condition = host.disk.crash(loss, host.random.randrange)
+            self._condition = self._condition or condition
         for event, task in sorted(self._resumes.items()):
             if task.host is host:
                 del self._resumes[event]
@@ -273,7 +277,7 @@ class ThreadLifecycle(ConnectedWorld):
         self.kernel.crash(host)
         if host.databases is not None:
             host.databases.disconnect(node)
-        self._isolate(node, off=disk != "process")
+        self._isolate(node, off=loss is not None)
 
     def inject(self, node: int, external: External) -> None:
         """Apply an input to a node. Crashes, preemptions and the passing of time are handled directly;
@@ -299,7 +303,7 @@ class ThreadLifecycle(ConnectedWorld):
 
     def _apply_fault(self, node: int, kind: FaultKind, fault: External) -> None:
         if kind.stops_node:
-            self.stop(node, kind.disk or "process")
+            self.stop(node, fault)
             self._outside.refresh()
         elif kind is kinds.TIME_PASSES:
             self.pass_time(node, seconds_of(fault))

@@ -20,6 +20,7 @@ from demi.core.events import External, Kind
 from demi.interpose.asyncio.host import Host, Service
 from demi.interpose.asyncio.world import AsyncioWorld
 from demi.machine.disk import Disk
+from demi.machine.durability import PowerLoss
 
 NAMES = ("/a", "/b")
 OPS = st.lists(
@@ -49,18 +50,17 @@ def test_a_crash_keeps_what_its_mode_says(ops: list[Any], mode: str, rng: Any) -
     disk = Disk()
     now: dict[str, bytes] = {}
     synced: dict[str, bytes] = {}
-    since: dict[str, list[tuple[str, int, bytes]]] = {name: [] for name in NAMES}
     for op, name, at, data in ops:
         file = disk.files.get(name) or disk.create(name)
         now.setdefault(name, b"")
         if op == "sync":
             disk.sync(file)
-            synced[name], since[name] = now[name], []
+            synced = {one: b"" for one in now if not now[one]} | synced | {name: now[name]}
         else:
             file.write(at, data) if op == "write" else file.cut(at)
             now[name] = applied(now[name], op, at, data)
-            since[name].append((op, at, data))
-    disk.crash(mode, rng.randrange)
+    losses = {"process": None, "power": PowerLoss(), "torn": PowerLoss(rng.randrange)}
+    disk.crash(losses[mode], rng.randrange)
     left = {name: bytes(file.data) for name, file in disk.files.items()}
     if mode == "process":
         assert left == now
@@ -69,17 +69,9 @@ def test_a_crash_keeps_what_its_mode_says(ops: list[Any], mode: str, rng: Any) -
     else:
         assert set(synced) <= set(left) <= set(now)
         for name, data in left.items():
-            assert data in torn(synced.get(name, b""), since[name])
-
-
-def torn(base: bytes, writes: list[tuple[str, int, bytes]]) -> set[bytes]:
-    """Everything that a prefix of the writes, the last one cut short, may leave."""
-    states = {base}
-    for op, at, data in writes:
-        for size in range(len(data) + 1):
-            states.add(applied(base, op, at, data[:size]))
-        base = applied(base, op, at, data)
-    return states
+            # The file has one sector. It has the old or the new size, and the old or the new data.
+            old, new = synced.get(name, b""), now[name]
+            assert data in (new, new[: len(old)], applied(old, "cut", len(new), b""))
 
 
 async def reader(host: Host) -> None:
@@ -116,37 +108,22 @@ def use(host: Host, args: Any) -> None:
                 os.remove(path)
 
 
-class Inode:
-    """A file of the second account: what it holds, and what a power loss leaves of it."""
-
-    def __init__(self) -> None:
-        self.now = self.kept = b""
-
-
-def survives(ops: list[Any], power: bool) -> dict[str, bytes]:
-    """What a restarted node should find, by a second account of the same calls."""
-    names: dict[str, Inode] = {}
-    kept: dict[str, Inode] = {}
+def survives(ops: list[Any]) -> dict[str, bytes]:
+    """What a node should find after a crash, by a second account of the same calls."""
+    files: dict[str, bytes] = {}
     for op, name, other, at, text in ops:
-        data = text.encode("latin-1")
+        old = files.get(name, b"")
         if op in ("append", "write"):
-            one = names.setdefault(name, Inode())
-            one.now = applied(one.now, "write", len(one.now) if op == "append" else at, data)
-        elif op == "sync directory":
-            kept = dict(names)
-        elif (found := names.get(name)) is None:
+            files[name] = applied(old, "write", len(old) if op == "append" else at, text.encode())
+        elif name not in files:
             continue
-        elif op == "sync":
-            found.kept = found.now
-            kept = {n: i for n, i in kept.items() if i is not found or names.get(n) is found}
-            kept |= {n: i for n, i in names.items() if i is found}
         elif op == "cut":
-            found.now = applied(found.now, "cut", at, b"")
-        else:
-            del names[name]
-            if op == "rename":
-                names[other] = found
-    return {n: i.kept for n, i in kept.items()} if power else {n: i.now for n, i in names.items()}
+            files[name] = applied(old, "cut", at, b"")
+        elif op == "rename":
+            files[other] = files.pop(name)
+        elif op == "remove":
+            del files[name]
+    return files
 
 
 @pytest.fixture(scope="module")
@@ -172,17 +149,15 @@ CALLS = st.lists(
 
 @pytest.mark.slow
 @settings(deadline=None, derandomize=True, database=None, max_examples=150)
-@given(ops=CALLS, power=st.booleans())
-def test_a_node_finds_again_what_its_crash_leaves(
-    reading: AsyncioWorld, ops: list[Any], power: bool
-) -> None:
+@given(ops=CALLS)
+def test_a_node_finds_again_what_its_crash_leaves(reading: AsyncioWorld, ops: list[Any]) -> None:
     world = reading
     world.reset(1)
     do(world, ext(Kind.INJECT, "k", label="use", args=[list(op) for op in ops]))
     assert world.observe().state(0) == {}
-    do(world, ext(Kind.INJECT, "k", label="power_loss") if power else ext(Kind.CRASH, "k"))
+    do(world, ext(Kind.CRASH, "k"))
     do(world, ext(Kind.RESTART, "k"))
-    assert world.observe().state(0) == survives(ops, power)
+    assert world.observe().state(0) == survives(ops)
 
 
 async def keeper(host: Host) -> None:

@@ -1,4 +1,4 @@
-"""Files of processes: what a power loss and a torn write leave, a disk that is full or fails."""
+"""Files of processes: what a power loss leaves, a disk that is full or fails."""
 
 from __future__ import annotations
 
@@ -20,6 +20,7 @@ from demi.interpose.processes.programs.program import Server
 from demi.interpose.processes.programs.project_files import copy_files
 from demi.interpose.processes.world import ProcessWorld
 from demi.interpose.random_stream import Stream
+from demi.machine.durability import PowerLoss
 from demi.machine.synced import SyncedFiles
 
 PROGRAM = """
@@ -95,14 +96,14 @@ def test_a_power_loss_leaves_what_was_synced(node: Node) -> None:
         "disk.py": PROGRAM,
         "kept": "one",
         "always": "direct",
-        "new": "moved",
+        "old": "moved",
         "logs/a": "in a folder",
     }
-    node.do("os.rename('new', 'old')")
+    node.do("os.rename('old', 'new')")
     node.do("sync('.')")
     node(demi.power_loss("n1"))
     node(demi.restart("n1"))
-    assert sorted(node.files()) == ["always", "disk.py", "kept", "logs/a", "old"]
+    assert sorted(node.files()) == ["always", "disk.py", "kept", "logs/a", "new"]
 
 
 def test_a_crash_of_the_process_keeps_what_was_written(node: Node) -> None:
@@ -110,23 +111,6 @@ def test_a_crash_of_the_process_keeps_what_was_written(node: Node) -> None:
     node(demi.crash("n1"))
     node(demi.restart("n1"))
     assert node.files()["log"] == "one"
-
-
-@pytest.mark.slow
-def test_a_torn_write_leaves_some_sectors(node: Node) -> None:
-    kinds = set()
-    for seed in range(4):
-        node.world.reset(seed)
-        node.do("write('log', 'a' * 512)")
-        node.do("write('log', 'b' * 512 * 8, sync=False)")
-        node(demi.torn_write("n1"))
-        node(demi.restart("n1"))
-        found = node.files()["log"]
-        sectors = [found[at : at + 512] for at in range(0, len(found), 512)]
-        assert sectors[0] == "a" * 512
-        assert {*sectors[1:]} <= {"b" * 512, "\0" * 512}
-        kinds.add(tuple(one[0] for one in sectors))
-    assert len(kinds) > 1
 
 
 def test_a_full_disk_and_one_that_fails_give_errors_until_they_work(node: Node) -> None:
@@ -146,21 +130,6 @@ def test_a_full_disk_takes_what_a_file_has_room_for(node: Node) -> None:
     assert node.do("write('log', 'c' * 8193, 0)") == errno.ENOSPC
     assert node.do("write('log', 'd')") == errno.ENOSPC
     assert node.files()["log"] == "b" * 4096 + "a" * 4096
-
-
-@pytest.mark.slow
-def test_a_sync_that_failed_saves_nothing_when_it_is_tried_again(node: Node) -> None:
-    """The kernel takes what it could not write for clean; only what is written again is written."""
-    node.do("write('log', 'one ')")
-    for again, left in (("sync('log')", "one "), ("write('log', 'three')", "one two three")):
-        node.do("write('log', 'two ', sync=False)")
-        node(demi.input("n1", "disk_error"))
-        assert node.do("write('log', '')") == errno.EIO
-        node(demi.input("n1", "disk_works"))
-        assert node.do(again) is None
-        node(demi.power_loss("n1"))
-        node(demi.restart("n1"))
-        assert node.files()["log"] == left
 
 
 def test_dates_of_files_and_free_space_do_not_tell_runs_apart(node: Node) -> None:
@@ -350,7 +319,7 @@ def test_a_synced_file_costs_the_same_however_many_there_are(
     (folder / "39").rename(folder / "0")
     files.sync((folder / "0").stat().st_ino, lambda: "n1/0")
     (folder / "1").write_text("lost")
-    files.lose_power(None)
+    files.lose_power(PowerLoss())
     assert {path.name: path.read_text() for path in folder.iterdir()} == {
         "0": "39",
         **{f"{number}": f"{number}" for number in range(1, 39)},

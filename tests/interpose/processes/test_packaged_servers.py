@@ -173,7 +173,7 @@ def test_a_sync_of_a_preallocated_log_keeps_about_what_was_written(tmp_path):
         log.read()
     content = synced.read(str(path))
     assert sum(len(data) for _, data in content.parts) < 100_000
-    content.write(str(tmp_path / "copy"))
+    synced.write(content, str(tmp_path / "copy"))
     assert (tmp_path / "copy").read_bytes() == path.read_bytes()
 
 

@@ -11,6 +11,8 @@ from dataclasses import replace
 
 from demi.core.clusters.guarantees import POWER_LOSS, RequiredTest
 from demi.core.events import External
+from demi.core.locations import SupportsLostWrites
+from demi.core.world import supports
 from demi.faults import kinds
 from demi.faults.arguments import arguments_of, is_assumed
 from demi.faults.clusters.load import WRITE
@@ -46,7 +48,7 @@ def lose_power(run: ClusterRun, course: Course) -> Instructions[None]:
     if is_served and tears:
         is_served = yield from _tear_write(legs, tears)
     if is_served:
-        yield from _cut_power(legs, losses)
+        yield from _cut_power(legs, _sharpen(run, losses))
         run.tests_made.add(LAST_POWER_LOSS)
     yield from legs.finish()
     yield from run.recover()
@@ -60,6 +62,20 @@ def _list_losses(declared: DeclaredFaults, servers: Sequence[str]) -> list[Exter
     if declared.allows(losses):
         return losses
     return [loss for loss in losses if declared.allows([loss])]
+
+
+def _sharpen(run: ClusterRun, losses: Sequence[External]) -> Sequence[External]:
+    """Let half of the power losses undo the renames and removals that only a later sync has saved.
+
+    A failure is then only possible, so the other half are left to show the certain ones.
+    """
+    world = run.world
+    if run.profile.avoids_assumptions or not supports(world, SupportsLostWrites):
+        return losses
+    has_renames = any(world.has_unsynced_renames(loss.nodes[0]) for loss in losses)
+    if not has_renames or run.draws.below(2):
+        return losses
+    return [replace(loss, args={**arguments_of(loss), kinds.LOSES_NAMES: True}) for loss in losses]
 
 
 def _cut_power(legs: Legs, losses: Sequence[External]) -> Instructions[None]:

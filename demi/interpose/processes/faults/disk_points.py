@@ -6,7 +6,6 @@ After an error a server may exit, or refuse its work. It owes service only after
 from __future__ import annotations
 
 import errno
-import os
 from dataclasses import replace
 
 from demi.core.errors import EndlessStepError
@@ -19,8 +18,8 @@ from demi.interpose.processes.faults.services import ServiceManager
 from demi.interpose.processes.kernel.node import ProcessNode
 from demi.interpose.processes.kernel.process import Thread
 from demi.interpose.processes.preemption.floods import FLOOD
-from demi.interpose.processes.syscalls.basic import number
 from demi.interpose.processes.syscalls.disk_calls import read_disk_call, write_part
+from demi.interpose.processes.syscalls.syncs import fail_mapping_sync, fail_sync
 from demi.linux.calls import NAMES
 from demi.linux.disk_calls import MAP, SYNC, DiskCall
 
@@ -69,7 +68,6 @@ class DiskPoint(NodePoint):
 
     def strike(self, thread: Thread, call: DiskCall) -> int | None:
         """Apply the effect, and return the thread's next stop if it is still alive."""
-        node = self._node
         tracee = thread.tracee
         effect = self._point.effect
         is_first = not self.is_reached
@@ -86,8 +84,9 @@ class DiskPoint(NodePoint):
         if is_cut:
             return tracee.answer(write_part(thread, call.fitting_bytes))
         if NAMES[tracee.number] in ("fsync", "fdatasync"):
-            file = f"/proc/{thread.process.pid}/fd/{number(tracee.arguments()[0])}"
-            node.synced.fail(os.stat(file).st_ino, node.born)
+            fail_sync(thread, tracee.arguments()[0])
+        elif NAMES[tracee.number] == "msync":
+            fail_mapping_sync(thread, *tracee.arguments()[:2])
         tracee.make("sched_yield")  # A call that has been entered can only be replaced.
         return tracee.answer(-getattr(errno, effect))
 

@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Collection
 from pathlib import Path
 
 from demi.confinement.policy import is_inside
 from demi.confinement.shadow import is_device
-from demi.faults import kinds
 from demi.interpose.processes.kernel.node import ProcessNode
 from demi.interpose.processes.nodes.state import ProcessState
 from demi.interpose.processes.programs.node_disk import (
@@ -22,19 +20,11 @@ from demi.interpose.processes.programs.project_files import (
 )
 from demi.interpose.processes.syscalls.file_status import forget_inodes
 from demi.machine.damage import NO_DATA_REACHED, NO_SECOND_DISK, damage_file, list_files
+from demi.machine.durability import PowerLoss
 from demi.machine.shared_volume import SharedVolume
-from demi.machine.synced import Draw, SyncedFiles
+from demi.machine.synced import SyncedFiles
 
 _IN_MEMORY = "/dev/shm", "/run"
-_KEEPS_UNLINKS = "a removal reaches the disk before earlier unsynced writes, which POSIX allows"
-_LOSES_NAMES = (
-    "the file system loses a new file whose folder was not synced, which POSIX allows but ext4, XFS and"
-    " Btrfs do not do"
-)
-
-
-def _keep_nothing(bound: int) -> int:
-    return 0
 
 
 class NodeDisks(ProcessState):
@@ -105,11 +95,8 @@ class NodeDisks(ProcessState):
     def _volumes(self) -> dict[str, SharedVolume]:
         return self._containers.volumes if self._containers else {}
 
-    def lose_power(self, host: ProcessNode, is_torn: bool, given: Collection[str]) -> None:
-        """Stop a node without a word to its peers, and take from its disk what was not synced.
-
-        `given` are the names of the fault's arguments.
-        """
+    def lose_power(self, host: ProcessNode, loss: PowerLoss) -> None:
+        """Stop a node without a word to its peers, and take from its disk what was not synced."""
         assert host.saves_syncs
         self._write_back(host)
         for end in host.machine.connections:
@@ -118,17 +105,14 @@ class NodeDisks(ProcessState):
         self.stop(host.index, off=True)
         self.update_tcp_timers()
         forget_inodes()
-        if kinds.LOSES_NAMES in given and host.synced.drop_unsafe_names():
-            self.assume(_LOSES_NAMES)
-        if kinds.KEEPS_UNLINKS in given and host.synced.drop_unlinked_names():
-            self.assume(_KEEPS_UNLINKS)
-        draw: Draw | None = host.random.randrange if is_torn else None
-        if kinds.KEEPS_ONLY_SIZES in given:
-            draw = _keep_nothing
-        host.unsynced = host.synced.lose_power(draw)
+        results = [host.synced.lose_power(loss)]
         running = [one.name for one in self.kernel.hosts if one.main is not None]
         for volume in self._volumes.values():
-            host.unsynced += volume.lose_power(host.name, running, draw, self._seconds())
+            results.append(volume.lose_power(host.name, running, loss, self._seconds()))
+        host.unsynced = []
+        for result in results:
+            host.unsynced += result.descriptions
+            self.assume(result.condition)
         self._lose_memory(host)
         self._report_spared_files(host)
         host.synced = self._track_syncs(host)

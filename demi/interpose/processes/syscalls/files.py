@@ -269,6 +269,7 @@ def _find_strays(
             if name != path and not any(is_inside(name, folder) for folder in LAYERED):
                 node.copies[os.path.dirname(name)] = None
         node.changed_folders.add(os.path.dirname(path))
+        node.find_disk(path).note_change()
         if opens:
             node.written_folders.add(os.path.dirname(path))
         if node.containers:

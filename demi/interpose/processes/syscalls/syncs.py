@@ -8,6 +8,8 @@ from __future__ import annotations
 
 import errno
 import os
+import re
+from collections.abc import Iterator
 from contextlib import suppress
 
 from demi.interpose.processes.holds.function_traps import note_sync
@@ -24,6 +26,10 @@ from demi.linux.constants import (
     RWF_DSYNC,
     RWF_SYNC,
 )
+from demi.machine.synced import SyncedFiles
+
+_UNNAMED = re.compile(r"/#\d+ \(deleted\)$")
+"""How `/proc` shows a file of `O_TMPFILE`, even after that has got a name."""
 
 
 def fsync(thread: Thread, fd: int, *_: int) -> int:
@@ -38,7 +44,7 @@ def fsync(thread: Thread, fd: int, *_: int) -> int:
     except FileNotFoundError:
         return -errno.EBADF
     if node.meet_disk_fault(errno.EIO):
-        node.synced.fail(inode, node.born)
+        fail_sync(thread, fd)
         return -errno.EIO
     if node.saves_syncs:
         # The first two of a node's own paths are the run's folder, as it is shown and as it really is.
@@ -49,11 +55,23 @@ def fsync(thread: Thread, fd: int, *_: int) -> int:
         )
         if (root := thread.process.root) is not None:
             path = root.virtual(path) or path
+        if _is_unnamed(place, physical):
+            disk.sync_unnamed(place)
         # A real folder stands for its private copy, which it may have got since it was opened.
-        if not (path.startswith("/") and disk.sync_copy_of(path)):
+        elif not (path.startswith("/") and disk.sync_copy_of(path)):
             disk.sync(inode, lambda: path)
     note_sync(node, thread)
     return 0
+
+
+def _is_unnamed(link: str, physical: str) -> bool:
+    return bool(_UNNAMED.search(physical)) and not os.stat(link).st_nlink
+
+
+def fail_sync(thread: Thread, fd: int) -> None:
+    """Take the unsynced pages of the file whose `fsync` fails."""
+    link = f"/proc/{thread.process.pid}/fd/{number(fd)}"
+    node_of(thread).find_disk(os.readlink(link)).fail(os.stat(link).st_ino)
 
 
 def is_synchronous(process: Process, fd: int) -> bool:
@@ -114,7 +132,11 @@ def save_write(thread: Thread, fd: int, offset: int, result: int, *, appends: bo
             offset = status.st_size - result
         elif not 0 <= offset < 1 << 63:
             offset = state.position - result
-        node.find_disk(os.readlink(link)).sync_range(status.st_ino, offset, offset + result)
+        disk = node.find_disk(physical := os.readlink(link))
+        if _is_unnamed(link, physical):
+            disk.sync_unnamed(link)
+        else:
+            disk.sync_range(status.st_ino, offset, offset + result)
     note_sync(node, thread)
     return result
 
@@ -152,15 +174,31 @@ def msync(thread: Thread, address: int, size: int, flags: int, *_: int) -> int |
     if node.waits_for_disk(thread):
         return None
     if node.meet_disk_fault(errno.EIO):
+        fail_mapping_sync(thread, address, size)
         return -errno.EIO
-    for mapping in mapped(thread.process.pid, SHARED) if node.saves_syncs else ():
+    if node.saves_syncs:
+        for disk, inode, start, end in _list_mapped_ranges(thread, address, size):
+            disk.sync_range(inode, start, end, with_size=True)
+    return 0
+
+
+def fail_mapping_sync(thread: Thread, address: int, size: int) -> None:
+    """Take the unsynced pages in the range of memory whose `msync` fails."""
+    for disk, inode, start, end in _list_mapped_ranges(thread, address, size):
+        disk.fail(inode, start, end)
+
+
+def _list_mapped_ranges(
+    thread: Thread, address: int, size: int
+) -> Iterator[tuple[SyncedFiles, int, int, int]]:
+    """Yield the disk, the inode and the range of bytes of each shared mapping in a range of memory."""
+    for mapping in mapped(thread.process.pid, SHARED):
         start = max(address, mapping.first)
         end = min(address + size, mapping.last)
         if start < end and mapping.rights.endswith("s"):
             shift = mapping.offset - mapping.first
-            disk = node.find_disk(mapping.path)
-            disk.sync_range(mapping.inode, start + shift, end + shift, with_size=True)
-    return 0
+            disk = node_of(thread).find_disk(mapping.path)
+            yield disk, mapping.inode, start + shift, end + shift
 
 
 def _after_disk(handler: Handler) -> Handler:
