@@ -164,8 +164,13 @@ def first_run_lines(record: Exercise) -> list[Line]:
     doubt = record.doubt
     # That one run has no fault, say, is chance. These gaps mostly have a cause that lasts.
     if doubt is not None and doubt.gap in _LASTING_GAPS:
-        lines.append(Line("so far", f"{doubt.why}; {doubt.remedy}", "warn"))
+        lines.append(gap_line(doubt))
     return lines
+
+
+def gap_line(gap: Inconclusive) -> Line:
+    """Say what would keep a search from passing if it ended now."""
+    return Line("so far", f"{gap.why}; {gap.remedy}", "warn")
 
 
 _CONTROLS = {

@@ -5,10 +5,11 @@ from __future__ import annotations
 import time
 from contextlib import ExitStack
 from dataclasses import replace
+from math import inf
 from textwrap import shorten
 from typing import TYPE_CHECKING
 
-from demi.console.activity import first_run_lines
+from demi.console.activity import first_run_lines, gap_line
 from demi.console.hunt_summary import describe_strategy
 from demi.console.messages import (
     advisory_without_trace,
@@ -30,7 +31,7 @@ from demi.console.violation import (
 )
 from demi.console.writer import Line, Message
 from demi.core.errors import ContractError, DivergenceError, TargetError
-from demi.core.formatting import count, plural
+from demi.core.formatting import clock, count, plural
 from demi.core.invariant import describe_briefly
 from demi.core.phase import current_costs, take_urgent_notices
 from demi.engine.drivers import driver_for
@@ -56,6 +57,9 @@ if TYPE_CHECKING:
     from demi.engine.prepare import HuntJob
     from demi.fuzzer.plan import FuzzPlan
 
+TABLE_RUNS = 20
+"""About so many runs settle the table of a workload, since the longest fill comes after run 15. It is a
+guess, and is used only to estimate when a search ends."""
 MAX_DETAIL_WIDTH = 240
 MAX_ERROR_KINDS_SHOWN = 3
 """Of the kinds of errors in which runs ended; the first few are enough to start fixing."""
@@ -86,6 +90,8 @@ class HuntReporter:
         self._began = time.monotonic()
         self._announced: set[str] = set()
         self._has_shown_first_run = False
+        self._has_shown_cost = False
+        self._shown_gaps: set[str] = set()
         self._confirming: ProgressLine | None = None
         self._is_showing_search = False
         self._search_began = self._began
@@ -164,6 +170,7 @@ class HuntReporter:
                 prepared.bug,
                 settings.on,
                 self._uses_seed,
+                prepared.ends_by_itself,
             )
         )
 
@@ -206,6 +213,9 @@ class HuntReporter:
             self._has_shown_first_run = True
             for row in first_run_lines(progress.first_run) if not progress.found else ():
                 self._remark(row)
+                self._shown_gaps.add(row.text)
+        self._show_cost(job, progress)
+        self._show_setup_gaps(progress)
         for found in progress.found:
             if found.trace is None:
                 self._announce(found)
@@ -213,6 +223,26 @@ class HuntReporter:
             self._announce_early(run.found)
         costs = self._describe_costly_run(stats.counts["runs"])
         line.update(describe_search(name, seed, stats, progress.phase, costs))
+
+    def _show_cost(self, job: HuntJob, progress: HuntProgress) -> None:
+        """Say once what a run of real servers costs, if the search goes on after it."""
+        has_ended = bool(progress.found) or progress.runs >= job.runs
+        if self._has_shown_cost or has_ended or not progress.first_run_seconds:
+            return
+        self._has_shown_cost = True
+        if self._prepared.has_real_servers:
+            elapsed = time.monotonic() - self._search_began
+            self._remark(cost_line(job, progress, elapsed))
+
+    def _show_setup_gaps(self, progress: HuntProgress) -> None:
+        """Print each mistake in the setup when it first occurs."""
+        lines = [gap_line(gap) for gap in progress.setup_gaps[:MAX_ERROR_KINDS_SHOWN]]
+        if progress.unready:
+            lines.append(Line("so far", f"in a first attempt, {progress.unready}", "warn"))
+        for line in lines:
+            if line.text not in self._shown_gaps and self._is_slow():
+                self._shown_gaps.add(line.text)
+                self._remark(line)
 
     def _describe_costly_run(self, runs: int) -> str:
         """Return what the current run has cost, if none has ended for a while, and otherwise ""."""
@@ -337,15 +367,41 @@ def search_title(
     return f"fuzz {target}{seed}  {where}"
 
 
+def estimate_seconds_left(job: HuntJob, runs: int, rate: float, elapsed: float) -> float:
+    """Return for how long a search goes on that makes `rate` runs in a second, or inf if that is unknown."""
+    limits = [max(0.0, job.seconds - elapsed)] if job.seconds else []
+    if rate and job.runs < UNLIMITED:
+        limits.append((job.runs - runs) / rate)
+    if rate and job.earliest_end < inf:
+        has_table = job.plan.profile.steady_clients is not None
+        for_table = (TABLE_RUNS - runs) / rate if has_table else 0.0
+        limits.append(max(0.0, job.earliest_end - time.monotonic(), for_table))
+    return min(limits, default=inf)
+
+
+def cost_line(job: HuntJob, progress: HuntProgress, elapsed: float) -> Line:
+    """Say what the first run has cost, and about when the search ends at that cost."""
+    seconds = progress.first_run_seconds
+    text = (
+        f"a run takes about {seconds:.1f} s"
+        if seconds < 60
+        else f"a run takes about {clock(seconds)}"
+    )
+    # How many workers other machines have may change, so one is assumed.
+    workers = 1 if job.cluster else job.workers
+    left = estimate_seconds_left(job, progress.runs, workers / seconds, elapsed)
+    if left < inf:
+        text += f", so the search ends in about {clock(left)}"
+        text += "" if job.plan.each else " unless a run fails"
+    return Line("cost", text)
+
+
 def progress_stats(
     progress: HuntProgress, job: HuntJob, elapsed: float, earlier_runs: int = 0
 ) -> ProgressStats:
     """Return the figures of a running search, with an estimate of the time that is left."""
     rate = (progress.runs - earlier_runs) / elapsed if elapsed > 0 else 0.0
-    left = (job.runs - progress.runs) / rate if rate and job.runs < UNLIMITED else -1.0
-    if job.seconds:
-        budget_left = max(0.0, job.seconds - elapsed)
-        left = min(left, budget_left) if left >= 0 else budget_left
+    left = estimate_seconds_left(job, progress.runs, rate, elapsed)
     return ProgressStats(
         elapsed,
         {
@@ -367,7 +423,7 @@ def progress_stats(
             f"{found.violation.step + 1}: {found.violation.detail.text}"
             for found in progress.found
         ),
-        left,
+        left if left < inf else -1.0,
         earlier_runs,
         progress.phase,
     )

@@ -14,6 +14,7 @@ from itertools import pairwise
 from demi.console.activity import (
     activity_lines,
     effect_lines,
+    gap_line,
     inconclusive_data,
     unused_weight_lines,
     was_cut_off,
@@ -72,7 +73,6 @@ KNOWN_BY_LINES = (
     "a different bug is also treated as known if its runs have the same symptom and"
     " execute nearly the same code"
 )
-EACH_SECONDS = 600
 _SHARED_CLOCK = ("processes", "black box")
 """The runtimes whose timers cannot be free."""
 
@@ -104,6 +104,7 @@ def summarize(prepared: PreparedHunt, finished: HuntFinished) -> Message:
     if verdict is HuntVerdict.NOT_FOUND:
         lines += _coverage_lines(prepared, finished)
         lines += _time_left_lines(prepared, finished)
+    lines += _ending_lines(finished)
     reach = summarize_reach(result.reach, result.runs, prepared.source_folder)
     if verdict is HuntVerdict.NOT_FOUND or plan.streams_failures:
         lines += reach_lines(reach, result.runs) if reach else []
@@ -116,6 +117,7 @@ def summarize(prepared: PreparedHunt, finished: HuntFinished) -> Message:
     if plan.profile.steady_clients is not None:
         table = guarantee_lines(finished.guarantees)
         is_conclusive = verdict in (HuntVerdict.NOT_FOUND, HuntVerdict.VIOLATED)
+        is_conclusive |= verdict is HuntVerdict.INTERRUPTED and inconclusive is None
         is_conclusive |= inconclusive is not None and inconclusive.gap is Gap.POSSIBLE
         lines = arrange(lines, table, result.activity, reach, is_conclusive=is_conclusive)
     return summary(
@@ -151,6 +153,7 @@ def summarize(prepared: PreparedHunt, finished: HuntFinished) -> Message:
         ],
         notes=notes,
         guarantees=guarantee_data(finished.guarantees),
+        open_guarantees=[row.name for row in finished.open_rows],
         reach=reach and reach_data(reach),
         unmeasured=sorted(result.reach.limits),
         uncompared=[found.seed for found in finished.uncompared],
@@ -181,6 +184,20 @@ def _time_left_lines(prepared: PreparedHunt, finished: HuntFinished) -> list[Lin
     return [Line("limit", text, "warn")]
 
 
+def _ending_lines(finished: HuntFinished) -> list[Line]:
+    """Say why a search has ended by itself, or which rows an early end has left open."""
+    limit = limit_of(finished)
+    if limit is Limit.SETTLED:
+        text = f"the search has ended by itself after {clock(finished.seconds)}"
+        text += ", since each row that it can test is settled" if finished.guarantees else ""
+        return [Line("limit", text)]
+    if limit not in (Limit.INTERRUPT, Limit.TIME) or not finished.open_rows:
+        return []
+    titles = ", ".join(f'"{row.title}"' for row in finished.open_rows)
+    advice = "; --resume goes on with them" if finished.is_resumable else ""
+    return [Line("open", f"further runs may settle {titles}{advice}", "warn")]
+
+
 def verdict_lines(
     plan: FuzzPlan, result: HuntResult, uses_seed: bool = True, *, has_known: bool = False
 ) -> list[Line]:
@@ -189,7 +206,8 @@ def verdict_lines(
     runs = _describe_runs(plan, result, uses_seed)
     if verdict is HuntVerdict.INTERRUPTED:
         text = f"interrupted after {runs}; {plural(len(result.found), 'violation')} saved"
-        return [Line("stopped", text, "warn"), *_other_violation_lines(plan, result)]
+        gaps = map(gap_line, result.activity.list_setup_gaps()[:1])
+        return [Line("stopped", text, "warn"), *gaps, *_other_violation_lines(plan, result)]
     if verdict is HuntVerdict.VIOLATED:
         return _other_violation_lines(plan, result) if plan.each else []
     if not result.runs:
@@ -373,20 +391,27 @@ def _next_commands(
     """Return the commands that examine the worst finding, or else the searches that may find one."""
     loaded = prepared.loaded
     subject = prepared.subject
-    if finished.result.found:
-        commands = next_commands(loaded, subject, finished.findings[0])
-        if finished.guarantees and not finished.job.plan.each:
-            # Only a search that comes to its end can say that a guarantee has held.
-            limit = "--max-time", f"{prepared.settings.max_time or EACH_SECONDS:g}s"
-            commands.append(command("fuzz", loaded.spec, *prepared.options, "--each", *limit))
-        return commands
-    if finished.returned:
-        return [command("debug", finished.returned[0])]
     settings = prepared.settings
     base = ["fuzz", loaded.spec, *prepared.options]
     base += ["--new-only"] if prepared.mode.new_only else []
     cluster = ["--on", settings.on] if finished.job.cluster else []
     same = [*(["--strategy", settings.strategy] if settings.strategy else []), *cluster]
+    # Without a number of runs, a search of real servers ends once its rows are settled.
+    has_own_end = prepared.has_real_servers and "runs" not in settings.given
+    resume = command(
+        *base, *same, *([] if has_own_end else ["-n", format_runs(settings.runs)]), "--resume"
+    )
+    if finished.result.found:
+        commands = next_commands(loaded, subject, finished.findings[0])
+        if finished.open_rows and finished.is_resumable:
+            commands.append(resume)
+        if finished.guarantees and not finished.job.plan.each:
+            # Only a search that comes to its end can say that a guarantee has held.
+            limit = ["--max-time", f"{settings.max_time:g}s"] if settings.max_time else []
+            commands.append(command("fuzz", loaded.spec, *prepared.options, "--each", *limit))
+        return commands
+    if finished.returned:
+        return [command("debug", finished.returned[0])]
     commands = [
         command(*words) for words in _suggest_follow_ups(prepared, finished, verdict, base, same)
     ]
@@ -398,7 +423,7 @@ def _next_commands(
             command(*base, *cluster, "-n", format_runs(settings.runs), "--strategy", other)
         )
     if finished.is_resumable:
-        commands.insert(0, command(*base, *same, "-n", format_runs(settings.runs), "--resume"))
+        commands.insert(0, resume)
     if finished.advisories:
         commands.insert(0, next_commands(loaded, subject, finished.advisories[0])[0])
     return commands
@@ -492,7 +517,9 @@ def _wider_searches(
     if reach is not None and reach.unreached and not reach.is_growing:
         same_runs = ["-n", result.runs, "--seed", plan.seed]
         yield [*base, *same, *same_runs, "--lcov", "coverage.lcov"]
-    elif not missing:
+    elif not missing and not (prepared.has_real_servers and result.interrupted):
+        # Real servers seldom get to the default number of runs.
+        runs = min(runs, max(1, result.runs)) if prepared.has_real_servers else runs
         yield [*base, *same, "-n", format_runs(10 * runs), "--seed", plan.seed + result.runs]
 
 

@@ -31,8 +31,13 @@ def lacks_invariant(subject: Subject, wanted: str = "") -> bool:
     return not (checks or is_meant or subject.world.capabilities.fatal_lines)
 
 
-def complete_record(subject: Subject, plan: FuzzPlan, record: Exercise) -> Exercise:
-    """Return the record of a search that has ended without a failure, ready for its verdict."""
+def complete_record(
+    subject: Subject, plan: FuzzPlan, record: Exercise, control: Exercise | None = None
+) -> Exercise:
+    """Return the record of a search that has ended without a failure, ready for its verdict.
+
+    A workload gets its control now, unless the result of that is given.
+    """
     record = replace(record, lacks_invariant=lacks_invariant(subject, plan.wanted))
     has_statements = record.runs < MIN_RUNS_FOR_VERDICT and modules_to_try(subject, plan)
     if (
@@ -55,7 +60,7 @@ def complete_record(subject: Subject, plan: FuzzPlan, record: Exercise) -> Exerc
     if plan.profile.steady_clients is not None:
         from demi.fuzzer.clusters.control import complete_evidence  # Only clusters need it.
 
-        record = complete_evidence(subject, plan.profile, plan.seed, record)
+        record = complete_evidence(subject, plan.profile, plan.seed, record, control)
     return record
 
 

@@ -11,7 +11,14 @@ from demi.core.branching import SharedStart
 from demi.core.clusters.going_past import list_passed
 from demi.core.errors import DemiError
 from demi.core.events import Event, External
-from demi.core.exercise import FIRST_LOOK_RUNS, LOOK_RUNS, Exercise, Inconclusive, merge_exercises
+from demi.core.exercise import (
+    FIRST_LOOK_RUNS,
+    LOOK_RUNS,
+    SCENARIO,
+    Exercise,
+    Inconclusive,
+    merge_exercises,
+)
 from demi.core.invariant import Severity, Violation, worst_first
 from demi.core.reach import Reach
 from demi.scheduler.outcome import ExitReason
@@ -157,6 +164,8 @@ class Block:
         work: The number and the system calls of each run of a workload.
         share: What a turn has left, if the block is one.
         answer: The result of a turn's task, if the block is only that.
+        control: The result of the control, if the block is only that.
+        setup_seconds: The part of `seconds` that later runs do not need, such as for the pilot.
     """
 
     first: int
@@ -182,6 +191,8 @@ class Block:
     work: list[tuple[int, int]] = field(default_factory=list)
     share: ShareState | None = None
     answer: object = None
+    control: Exercise | None = None
+    setup_seconds: float = 0.0
 
     def add_advisory(self, found: FoundRun) -> None:
         """Count a run whose violation does not stop the search."""
@@ -218,6 +229,12 @@ class HuntProgress:
     """The failures of runs that have not ended yet."""
     settled_runs: int = 0
     """How many runs have been made without a gap."""
+    first_run_seconds: float = 0.0
+    """The wall time of the first run that has ended, without what only a worker's first run has to do."""
+    setup_gaps: tuple[Inconclusive, ...] = ()
+    """What the runs so far have shown to be wrong with the target."""
+    unready: str = ""
+    """What the system lacked when its first start failed, if it did."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -279,6 +296,10 @@ class HuntResult:
     work: int = field(default=0, compare=False)
     """The system calls of a workload's ordinary runs."""
     share: ShareState = ShareState()
+    control: Exercise | None = field(default=None, compare=False)
+    """What the control has shown, once it is made. It is not yet a part of `activity`."""
+    is_settled: bool = False
+    """Whether the search has ended by itself; see `open_end.py`."""
 
     @property
     def blind(self) -> Inconclusive | None:
@@ -303,6 +324,7 @@ class BlockTally:
     `further_runs` of the first takes its place, unless the first is certain itself.
     The runs end after `pause` of them unless one of those has passed.
     `late` is set if time ran out before all runs were made.
+    `open_end` is the number of runs after which the search ends by itself, once that is known.
     """
 
     def __init__(
@@ -327,6 +349,12 @@ class BlockTally:
         self.keep = keep
         self.further_runs = further_runs
         self.late = False
+        self.open_end: int | None = None
+        self.control = before.control
+        self._first_pass: int | None = None
+        self._first_run_seconds = 0.0
+        self._setup = Exercise()  # the runs that were unjudged or have followed a scenario
+        self._setup.reached |= before.activity.reached
         self._each = each
         self._before = before
         self.first = self.next = before.runs
@@ -361,6 +389,9 @@ class BlockTally:
             self._limit = min(self._limit, block.whole)
         self._classes.update(block.classes)
         self._states.update(block.states)
+        if block.done > block.first and not self._first_run_seconds:
+            seconds = block.seconds - block.setup_seconds
+            self._first_run_seconds = seconds / (block.done - block.first)
         if block.first == 0 < block.done and self._first_run is None:
             self._first_run = self._activity(1)
         while self._looks and self._made >= self._looks[0]:
@@ -396,6 +427,12 @@ class BlockTally:
             self._blocks_with_found.append(block)
         self._failures = sorted([*self._failures, *block.failures], key=lambda run: run.number)
         self._first_failure = min([self._first_failure, *(run.number for run in block.failures)])
+        for number, record in block.activity:
+            has_passed = bool(record.passed_runs or record.guarantees_held)
+            if has_passed and (self._first_pass is None or number < self._first_pass):
+                self._first_pass = number
+            if record.unjudged or any(kind == SCENARIO for kind, _ in record.attempts):
+                self._setup.add(record)
         for part in block.reach:
             self._reach.merge(part)
         block.failures = []
@@ -423,9 +460,31 @@ class BlockTally:
         found = tuple(self._found()[: self.keep])
         classes = len(self._classes)
         states = len(self._states)
+        of_control = self.control.list_setup_gaps() if self.control else []
         return HuntProgress(
-            self.ran, self.steps, found, classes, states, self._start_notices, self._first_run
+            self.ran,
+            self.steps,
+            found,
+            classes,
+            states,
+            self._start_notices,
+            self._first_run,
+            first_run_seconds=self._first_run_seconds,
+            setup_gaps=(*self._setup.list_setup_gaps(), *of_control),
         )
+
+    @property
+    def has_found(self) -> bool:
+        return bool(self._blocks_with_found or self._before.found)
+
+    def merge_until_first_pass(self) -> Exercise | None:
+        """Return the record of a workload's runs up to the lowest that has passed, once it is known."""
+        earlier = self._before.activity
+        if earlier.passed_runs or earlier.guarantees_held:
+            return earlier
+        if self._first_pass is None or self._first_pass >= self._made:
+            return None
+        return merge_exercises([earlier, self._activity(self._first_pass + 1)])
 
     @property
     def made(self) -> int:
@@ -440,7 +499,7 @@ class BlockTally:
 
     def limit(self) -> int:
         """Return the first run number that can no longer change the result."""
-        return self._limit
+        return self._limit if self.open_end is None else min(self._limit, self.open_end)
 
     def error(self) -> DemiError | None:
         """Return the error that ended the search, unless enough violations were found before it."""
@@ -453,7 +512,8 @@ class BlockTally:
     def result(self, *, interrupted: bool, timed_out: bool) -> HuntResult:
         """Return the result of the runs up to the first gap, which an interrupt may have left."""
         result = self._up_to(self._counted_runs(), interrupted, timed_out)
-        return replace(result, unsettled=tuple(self._failures))
+        is_settled = result.runs == self.open_end
+        return replace(result, unsettled=tuple(self._failures), is_settled=is_settled)
 
     def settled(self) -> HuntResult:
         """Return the result of the runs up to the first gap, in a form from which a search can resume."""
@@ -508,6 +568,7 @@ class BlockTally:
             reach=self._reach.up_to(limit),
             work=work,
             share=share,
+            control=self.control,
         )
         return join_results(self._before, later) if self._before.runs else later
 

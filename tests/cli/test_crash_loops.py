@@ -41,6 +41,11 @@ def test_a_program_that_never_stays_up_fails_with_its_output(demi, script, quote
     assert done.code == 1 and quote in done.last("violation")["text"]
 
 
+def test_the_output_of_a_program_that_keeps_exiting_is_shown_before_any_run_has_ended(demi):
+    done = search(demi, BROKEN)
+    assert done.out.index("a has exited 3 times in a row") < done.out.index('"unconfirmed"')
+
+
 def test_a_worker_that_exits_with_0_after_each_job_passes(demi):
     assert search(demi, '"echo role follower; sleep 2; exit 0"').code == 0
 

@@ -8,6 +8,8 @@ from enum import StrEnum
 
 from demi.engine.loading.settings import Settings
 
+OPEN_SEARCH_SECONDS = 600.0
+"""A search of real servers without a limit lasts at least so long, unless its runs are made before."""
 _EVERYWHERE = {"max_time", "out", "store", "strict"}
 USED_SETTINGS = {
     "test": _EVERYWHERE | {"runs", "seed", "workers"},
@@ -30,6 +32,8 @@ class Limit(StrEnum):
     """The processor time that a test gets if the user has set no limit."""
     COMPLETE = "complete"
     """Everything that the search had planned was tried."""
+    SETTLED = "settled"
+    """A search of real servers has lasted for `OPEN_SEARCH_SECONDS`, and has tested what it can."""
     INTERRUPT = "interrupt"
     ERROR = "error"
 

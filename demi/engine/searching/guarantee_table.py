@@ -15,7 +15,7 @@ from demi.core.clusters.checks import list_workload_checks
 from demi.core.clusters.client_lines import list_compactors
 from demi.core.clusters.guarantees import TITLES, Guarantee, GuaranteeRow, Guarantees, RowState
 from demi.core.errors import DemiError
-from demi.core.exercise import NO_CHAINS, Inconclusive
+from demi.core.exercise import LOOK_RUNS, NO_CHAINS, Exercise, Gap, Inconclusive
 from demi.core.formatting import plural
 from demi.core.invariant import AVAILABLE, FAILOVER, Severity
 from demi.engine.events import FindingMatch
@@ -25,6 +25,7 @@ from demi.faults.recognize import is_disturbance, kind_of
 from demi.fuzzer.clusters.failover import PROBE_SEEDS
 from demi.fuzzer.clusters.relays.opening import ENDS_IN_FAILURE
 from demi.fuzzer.clusters.relays.pilot import MOST_WRITES
+from demi.fuzzer.clusters.relays.relay import OWN_COPIES
 from demi.fuzzer.clusters.run_guarantees import has_power_loss
 from demi.trace.codec import load
 
@@ -67,6 +68,62 @@ def tabulate_guarantees(
             runs = finished.result.activity.guarantees_held[row.name]
             rows.append(GuaranteeRow(row.name, row.title, RowState.HELD, runs))
     return tuple(rows)
+
+
+def may_runs_close(gap: Inconclusive, runs: int) -> bool:
+    """Return whether a search is inconclusive only because something may not have had its turn yet."""
+    return not runs or (runs < LOOK_RUNS and gap.gap in (Gap.NO_INPUT, Gap.NO_FAULT))
+
+
+def list_open_rows(
+    finished: HuntFinished, rows: Sequence[GuaranteeRow], gap: Inconclusive | None
+) -> tuple[GuaranteeRow, ...]:
+    """Return the rows of a table that are not tested, although further runs of its search may test them."""
+    job = finished.job
+    result = finished.result
+    if not rows or (result.found and not job.plan.each):
+        return ()
+    if gap is not None and not (_is_cut_short(finished) or may_runs_close(gap, result.runs)):
+        return ()
+    checks = list_workload_checks(job.subject.target.invariants(job.subject.config))
+    declared = checks[0].guarantees
+    broken = {row.name for row in rows if row.state in (RowState.BROKEN, RowState.POSSIBLY_BROKEN)}
+    testable = {
+        row.name for row in declared.rows if _may_be_tested(finished, declared, row, broken)
+    }
+    return tuple(row for row in rows if row.state is RowState.NOT_TESTED and row.name in testable)
+
+
+def _may_be_tested(
+    finished: HuntFinished, declared: Guarantees, row: Guarantee, broken: set[str]
+) -> bool:
+    activity = finished.result.activity
+    has_runs = row.name in activity.guarantees_held
+    if row.obstacle or not broken.isdisjoint(names.IMPLIED.get(row.name, ())):
+        return False
+    if not has_runs and _find_missing_declaration(finished, declared, row):
+        return False
+    if not finished.result.runs:
+        return True
+    has_only_scenario = bool(finished.job.plan.profile.only_scenario)
+    if has_runs and _list_missing_tests(activity, row):
+        if has_only_scenario:
+            return False
+        if not broken:  # Otherwise each run that makes such a test may end in that failure.
+            return True
+    if row.name in (names.COMPACTION, names.CATCH_UP) and not activity.compactions:
+        writes, obstacle = max(activity.fills, default=(0, ""))
+        has_relays = OWN_COPIES in activity.tests_required and not has_only_scenario
+        if not has_relays or obstacle or writes >= MOST_WRITES:
+            return False
+    # No run aims at what this row lacks, so it may never come.
+    return finished.result.runs < LOOK_RUNS
+
+
+def _is_cut_short(finished: HuntFinished) -> bool:
+    """Return whether Ctrl-C or the time limit has come before the control."""
+    result = finished.result
+    return (result.interrupted or result.timed_out) and not finished.has_complete_evidence
 
 
 def _list_findings(finished: HuntFinished) -> Iterator[tuple[Trace, FindingMatch | None]]:
@@ -150,11 +207,11 @@ def _find_obstacle(
         "" if runs else _find_missing_declaration(finished, declared, row)
     ):
         return reason
-    if finished.errors or (result.interrupted and not finished.has_complete_evidence):
+    if result.found and not finished.job.plan.each and not finished.errors:
+        return STOPPED_AT_FINDING
+    if finished.errors or _is_cut_short(finished):
         passed = f"{plural(runs, 'run')} passed, but " if runs else ""
         return f"{passed}the search was cut short"
-    if result.found and not finished.job.plan.each:
-        return STOPPED_AT_FINDING
     if not result.activity.guarantees_held and result.activity.guarantees_broken:
         return "every run ended in a failure"
     for implied in names.IMPLIED.get(row.name, ()):
@@ -169,12 +226,16 @@ def _find_obstacle(
     return _explain_missing_tests(finished, row) if runs else "no run could have broken it"
 
 
+def _list_missing_tests(activity: Exercise, row: Guarantee) -> list[str]:
+    concerned = row.name, *names.IMPLIED.get(row.name, ())
+    missing = activity.tests_required - activity.tests_passed
+    return sorted(test.text for test in missing if test.guarantee in concerned)
+
+
 def _explain_missing_tests(finished: HuntFinished, row: Guarantee) -> str:
     """Return what is left to do for a guarantee that some runs have held, or ""."""
     activity = finished.result.activity
-    concerned = row.name, *names.IMPLIED.get(row.name, ())
-    missing = activity.tests_required - activity.tests_passed
-    texts = sorted(test.text for test in missing if test.guarantee in concerned)
+    texts = _list_missing_tests(activity, row)
     if not texts:
         return ""
     others = f" ({plural(len(texts), 'such test')} are left)" if texts[1:] else ""

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 
 from demi.core.atomic_write import remove
 from demi.core.errors import ContractError, DemiError
-from demi.core.exercise import HINT_ADD_INVARIANT, Exercise, Gap, Inconclusive
+from demi.core.exercise import ANY_PASS, HINT_ADD_INVARIANT, LOOK_RUNS, Exercise, Gap, Inconclusive
 from demi.core.formatting import plural
 from demi.core.target import EPISODES
 from demi.core.world import SupportsPrograms, supports
@@ -33,7 +33,7 @@ from demi.engine.events import (
     ignore_event,
 )
 from demi.engine.hunt_store import HuntStore
-from demi.engine.loading.budget import Budget, Limit
+from demi.engine.loading.budget import OPEN_SEARCH_SECONDS, Budget, Limit
 from demi.engine.loading.project import load_entry_point
 from demi.engine.loading.settings import RANDOM
 from demi.engine.prepare import HuntJob, PreparedHunt, worker_count
@@ -43,7 +43,11 @@ from demi.engine.searching.findings import (
     save_and_enter,
     save_violation,
 )
-from demi.engine.searching.guarantee_table import tabulate_guarantees
+from demi.engine.searching.guarantee_table import (
+    list_open_rows,
+    may_runs_close,
+    tabulate_guarantees,
+)
 from demi.engine.searching.search import HuntFinished, hunt
 from demi.engine.verdict import Decision, HuntVerdict, decide
 from demi.fuzzer.completion import lacks_invariant
@@ -143,16 +147,35 @@ def _run_hunt(prepared: PreparedHunt, listener: Listener, may_change_seeds: bool
     for text in store.ledger.baseline_advice():
         listener(Notice(text, is_warning=True))
     if finished.job.plan.profile.steady_clients is not None:
-        # A possible violation has its own row, and takes nothing from the others.
-        record = finished.result.activity
-        record = replace(record, unexcused=("", ""), excused_failures=record.failure_names)
-        gap = decide_result(replace(finished.result, activity=record)).gap
-        rows = tabulate_guarantees(finished, gap)
-        finished = replace(finished, guarantees=rows)
-        store.save_guarantees(rows)
+        finished = _with_table(finished)
+        store.save_guarantees(finished.guarantees)
     if finished.errors:
         return finished
     return replace(finished, is_resumable=store.finish(finished.result, verdict_of(finished)))
+
+
+def _with_table(finished: HuntFinished) -> HuntFinished:
+    gap = _find_gap_of_rows(finished.result)
+    rows = tabulate_guarantees(finished, gap)
+    return replace(finished, guarantees=rows, open_rows=list_open_rows(finished, rows, gap))
+
+
+def _find_gap_of_rows(result: HuntResult) -> Inconclusive | None:
+    """A possible violation has its own row, and takes nothing from the others."""
+    record = result.activity
+    record = replace(record, unexcused=("", ""), excused_failures=record.failure_names)
+    return decide_result(replace(result, activity=record)).gap
+
+
+def is_settled(job: HuntJob, result: HuntResult) -> bool:
+    """Return whether the runs so far have tested all that further ones are known to be able to."""
+    gap = _find_gap_of_rows(result)
+    if gap is not None and may_runs_close(gap, result.runs):
+        return False
+    if ANY_PASS in result.activity.open_goals and result.runs < LOOK_RUNS:
+        return False  # Runs without the faults that need an assumption may pass.
+    # The search waits for its control anyway, and more runs cannot change the result of that.
+    return not _with_table(HuntFinished(job, result, 0.0, has_complete_evidence=True)).open_rows
 
 
 def can_measure(prepared: PreparedHunt) -> bool:
@@ -225,6 +248,8 @@ def make_job(prepared: PreparedHunt) -> HuntJob:
         stop_if_inconclusive=not (settings.max_time or mode.in_memory),
         cluster=cluster,
         is_budget_open=Budget.of(settings).is_open,
+        earliest_end=time.monotonic() + OPEN_SEARCH_SECONDS if prepared.ends_by_itself else inf,
+        is_settled=is_settled if prepared.ends_by_itself else None,
         began=mode.began if driver_for(prepared.subject.target).start_counts_toward_time else None,
     )
 
@@ -266,6 +291,8 @@ def limit_of(finished: HuntFinished) -> Limit:
         return Limit.TIME
     if result.runs >= finished.job.runs:
         return Limit.RUNS
+    if result.is_settled:
+        return Limit.SETTLED
     return Limit.ERROR if result.gave_up or finished.errors else Limit.COMPLETE
 
 

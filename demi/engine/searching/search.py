@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 from demi.core.clusters.guarantees import GuaranteeRow
 from demi.core.errors import DemiError
-from demi.core.exercise import ANY_PASS
+from demi.core.exercise import ANY_PASS, CONTROL_RUN, Exercise
 from demi.core.invariant import worst_first
 from demi.engine.drivers import driver_for
 from demi.engine.events import (
@@ -38,6 +38,7 @@ from demi.engine.searching.assumptions import AssumptionWatch
 from demi.engine.searching.collector import FindingCollector, Minimize
 from demi.engine.searching.settling import SETTLING_NOTICE, let_settle, watch_for_faultless_failure
 from demi.fuzzer.completion import complete_record
+from demi.fuzzer.open_end import OpenEnd
 from demi.fuzzer.plan import counts
 from demi.fuzzer.results import (
     NOTHING,
@@ -58,11 +59,6 @@ if TYPE_CHECKING:
 
 MAX_KNOWN_FINDINGS = 20
 """Without a time limit, a search skips at most this many known findings: each must be minimized."""
-
-CONTROL_AFTER_INTERRUPT = (
-    "one more run tests whether the checks would notice a loss, which the table of guarantees needs;"
-    " press Ctrl-C again to skip it"
-)
 
 MIN_SECONDS = 0.001
 """Stands for a time limit that has run out, since 0 means that there is none."""
@@ -115,6 +111,8 @@ class HuntFinished:
     """The findings that seemed fixed, and have failed their recheck before a nightly search."""
     guarantees: tuple[GuaranteeRow, ...] = ()
     """The table of a workload's guarantees."""
+    open_rows: tuple[GuaranteeRow, ...] = ()
+    """Those rows of it that further runs may settle."""
     has_complete_evidence: bool = False
     """Whether the record of the runs was completed, which for a workload includes its control."""
 
@@ -173,6 +171,7 @@ def hunt(
         was_paused = collector.skipped > skipped_before and len(result.found) < job.keep
         was_paused &= not is_streamed
         must_end = collector.errors or result.interrupted or result.timed_out or too_many_known
+        must_end = must_end or result.is_settled
         if not must_end and result.runs < job.runs and (settled := let_settle(job, result)):
             listener(Notice(SETTLING_NOTICE))
             job = settled
@@ -201,7 +200,7 @@ def hunt(
     result = yield from collector.process_waiting(result)
     result = yield from collector.process_postponed(result, minimize=not collector.findings)
     yield from collector.report_advisories(result)
-    result, is_complete = _complete_evidence(job, result, collector, listener)
+    result, is_complete = _complete_evidence(job, result, collector)
     result = collector.note_unexcused(result)
     return HuntFinished(
         job,
@@ -225,28 +224,38 @@ def hunt(
 
 
 def _complete_evidence(
-    job: HuntJob, result: HuntResult, collector: FindingCollector, listener: Listener
+    job: HuntJob, result: HuntResult, collector: FindingCollector
 ) -> tuple[HuntResult, bool]:
-    """Add the control and what else a pass needs, and return whether that was done."""
+    """Add the control and what else a pass needs, and return whether that was done.
+
+    After Ctrl-C or the time limit no control is begun, so only an early one counts.
+    """
     # A search that goes on after its failures also says which guarantees have held, and that needs evidence.
-    claims_held = job.plan.each and bool(result.activity.guarantees_held)
-    if collector.errors or (result.found and not claims_held):
+    claims_held = bool(result.activity.guarantees_held) and (job.plan.each or not result.found)
+    if collector.errors or ((result.found or collector.interrupted) and not claims_held):
         return result, False
-    if collector.interrupted:
-        # Few people wait for the default number of runs, so Ctrl-C is the usual end of such a search.
-        if not claims_held or job.new_only:
-            return result, False
-        listener(Notice(CONTROL_AFTER_INTERRUPT, is_warning=True))
-    if not result.runs and job.plan.profile.steady_clients is not None:
-        return result, True  # The control takes as long as a run, for which there was no time.
     record = result.activity
     if result.found:
         record = replace(record, reached={*record.reached, ANY_PASS})
+    control = result.control
+    is_complete = True
+    if job.plan.profile.steady_clients is not None:
+        from demi.fuzzer.clusters.control import is_control_outdated, needs_control
+
+        if control is not None and is_control_outdated(control, record):
+            control = None
+        lacks_control = control is None and needs_control(job.subject, job.plan.profile, record)
+        if lacks_control and collector.interrupted:
+            return result, False
+        if lacks_control and result.timed_out:
+            control = Exercise(unchecked={CONTROL_RUN: "the time ran out"})
+            is_complete = False
     try:
-        return replace(result, activity=complete_record(job.subject, job.plan, record)), True
+        record = complete_record(job.subject, job.plan, record, control)
     except KeyboardInterrupt:
         collector.interrupted = True
         return result, False
+    return replace(result, activity=record), is_complete
 
 
 def _make_share(job: HuntJob) -> Share | None:
@@ -329,6 +338,10 @@ def _make_runs(
         else None,
         engine=workers,
         share=share,
+        makes_control=collector is not None,  # The retry of an old failure claims no pass.
+        open_end=OpenEnd(job.earliest_end, partial(job.is_settled, job))
+        if job.is_settled
+        else None,
         before=before or NOTHING,
         settled=save_checkpoint if memory is not None and job.saves_checkpoints else None,
     )
@@ -375,7 +388,7 @@ def _retry_old_failures(
     seeds = memory.failing_seeds()
     for seed, fields in seeds:
         plan = replace(job.plan, seed=seed, **fields)
-        single_run = replace(job, runs=1, cluster=None, workers=1, plan=plan)
+        single_run = replace(job, runs=1, cluster=None, workers=1, plan=plan, is_settled=None)
         try:
             result = yield from _make_runs(single_run, None, None)
         except DemiError:  # today's run is a different one, and says nothing about the old failure

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from demi.core.phase import post_urgent_notice
 from demi.core.restart_policy import AT_ONCE_NS
 
 HOPELESS_NS = 240 * 10**9
@@ -11,6 +12,17 @@ WORKING_NS = 60 * 10**9
 """A life of this length ends a series. The usual timeouts for a connection are shorter."""
 SUSPICIOUS_EXITS = 3
 """A run that ends within a series of so many exits has not shown that the program works. It is a guess."""
+
+_announced: set[str] = set()
+"""The nodes whose exits this process has announced. The output may differ in each run, as by a timestamp."""
+
+
+def note_exit_series(name: str, how: str, output: str) -> None:
+    """Say at once why a program keeps exiting, since that becomes a failure only after minutes."""
+    if name not in _announced:
+        _announced.add(name)
+        series = f"{name} has exited {SUSPICIOUS_EXITS} times in a row before any fault"
+        post_urgent_notice(f"{series}, and is started again ({how}): {output}")
 
 
 class ExitSeries:
@@ -42,6 +54,11 @@ class ExitSeries:
     def reset(self) -> None:
         self._count = 0
         self._longest_life = 0
+
+    @property
+    def has_become_suspicious(self) -> bool:
+        """Whether the last exit is the one that has made the series long."""
+        return self._count == SUSPICIOUS_EXITS
 
     def is_hopeless(self, now: int) -> bool:
         return self._count > 0 and now - self._first_exit >= HOPELESS_NS

@@ -201,6 +201,7 @@ class ProcessWorld(ProcessInspection):
         self._inputs = dict(inputs or {})
         self.set_up_inputs = set()
         self.kernel = self._make_kernel()
+        self._calls_before_run = 0
         if any(server.addresses for server in containers):
             self.kernel.set_addresses(assign_addresses(servers, map(usual_address, count())))
         self._decoder = decoder

@@ -13,7 +13,7 @@ from demi.core.invariant import FATAL_LINE, Failure
 from demi.core.redaction import known_secrets
 from demi.core.secrets import mask_text
 from demi.faults.clusters.point_remarks import ENDLESS_LOOP
-from demi.interpose.processes.crash_loops import HOPELESS_NS
+from demi.interpose.processes.crash_loops import HOPELESS_NS, note_exit_series
 from demi.interpose.processes.kernel.node import ProcessNode
 from demi.interpose.processes.nodes.commands import NodeCommands
 from demi.interpose.processes.output.crash_reports import find_final_report
@@ -195,6 +195,8 @@ class NodeExits(NodeCommands):
             return False
         if has_crashed or not (self._compose and self._compose.takes_exit(host, int(code))):
             return False
+        if self._compose.has_begun_to_loop(host):
+            note_exit_series(host.name, format_exit(ended), self._quote_exit(host))
         self.services.excuse_exit(host)
         self._compose.begin(host)
         return True

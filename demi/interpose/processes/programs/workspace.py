@@ -1,6 +1,6 @@
 """Provide the folder in which the nodes of a world keep their files.
 
-Each world locks the first free one of some numbered folders, and empties it. Their names have equal
+Each world locks the first free one of some folders, and empties it. Their names have equal
 lengths, because the length of a path moves a program's memory. Where mounts are allowed, programs see
 all of them under one constant path; see `mounts.py`.
 """
@@ -12,7 +12,9 @@ import os
 import signal
 import tempfile
 from contextlib import suppress
+from itertools import product
 from pathlib import Path
+from string import ascii_lowercase, digits
 
 from demi.confinement.scratch import remove_tree
 from demi.confinement.shadow import Shadow
@@ -27,8 +29,9 @@ from demi.interpose.processes.programs.mounts import (
 )
 from demi.interpose.processes.programs.program import SYSTEM_PATH
 
-PLACES = 100
-"""The number of worlds that one user can have at the same time."""
+PLACES = tuple(map("".join, product(digits + ascii_lowercase, repeat=2)))
+"""The names of the worlds that one user can have at the same time. They are enough for five in each of the
+most workers that `-j` accepts."""
 _BYTES_PER_STEP = 256 << 20
 _MAX_UNCHECKED_STEPS = 64
 """What a step is assumed to write at most, and how many may go by in any case, since others write, too."""
@@ -78,7 +81,7 @@ class Workspace:
     """
 
     def __init__(self) -> None:
-        """Lock and empty the first free numbered folder in the temporary directory. Raise TargetError if
+        """Lock and empty the first free folder in the temporary directory. Raise TargetError if
         all are in use.
         """
         self.spaces = Spaces()
@@ -89,16 +92,16 @@ class Workspace:
         self.shows_own_path = False
         base = own_folder(tempfile.gettempdir())
         self.seen_as = _choose_mount_point(base)
-        for place in range(PLACES):
+        for place in PLACES:
             self._lock = os.open(
-                base / f"{place:02}.lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600
+                base / f"{place}.lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600
             )
             try:
                 fcntl.flock(self._lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
             except BlockingIOError:
                 os.close(self._lock)
                 continue
-            self.path = _pad(base, f"{place:02}")
+            self.path = _pad(base, place)
             remove_tree(self.path)
             # Servers of other users may enter; the parent keeps everybody else out.
             self.path.mkdir(0o711)
@@ -107,7 +110,7 @@ class Workspace:
             self._start_cleaner()
             return
         raise TargetError(
-            f"all {PLACES} folders for runs are in use",
+            f"all {len(PLACES)} folders for runs are in use",
             where=str(base),
             remedy="use fewer workers, or wait for other demi commands to end",
         )
